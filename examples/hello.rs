@@ -1,6 +1,7 @@
 //! Sharing data and messages between two game servers.
 //!
-//! Two local nodes form a cluster. One reads what the other writes, and receives what the other publishes.
+//! Two local nodes form a cluster. One reads what the other writes, and receives what the other
+//! publishes.
 
 use std::error::Error;
 
@@ -9,15 +10,25 @@ use headcount_examples::until;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let first = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+    let first = Node::builder("game-1")
+        .listen("127.0.0.1:0")
+        .start()
+        .await?;
     let seed = first.me().addr.to_string();
-    let second = Node::builder("game-2").listen("127.0.0.1:0").seeds([seed]).start().await?;
+    let second = Node::builder("game-2")
+        .listen("127.0.0.1:0")
+        .seeds([seed])
+        .start()
+        .await?;
     second.ready().await?;
     println!("game-1 and game-2 have found each other");
 
     let (presence_one, presence_two) = (first.presence(), second.presence());
     presence_one.sadd("lobby", ["alice", "bob"]).await?;
-    let elapsed = until("game-2 sees bob", async || presence_two.sismember("lobby", "bob").await).await?;
+    let elapsed = until("game-2 sees bob", async || {
+        presence_two.sismember("lobby", "bob").await
+    })
+    .await?;
     println!("game-1 added alice and bob to the lobby; game-2 saw them after {elapsed:?}");
 
     let mut chat = presence_two.subscribe("chat").await?;

@@ -30,16 +30,25 @@ struct Arguments {
     #[arg(long, default_value = "127.0.0.1:9001")]
     listen: String,
     /// Where to find the others: the same list for all
-    #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:9001,127.0.0.1:9002,127.0.0.1:9003")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "127.0.0.1:9001,127.0.0.1:9002,127.0.0.1:9003"
+    )]
     seeds: Vec<String>,
 }
 
-/// Runs one server by passing `serve` its HTTP listener, node address and seeds. Without `--port`, starts three.
+/// Runs one server by passing `serve` its HTTP listener, node address and seeds. Without `--port`,
+/// starts three.
 pub(crate) async fn run(
     hint: &str,
     serve: impl AsyncFnOnce(TcpListener, String, Vec<String>) -> Result<(), BoxError>,
 ) -> ExitCode {
-    let Arguments { port, listen, seeds } = Arguments::parse();
+    let Arguments {
+        port,
+        listen,
+        seeds,
+    } = Arguments::parse();
     // Set `RUST_LOG=info` to see the nodes' logs.
     let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
     log.with_writer(std::io::stderr).init();
@@ -60,8 +69,8 @@ async fn bind(port: u16) -> Result<TcpListener, String> {
     let address = format!("127.0.0.1:{port}");
     TcpListener::bind(&address).await.map_err(|error| {
         format!(
-            "cannot serve the page at {address}: {error}; stop the program that uses the port, or choose another with \
-             --port"
+            "cannot serve the page at {address}: {error}; stop the program that uses the port, or \
+             choose another with --port"
         )
     })
 }
@@ -72,11 +81,23 @@ async fn start_cluster(hint: &str) -> Result<(), BoxError> {
     for (port, node) in SERVERS {
         let arguments = format!("--port {port} --listen 127.0.0.1:{node}");
         let mut server = Command::new(std::env::current_exe()?);
-        server.args(arguments.split(' ')).stdout(Stdio::piped()).kill_on_drop(true);
+        server
+            .args(arguments.split(' '))
+            .stdout(Stdio::piped())
+            .kill_on_drop(true);
         let mut server = server.spawn()?;
         let process = server.id().ok_or("a server exited immediately")?;
-        let stdout = BufReader::new(server.stdout.take().ok_or("cannot read a server's output")?);
-        let ready_line = stdout.lines().next_line().await?.ok_or("a server failed to start; see the error above")?;
+        let stdout = BufReader::new(
+            server
+                .stdout
+                .take()
+                .ok_or("cannot read a server's output")?,
+        );
+        let ready_line = stdout
+            .lines()
+            .next_line()
+            .await?
+            .ok_or("a server failed to start; see the error above")?;
         println!("{ready_line}  (process {process})");
         servers.spawn(async move { (arguments, server.wait().await) });
     }
@@ -88,13 +109,18 @@ async fn start_cluster(hint: &str) -> Result<(), BoxError> {
 }
 
 /// Waits for all servers to exit, and prints how to restart one that was killed.
-async fn wait_for_exit(servers: &mut JoinSet<(String, std::io::Result<ExitStatus>)>) -> Result<(), BoxError> {
+async fn wait_for_exit(
+    servers: &mut JoinSet<(String, std::io::Result<ExitStatus>)>,
+) -> Result<(), BoxError> {
     while let Some(ended) = servers.join_next().await {
         let (arguments, status) = ended?;
         let status = status?;
         if !status.success() {
             println!("A server exited ({status}). To restart it, run in another terminal:");
-            println!("  cargo run -p headcount-examples --example {} -- {arguments}", env!("CARGO_CRATE_NAME"));
+            println!(
+                "  cargo run -p headcount-examples --example {} -- {arguments}",
+                env!("CARGO_CRATE_NAME")
+            );
         }
     }
     Ok(())
@@ -104,7 +130,8 @@ async fn wait_for_exit(servers: &mut JoinSet<(String, std::io::Result<ExitStatus
 pub(crate) async fn shutdown_signal() -> std::io::Result<()> {
     #[cfg(unix)]
     {
-        let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+        let mut terminate =
+            tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
         tokio::select! {
             interrupted = tokio::signal::ctrl_c() => interrupted,
             _ = terminate.recv() => Ok(()),

@@ -5,12 +5,13 @@
 //! - `game`: players on three servers, one of which may die
 //! - `hello`: two nodes share a set and a topic
 //! - `lobby`: who is online on each node, and what happens when a node crashes
-//! - `seats`: testing your own server against crashes and partitions; it needs `--features simulations`
+//! - `seats`: testing your own server against crashes and partitions; it needs
+//!   `--features simulations`
 //! - `who_is_here`: tracking who joins and leaves a room, across nodes
 //!
-//! Run one with `cargo run -p headcount-examples --example hello`. Most exit by themselves, and fail if their
-//! assertions do not hold. Arena, chat and game run until Ctrl-C; the `play` script in each of their folders tests
-//! them.
+//! Run one with `cargo run -p headcount-examples --example hello`. Most exit by themselves, and
+//! fail if their assertions do not hold. Arena, chat and game run until Ctrl-C; the `play` script
+//! in each of their folders tests them.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -54,10 +55,16 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// # Panics
 /// If the condition is still false after 30 seconds.
-pub async fn until(what: &str, condition: impl AsyncFn() -> Result<bool, Error>) -> Result<Duration, Error> {
+pub async fn until(
+    what: &str,
+    condition: impl AsyncFn() -> Result<bool, Error>,
+) -> Result<Duration, Error> {
     let started = Instant::now();
     while !condition().await? {
-        assert!(started.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting until {what}");
+        assert!(
+            started.elapsed() < TIMEOUT,
+            "timed out after {TIMEOUT:?} waiting until {what}"
+        );
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     Ok(started.elapsed())

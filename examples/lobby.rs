@@ -1,7 +1,8 @@
 //! Listing who is online on each node, and what happens when a node crashes.
 //!
-//! Each node writes its players as ephemeral entries. When a node crashes, its players disappear from every other node
-//! automatically, so the game needs no timer or cleanup job. Shared entries remain.
+//! Each node writes its players as ephemeral entries. When a node crashes, its players disappear
+//! from every other node automatically, so the game needs no timer or cleanup job. Shared entries
+//! remain.
 
 use std::error::Error;
 
@@ -11,30 +12,51 @@ use headcount_examples::until;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut nodes = start_cluster(["game-1", "game-2", "game-3"]).await?;
-    for (node, players) in nodes.iter().zip([["alice", "bob"], ["carol", "dave"], ["erin", "frank"]]) {
+    for (node, players) in
+        nodes
+            .iter()
+            .zip([["alice", "bob"], ["carol", "dave"], ["erin", "frank"]])
+    {
         let presence = node.presence();
         let owned = presence.owned();
         owned.sadd("online", players).await?;
-        owned.hset("players-of", node.me().node.as_str(), players.join(" ")).await?;
+        owned
+            .hset("players-of", node.me().node.as_str(), players.join(" "))
+            .await?;
         presence.incrby("logins", players.len() as i64).await?;
     }
 
     let watcher = nodes[0].presence();
     // This is each node's last write, so its earlier writes have arrived too.
-    until("all players are counted", async || Ok(watcher.get("logins").await?.as_deref() == Some(&b"6"[..]))).await?;
+    until("all players are counted", async || {
+        Ok(watcher.get("logins").await?.as_deref() == Some(&b"6"[..]))
+    })
+    .await?;
     print_online(&watcher).await?;
 
     println!("game-3 crashes");
     if let Some(third) = nodes.pop() {
         third.kill();
     }
-    let elapsed = until("erin and frank are gone", async || Ok(watcher.scard("online").await? == 4)).await?;
-    println!("after {:.1} s its players are no longer listed:", elapsed.as_secs_f64());
+    let elapsed = until("erin and frank are gone", async || {
+        Ok(watcher.scard("online").await? == 4)
+    })
+    .await?;
+    println!(
+        "after {:.1} s its players are no longer listed:",
+        elapsed.as_secs_f64()
+    );
     print_online(&watcher).await?;
 
-    assert!(watcher.sismember("online", "alice").await? && !watcher.sismember("online", "erin").await?);
+    assert!(
+        watcher.sismember("online", "alice").await? && !watcher.sismember("online", "erin").await?
+    );
     assert_eq!(watcher.hget("players-of", "game-3").await?, None);
-    assert_eq!(watcher.get("logins").await?.as_deref(), Some(&b"6"[..]), "shared data outlives the node that wrote it");
+    assert_eq!(
+        watcher.get("logins").await?.as_deref(),
+        Some(&b"6"[..]),
+        "shared data outlives the node that wrote it"
+    );
     println!("the login counter, which has no owner, is still 6");
 
     for node in nodes {
@@ -47,8 +69,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
 async fn start_cluster(names: [&str; 3]) -> Result<Vec<Node>, Box<dyn Error>> {
     let mut nodes: Vec<Node> = Vec::new();
     for name in names {
-        let seeds: Vec<String> = nodes.iter().map(|node| node.me().addr.to_string()).collect();
-        let node = Node::builder(name).listen("127.0.0.1:0").seeds(seeds).start().await?;
+        let seeds: Vec<String> = nodes
+            .iter()
+            .map(|node| node.me().addr.to_string())
+            .collect();
+        let node = Node::builder(name)
+            .listen("127.0.0.1:0")
+            .seeds(seeds)
+            .start()
+            .await?;
         node.ready().await?;
         nodes.push(node);
     }
@@ -60,7 +89,11 @@ async fn print_online(presence: &ClusterPresence) -> Result<(), headcount::Error
     let mut players = presence.hgetall("players-of").await?;
     players.sort();
     for (node, players) in players {
-        println!("  {}: {}", String::from_utf8_lossy(&node), String::from_utf8_lossy(&players));
+        println!(
+            "  {}: {}",
+            String::from_utf8_lossy(&node),
+            String::from_utf8_lossy(&players)
+        );
     }
     println!("  {} online", presence.scard("online").await?);
     Ok(())

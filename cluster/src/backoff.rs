@@ -1,8 +1,8 @@
 //! Exponential backoff with jitter.
 //!
-//! Each delay is chosen at random from the upper half of a span that doubles up to a maximum. The jitter keeps nodes
-//! that lost the same peer at the same time from reconnecting simultaneously. The lower bound prevents an immediate
-//! retry.
+//! Each delay is chosen at random from the upper half of a span that doubles up to a maximum. The
+//! jitter keeps nodes that lost the same peer at the same time from reconnecting simultaneously.
+//! The lower bound prevents an immediate retry.
 
 use std::time::Duration;
 
@@ -19,7 +19,11 @@ pub struct Backoff {
 impl Backoff {
     /// Creates a backoff whose span starts at `min` and doubles up to `max`.
     pub const fn new(min: Duration, max: Duration) -> Self {
-        Self { min, max, next: min }
+        Self {
+            min,
+            max,
+            next: min,
+        }
     }
 
     /// Returns the next delay.
@@ -54,7 +58,10 @@ mod tests {
         let mut backoff = Backoff::new(ms(100), ms(1_000));
         for span in [100, 200, 400, 800, 1_000, 1_000] {
             let wait = backoff.next_delay(&mut rng);
-            assert!(wait >= ms(span / 2) && wait < ms(span), "{wait:?} of {span} ms");
+            assert!(
+                wait >= ms(span / 2) && wait < ms(span),
+                "{wait:?} of {span} ms"
+            );
         }
         backoff.reset();
         assert!(backoff.next_delay(&mut rng) < ms(100));

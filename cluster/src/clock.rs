@@ -1,10 +1,11 @@
 //! Wall clocks, and the hybrid logical clock (HLC) that orders writes across nodes.
 //!
-//! An HLC timestamp has 48 bits of milliseconds and a 16-bit counter, so it sorts as one `u64` and approximates wall
-//! time. The clock never goes backwards and is ahead of every timestamp it has issued or accepted. It does not follow a
-//! peer that is more than [`HlcClock::max_skew_ms`] ahead, so one faulty clock cannot advance the whole cluster's. HLC
-//! timestamps only order writes: expiry uses wall time, which a peer's timestamps cannot advance. Cores never read a
-//! clock. Shells pass the time in, so that a simulation can control it.
+//! An HLC timestamp has 48 bits of milliseconds and a 16-bit counter, so it sorts as one `u64` and
+//! approximates wall time. The clock never goes backwards and is ahead of every timestamp it has
+//! issued or accepted. It does not follow a peer that is more than [`HlcClock::max_skew_ms`] ahead,
+//! so one faulty clock cannot advance the whole cluster's. HLC timestamps only order writes: expiry
+//! uses wall time, which a peer's timestamps cannot advance. Cores never read a clock. Shells pass
+//! the time in, so that a simulation can control it.
 
 use std::fmt;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -16,11 +17,14 @@ use serde::{Deserialize, Serialize};
 /// The number of timestamp bits that count events within a millisecond.
 const COUNTER_BITS: u32 = 16;
 
-/// The largest step of a machine's wall clock that a [`ClusterClock`] passes on before its next correction.
+/// The largest step of a machine's wall clock that a [`ClusterClock`] passes on before its next
+/// correction.
 const MAX_STEP_MS: u64 = 1_000;
 
 /// Milliseconds since the Unix epoch, according to one machine's wall clock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub struct WallMs(pub u64);
 
 impl WallMs {
@@ -41,7 +45,8 @@ pub trait WallClock: Send + Sync + fmt::Debug + 'static {
     /// Returns the current time.
     fn now(&self) -> WallMs;
 
-    /// Returns the monotonic time since an arbitrary fixed point, or `None` if there is no monotonic clock.
+    /// Returns the monotonic time since an arbitrary fixed point, or `None` if there is no
+    /// monotonic clock.
     fn monotonic(&self) -> Option<Duration> {
         None
     }
@@ -52,12 +57,15 @@ pub trait WallClock: Send + Sync + fmt::Debug + 'static {
 pub struct SystemClock;
 
 impl WallClock for SystemClock {
-    /// Reads the coarse clock, which lags by at most a few milliseconds. Every write reads the time, and the exact
-    /// clock costs 30 ns, a quarter of the fastest write.
+    /// Reads the coarse clock, which lags by at most a few milliseconds. Every write reads the
+    /// time, and the exact clock costs 30 ns, a quarter of the fastest write.
     #[cfg(target_os = "linux")]
     fn now(&self) -> WallMs {
         let since = rustix::time::clock_gettime(rustix::time::ClockId::RealtimeCoarse);
-        WallMs(u64::try_from(since.tv_sec).unwrap_or_default() * 1000 + since.tv_nsec as u64 / 1_000_000)
+        WallMs(
+            u64::try_from(since.tv_sec).unwrap_or_default() * 1000
+                + since.tv_nsec as u64 / 1_000_000,
+        )
     }
 
     #[cfg(not(target_os = "linux"))]
@@ -70,7 +78,8 @@ impl WallClock for SystemClock {
     }
 }
 
-/// The operating system's wall clock to the millisecond, for a node whose clients give deadlines in milliseconds.
+/// The operating system's wall clock to the millisecond, for a node whose clients give deadlines in
+/// milliseconds.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ExactClock;
 
@@ -78,47 +87,61 @@ impl WallClock for ExactClock {
     #[allow(clippy::disallowed_methods)] // the one place that reads the wall clock
     fn now(&self) -> WallMs {
         use std::time::{SystemTime, UNIX_EPOCH};
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
         WallMs(since.as_millis() as u64)
     }
 
     /// Includes time spent suspended, so that a home node's lease also expires during a suspension.
     #[cfg(target_os = "linux")]
     fn monotonic(&self) -> Option<Duration> {
-        rustix::time::clock_gettime(rustix::time::ClockId::Boottime).try_into().ok()
+        rustix::time::clock_gettime(rustix::time::ClockId::Boottime)
+            .try_into()
+            .ok()
     }
 
     #[cfg(not(target_os = "linux"))]
     #[allow(clippy::disallowed_methods)] // simulations bring their own clock
     fn monotonic(&self) -> Option<Duration> {
-        static FIRST: std::sync::LazyLock<std::time::Instant> = std::sync::LazyLock::new(std::time::Instant::now);
+        static FIRST: std::sync::LazyLock<std::time::Instant> =
+            std::sync::LazyLock::new(std::time::Instant::now);
         Some(FIRST.elapsed())
     }
 }
 
 /// A machine's wall clock, corrected to the cluster's time.
 ///
-/// The correction is renewed once in a gossip round. When the machine's clock is stepped in between, this clock
-/// continues by the monotonic one, because a single reading that is hours ahead would expire keys on all nodes.
+/// The correction is renewed once in a gossip round. When the machine's clock is stepped in
+/// between, this clock continues by the monotonic one, because a single reading that is hours ahead
+/// would expire keys on all nodes.
 #[derive(Debug)]
 pub struct ClusterClock {
     machine: Arc<dyn WallClock>,
     correction_ms: AtomicI64,
-    /// The anchor's time. A reading shortly after it is plausible, and needs neither the lock nor the monotonic clock.
+    /// The anchor's time. A reading shortly after it is plausible, and needs neither the lock nor
+    /// the monotonic clock.
     anchor_ms: AtomicU64,
     anchor: Mutex<Anchor>,
 }
 
-/// A corrected time that is known to be free of steps, and the monotonic clock's reading at that moment.
+/// A corrected time that is known to be free of steps, and the monotonic clock's reading at that
+/// moment.
 type Anchor = Option<(WallMs, Duration)>;
 
 impl ClusterClock {
     /// Wraps the machine's clock, initially without a correction.
     pub fn new(machine: Arc<dyn WallClock>) -> Self {
-        Self { machine, correction_ms: AtomicI64::new(0), anchor_ms: AtomicU64::new(0), anchor: Mutex::new(None) }
+        Self {
+            machine,
+            correction_ms: AtomicI64::new(0),
+            anchor_ms: AtomicU64::new(0),
+            anchor: Mutex::new(None),
+        }
     }
 
-    /// Sets the offset from the machine's current clock, in milliseconds. It replaces the previous correction.
+    /// Sets the offset from the machine's current clock, in milliseconds. It replaces the previous
+    /// correction.
     pub fn set_correction(&self, by_ms: i64) {
         let mut anchor = self.lock_anchor();
         self.correction_ms.store(by_ms, Ordering::Relaxed);
@@ -126,10 +149,16 @@ impl ClusterClock {
     }
 
     fn corrected(&self) -> WallMs {
-        WallMs(self.machine.now().0.saturating_add_signed(self.correction_ms.load(Ordering::Relaxed)))
+        WallMs(
+            self.machine
+                .now()
+                .0
+                .saturating_add_signed(self.correction_ms.load(Ordering::Relaxed)),
+        )
     }
 
-    /// The slow path for a reading far from the anchor: either the clock was stepped or the anchor is old.
+    /// The slow path for a reading far from the anchor: either the clock was stepped or the anchor
+    /// is old.
     #[cold]
     fn now_slow(&self) -> WallMs {
         let mut anchor = self.lock_anchor();
@@ -158,7 +187,8 @@ impl ClusterClock {
 impl WallClock for ClusterClock {
     fn now(&self) -> WallMs {
         let time = self.corrected();
-        let is_plausible = time.0.wrapping_sub(self.anchor_ms.load(Ordering::Relaxed)) <= MAX_STEP_MS;
+        let is_plausible =
+            time.0.wrapping_sub(self.anchor_ms.load(Ordering::Relaxed)) <= MAX_STEP_MS;
         if is_plausible { time } else { self.now_slow() }
     }
 }
@@ -184,8 +214,11 @@ pub enum ClockStatus {
     Compared = 2,
 }
 
-/// A hybrid logical clock timestamp. A write has a higher timestamp than every write that causally precedes it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+/// A hybrid logical clock timestamp. A write has a higher timestamp than every write that causally
+/// precedes it.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub struct Hlc(pub u64);
 
 impl Hlc {
@@ -210,7 +243,10 @@ pub struct HlcClock {
 impl HlcClock {
     /// A clock that follows peers at most `max_skew_ms` ahead of the local wall clock.
     pub fn new(max_skew_ms: u64) -> Self {
-        Self { last: Hlc::default(), max_skew_ms }
+        Self {
+            last: Hlc::default(),
+            max_skew_ms,
+        }
     }
 
     /// How far ahead a peer may be and still be followed, in milliseconds.
@@ -232,8 +268,8 @@ impl HlcClock {
     /// Advances the clock to at least a peer's timestamp.
     ///
     /// # Errors
-    /// [`ClockAhead`] if the timestamp is ahead by more than the maximum skew. The clock then advances only to that
-    /// bound.
+    /// [`ClockAhead`] if the timestamp is ahead by more than the maximum skew. The clock then
+    /// advances only to that bound.
     pub fn observe(&mut self, stamp: Hlc, now: WallMs) -> Result<(), ClockAhead> {
         let bound = now.plus_ms(self.max_skew_ms);
         let ahead_ms = stamp.wall().since_ms(now);
@@ -249,8 +285,8 @@ impl HlcClock {
 /// A peer's clock is too far ahead to be followed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a peer's clock is {ahead_ms} ms ahead of this node's; the peer's timestamps are kept, but this node's clock does \
-     not follow them"
+    "a peer's clock is {ahead_ms} ms ahead of this node's; the peer's timestamps are kept, but \
+     this node's clock does not follow them"
 )]
 pub struct ClockAhead {
     /// How far the peer is ahead, in milliseconds.
@@ -290,7 +326,11 @@ mod tests {
             *machine.0.lock().unwrap() = (wall, monotonic);
             assert_eq!(clock.now(), WallMs(expected));
             clock.set_correction(0);
-            assert_eq!(clock.now(), WallMs(wall), "a new correction accepts the step");
+            assert_eq!(
+                clock.now(),
+                WallMs(wall),
+                "a new correction accepts the step"
+            );
         }
     }
 
@@ -305,7 +345,9 @@ mod tests {
     #[test]
     fn the_next_timestamp_exceeds_an_observed_one() {
         let mut clock = HlcClock::new(1_000);
-        clock.observe(Hlc::from_wall(WallMs(5_500)), WallMs(5_000)).unwrap();
+        clock
+            .observe(Hlc::from_wall(WallMs(5_500)), WallMs(5_000))
+            .unwrap();
         assert!(clock.tick(WallMs(5_000)) > Hlc::from_wall(WallMs(5_500)));
     }
 

@@ -1,8 +1,9 @@
 //! The cluster handle, which connects the sockets, gossip and the protocol core.
 //!
-//! `start` binds the sockets and lets the core join. After that, one loop feeds gossip and time to the core, and small
-//! tasks serve each connection. All of them run on the calling thread. Dropping the [`Cluster`] aborts them without
-//! notifying peers, like a crash; [`Cluster::leave`] leaves gracefully.
+//! `start` binds the sockets and lets the core join. After that, one loop feeds gossip and time to
+//! the core, and small tasks serve each connection. All of them run on the calling thread. Dropping
+//! the [`Cluster`] aborts them without notifying peers, like a crash; [`Cluster::leave`] leaves
+//! gracefully.
 
 use std::fmt;
 use std::future::pending;
@@ -32,7 +33,8 @@ use crate::net::hub::Hub;
 use crate::net::{Datagrams, Listener, World, listener};
 use crate::ports;
 
-/// Attempts to find a port that is free for both TCP and UDP, when the operating system chooses the port.
+/// Attempts to find a port that is free for both TCP and UDP, when the operating system chooses the
+/// port.
 const PORT_ATTEMPTS: usize = 16;
 
 /// How long gossip may take to release its socket after it is stopped.
@@ -44,9 +46,9 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Binds the sockets, contacts the seeds and joins the cluster. Returns after the first round of seed probes,
-    /// whether or not a seed answered, unless the result is an error or `require_join` is set. Later progress is
-    /// reported by events.
+    /// Binds the sockets, contacts the seeds and joins the cluster. Returns after the first round
+    /// of seed probes, whether or not a seed answered, unless the result is an error or
+    /// `require_join` is set. Later progress is reported by events.
     ///
     /// # Errors
     /// [`StartError`]; nothing is left running.
@@ -60,8 +62,8 @@ impl Cluster {
         Self::join(Self::bind(config, world, |_| ()).await?).await
     }
 
-    /// The first half of [`start`](Self::start), for a caller that needs the node's name before peers learn of it. From
-    /// a port range, it binds the free port with the lowest `rank`.
+    /// The first half of [`start`](Self::start), for a caller that needs the node's name before
+    /// peers learn of it. From a port range, it binds the free port with the lowest `rank`.
     pub async fn bind<R: Ord>(
         mut config: ClusterConfig,
         world: World,
@@ -70,19 +72,33 @@ impl Cluster {
         config.validate()?;
         let world = world.encrypted(config.keyring.as_ref(), &config.cluster);
         let (listener, datagrams) = bind(&config, &world, rank).await?;
-        let bound = listener.local_addr().map_err(|source| StartError::bind("TCP", config.listen, source))?;
+        let bound = listener
+            .local_addr()
+            .map_err(|source| StartError::bind("TCP", config.listen, source))?;
         config.apply_bound_addr(bound);
-        Ok(BoundNode { config, world, sockets: (listener, datagrams) })
+        Ok(BoundNode {
+            config,
+            world,
+            sockets: (listener, datagrams),
+        })
     }
 
     /// The second half of [`start`](Self::start).
-    pub async fn join(bound: BoundNode) -> Result<(Self, mpsc::Receiver<ClusterEvent>), StartError> {
-        let BoundNode { config, world, sockets: (listener, datagrams) } = bound;
+    pub async fn join(
+        bound: BoundNode,
+    ) -> Result<(Self, mpsc::Receiver<ClusterEvent>), StartError> {
+        let BoundNode {
+            config,
+            world,
+            sockets: (listener, datagrams),
+        } = bound;
         let (events, receiver) = EventSender::new();
         let (started_tx, started) = oneshot::channel();
         // From here on an early return drops the cluster, and with it every task.
         let (to_links, fallback) = Gossip::fallback_channel();
-        let cluster = Self { hub: Rc::new(Hub::new(config, world, events, started_tx, to_links)) };
+        let cluster = Self {
+            hub: Rc::new(Hub::new(config, world, events, started_tx, to_links)),
+        };
         let hub = &cluster.hub;
         hub.spawn(forward_tcp_fallback(Rc::clone(hub), fallback));
         let pumping = Rc::clone(hub);
@@ -90,7 +106,9 @@ impl Cluster {
         hub.spawn(listener::run(Rc::clone(hub), listener));
         hub.drive(|core, _| core.start());
         hub.spawn(run_main_loop(Rc::clone(hub), datagrams));
-        started.await.unwrap_or_else(|_| Err(StartError::Gossip("its task has ended".to_owned())))?;
+        started
+            .await
+            .unwrap_or_else(|_| Err(StartError::Gossip("its task has ended".to_owned())))?;
         let me = hub.me();
         info!(node = %me.node, addr = %me.addr, incarnation = %me.incarnation, cluster = hub.config.cluster,
             "node {} is listening on {}", me.node, hub.config.listen);
@@ -108,16 +126,28 @@ impl Cluster {
 
     /// The other members that are not Gone, sorted by name.
     pub fn members(&self) -> Vec<(Member, MemberState)> {
-        self.hub.read(|core| core.members().map(|(member, state)| (member.clone(), state)).collect())
+        self.hub.read(|core| {
+            core.members()
+                .map(|(member, state)| (member.clone(), state))
+                .collect()
+        })
     }
 
     /// Returns the details of the other members that are not Gone, sorted by name.
     pub fn details(&self) -> Vec<MemberDetails> {
-        let udp_blocked = self.hub.datagram_counters.udp_blocked.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        self.hub.read(|core| core.details(self.hub.now(), &udp_blocked))
+        let udp_blocked = self
+            .hub
+            .datagram_counters
+            .udp_blocked
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
+        self.hub
+            .read(|core| core.details(self.hub.now(), &udp_blocked))
     }
 
-    /// Returns the remembered Gone origins, oldest first. There are at most [`MAX_FENCED`](crate::limits::MAX_FENCED).
+    /// Returns the remembered Gone origins, oldest first. There are at most
+    /// [`MAX_FENCED`](crate::limits::MAX_FENCED).
     pub fn gone(&self) -> Vec<Origin> {
         self.hub.read(|core| core.gone().collect())
     }
@@ -127,12 +157,14 @@ impl Cluster {
         self.hub.read(|core| core.links().cloned().collect())
     }
 
-    /// Starts accepting clients and returns a channel of new ones. Dropping the receiver stops accepting them.
+    /// Starts accepting clients and returns a channel of new ones. Dropping the receiver stops
+    /// accepting them.
     pub fn clients(&self) -> mpsc::UnboundedReceiver<Client> {
         self.hub.admission.open()
     }
 
-    /// Sets whether only operators are admitted, so that other clients connect to a node that is ready.
+    /// Sets whether only operators are admitted, so that other clients connect to a node that is
+    /// ready.
     pub fn admit_only_operators(&self, only: bool) {
         self.hub.admission.only_operators.set(only);
     }
@@ -142,8 +174,8 @@ impl Cluster {
         Arc::clone(&self.hub.clock) as _
     }
 
-    /// Records that the layer above has started to rely on this node's clock without a peer to compare with. A node
-    /// that joins later adopts this node's time.
+    /// Records that the layer above has started to rely on this node's clock without a peer to
+    /// compare with. A node that joins later adopts this node's time.
     pub fn trust_clock(&self) {
         self.hub.drive(|core, _| core.trust_clock());
     }
@@ -153,15 +185,16 @@ impl Cluster {
         self.hub.stats()
     }
 
-    /// Marks an origin as Gone because a peer reported it. The origin is never readmitted, and is notified if it turns
-    /// out to be alive.
+    /// Marks an origin as Gone because a peer reported it. The origin is never readmitted, and is
+    /// notified if it turns out to be alive.
     pub fn declare_gone(&self, origin: Origin, reason: GoneReason) {
-        self.hub.drive(|core, now| core.declare_gone(now, origin, reason));
+        self.hub
+            .drive(|core, now| core.declare_gone(now, origin, reason));
     }
 
-    /// Leaves gracefully: flushes the links, sends a leave frame and waits for each peer to acknowledge it.
-    /// Everything stops when they have, or at the deadline. No more events are emitted, so the caller need not drain
-    /// them.
+    /// Leaves gracefully: flushes the links, sends a leave frame and waits for each peer to
+    /// acknowledge it. Everything stops when they have, or at the deadline. No more events are
+    /// emitted, so the caller need not drain them.
     pub async fn leave(self, deadline: Duration) -> LeaveOutcome {
         let hub = &self.hub;
         hub.events.mute();
@@ -208,14 +241,20 @@ pub struct BoundNode {
 
 impl fmt::Debug for BoundNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Bound").field("node", &self.config.node).finish_non_exhaustive()
+        f.debug_struct("Bound")
+            .field("node", &self.config.node)
+            .finish_non_exhaustive()
     }
 }
 
 type Sockets = (Box<dyn Listener>, Arc<dyn Datagrams>);
 
 /// Binds the first free port of the range, ordered by rank and then by number.
-async fn bind<R: Ord>(config: &ClusterConfig, world: &World, rank: impl Fn(u16) -> R) -> Result<Sockets, StartError> {
+async fn bind<R: Ord>(
+    config: &ClusterConfig,
+    world: &World,
+    rank: impl Fn(u16) -> R,
+) -> Result<Sockets, StartError> {
     let mut range: Vec<_> = ports::addrs(config.listen, config.spare_ports).collect();
     range.sort_by_cached_key(|listen| rank(listen.port()));
     for listen in range {
@@ -224,17 +263,23 @@ async fn bind<R: Ord>(config: &ClusterConfig, world: &World, rank: impl Fn(u16) 
             bound => return bound,
         }
     }
-    Err(StartError::NoFreePort { first: config.listen, last: config.listen.port() + config.spare_ports })
+    Err(StartError::NoFreePort {
+        first: config.listen,
+        last: config.listen.port() + config.spare_ports,
+    })
 }
 
-/// Binds TCP and UDP on one port. If the operating system chose a TCP port that is taken for UDP, tries another.
+/// Binds TCP and UDP on one port. If the operating system chose a TCP port that is taken for UDP,
+/// tries another.
 async fn bind_at(listen: SocketAddr, world: &World) -> Result<Sockets, StartError> {
     let mut attempts = PORT_ATTEMPTS;
     loop {
         attempts -= 1;
         let tcp = world.network.bind_tcp(listen).await;
         let tcp = tcp.map_err(|source| StartError::bind("TCP", listen, source))?;
-        let addr = tcp.local_addr().map_err(|source| StartError::bind("TCP", listen, source))?;
+        let addr = tcp
+            .local_addr()
+            .map_err(|source| StartError::bind("TCP", listen, source))?;
         match world.network.bind_udp(addr).await {
             Ok(udp) => return Ok((tcp, udp)),
             Err(_) if listen.port() == 0 && attempts > 0 => {}
@@ -245,9 +290,20 @@ async fn bind_at(listen: SocketAddr, world: &World) -> Result<Sockets, StartErro
 
 /// Forwards gossip messages over links (the TCP fallback) until the node stops.
 async fn forward_tcp_fallback(hub: Rc<Hub>, mut fallback: mpsc::Receiver<FallbackMessage>) {
-    while let Some(FallbackMessage { peer_addr, message, is_udp_blocked }) = fallback.recv().await {
-        if hub.drive(|core, _| core.gossip_over_link(peer_addr, message, is_udp_blocked)) && is_udp_blocked {
-            hub.datagram_counters.udp_blocked.lock().unwrap_or_else(PoisonError::into_inner).insert(peer_addr);
+    while let Some(FallbackMessage {
+        peer_addr,
+        message,
+        is_udp_blocked,
+    }) = fallback.recv().await
+    {
+        if hub.drive(|core, _| core.gossip_over_link(peer_addr, message, is_udp_blocked))
+            && is_udp_blocked
+        {
+            hub.datagram_counters
+                .udp_blocked
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(peer_addr);
         }
     }
 }
@@ -297,16 +353,22 @@ async fn next_live_set(live: &mut Option<LiveWatch>) -> Vec<crate::core::members
 
 async fn start_gossip(hub: &Hub, datagrams: &Arc<dyn Datagrams>) -> Result<LiveWatch, String> {
     let counters = Arc::clone(&hub.datagram_counters);
-    let gossip = Gossip::start(&hub.config, &hub.me(), Arc::clone(datagrams), counters, hub.to_links.clone())
-        .await
-        .map_err(|error| error.to_string())?;
+    let gossip = Gossip::start(
+        &hub.config,
+        &hub.me(),
+        Arc::clone(datagrams),
+        counters,
+        hub.to_links.clone(),
+    )
+    .await
+    .map_err(|error| error.to_string())?;
     let live = gossip.watch().await;
     hub.set_gossip(Some(gossip));
     Ok(live)
 }
 
-/// Counts the known incarnations and detects a failed gossip task. Warns when the count reaches `WARN_INCARNATIONS`,
-/// and returns whether it is at or above that threshold.
+/// Counts the known incarnations and detects a failed gossip task. Warns when the count reaches
+/// `WARN_INCARNATIONS`, and returns whether it is at or above that threshold.
 async fn supervise_gossip(hub: &Rc<Hub>, was_near_limit: bool) -> bool {
     let Some(gossip) = hub.gossip() else {
         return was_near_limit;

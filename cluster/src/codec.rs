@@ -1,9 +1,10 @@
 //! Binary serialization. This is the only module that uses bincode.
 //!
-//! A message is one version byte followed by the value, encoded with bincode's variable-length integers. Decoding
-//! accepts untrusted input: it never panics, and allocations are bounded in advance, in proportion to the input length.
-//! Trailing bytes are an error, so that a message is unambiguous. bincode is unmaintained (RUSTSEC-2025-0141);
-//! replacing it means replacing this file and raising the version.
+//! A message is one version byte followed by the value, encoded with bincode's variable-length
+//! integers. Decoding accepts untrusted input: it never panics, and allocations are bounded in
+//! advance, in proportion to the input length. Trailing bytes are an error, so that a message is
+//! unambiguous. bincode is unmaintained (RUSTSEC-2025-0141); replacing it means replacing this file
+//! and raising the version.
 
 use bincode::config::{Config, Configuration, Limit, LittleEndian, Varint};
 use serde::de::DeserializeOwned;
@@ -26,17 +27,21 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
 
 /// Encodes a value of a user-defined type, for [`decode_user`].
 ///
-/// Integers have a fixed width. With variable-length integers, a reader that expects a `u64` would decode the literal
-/// `4`, an `i32`, as 8. With fixed widths it gets an error.
+/// Integers have a fixed width. With variable-length integers, a reader that expects a `u64` would
+/// decode the literal `4`, an `i32`, as 8. With fixed widths it gets an error.
 ///
 /// # Errors
-/// [`CodecError::Unencodable`] if the value's `Serialize` fails or requires a self-describing format.
+/// [`CodecError::Unencodable`] if the value's `Serialize` fails or requires a self-describing
+/// format.
 pub fn encode_user<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
     let mut buffer = Vec::with_capacity(64);
     buffer.push(CODEC_VERSION);
     let config = bincode::config::standard().with_fixed_int_encoding();
-    bincode::serde::encode_into_std_write(value, &mut buffer, config)
-        .map_err(|error| CodecError::Unencodable { reason: error.to_string() })?;
+    bincode::serde::encode_into_std_write(value, &mut buffer, config).map_err(|error| {
+        CodecError::Unencodable {
+            reason: error.to_string(),
+        }
+    })?;
     Ok(buffer)
 }
 
@@ -49,7 +54,8 @@ pub fn encode_into<T: Serialize + ?Sized>(value: &T, buffer: &mut Vec<u8>) {
     append(value, buffer);
 }
 
-/// Appends a value's encoding to `buffer` without a version byte, for values inside a message that has one.
+/// Appends a value's encoding to `buffer` without a version byte, for values inside a message that
+/// has one.
 ///
 /// # Panics
 /// As [`encode_into`].
@@ -58,27 +64,36 @@ pub fn append<T: Serialize + ?Sized>(value: &T, buffer: &mut Vec<u8>) {
         .expect("serialising our wire types into a growable buffer cannot fail");
 }
 
-/// Decodes a value written by [`append`] from the front of `input`, and advances `input`. The value may borrow from it.
+/// Decodes a value written by [`append`] from the front of `input`, and advances `input`. The value
+/// may borrow from it.
 ///
 /// # Errors
-/// [`CodecError::Malformed`], or [`CodecError::TooLong`] if the input exceeds the size limit. `input` is then
-/// unchanged.
+/// [`CodecError::Malformed`], or [`CodecError::TooLong`] if the input exceeds the size limit.
+/// `input` is then unchanged.
 pub fn decode_next<'a, T: Deserialize<'a>>(input: &mut &'a [u8]) -> Result<T, CodecError> {
     if input.len() > MAX_MESSAGE_BYTES {
         return Err(CodecError::TooLong { bytes: input.len() });
     }
     let config = config_with_limit::<MAX_DECODED_BYTES>();
-    let (value, read) = bincode::serde::borrow_decode_from_slice(input, config)
-        .map_err(|error| CodecError::Malformed { reason: error.to_string() })?;
+    let (value, read) =
+        bincode::serde::borrow_decode_from_slice(input, config).map_err(|error| {
+            CodecError::Malformed {
+                reason: error.to_string(),
+            }
+        })?;
     *input = &input[read..];
     Ok(value)
 }
 
-/// Decodes a value written by [`encode`] from the front of `input`, and advances `input`. Other data may follow.
+/// Decodes a value written by [`encode`] from the front of `input`, and advances `input`. Other
+/// data may follow.
 ///
 /// # Errors
-/// As [`decode_next`], and [`CodecError::Version`], [`CodecError::Empty`]; `input` is then unchanged.
-pub fn decode_next_versioned<'a, T: Deserialize<'a>>(input: &mut &'a [u8]) -> Result<T, CodecError> {
+/// As [`decode_next`], and [`CodecError::Version`], [`CodecError::Empty`]; `input` is then
+/// unchanged.
+pub fn decode_next_versioned<'a, T: Deserialize<'a>>(
+    input: &mut &'a [u8],
+) -> Result<T, CodecError> {
     let (&version, mut body) = input.split_first().ok_or(CodecError::Empty)?;
     if version != CODEC_VERSION {
         return Err(CodecError::Version { found: version });
@@ -91,7 +106,8 @@ pub fn decode_next_versioned<'a, T: Deserialize<'a>>(input: &mut &'a [u8]) -> Re
 /// Decodes a value that fills `bytes` exactly.
 ///
 /// # Errors
-/// [`CodecError`] for anything that [`encode`] of the same version did not write; nothing is kept of it.
+/// [`CodecError`] for anything that [`encode`] of the same version did not write; nothing is kept
+/// of it.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_bounded(
         bytes,
@@ -104,8 +120,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 /// Decodes a value of a user-defined type that fills `bytes` exactly.
 ///
 /// # Errors
-/// [`CodecError`] for anything that [`encode_user`] of the same version did not write, and for most values of
-/// another type.
+/// [`CodecError`] for anything that [`encode_user`] of the same version did not write, and for most
+/// values of another type.
 pub fn decode_user<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_bounded(
         bytes,
@@ -115,7 +131,8 @@ pub fn decode_user<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     )
 }
 
-/// The first size tier, in bytes. Decoding an input up to this length may allocate 16 times this limit.
+/// The first size tier, in bytes. Decoding an input up to this length may allocate 16 times this
+/// limit.
 const SMALL_INPUT_BYTES: usize = 4 << 10;
 
 /// The second size tier, in bytes, with the same factor.
@@ -141,9 +158,13 @@ fn decode_bounded<T: DeserializeOwned>(
     } else {
         bincode::serde::decode_from_slice(body, large)
     };
-    let (value, read) = decoded.map_err(|error| CodecError::Malformed { reason: error.to_string() })?;
+    let (value, read) = decoded.map_err(|error| CodecError::Malformed {
+        reason: error.to_string(),
+    })?;
     if read != body.len() {
-        return Err(CodecError::Trailing { bytes: body.len() - read });
+        return Err(CodecError::Trailing {
+            bytes: body.len() - read,
+        });
     }
     Ok(value)
 }
@@ -194,7 +215,9 @@ pub enum CodecError {
 impl CodecError {
     /// Creates the error for a value that decodes correctly but is semantically invalid.
     pub fn malformed(reason: &str) -> Self {
-        Self::Malformed { reason: reason.to_owned() }
+        Self::Malformed {
+            reason: reason.to_owned(),
+        }
     }
 }
 
@@ -214,7 +237,10 @@ mod tests {
     fn values_round_trip() {
         for sample in [
             Sample::Numbers(vec![0, 250, 251, u64::MAX]),
-            Sample::Text { name: "lobby".into(), body: vec![1; 10_000] },
+            Sample::Text {
+                name: "lobby".into(),
+                body: vec![1; 10_000],
+            },
             Sample::Nothing,
         ] {
             assert_eq!(decode::<Sample>(&encode(&sample)).unwrap(), sample);
@@ -226,19 +252,34 @@ mod tests {
         let four = encode_user(&4).unwrap();
         assert_eq!(decode_user::<i32>(&four), Ok(4));
         assert_eq!(decode_user::<u32>(&four), Ok(4));
-        assert!(matches!(decode_user::<u64>(&four), Err(CodecError::Malformed { .. })));
-        assert_eq!(decode_user::<u8>(&four), Err(CodecError::Trailing { bytes: 3 }));
+        assert!(matches!(
+            decode_user::<u64>(&four),
+            Err(CodecError::Malformed { .. })
+        ));
+        assert_eq!(
+            decode_user::<u8>(&four),
+            Err(CodecError::Trailing { bytes: 3 })
+        );
         let many = vec![Sample::Numbers(vec![7; 1_000]); 300];
-        assert_eq!(decode_user::<Vec<Sample>>(&encode_user(&many).unwrap()), Ok(many));
+        assert_eq!(
+            decode_user::<Vec<Sample>>(&encode_user(&many).unwrap()),
+            Ok(many)
+        );
     }
 
     #[test]
     fn another_version_and_trailing_bytes_have_specific_errors() {
         let mut bytes = encode(&Sample::Nothing);
         bytes.push(9);
-        assert_eq!(decode::<Sample>(&bytes), Err(CodecError::Trailing { bytes: 1 }));
+        assert_eq!(
+            decode::<Sample>(&bytes),
+            Err(CodecError::Trailing { bytes: 1 })
+        );
         bytes[0] = 7;
-        assert_eq!(decode::<Sample>(&bytes), Err(CodecError::Version { found: 7 }));
+        assert_eq!(
+            decode::<Sample>(&bytes),
+            Err(CodecError::Version { found: 7 })
+        );
         assert_eq!(decode::<Sample>(&[]), Err(CodecError::Empty));
     }
 
@@ -248,15 +289,24 @@ mod tests {
         assert_eq!(fits.len(), MAX_MESSAGE_BYTES);
         assert!(decode::<Vec<u8>>(&fits).is_ok());
         let over = encode(&vec![7_u8; MAX_MESSAGE_BYTES - 5]);
-        assert!(matches!(decode::<Vec<u8>>(&over), Err(CodecError::TooLong { .. })));
+        assert!(matches!(
+            decode::<Vec<u8>>(&over),
+            Err(CodecError::TooLong { .. })
+        ));
     }
 
     #[test]
     fn a_claimed_length_beyond_the_input_is_refused() {
         let mut bytes = vec![CODEC_VERSION, 253];
         bytes.extend(u64::MAX.to_le_bytes());
-        assert!(matches!(decode::<Vec<u8>>(&bytes), Err(CodecError::Malformed { .. })));
-        assert!(matches!(decode::<String>(&bytes), Err(CodecError::Malformed { .. })));
+        assert!(matches!(
+            decode::<Vec<u8>>(&bytes),
+            Err(CodecError::Malformed { .. })
+        ));
+        assert!(matches!(
+            decode::<String>(&bytes),
+            Err(CodecError::Malformed { .. })
+        ));
     }
 
     proptest! {

@@ -1,9 +1,10 @@
 //! Cluster configuration and its validation.
 //!
-//! Each field documents its unit, its valid range and the meaning of zero. [`ClusterConfig::validate`] rejects invalid
-//! settings and reports the field, the given value and the allowed values. The failure detector's defaults were
-//! measured: with gossip every 200 ms they detect a crash in 2 to 4 s, and gave no false positive in a day of running
-//! node pairs under 10 % packet loss.
+//! Each field documents its unit, its valid range and the meaning of zero.
+//! [`ClusterConfig::validate`] rejects invalid settings and reports the field, the given value and
+//! the allowed values. The failure detector's defaults were measured: with gossip every 200 ms they
+//! detect a crash in 2 to 4 s, and gave no false positive in a day of running node pairs under 10 %
+//! packet loss.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,8 +15,9 @@ use std::time::Duration;
 use crate::id::{MAX_NODE_ID_BYTES, NodeId};
 use crate::keyring::Keyring;
 use crate::limits::{
-    DEFAULT_BULK_BYTES, DEFAULT_CONTROL_BYTES, DEFAULT_FRAME_BYTES, DEFAULT_GRACE, DEFAULT_STREAM_BYTES,
-    MAX_CLUSTER_NAME_BYTES, MAX_FRAME_BYTES, MAX_PORTS, MAX_SEEDS, MAX_SHARED_SETTING_BYTES, MAX_SHARED_SETTINGS,
+    DEFAULT_BULK_BYTES, DEFAULT_CONTROL_BYTES, DEFAULT_FRAME_BYTES, DEFAULT_GRACE,
+    DEFAULT_STREAM_BYTES, MAX_CLUSTER_NAME_BYTES, MAX_FRAME_BYTES, MAX_PORTS, MAX_SEEDS,
+    MAX_SHARED_SETTING_BYTES, MAX_SHARED_SETTINGS,
 };
 use crate::ports;
 
@@ -24,59 +26,68 @@ use crate::ports;
 pub struct ClusterConfig {
     /// The node's name, unique among live nodes.
     pub node: NodeId,
-    /// Whether the advertised port is appended to the node's name, as in `game-1:7946`. Default false.
+    /// Whether the advertised port is appended to the node's name, as in `game-1:7946`. Default
+    /// false.
     pub is_named_by_port: bool,
     /// The cluster's name, 1 to 64 bytes: nodes of different clusters refuse each other.
     pub cluster: String,
-    /// The cluster keys that a process needs in order to join. Without keys, anyone who can reach this node can join.
+    /// The cluster keys that a process needs in order to join. Without keys, anyone who can reach
+    /// this node can join.
     pub keyring: Option<Arc<Keyring>>,
-    /// Settings of higher layers that must be equal on all nodes, by name. Nodes that differ in one refuse each other.
-    /// At most 8 settings, with names and values of at most 32 bytes.
+    /// Settings of higher layers that must be equal on all nodes, by name. Nodes that differ in one
+    /// refuse each other. At most 8 settings, with names and values of at most 32 bytes.
     pub alike: BTreeMap<String, String>,
     /// Where this process listens, UDP and TCP on one port. Port 0 lets the system choose one.
     pub listen: SocketAddr,
     /// How many ports after that of `listen` are tried if it is in use, 0 to 63. Default 0.
     pub spare_ports: u16,
-    /// The address at which peers reach this node, for both UDP and TCP. Never `0.0.0.0`. Port 0 means the bound port.
+    /// The address at which peers reach this node, for both UDP and TCP. Never `0.0.0.0`. Port 0
+    /// means the bound port.
     pub advertise: SocketAddr,
-    /// The nodes to contact in order to join, as `host:port` or with a port range, `host:7946-7955`. Names are resolved
-    /// again for each attempt. If empty, this node waits to be contacted. At most 64, counting each port of a range.
+    /// The nodes to contact in order to join, as `host:port` or with a port range,
+    /// `host:7946-7955`. Names are resolved again for each attempt. If empty, this node waits to be
+    /// contacted. At most 64, counting each port of a range.
     pub seeds: Vec<String>,
     /// Time between gossip rounds, 50 ms to 5 s. Default 200 ms.
     pub gossip_interval: Duration,
-    /// The phi accrual threshold at which a member is Down, 4 to 200. Detection takes about this value times half the
-    /// gossip interval. Default 30.
+    /// The phi accrual threshold at which a member is Down, 4 to 200. Detection takes about this
+    /// value times half the gossip interval. Default 30.
     pub phi_threshold: f64,
-    /// The failure detector does not sample heartbeat intervals longer than this. At least two gossip intervals.
-    /// Default 2 s.
+    /// The failure detector does not sample heartbeat intervals longer than this. At least two
+    /// gossip intervals. Default 2 s.
     pub max_heartbeat_interval: Duration,
-    /// How long a member may be Down before it is Gone and its ephemeral entries are deleted; 1 s to 7 days. Default 10
-    /// min.
+    /// How long a member may be Down before it is Gone and its ephemeral entries are deleted; 1 s
+    /// to 7 days. Default 10 min.
     pub grace: Duration,
-    /// How long to try to reach a first seed before reporting that this node is alone, 100 ms to 10 min. Default 10 s.
+    /// How long to try to reach a first seed before reporting that this node is alone, 100 ms to 10
+    /// min. Default 10 s.
     pub join_timeout: Duration,
-    /// Whether `start` fails when no seed is reached within `join_timeout`. Default false: the node continues alone.
+    /// Whether `start` fails when no seed is reached within `join_timeout`. Default false: the node
+    /// continues alone.
     pub require_join: bool,
-    /// The expected number of nodes. While fewer are Up, all seeds are probed again. Default 0: unknown.
+    /// The expected number of nodes. While fewer are Up, all seeds are probed again. Default 0:
+    /// unknown.
     pub fleet_size: usize,
     /// The time between heartbeats on each link, 10 ms to 1 min. Default 1 s.
     pub heartbeat_interval: Duration,
-    /// A link that receives no data for this long is closed; at least twice `heartbeat_interval`. Default 4 s.
+    /// A link that receives no data for this long is closed; at least twice `heartbeat_interval`.
+    /// Default 4 s.
     pub read_timeout: Duration,
-    /// The timeout of a TCP connect, and separately of the handshake after it; 10 ms to 1 min. Default 2 s.
+    /// The timeout of a TCP connect, and separately of the handshake after it; 10 ms to 1 min.
+    /// Default 2 s.
     pub connect_timeout: Duration,
-    /// The initial delay before redialing a link, 1 ms to 1 min. It doubles up to `backoff_max`, with jitter. Default
-    /// 100 ms.
+    /// The initial delay before redialing a link, 1 ms to 1 min. It doubles up to `backoff_max`,
+    /// with jitter. Default 100 ms.
     pub backoff_min: Duration,
     /// The longest delay before redialing a link, from `backoff_min` to 5 min. Default 5 s.
     pub backoff_max: Duration,
-    /// The largest frame on a link, counting class byte and payload, 1 KiB to 16 MiB. Must be the same on all nodes.
-    /// Default 4 MiB.
+    /// The largest frame on a link, counting class byte and payload, 1 KiB to 16 MiB. Must be the
+    /// same on all nodes. Default 4 MiB.
     pub max_frame_bytes: usize,
     /// The capacity of a link's control queue in bytes, at least 1 KiB. Default 64 KiB.
     pub outbox_control_bytes: usize,
-    /// The capacity of a link's stream queue in bytes, at least 1 KiB. A frame is accepted while less than this is
-    /// queued. Default 4 MiB.
+    /// The capacity of a link's stream queue in bytes, at least 1 KiB. A frame is accepted while
+    /// less than this is queued. Default 4 MiB.
     pub outbox_stream_bytes: usize,
     /// The capacity of a link's bulk queue in bytes, at least 1 KiB. Default 256 KiB.
     pub outbox_bulk_bytes: usize,
@@ -114,13 +125,14 @@ impl ClusterConfig {
         }
     }
 
-    /// How long a member can be silent before it is Down. Phi grows by one for each mean heartbeat interval, which is
-    /// about half a gossip interval.
+    /// How long a member can be silent before it is Down. Phi grows by one for each mean heartbeat
+    /// interval, which is about half a gossip interval.
     pub fn detection_time(&self) -> Duration {
         self.gossip_interval.mul_f64(self.phi_threshold / 2.0)
     }
 
-    /// Fills in the fields that depend on the bound address. Call it after [`validate`](Self::validate).
+    /// Fills in the fields that depend on the bound address. Call it after
+    /// [`validate`](Self::validate).
     pub(crate) fn apply_bound_addr(&mut self, bound: SocketAddr) {
         self.listen = bound;
         self.spare_ports = 0;
@@ -148,8 +160,14 @@ impl ClusterConfig {
     fn validate_names(&self) -> Result<(), ConfigError> {
         let max_bytes = MAX_NODE_ID_BYTES - ":65535".len();
         if self.is_named_by_port && self.node.whole().len() > max_bytes {
-            let allowed = format!("a name of at most {max_bytes} bytes, because this node's port is added to it");
-            return Err(ConfigError::new("node", &format!("{:?}", self.node.whole()), allowed));
+            let allowed = format!(
+                "a name of at most {max_bytes} bytes, because this node's port is added to it"
+            );
+            return Err(ConfigError::new(
+                "node",
+                &format!("{:?}", self.node.whole()),
+                allowed,
+            ));
         }
         if self.cluster.is_empty() || self.cluster.len() > MAX_CLUSTER_NAME_BYTES {
             return Err(ConfigError::new(
@@ -173,30 +191,44 @@ impl ClusterConfig {
                     self.longest_shared_setting()
                 ),
                 format!(
-                    "at most {MAX_SHARED_SETTINGS} settings, with names and values of at most {MAX_SHARED_SETTING_BYTES} bytes"
+                    "at most {MAX_SHARED_SETTINGS} settings, with names and values of at most \
+                     {MAX_SHARED_SETTING_BYTES} bytes"
                 ),
             ));
         }
         let mut count = 0;
         for seed in &self.seeds {
-            let Some((_, spare)) = ports::split(seed).filter(|(first, _)| is_host_port(first)) else {
+            let Some((_, spare)) = ports::split(seed).filter(|(first, _)| is_host_port(first))
+            else {
                 let allowed = format!(
-                    "host:port, such as game-1.internal:7946 or 10.0.0.1:7946 or [fd00::1]:7946, or with a range of at \
-                     most {MAX_PORTS} ports, lowest first, such as 10.0.0.1:7946-7955"
+                    "host:port, such as game-1.internal:7946 or 10.0.0.1:7946 or [fd00::1]:7946, \
+                     or with a range of at most {MAX_PORTS} ports, lowest first, such as \
+                     10.0.0.1:7946-7955"
                 );
                 return Err(ConfigError::new("seeds", &format!("{seed:?}"), allowed));
             };
             count += 1 + usize::from(spare);
         }
         if count > MAX_SEEDS {
-            let allowed = format!("at most {MAX_SEEDS}, counting each port of a range; a few seeds are enough");
-            return Err(ConfigError::new("seeds", &format!("{count} seeds"), allowed));
+            let allowed = format!(
+                "at most {MAX_SEEDS}, counting each port of a range; a few seeds are enough"
+            );
+            return Err(ConfigError::new(
+                "seeds",
+                &format!("{count} seeds"),
+                allowed,
+            ));
         }
         Ok(())
     }
 
     fn longest_shared_setting(&self) -> usize {
-        self.alike.iter().flat_map(|(name, value)| [name, value]).map(String::len).max().unwrap_or_default()
+        self.alike
+            .iter()
+            .flat_map(|(name, value)| [name, value])
+            .map(String::len)
+            .max()
+            .unwrap_or_default()
     }
 
     fn validate_addresses(&self) -> Result<(), ConfigError> {
@@ -205,13 +237,20 @@ impl ClusterConfig {
             return Err(ConfigError::new(
                 "advertise",
                 &advertise,
-                "an address at which peers reach this node; 0.0.0.0 and [::] work for `listen` only",
+                "an address at which peers reach this node; 0.0.0.0 and [::] work for `listen` \
+                 only",
             ));
         }
         let (first, spare) = (self.listen.port(), self.spare_ports);
-        if spare > 0 && (first == 0 || usize::from(spare) >= MAX_PORTS || first.checked_add(spare).is_none()) {
+        if spare > 0
+            && (first == 0 || usize::from(spare) >= MAX_PORTS || first.checked_add(spare).is_none())
+        {
             let allowed = format!("a range of at most {MAX_PORTS} ports from 1 to 65535");
-            return Err(ConfigError::new("listen", &format!("{} and {spare} more ports", self.listen), allowed));
+            return Err(ConfigError::new(
+                "listen",
+                &format!("{} and {spare} more ports", self.listen),
+                allowed,
+            ));
         }
         if spare > 0 && advertise.port() != 0 {
             let given = format!("{advertise}, while `listen` is a range of ports");
@@ -227,7 +266,11 @@ impl ClusterConfig {
     fn validate_join(&self) -> Result<(), ConfigError> {
         if self.require_join && self.seeds.is_empty() {
             let allowed = "false, or `seeds` must name at least one other node".to_owned();
-            return Err(ConfigError::new("require_join", &"true while `seeds` is empty", allowed));
+            return Err(ConfigError::new(
+                "require_join",
+                &"true while `seeds` is empty",
+                allowed,
+            ));
         }
         Ok(())
     }
@@ -237,21 +280,49 @@ impl ClusterConfig {
         let day = Duration::from_hours(24);
         for (field, given, min, max) in [
             ("gossip_interval", self.gossip_interval, ms(50), ms(5_000)),
-            ("max_heartbeat_interval", self.max_heartbeat_interval, self.gossip_interval.saturating_mul(2), ms(60_000)),
+            (
+                "max_heartbeat_interval",
+                self.max_heartbeat_interval,
+                self.gossip_interval.saturating_mul(2),
+                ms(60_000),
+            ),
             ("grace", self.grace, ms(1_000), day * 7),
             ("join_timeout", self.join_timeout, ms(100), ms(600_000)),
-            ("heartbeat_interval", self.heartbeat_interval, ms(10), ms(60_000)),
-            ("read_timeout", self.read_timeout, self.heartbeat_interval.saturating_mul(2), ms(600_000)),
+            (
+                "heartbeat_interval",
+                self.heartbeat_interval,
+                ms(10),
+                ms(60_000),
+            ),
+            (
+                "read_timeout",
+                self.read_timeout,
+                self.heartbeat_interval.saturating_mul(2),
+                ms(600_000),
+            ),
             ("connect_timeout", self.connect_timeout, ms(10), ms(60_000)),
             ("backoff_min", self.backoff_min, ms(1), ms(60_000)),
-            ("backoff_max", self.backoff_max, self.backoff_min, ms(300_000)),
+            (
+                "backoff_max",
+                self.backoff_max,
+                self.backoff_min,
+                ms(300_000),
+            ),
         ] {
             if given < min || given > max {
-                return Err(ConfigError::new(field, &format!("{given:?}"), format!("{min:?} to {max:?}")));
+                return Err(ConfigError::new(
+                    field,
+                    &format!("{given:?}"),
+                    format!("{min:?} to {max:?}"),
+                ));
             }
         }
         if !(4.0..=200.0).contains(&self.phi_threshold) {
-            return Err(ConfigError::new("phi_threshold", &self.phi_threshold, "4 to 200"));
+            return Err(ConfigError::new(
+                "phi_threshold",
+                &self.phi_threshold,
+                "4 to 200",
+            ));
         }
         Ok(())
     }
@@ -265,7 +336,11 @@ impl ClusterConfig {
             ("outbox_bulk_bytes", self.outbox_bulk_bytes, 1 << 30),
         ] {
             if given < min || given > max {
-                return Err(ConfigError::new(field, &given, format!("{min} to {max} bytes")));
+                return Err(ConfigError::new(
+                    field,
+                    &given,
+                    format!("{min} to {max} bytes"),
+                ));
             }
         }
         Ok(())
@@ -275,7 +350,9 @@ impl ClusterConfig {
 fn is_unspecified(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_unspecified(),
-        IpAddr::V6(ip) => ip.is_unspecified() || ip.to_ipv4_mapped().is_some_and(|ip| ip.is_unspecified()),
+        IpAddr::V6(ip) => {
+            ip.is_unspecified() || ip.to_ipv4_mapped().is_some_and(|ip| ip.is_unspecified())
+        }
     }
 }
 
@@ -288,7 +365,9 @@ pub(crate) fn is_host_port(seed: &str) -> bool {
         Some((host, port)) => {
             !host.is_empty()
                 && host.len() <= 253
-                && host.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'))
+                && host
+                    .bytes()
+                    .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-' | b'_'))
                 && port.parse::<u16>().is_ok_and(|port| port != 0)
         }
         None => false,
@@ -309,7 +388,11 @@ pub struct ConfigError {
 
 impl ConfigError {
     fn new(field: &'static str, given: &dyn fmt::Display, allowed: impl Into<String>) -> Self {
-        Self { field, given: given.to_string(), allowed: allowed.into() }
+        Self {
+            field,
+            given: given.to_string(),
+            allowed: allowed.into(),
+        }
     }
 }
 
@@ -336,22 +419,32 @@ mod tests {
             ("seeds", |c| c.seeds = vec!["localhost:0".into()]),
             ("seeds", |c| c.seeds = vec!["http://a:80".into()]),
             ("seeds", |c| c.seeds = vec!["a:1".into(); 65]),
-            ("advertise", |c| c.advertise = "0.0.0.0:7946".parse().unwrap()),
+            ("advertise", |c| {
+                c.advertise = "0.0.0.0:7946".parse().unwrap()
+            }),
             ("advertise", |c| c.advertise = "[::]:7946".parse().unwrap()),
             ("advertise", |c| c.spare_ports = 1),
             ("listen", |c| c.spare_ports = 64),
-            ("listen", |c| (c.listen, c.spare_ports) = ("127.0.0.1:65535".parse().unwrap(), 1)),
+            ("listen", |c| {
+                (c.listen, c.spare_ports) = ("127.0.0.1:65535".parse().unwrap(), 1)
+            }),
             ("seeds", |c| c.seeds = vec!["a:1-64".into(), "b:1".into()]),
             ("seeds", |c| c.seeds = vec!["a:7955-7946".into()]),
-            ("node", |c| (c.node, c.is_named_by_port) = (NodeId::new("x".repeat(58)).unwrap(), true)),
+            ("node", |c| {
+                (c.node, c.is_named_by_port) = (NodeId::new("x".repeat(58)).unwrap(), true)
+            }),
             ("gossip_interval", |c| c.gossip_interval = Duration::ZERO),
             ("gossip_interval", |c| c.gossip_interval = Duration::MAX),
-            ("heartbeat_interval", |c| c.heartbeat_interval = Duration::MAX),
+            ("heartbeat_interval", |c| {
+                c.heartbeat_interval = Duration::MAX
+            }),
             ("phi_threshold", |c| c.phi_threshold = f64::NAN),
             ("read_timeout", |c| c.read_timeout = c.heartbeat_interval),
             ("backoff_max", |c| c.backoff_max = Duration::ZERO),
             ("grace", |c| c.grace = Duration::ZERO),
-            ("max_frame_bytes", |c| c.max_frame_bytes = MAX_FRAME_BYTES + 1),
+            ("max_frame_bytes", |c| {
+                c.max_frame_bytes = MAX_FRAME_BYTES + 1
+            }),
             ("outbox_bulk_bytes", |c| c.outbox_bulk_bytes = 0),
         ];
         for (field, break_it) in table {

@@ -1,8 +1,9 @@
 //! Cluster counters, for metrics and tests.
 //!
-//! Counters increase monotonically from the start of the node; `links_up`, `known_incarnations` and `clients` are
-//! gauges. They are updated where the event occurs and read together as a [`ClusterStats`]. To expose one in `STATS`
-//! and as a metric, add it to the table in `runtime/src/metrics/table.rs`.
+//! Counters increase monotonically from the start of the node; `links_up`, `known_incarnations` and
+//! `clients` are gauges. They are updated where the event occurs and read together as a
+//! [`ClusterStats`]. To expose one in `STATS` and as a metric, add it to the table in
+//! `runtime/src/metrics/table.rs`.
 
 use crate::link::handshake::Refusal;
 
@@ -10,7 +11,8 @@ use crate::link::handshake::Refusal;
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct ClusterStats {
-    /// Whether this node is running but unreachable from some peers, so that it is not the home node of any key.
+    /// Whether this node is running but unreachable from some peers, so that it is not the home
+    /// node of any key.
     pub is_out_of_reach: bool,
     /// Links that are established now.
     pub links_up: usize,
@@ -52,13 +54,15 @@ pub struct ClusterStats {
     pub oversized_datagrams: u64,
     /// Gossip datagrams that the operating system failed to send.
     pub unsent_datagrams: u64,
-    /// Received datagrams that were not this cluster's gossip, or would have exceeded the limit on known incarnations.
+    /// Received datagrams that were not this cluster's gossip, or would have exceeded the limit on
+    /// known incarnations.
     pub garbage_datagrams: u64,
     /// Received datagrams that no cluster key could decrypt.
     pub unsealed_datagrams: u64,
     /// Times that this node took a new incarnation after the first.
     pub reincarnations: u64,
-    /// The fingerprints of this node's cluster keys. The key that is used for encryption comes first.
+    /// The fingerprints of this node's cluster keys. The key that is used for encryption comes
+    /// first.
     pub keys: Vec<String>,
 }
 
@@ -91,7 +95,8 @@ pub struct RefusalCounts {
 }
 
 impl RefusalCounts {
-    /// Returns the number of refusals that need an operator's action. The others are normal when nodes join and leave.
+    /// Returns the number of refusals that need an operator's action. The others are normal when
+    /// nodes join and leave.
     pub fn mistakes(&self) -> u64 {
         let of_settings = self.other_cluster + self.other_setting + self.no_key;
         of_settings + self.incompatible_version + self.name_in_use + self.cluster_full

@@ -29,8 +29,8 @@ pub enum StartError {
     },
     /// Every port of the range is in use.
     #[error(
-        "cannot listen on {first}-{last}: all of these ports are in use (a node needs its port for both TCP and UDP); \
-         free one of them, or give `listen` a larger range"
+        "cannot listen on {first}-{last}: all of these ports are in use (a node needs its port \
+         for both TCP and UDP); free one of them, or give `listen` a larger range"
     )]
     NoFreePort {
         /// The address with the first port.
@@ -39,15 +39,19 @@ pub enum StartError {
         last: u16,
     },
     /// Every seed that answered refused this node.
-    #[error("every seed that answered refused this node:{}", format_seeds(refusals))]
+    #[error(
+        "every seed that answered refused this node:{}",
+        format_seeds(refusals)
+    )]
     Refused {
         /// Each seed and its reason.
         refusals: Vec<(String, Refusal)>,
     },
     /// Another live process held this node's name throughout `join_timeout`.
     #[error(
-        "the name {node} is in use: seed {seed} knows a live node of this name at {addr} (incarnation {incarnation}); give this node \
-         another name with `name`, or stop the other process"
+        "the name {node} is in use: seed {seed} knows a live node of this name at {addr} \
+         (incarnation {incarnation}); give this node another name with `name`, or stop the other \
+         process"
     )]
     NameInUse {
         /// The name.
@@ -77,17 +81,24 @@ impl StartError {
     pub(crate) fn bind(protocol: &'static str, addr: SocketAddr, source: io::Error) -> Self {
         let hint = match source.kind() {
             io::ErrorKind::AddrInUse => {
-                "; another process is using this port: stop it, or give this node another port with `listen` and \
-                 `advertise` (a node needs its port for both TCP and UDP)"
+                "; another process is using this port: stop it, or give this node another port \
+                 with `listen` and `advertise` (a node needs its port for both TCP and UDP)"
             }
             io::ErrorKind::AddrNotAvailable => {
-                "; this machine does not have this address: set `listen` to an address of this machine or to 0.0.0.0, and \
-                 `advertise` to the address at which peers reach it"
+                "; this machine does not have this address: set `listen` to an address of this \
+                 machine or to 0.0.0.0, and `advertise` to the address at which peers reach it"
             }
-            io::ErrorKind::PermissionDenied => "; ports below 1024 need privileges: choose a higher one",
+            io::ErrorKind::PermissionDenied => {
+                "; ports below 1024 need privileges: choose a higher one"
+            }
             _ => "",
         };
-        Self::Bind { protocol, addr, hint, source }
+        Self::Bind {
+            protocol,
+            addr,
+            hint,
+            source,
+        }
     }
 
     /// Whether another port of the same address may be free.
@@ -100,6 +111,9 @@ impl StartError {
 
 /// One line per seed, below the sentence that introduces them.
 fn format_seeds<T: fmt::Display>(seeds: &[(String, T)]) -> String {
-    let lines: Vec<String> = seeds.iter().map(|(seed, why)| format!("\n  {seed}: {why}")).collect();
+    let lines: Vec<String> = seeds
+        .iter()
+        .map(|(seed, why)| format!("\n  {seed}: {why}"))
+        .collect();
     lines.concat()
 }

@@ -1,7 +1,8 @@
 //! Cluster events: membership changes, link changes and received frames.
 //!
-//! Events are ordered per peer. `MemberUp` precedes the member's first `LinkUp`. Frames arrive between a `LinkUp` and
-//! its `LinkDown`, in sending order within each class. No event for an origin follows its `MemberGone`.
+//! Events are ordered per peer. `MemberUp` precedes the member's first `LinkUp`. Frames arrive
+//! between a `LinkUp` and its `LinkDown`, in sending order within each class. No event for an
+//! origin follows its `MemberGone`.
 
 use std::collections::BTreeSet;
 
@@ -20,14 +21,16 @@ pub enum ClusterEvent {
     MemberDown(Member),
     /// A member will not come back under this incarnation.
     MemberGone(Member, GoneReason),
-    /// A link to a member is established. It replaces an earlier one to the same member without a `LinkDown`.
+    /// A link to a member is established. It replaces an earlier one to the same member without a
+    /// `LinkDown`.
     LinkUp {
         /// The peer.
         peer: Member,
         /// The handle for sending to the peer.
         link: Link,
     },
-    /// The link to a member is closed; the cluster re-establishes it by itself while the member is not Gone.
+    /// The link to a member is closed; the cluster re-establishes it by itself while the member is
+    /// not Gone.
     LinkDown {
         /// The peer.
         peer: Member,
@@ -36,8 +39,8 @@ pub enum ClusterEvent {
         /// Whether the peer left gracefully. If not, frames in flight may have been lost.
         is_graceful: bool,
     },
-    /// The complete set of live nodes that some nodes cannot reach. Every node excludes them when choosing a key's home
-    /// node. The set may include this node.
+    /// The complete set of live nodes that some nodes cannot reach. Every node excludes them when
+    /// choosing a key's home node. The set may include this node.
     Excluded(BTreeSet<Origin>),
     /// A peer sent a frame.
     Frame {
@@ -53,28 +56,32 @@ pub enum ClusterEvent {
         /// The peer.
         peer: Origin,
     },
-    /// Peers declared this node Gone, and it continues under a new incarnation. All links are re-established.
+    /// Peers declared this node Gone, and it continues under a new incarnation. All links are
+    /// re-established.
     Reincarnated {
         /// The identity that peers consider Gone.
         old: Member,
         /// The identity from now on.
         new: Member,
     },
-    /// Every configured seed other than this node has been tried at least once. Emitted once, at startup.
+    /// Every configured seed other than this node has been tried at least once. Emitted once, at
+    /// startup.
     SeedsTried {
         /// How many seeds accepted this node.
         accepted: usize,
     },
-    /// This node and another differ in keys, a setting or the version. Emitted only while fewer than `fleet_size` nodes
-    /// are Up.
+    /// This node and another differ in keys, a setting or the version. Emitted only while fewer
+    /// than `fleet_size` nodes are Up.
     Refused,
-    /// No seed was reached within `join_timeout`, the seeds that were reached have gone, or this node is the only seed.
-    /// Unless it has found other peers, the node continues alone. It keeps retrying. Emitted once.
+    /// No seed was reached within `join_timeout`, the seeds that were reached have gone, or this
+    /// node is the only seed. Unless it has found other peers, the node continues alone. It keeps
+    /// retrying. Emitted once.
     Alone {
         /// Each seed that was tried, with a description of why it was not reached.
         tried: Vec<(String, String)>,
     },
-    /// This node has compared its clock with its peers' clocks, and has corrected it. Reported once.
+    /// This node has compared its clock with its peers' clocks, and has corrected it. Reported
+    /// once.
     ClockCompared,
     /// This node cannot continue, because another live process has taken its name.
     Superseded {

@@ -1,15 +1,16 @@
 //! Gossip membership. This is the only module that uses chitchat.
 //!
-//! chitchat disseminates membership and detects failures. This module gives it a socket on our network abstraction and
-//! converts its state into [`LiveNode`]s. A node publishes only its id, its version, its broken links, and a key when
-//! it leaves.
+//! chitchat disseminates membership and detects failures. This module gives it a socket on our
+//! network abstraction and converts its state into [`LiveNode`]s. A node publishes only its id, its
+//! version, its broken links, and a key when it leaves.
 //!
-//! Membership size has a hard limit. Every datagram carries a digest with one entry of up to 85 bytes per known
-//! incarnation, and must fit into 65,507 bytes. Beyond about 700 entries, chitchat 0.11 computes a negative size for
-//! the rest of the message: a debug build panics, a release build stops responding, and all nodes are affected at once.
-//! There are four safeguards. Dead incarnations are forgotten after [`FORGET_DEAD_AFTER`]. The operator is warned at
-//! 250 incarnations, and handshakes refuse new nodes at 500. A datagram that would take this node over 650 is dropped.
-//! A datagram over 60,000 bytes is not sent.
+//! Membership size has a hard limit. Every datagram carries a digest with one entry of up to 85
+//! bytes per known incarnation, and must fit into 65,507 bytes. Beyond about 700 entries, chitchat
+//! 0.11 computes a negative size for the rest of the message: a debug build panics, a release build
+//! stops responding, and all nodes are affected at once. There are four safeguards. Dead
+//! incarnations are forgotten after [`FORGET_DEAD_AFTER`]. The operator is warned at 250
+//! incarnations, and handshakes refuse new nodes at 500. A datagram that would take this node over
+//! 650 is dropped. A datagram over 60,000 bytes is not sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -22,8 +23,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{
-    ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, Deserializable, FailureDetectorConfig, NodeState,
-    Serializable, spawn_chitchat,
+    ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, Deserializable,
+    FailureDetectorConfig, NodeState, Serializable, spawn_chitchat,
 };
 use futures::FutureExt;
 use tokio::sync::{mpsc, watch};
@@ -39,15 +40,16 @@ use crate::limits::{HARD_MAX_INCARNATIONS, MAX_BROKEN_LINKS, MAX_DATAGRAM_BYTES}
 use crate::member::Member;
 use crate::network::Datagrams;
 
-/// How long chitchat remembers a dead incarnation; digests omit it after half of this time. A node that returns later
-/// is rediscovered. Our own membership table remembers it for the whole grace period.
+/// How long chitchat remembers a dead incarnation; digests omit it after half of this time. A node
+/// that returns later is rediscovered. Our own membership table remembers it for the whole grace
+/// period.
 const FORGET_DEAD_AFTER: Duration = Duration::from_secs(30);
 
 /// The key that a node sets when it leaves gracefully.
 const LEFT_KEY: &str = "left";
 
-/// The key that lists the live nodes to which a node has no link, as comma-separated hexadecimal origins. Nodes of
-/// version 0.1.0 do not publish it.
+/// The key that lists the live nodes to which a node has no link, as comma-separated hexadecimal
+/// origins. Nodes of version 0.1.0 do not publish it.
 const BROKEN_KEY: &str = "broken";
 
 /// The key under which a node publishes its version, from 0.1.3 on.
@@ -59,7 +61,8 @@ const MAX_VERSION_BYTES: usize = 32;
 /// The size of a digest entry after its id: a heartbeat and two versions.
 const DIGEST_VERSIONS_BYTES: usize = 24;
 
-/// The capacity of each queue of gossip messages to or from links. Excess messages are dropped, like datagrams.
+/// The capacity of each queue of gossip messages to or from links. Excess messages are dropped,
+/// like datagrams.
 const MAX_FALLBACK_MESSAGES: usize = 256;
 
 /// A gossip message that is carried over a link (the TCP fallback).
@@ -87,7 +90,8 @@ impl Gossip {
         counters: Arc<DatagramCounters>,
         to_links: mpsc::Sender<FallbackMessage>,
     ) -> anyhow::Result<Self> {
-        let (from_links, fallback) = mpsc::channel(Knob::FallbackMessages.cap(MAX_FALLBACK_MESSAGES));
+        let (from_links, fallback) =
+            mpsc::channel(Knob::FallbackMessages.cap(MAX_FALLBACK_MESSAGES));
         let known = Arc::new(KnownIds::default());
         let transport = GossipTransport {
             node: config.node.clone(),
@@ -98,20 +102,35 @@ impl Gossip {
             to_links,
             from_links: Arc::new(Mutex::new(Some(fallback))),
         };
-        let keys = vec![(BROKEN_KEY.to_owned(), String::new()), (VERSION_KEY.to_owned(), crate::VERSION.to_owned())];
+        let keys = vec![
+            (BROKEN_KEY.to_owned(), String::new()),
+            (VERSION_KEY.to_owned(), crate::VERSION.to_owned()),
+        ];
         let handle = spawn_chitchat(chitchat_config(config, me), keys, &transport).await?;
-        Ok(Self { handle, from_links, known })
+        Ok(Self {
+            handle,
+            from_links,
+            known,
+        })
     }
 
-    /// Creates the TCP fallback channel. Gossip sends to it, and the receiver forwards the messages to links.
-    pub(crate) fn fallback_channel() -> (mpsc::Sender<FallbackMessage>, mpsc::Receiver<FallbackMessage>) {
+    /// Creates the TCP fallback channel. Gossip sends to it, and the receiver forwards the messages
+    /// to links.
+    pub(crate) fn fallback_channel() -> (
+        mpsc::Sender<FallbackMessage>,
+        mpsc::Receiver<FallbackMessage>,
+    ) {
         mpsc::channel(Knob::FallbackMessages.cap(MAX_FALLBACK_MESSAGES))
     }
 
     /// Delivers a gossip message that arrived over a link.
     pub(crate) fn deliver_from_link(&self, peer_addr: SocketAddr, message: Bytes) {
         // Gossip retransmits lost state.
-        let _ = self.from_links.try_send(FallbackMessage { peer_addr, message, is_udp_blocked: false });
+        let _ = self.from_links.try_send(FallbackMessage {
+            peer_addr,
+            message,
+            is_udp_blocked: false,
+        });
     }
 
     /// Returns a watch on the set of live nodes.
@@ -135,25 +154,47 @@ impl Gossip {
 
     /// Publishes the live nodes to which this node has no link.
     pub(crate) async fn publish_broken_links(&self, broken: &BTreeSet<Origin>) {
-        let origins: Vec<String> = broken.iter().map(|origin| format!("{:x}", origin.0)).collect();
+        let origins: Vec<String> = broken
+            .iter()
+            .map(|origin| format!("{:x}", origin.0))
+            .collect();
         let chitchat = self.handle.chitchat();
-        chitchat.lock().await.self_node_state().set(BROKEN_KEY, origins.join(","));
+        chitchat
+            .lock()
+            .await
+            .self_node_state()
+            .set(BROKEN_KEY, origins.join(","));
     }
 
     /// How many incarnations are known, this node's included.
     pub(crate) async fn known_incarnations(&self) -> usize {
         let chitchat = self.handle.chitchat();
-        let ids: BTreeSet<ChitchatId> = chitchat.lock().await.node_states().keys().cloned().collect();
+        let ids: BTreeSet<ChitchatId> = chitchat
+            .lock()
+            .await
+            .node_states()
+            .keys()
+            .cloned()
+            .collect();
         let count = ids.len();
         self.known.replace(ids);
         count
     }
 
-    /// Returns each incarnation's latest heartbeat number, whether it was received directly or relayed.
+    /// Returns each incarnation's latest heartbeat number, whether it was received directly or
+    /// relayed.
     pub(crate) async fn heartbeats(&self) -> Vec<(Origin, u64)> {
         let chitchat = self.handle.chitchat();
-        let heartbeat = |(id, state): (_, &NodeState)| Some((parse_member(id)?.origin(), state.heartbeat().into()));
-        chitchat.lock().await.node_states().iter().filter_map(heartbeat).collect()
+        let heartbeat = |(id, state): (_, &NodeState)| {
+            Some((parse_member(id)?.origin(), state.heartbeat().into()))
+        };
+        chitchat
+            .lock()
+            .await
+            .node_states()
+            .iter()
+            .filter_map(heartbeat)
+            .collect()
     }
 
     /// Returns the reason if chitchat's task has ended. Only a bug or a broken socket ends it.
@@ -182,7 +223,9 @@ impl Drop for Gossip {
 
 impl std::fmt::Debug for Gossip {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Gossip").field("id", self.handle.chitchat_id()).finish_non_exhaustive()
+        f.debug_struct("Gossip")
+            .field("id", self.handle.chitchat_id())
+            .finish_non_exhaustive()
     }
 }
 
@@ -198,14 +241,23 @@ impl LiveWatch {
             // The sender lives as long as the handle; a caller that dropped it stops waiting here.
             std::future::pending::<()>().await;
         }
-        self.live.borrow_and_update().iter().filter_map(parse_live_node).collect()
+        self.live
+            .borrow_and_update()
+            .iter()
+            .filter_map(parse_live_node)
+            .collect()
     }
 }
 
-/// Returns `None` for an id that is not a valid node name, because it cannot belong to a headcount node.
+/// Returns `None` for an id that is not a valid node name, because it cannot belong to a headcount
+/// node.
 fn parse_member(id: &ChitchatId) -> Option<Member> {
     let node = NodeId::new(&*id.node_id).ok()?;
-    Some(Member { node, incarnation: Incarnation(id.generation_id), addr: id.gossip_advertise_addr })
+    Some(Member {
+        node,
+        incarnation: Incarnation(id.generation_id),
+        addr: id.gossip_advertise_addr,
+    })
 }
 
 fn parse_live_node((id, state): (&ChitchatId, &NodeState)) -> Option<LiveNode> {
@@ -213,26 +265,39 @@ fn parse_live_node((id, state): (&ChitchatId, &NodeState)) -> Option<LiveNode> {
         member: parse_member(id)?,
         left: state.get(LEFT_KEY).is_some(),
         broken_links: state.get(BROKEN_KEY).map(parse_origins),
-        version: state.get(VERSION_KEY).filter(|text| is_version(text)).map(str::to_owned),
+        version: state
+            .get(VERSION_KEY)
+            .filter(|text| is_version(text))
+            .map(str::to_owned),
     })
 }
 
-/// A peer's version is printed in terminals, so only the characters of a semantic version are accepted.
+/// A peer's version is printed in terminals, so only the characters of a semantic version are
+/// accepted.
 fn is_version(text: &str) -> bool {
     (1..=MAX_VERSION_BYTES).contains(&text.len())
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte))
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte))
 }
 
 /// Parses a list of origins, skipping invalid items.
 fn parse_origins(text: &str) -> BTreeSet<Origin> {
-    let origins = text.split(',').filter_map(|origin| u64::from_str_radix(origin, 16).ok());
+    let origins = text
+        .split(',')
+        .filter_map(|origin| u64::from_str_radix(origin, 16).ok());
     origins.take(MAX_BROKEN_LINKS).map(Origin).collect()
 }
 
 /// Nodes of another cluster, and those with other settings, do not take part in the gossip.
 fn cluster_id(config: &ClusterConfig) -> String {
-    let settings = config.alike.iter().map(|(setting, value)| format!(" {setting}={value}"));
-    std::iter::once(config.cluster.clone()).chain(settings).collect()
+    let settings = config
+        .alike
+        .iter()
+        .map(|(setting, value)| format!(" {setting}={value}"));
+    std::iter::once(config.cluster.clone())
+        .chain(settings)
+        .collect()
 }
 
 fn chitchat_config(config: &ClusterConfig, me: &Member) -> ChitchatConfig {
@@ -241,16 +306,17 @@ fn chitchat_config(config: &ClusterConfig, me: &Member) -> ChitchatConfig {
         cluster_id: cluster_id(config),
         gossip_interval: config.gossip_interval,
         listen_addr: config.listen,
-        // Seeds are contacted through `gossip_with`, after a handshake has shown that they belong to this cluster. chitchat
-        // would gossip with another cluster's seed indefinitely, with five warnings a second on both sides.
+        // Seeds are contacted through `gossip_with`, after a handshake has shown that they belong
+        // to this cluster. chitchat would gossip with another cluster's seed indefinitely, with
+        // five warnings a second on both sides.
         seed_nodes: Vec::new(),
         failure_detector_config: FailureDetectorConfig {
             phi_threshold: config.phi_threshold,
             sampling_window_size: 100,
             max_interval: config.max_heartbeat_interval,
-            // The mean heartbeat interval is about half a gossip interval, because messages in both directions carry a
-            // heartbeat. With the whole interval as the prior, a new cluster takes up to twice as long to detect a
-            // crash.
+            // The mean heartbeat interval is about half a gossip interval, because messages in both
+            // directions carry a heartbeat. With the whole interval as the prior, a new cluster
+            // takes up to twice as long to detect a crash.
             initial_interval: config.gossip_interval / 2,
             dead_node_grace_period: FORGET_DEAD_AFTER,
         },
@@ -310,7 +376,11 @@ struct GossipTransport {
 #[async_trait]
 impl Transport for GossipTransport {
     async fn open(&self, _listen: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let from_links = self.from_links.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let from_links = self
+            .from_links
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
         Ok(Box::new(GossipSocket {
             transport: self.clone(),
             outgoing: Vec::new(),
@@ -330,7 +400,8 @@ struct GossipSocket {
     from_links: mpsc::Receiver<FallbackMessage>,
     fallback: TcpFallback,
     opened_at: Instant,
-    /// Whether the last message arrived over a link. chitchat replies to each message before it receives the next.
+    /// Whether the last message arrived over a link. chitchat replies to each message before it
+    /// receives the next.
     reply_over_link: bool,
 }
 
@@ -338,11 +409,17 @@ impl GossipSocket {
     /// Sends `outgoing` over the link to the node at `peer_addr`, if there is one.
     fn send_over_link(&self, peer_addr: SocketAddr, is_udp_blocked: bool) {
         let message = Bytes::copy_from_slice(&self.outgoing);
-        let _ = self.transport.to_links.try_send(FallbackMessage { peer_addr, message, is_udp_blocked });
+        let _ = self.transport.to_links.try_send(FallbackMessage {
+            peer_addr,
+            message,
+            is_udp_blocked,
+        });
     }
 
     /// Receives the next message from UDP or from a link. Cancel safe.
-    async fn next_message(&mut self) -> std::io::Result<(SocketAddr, Result<ChitchatMessage, &'static str>)> {
+    async fn next_message(
+        &mut self,
+    ) -> std::io::Result<(SocketAddr, Result<ChitchatMessage, &'static str>)> {
         tokio::select! {
                    biased;
                    Some(FallbackMessage { peer_addr, message, .. }) = self.from_links.recv() => {
@@ -363,12 +440,19 @@ impl GossipSocket {
 
 #[async_trait]
 impl Socket for GossipSocket {
-    /// Never fails: chitchat would log a warning for each error, and unreachable addresses are normal in gossip.
+    /// Never fails: chitchat would log a warning for each error, and unreachable addresses are
+    /// normal in gossip.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         self.outgoing.clear();
         message.serialize(&mut self.outgoing);
         if self.outgoing.len() > MAX_DATAGRAM_BYTES {
-            if self.transport.counters.oversized.fetch_add(1, Ordering::Relaxed) == 0 {
+            if self
+                .transport
+                .counters
+                .oversized
+                .fetch_add(1, Ordering::Relaxed)
+                == 0
+            {
                 error!(
                     node = %self.transport.node, bytes = self.outgoing.len(),
                     "a gossip datagram exceeds {MAX_DATAGRAM_BYTES} bytes and was not sent: the cluster has too many \
@@ -390,7 +474,10 @@ impl Socket for GossipSocket {
             Ok(()) => self.transport.counters.sent.fetch_add(1, Ordering::Relaxed),
             Err(error) => {
                 debug!(node = %self.transport.node, addr = %to, %error, "a gossip datagram could not be sent");
-                self.transport.counters.unsent.fetch_add(1, Ordering::Relaxed)
+                self.transport
+                    .counters
+                    .unsent
+                    .fetch_add(1, Ordering::Relaxed)
             }
         };
         Ok(())
@@ -401,8 +488,9 @@ impl Socket for GossipSocket {
             let (from, parsed) = match self.next_message().await {
                 Ok(received) => received,
                 Err(error) => {
-                    // Windows reports a peer's closed port here, and Linux a lack of memory. Neither breaks the socket.
-                    // The delay prevents a busy loop if the socket is broken.
+                    // Windows reports a peer's closed port here, and Linux a lack of memory.
+                    // Neither breaks the socket. The delay prevents a busy loop if the socket is
+                    // broken.
                     debug!(node = %self.transport.node, %error, "receiving gossip failed");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
@@ -410,12 +498,18 @@ impl Socket for GossipSocket {
             };
             match parsed {
                 Ok(message) => {
-                    self.transport.counters.received.fetch_add(1, Ordering::Relaxed);
+                    self.transport
+                        .counters
+                        .received
+                        .fetch_add(1, Ordering::Relaxed);
                     return Ok((from, message));
                 }
                 Err(reason) => {
                     debug!(node = %self.transport.node, addr = %from, reason, "a datagram was dropped");
-                    self.transport.counters.garbage.fetch_add(1, Ordering::Relaxed);
+                    self.transport
+                        .counters
+                        .garbage
+                        .fetch_add(1, Ordering::Relaxed);
                 }
             }
         }
@@ -433,7 +527,9 @@ impl GossipTransport {
                 return Err("it comes from another cluster");
             }
             ChitchatMessage::BadCluster => return Err("its sender belongs to another cluster"),
-            ChitchatMessage::Syn { .. } | ChitchatMessage::SynAck { .. } | ChitchatMessage::Ack { .. } => {}
+            ChitchatMessage::Syn { .. }
+            | ChitchatMessage::SynAck { .. }
+            | ChitchatMessage::Ack { .. } => {}
         }
         let ids = digest_ids(bytes).ok_or("its digest is malformed")?;
         if !self.known.admit(ids) {
@@ -451,8 +547,9 @@ impl GossipTransport {
     }
 }
 
-/// Extracts the ids from the digest of a message that chitchat has parsed. chitchat's fields are private, so this reads
-/// the bytes: magic (2), version (1), type (1; types 0 and 1 carry a digest), count (2), then the entries.
+/// Extracts the ids from the digest of a message that chitchat has parsed. chitchat's fields are
+/// private, so this reads the bytes: magic (2), version (1), type (1; types 0 and 1 carry a
+/// digest), count (2), then the entries.
 fn digest_ids(bytes: &[u8]) -> Option<Vec<ChitchatId>> {
     let [_, _, _, kind, rest @ ..] = bytes else {
         return None;
@@ -478,10 +575,21 @@ mod tests {
 
     #[test]
     fn only_a_plain_short_text_is_accepted_as_a_version() {
-        for version in [crate::VERSION, "1.0.0-rc.1+abc", &"1".repeat(MAX_VERSION_BYTES)] {
+        for version in [
+            crate::VERSION,
+            "1.0.0-rc.1+abc",
+            &"1".repeat(MAX_VERSION_BYTES),
+        ] {
             assert!(is_version(version), "{version}");
         }
-        for text in ["", "0.1\n", "\u{1b}[2J", "0 1", "\"", &"1".repeat(MAX_VERSION_BYTES + 1)] {
+        for text in [
+            "",
+            "0.1\n",
+            "\u{1b}[2J",
+            "0 1",
+            "\"",
+            &"1".repeat(MAX_VERSION_BYTES + 1),
+        ] {
             assert!(!is_version(text), "{text:?}");
         }
     }
@@ -493,7 +601,11 @@ mod tests {
             Ok(SocketAddr::from(([127, 0, 0, 1], 1)))
         }
 
-        fn send_to<'a>(&'a self, _: &'a [u8], _: SocketAddr) -> futures::future::BoxFuture<'a, std::io::Result<()>> {
+        fn send_to<'a>(
+            &'a self,
+            _: &'a [u8],
+            _: SocketAddr,
+        ) -> futures::future::BoxFuture<'a, std::io::Result<()>> {
             async { Ok(()) }.boxed()
         }
 
@@ -540,7 +652,10 @@ mod tests {
     fn only_gossip_of_this_cluster_is_accepted() {
         let transport = transport();
         assert!(transport.parse(&syn("demo", (0..3).map(id))).is_ok());
-        assert_eq!(transport.parse(&syn("prod", (0..3).map(id))), Err("it comes from another cluster"));
+        assert_eq!(
+            transport.parse(&syn("prod", (0..3).map(id))),
+            Err("it comes from another cluster")
+        );
         assert_eq!(transport.parse(b"GET / HTTP/1.1"), Err("it is not gossip"));
     }
 
@@ -548,9 +663,16 @@ mod tests {
     fn datagrams_fill_the_membership_up_to_the_cap_and_not_one_past_it() {
         let transport = transport();
         assert!(transport.parse(&syn("demo", (0..400).map(id))).is_ok());
-        assert!(transport.parse(&syn("demo", (200..HARD_MAX_INCARNATIONS).map(id))).is_ok());
+        assert!(
+            transport
+                .parse(&syn("demo", (200..HARD_MAX_INCARNATIONS).map(id)))
+                .is_ok()
+        );
         let over = syn("demo", std::iter::once(id(HARD_MAX_INCARNATIONS)));
-        assert_eq!(transport.parse(&over), Err("it would exceed the limit on incarnations"));
+        assert_eq!(
+            transport.parse(&over),
+            Err("it would exceed the limit on incarnations")
+        );
         assert!(transport.parse(&syn("demo", (0..400).map(id))).is_ok());
     }
 

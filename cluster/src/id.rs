@@ -1,9 +1,10 @@
 //! Node identity: names, incarnations and origins.
 //!
-//! A [`NodeId`] is the name that an operator configures, and is stable across restarts. An [`Incarnation`]
-//! distinguishes runs of the same node. An [`Origin`] hashes both into 64 bits. It identifies the author of a write,
-//! and is the only one of the three that is stored in every entry. Invariant: two runs never share an origin, because
-//! sequence numbers are counted per origin and would otherwise collide.
+//! A [`NodeId`] is the name that an operator configures, and is stable across restarts. An
+//! [`Incarnation`] distinguishes runs of the same node. An [`Origin`] hashes both into 64 bits. It
+//! identifies the author of a write, and is the only one of the three that is stored in every
+//! entry. Invariant: two runs never share an origin, because sequence numbers are counted per
+//! origin and would otherwise collide.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -16,7 +17,8 @@ use serde::{Deserialize, Serialize};
 /// The longest node name, in bytes: a host or pod name.
 pub const MAX_NODE_ID_BYTES: usize = 63;
 
-/// The longest wire form of a name, in bytes. It is short because every gossip datagram contains the names.
+/// The longest wire form of a name, in bytes. It is short because every gossip datagram contains
+/// the names.
 const MAX_WIRE_BYTES: usize = 32;
 
 /// The separator between the hash and the suffix in the wire form of a long name.
@@ -30,10 +32,11 @@ const RANDOM_BITS: u32 = 20;
 
 /// The stable name of a node: 1 to [`MAX_NODE_ID_BYTES`] bytes of `A-Z a-z 0-9 . _ : -`.
 ///
-/// Nodes exchange at most 32 bytes of a name. A longer name is sent as its hash and its last 20 bytes, because pod
-/// names differ in their suffix: peers see `game-server-eu-west-1-7d9f8b6c5d-x2x9k` as
-/// `189c734de9..t-1-7d9f8b6c5d-x2x9k`. Equality, ordering, hashing and serialization use this short form, so that all
-/// nodes agree on them. The full name is for display, and only the node itself knows it.
+/// Nodes exchange at most 32 bytes of a name. A longer name is sent as its hash and its last 20
+/// bytes, because pod names differ in their suffix: peers see
+/// `game-server-eu-west-1-7d9f8b6c5d-x2x9k` as `189c734de9..t-1-7d9f8b6c5d-x2x9k`. Equality,
+/// ordering, hashing and serialization use this short form, so that all nodes agree on them. The
+/// full name is for display, and only the node itself knows it.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeId {
@@ -49,34 +52,48 @@ impl NodeId {
     pub fn new(name: impl AsRef<str>) -> Result<Self, InvalidNodeId> {
         let name = name.as_ref();
         if name.is_empty() || name.len() > MAX_NODE_ID_BYTES {
-            return Err(InvalidNodeId::Length { name: name.chars().take(64).collect(), bytes: name.len() });
+            return Err(InvalidNodeId::Length {
+                name: name.chars().take(64).collect(),
+                bytes: name.len(),
+            });
         }
-        match name.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '.' | '_' | ':' | '-')) {
-            Some(character) => Err(InvalidNodeId::Character { name: name.to_owned(), character }),
+        match name
+            .chars()
+            .find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '.' | '_' | ':' | '-'))
+        {
+            Some(character) => Err(InvalidNodeId::Character {
+                name: name.to_owned(),
+                character,
+            }),
             None => Ok(Self::from_valid(name)),
         }
     }
 
     fn from_valid(name: &str) -> Self {
         let whole: Arc<str> = name.into();
-        let wire = if name.len() > MAX_WIRE_BYTES { wire_form(name).into() } else { Arc::clone(&whole) };
+        let wire = if name.len() > MAX_WIRE_BYTES {
+            wire_form(name).into()
+        } else {
+            Arc::clone(&whole)
+        };
         Self { wire, whole }
     }
 
-    /// Returns the form of the name that all nodes know, at most 32 bytes long. Use this form as a key in shared data.
+    /// Returns the form of the name that all nodes know, at most 32 bytes long. Use this form as a
+    /// key in shared data.
     pub fn as_str(&self) -> &str {
         &self.wire
     }
 
-    /// Returns the full name, which `Display` also prints. For a peer with a long name, this is the same as
-    /// [`as_str`](Self::as_str).
+    /// Returns the full name, which `Display` also prints. For a peer with a long name, this is the
+    /// same as [`as_str`](Self::as_str).
     pub fn whole(&self) -> &str {
         &self.whole
     }
 }
 
-/// Shortens a long name to a hash and a suffix. Version 0.1.0 treats the result as an ordinary name, so the format must
-/// never change.
+/// Shortens a long name to a hash and a suffix. Version 0.1.0 treats the result as an ordinary
+/// name, so the format must never change.
 fn wire_form(name: &str) -> String {
     let hash = xxhash_rust::xxh3::xxh3_64(name.as_bytes()) >> (64 - 4 * WIRE_HASH_DIGITS);
     let end = &name[name.len() - (MAX_WIRE_BYTES - WIRE_HASH_DIGITS - WIRE_SEPARATOR.len())..];
@@ -160,7 +177,10 @@ pub enum InvalidNodeId {
         bytes: usize,
     },
     /// The name contains a character that is not allowed.
-    #[error("the node name {name:?} contains {character:?}; it may have only letters, digits, '.', '_', ':' and '-'")]
+    #[error(
+        "the node name {name:?} contains {character:?}; it may have only letters, digits, '.', \
+         '_', ':' and '-'"
+    )]
     Character {
         /// The name.
         name: String,
@@ -171,9 +191,9 @@ pub enum InvalidNodeId {
 
 /// A number that identifies one run of a node. It increases at every restart and is never reused.
 ///
-/// The high bits come from the wall clock and the low bits are random, so it differs even after a fast restart or after
-/// the clock was set back. A peer that knows a higher incarnation reports it in the handshake, and the node then
-/// chooses a number above it ([`Incarnation::above`]).
+/// The high bits come from the wall clock and the low bits are random, so it differs even after a
+/// fast restart or after the clock was set back. A peer that knows a higher incarnation reports it
+/// in the handshake, and the node then chooses a number above it ([`Incarnation::above`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 
@@ -198,14 +218,18 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// The author of a write: one run of one node. It is a stable 64-bit hash of the node's name and incarnation.
+/// The author of a write: one run of one node. It is a stable 64-bit hash of the node's name and
+/// incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Origin(pub u64);
 
 impl Origin {
     /// Returns the origin of the given incarnation of a node.
     pub fn of(node: &NodeId, incarnation: Incarnation) -> Self {
-        Self(xxhash_rust::xxh3::xxh3_64_with_seed(node.as_str().as_bytes(), incarnation.0))
+        Self(xxhash_rust::xxh3::xxh3_64_with_seed(
+            node.as_str().as_bytes(),
+            incarnation.0,
+        ))
     }
 }
 
@@ -237,7 +261,12 @@ mod tests {
         assert_eq!(NodeId::new(&longest).unwrap().to_string(), longest);
         let refused = NodeId::new("x".repeat(64)).unwrap_err();
         assert!(matches!(refused, InvalidNodeId::Length { bytes: 64, .. }));
-        assert!(refused.to_string().ends_with(" has 64 bytes; it may have 1 to 63"), "{refused}");
+        assert!(
+            refused
+                .to_string()
+                .ends_with(" has 64 bytes; it may have 1 to 63"),
+            "{refused}"
+        );
         assert!(NodeId::new("").is_err());
         assert!(NodeId::new("with space").is_err());
     }
@@ -247,7 +276,10 @@ mod tests {
         let short = "x".repeat(32);
         assert_eq!(NodeId::new(&short).unwrap().as_str(), short);
         assert_eq!(NodeId::new(POD).unwrap().as_str(), POD_ON_THE_WIRE);
-        assert_ne!(NodeId::new(format!("a{short}")).unwrap(), NodeId::new(format!("b{short}")).unwrap());
+        assert_ne!(
+            NodeId::new(format!("a{short}")).unwrap(),
+            NodeId::new(format!("b{short}")).unwrap()
+        );
     }
 
     /// The rule by which version 0.1.0 reads a name: 1 to 32 bytes.
@@ -260,7 +292,11 @@ mod tests {
     fn a_shortened_name_is_valid_for_released_nodes_and_identifies_the_same_node() {
         let node = NodeId::new(POD).unwrap();
         let incarnation = Incarnation(7);
-        let member = Member { node: node.clone(), incarnation, addr: ([10, 0, 0, 1], 7946).into() };
+        let member = Member {
+            node: node.clone(),
+            incarnation,
+            addr: ([10, 0, 0, 1], 7946).into(),
+        };
         let sent = codec::encode(&member);
         let (name, ..): (String, u64, std::net::SocketAddr) = codec::decode(&sent).unwrap();
         assert!(released_node_reads(&name), "{name}");
@@ -271,7 +307,10 @@ mod tests {
         assert_eq!((node.whole(), read.node.whole()), (POD, POD_ON_THE_WIRE));
         let other = NodeId::new("game-2").unwrap();
         for key in 0..100_u8 {
-            assert_eq!(home(&[key], [&node, &other]), home(&[key], [&read.node, &other]));
+            assert_eq!(
+                home(&[key], [&node, &other]),
+                home(&[key], [&read.node, &other])
+            );
         }
     }
 

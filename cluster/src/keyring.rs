@@ -15,8 +15,8 @@ pub const MAX_KEYS: usize = 8;
 
 const KEY_BYTES: usize = 32;
 
-/// A cluster key: a shared secret of 32 random bytes that authenticates nodes and encrypts their traffic. Its text form
-/// is base64.
+/// A cluster key: a shared secret of 32 random bytes that authenticates nodes and encrypts their
+/// traffic. Its text form is base64.
 #[derive(Clone, PartialEq, Eq)]
 #[doc(alias = "Key")]
 pub struct ClusterKey([u8; KEY_BYTES]);
@@ -35,12 +35,17 @@ impl ClusterKey {
     /// Returns eight hexadecimal digits that identify the key without revealing it.
     pub fn fingerprint(&self) -> String {
         // The tag of an empty message under the all-zero nonce. Datagrams use random nonces.
-        let ciphertext = XChaCha20Poly1305::new((&self.0).into()).encrypt(&XNonce::default(), &b""[..]);
-        let first = ciphertext.ok().and_then(|tag| tag.first_chunk().copied()).unwrap_or_default();
+        let ciphertext =
+            XChaCha20Poly1305::new((&self.0).into()).encrypt(&XNonce::default(), &b""[..]);
+        let first = ciphertext
+            .ok()
+            .and_then(|tag| tag.first_chunk().copied())
+            .unwrap_or_default();
         format!("{:08x}", u32::from_be_bytes(first))
     }
 
-    /// Returns the key in base64. `ClusterKey` does not implement `Display`, so that it is not logged by accident.
+    /// Returns the key in base64. `ClusterKey` does not implement `Display`, so that it is not
+    /// logged by accident.
     pub fn to_base64(&self) -> String {
         STANDARD.encode(self.0)
     }
@@ -56,9 +61,14 @@ impl FromStr for ClusterKey {
     type Err = KeyError;
 
     fn from_str(text: &str) -> Result<Self, KeyError> {
-        let bytes = STANDARD.decode(text.trim()).map_err(|_| KeyError::NotBase64)?;
+        let bytes = STANDARD
+            .decode(text.trim())
+            .map_err(|_| KeyError::NotBase64)?;
         let length = bytes.len();
-        bytes.try_into().map(Self).map_err(|_| KeyError::Length { bytes: length })
+        bytes
+            .try_into()
+            .map(Self)
+            .map_err(|_| KeyError::Length { bytes: length })
     }
 }
 
@@ -71,7 +81,9 @@ pub enum KeyError {
     #[error("a key is 32 bytes in base64; `headcount keygen` generates one")]
     NotBase64,
     /// The decoded key is not 32 bytes long.
-    #[error("a key is 32 bytes in base64, and this one has {bytes}; `headcount keygen` generates one")]
+    #[error(
+        "a key is 32 bytes in base64, and this one has {bytes}; `headcount keygen` generates one"
+    )]
     Length {
         /// The decoded length in bytes.
         bytes: usize,
@@ -84,7 +96,8 @@ pub enum KeyError {
     },
 }
 
-/// How a node treats plaintext traffic. The modes let a running cluster enable encryption in stages.
+/// How a node treats plaintext traffic. The modes let a running cluster enable encryption in
+/// stages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[doc(alias("ClusterKeyMode", "encryption"))]
 pub enum KeyMode {
@@ -115,7 +128,8 @@ impl FromStr for KeyMode {
 #[error("it must be `accept`, `send` or `require`")]
 pub struct UnknownMode;
 
-/// A node's keys. The first encrypts, and any of them can decrypt. They can be replaced while the node runs.
+/// A node's keys. The first encrypts, and any of them can decrypt. They can be replaced while the
+/// node runs.
 #[derive(Debug)]
 pub struct Keyring {
     keys: RwLock<Arc<[ClusterKey]>>,
@@ -130,7 +144,11 @@ impl Keyring {
     /// [`KeyError::Count`] if there are no keys or too many.
     pub fn new(keys: Vec<ClusterKey>, mode: KeyMode) -> Result<Arc<Self>, KeyError> {
         let keys = RwLock::new(check_key_count(keys)?);
-        Ok(Arc::new(Self { keys, mode, refused_datagrams: AtomicU64::new(0) }))
+        Ok(Arc::new(Self {
+            keys,
+            mode,
+            refused_datagrams: AtomicU64::new(0),
+        }))
     }
 
     /// Replaces the keys. Open connections are not affected.
@@ -146,7 +164,8 @@ impl Keyring {
         Arc::clone(&self.keys.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Returns the [fingerprints](ClusterKey::fingerprint) of the keys, starting with the key that encrypts.
+    /// Returns the [fingerprints](ClusterKey::fingerprint) of the keys, starting with the key that
+    /// encrypts.
     pub fn fingerprints(&self) -> Vec<String> {
         self.keys().iter().map(ClusterKey::fingerprint).collect()
     }
@@ -167,7 +186,11 @@ impl Keyring {
 }
 
 fn check_key_count(keys: Vec<ClusterKey>) -> Result<Arc<[ClusterKey]>, KeyError> {
-    if (1..=MAX_KEYS).contains(&keys.len()) { Ok(keys.into()) } else { Err(KeyError::Count { count: keys.len() }) }
+    if (1..=MAX_KEYS).contains(&keys.len()) {
+        Ok(keys.into())
+    } else {
+        Err(KeyError::Count { count: keys.len() })
+    }
 }
 
 impl PartialEq for Keyring {

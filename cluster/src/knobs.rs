@@ -1,8 +1,9 @@
 //! Knobs: internal limits that a simulation may shrink.
 //!
-//! Small workloads never reach production limits, so the code that runs at a limit would go untested. A knob lowers one
-//! limit of this crate or of the presence layer for all nodes on the current thread. Knobs are not settings: only the
-//! simulator sets them, before it starts a node, and a knob can never raise a limit.
+//! Small workloads never reach production limits, so the code that runs at a limit would go
+//! untested. A knob lowers one limit of this crate or of the presence layer for all nodes on the
+//! current thread. Knobs are not settings: only the simulator sets them, before it starts a node,
+//! and a knob can never raise a limit.
 
 use std::cell::Cell;
 use std::marker::PhantomData;
@@ -102,7 +103,12 @@ mod tests {
         assert_eq!(Knob::WatchedEntries.cap(10), 3);
         assert_eq!(Knob::WatchedEntries.cap(2), 2);
         assert_eq!(Knob::SliceEntries.cap(10), 10);
-        assert_eq!(std::thread::spawn(|| Knob::WatchedEntries.cap(10)).join().unwrap(), 10);
+        assert_eq!(
+            std::thread::spawn(|| Knob::WatchedEntries.cap(10))
+                .join()
+                .unwrap(),
+            10
+        );
         drop(guard);
         assert_eq!(Knob::WatchedEntries.cap(10), 10);
     }

@@ -1,8 +1,8 @@
 //! Cluster membership and node-to-node transport.
 //!
-//! A [`Cluster`] is one node's view of the cluster. It discovers peers through a seed list, reports nodes that join and
-//! leave, and keeps one ordered link to each peer. Payloads are opaque to it. Membership uses chitchat's gossip over
-//! UDP and links use TCP, both on one advertised `ip:port`.
+//! A [`Cluster`] is one node's view of the cluster. It discovers peers through a seed list, reports
+//! nodes that join and leave, and keeps one ordered link to each peer. Payloads are opaque to it.
+//! Membership uses chitchat's gossip over UDP and links use TCP, both on one advertised `ip:port`.
 //!
 //! # Layout
 //! Each module may depend only on the modules listed before it. Pure logic, without IO or tasks:
@@ -24,7 +24,8 @@
 //! - [`net`]: the listener, the dialer, link sessions and clients
 //! - [`cluster`]: the handle that connects these parts
 //!
-//! Everything runs on one thread, inside a tokio `LocalSet`, and is deterministic given its network, clock and seed.
+//! Everything runs on one thread, inside a tokio `LocalSet`, and is deterministic given its
+//! network, clock and seed.
 
 pub mod backoff;
 pub mod clock;

@@ -30,10 +30,11 @@ impl Member {
 pub enum MemberState {
     /// The member has responded within the detection time.
     Up,
-    /// The member has not responded for the detection time. Its ephemeral entries are hidden, but not deleted.
+    /// The member has not responded for the detection time. Its ephemeral entries are hidden, but
+    /// not deleted.
     Down,
-    /// The member left gracefully, was Down for the whole grace period, or restarted. Its ephemeral entries are
-    /// deleted.
+    /// The member left gracefully, was Down for the whole grace period, or restarted. Its ephemeral
+    /// entries are deleted.
     Gone,
 }
 
@@ -50,7 +51,8 @@ pub enum GoneReason {
     Superseded,
     /// Another node reported it as Gone, without a reason.
     Reported,
-    /// An operator removed it with `FORGET`. Nodes of version 0.1.0 lack this variant and receive `Left` instead.
+    /// An operator removed it with `FORGET`. Nodes of version 0.1.0 lack this variant and receive
+    /// `Left` instead.
     #[doc(alias = "forgotten")]
     WrittenOff,
 }
@@ -67,23 +69,27 @@ pub struct MemberDetails {
     pub state_for: Duration,
     /// How long the current link to the member has been up, or `None` if there is no link.
     pub linked_for: Option<Duration>,
-    /// The round-trip time of the link. `None` until measured, and for version 0.1.0, which does not answer pings.
+    /// The round-trip time of the link. `None` until measured, and for version 0.1.0, which does
+    /// not answer pings.
     pub round_trip: Option<Duration>,
     /// How far the member's wall clock is ahead of this node's, in milliseconds.
     pub clock_ahead_ms: Option<i64>,
-    /// Whether the member is running but unreachable from some nodes, so that it is not the home node of any key.
+    /// Whether the member is running but unreachable from some nodes, so that it is not the home
+    /// node of any key.
     #[doc(alias = "unreachable")]
     pub is_left_out: bool,
     /// Whether the member's gossip arrives over UDP. If not, gossip falls back to the TCP link.
     pub has_datagrams: bool,
-    /// Its version of headcount. `None` for a version before 0.1.3, and for a moment after it has joined.
+    /// Its version of headcount. `None` for a version before 0.1.3, and for a moment after it has
+    /// joined.
     pub version: Option<String>,
 }
 
 impl MemberDetails {
     /// Creates the details of a member about which only the state is known.
     pub fn new(member: Member, state: MemberState) -> Self {
-        let (state_for, linked_for, round_trip, clock_ahead_ms) = (Duration::ZERO, None, None, None);
+        let (state_for, linked_for, round_trip, clock_ahead_ms) =
+            (Duration::ZERO, None, None, None);
         Self {
             member,
             state,

@@ -1,17 +1,20 @@
 //! Home node selection by rendezvous (highest random weight) hashing.
 //!
-//! Every node computes the same home node from the same set of live nodes, without a shared table. Invariant: when a
-//! node joins or leaves, only the keys that it gains or loses move. The hash is stable across builds and machines,
-//! because nodes of different versions must agree.
+//! Every node computes the same home node from the same set of live nodes, without a shared table.
+//! Invariant: when a node joins or leaves, only the keys that it gains or loses move. The hash is
+//! stable across builds and machines, because nodes of different versions must agree.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::id::NodeId;
 
-/// Returns the home node of `key`, or `None` if `nodes` is empty. The order of `nodes` does not matter.
+/// Returns the home node of `key`, or `None` if `nodes` is empty. The order of `nodes` does not
+/// matter.
 pub fn home<'a>(key: &[u8], nodes: impl IntoIterator<Item = &'a NodeId>) -> Option<&'a NodeId> {
     let key_hash = xxh3_64_with_seed(key, 0);
-    nodes.into_iter().max_by_key(|node| (weight(key_hash, node), *node))
+    nodes
+        .into_iter()
+        .max_by_key(|node| (weight(key_hash, node), *node))
 }
 
 fn weight(key_hash: u64, node: &NodeId) -> u64 {
@@ -27,7 +30,9 @@ mod tests {
     use super::*;
 
     fn nodes(count: usize) -> Vec<NodeId> {
-        (0..count).map(|n| NodeId::new(format!("game-{n}")).unwrap()).collect()
+        (0..count)
+            .map(|n| NodeId::new(format!("game-{n}")).unwrap())
+            .collect()
     }
 
     #[test]
@@ -40,9 +45,14 @@ mod tests {
         let nodes = nodes(5);
         let mut counts: BTreeMap<&NodeId, u32> = BTreeMap::new();
         for key in 0..10_000_u32 {
-            *counts.entry(home(&key.to_le_bytes(), &nodes).unwrap()).or_default() += 1;
+            *counts
+                .entry(home(&key.to_le_bytes(), &nodes).unwrap())
+                .or_default() += 1;
         }
-        assert!(counts.len() == 5 && counts.values().all(|n| (1_800..2_200).contains(n)), "{counts:?}");
+        assert!(
+            counts.len() == 5 && counts.values().all(|n| (1_800..2_200).contains(n)),
+            "{counts:?}"
+        );
     }
 
     #[test]

@@ -38,11 +38,20 @@ fn frames_arrive_in_order_in_each_class_and_both_ways() {
         }
         let (mut stream, mut bulk) = (0_u32, 0_u32);
         while stream < 500 || bulk < 500 {
-            let ClusterEvent::Frame { class, payload, from } = b.next_event().await else {
+            let ClusterEvent::Frame {
+                class,
+                payload,
+                from,
+            } = b.next_event().await
+            else {
                 continue;
             };
             assert_eq!(from, a.cluster.me().origin());
-            let next = if class == Class::Stream { &mut stream } else { &mut bulk };
+            let next = if class == Class::Stream {
+                &mut stream
+            } else {
+                &mut bulk
+            };
             assert_eq!(payload[..4], next.to_le_bytes());
             *next += 1;
         }
@@ -64,7 +73,10 @@ fn the_largest_frame_arrives_whole_and_a_larger_one_is_rejected() {
         let error = to_b.try_send(Class::Bulk, over.clone()).unwrap_err();
         assert!(matches!(error, LinkSendError::TooLong { .. }));
         assert_eq!(error.into_payload(), over);
-        assert!(matches!(to_b.try_send(Class::Control, Bytes::new()), Err(LinkSendError::Reserved(_))));
+        assert!(matches!(
+            to_b.try_send(Class::Control, Bytes::new()),
+            Err(LinkSendError::Reserved(_))
+        ));
         assert_eq!(a.cluster.stats().links_lost, 0);
     });
 }
@@ -75,13 +87,16 @@ fn a_stalled_peer_fills_the_outbox_and_writability_is_reported_later() {
         let (mut a, to_b, mut b, _to_a) = linked_pair().await;
         let payload = Bytes::from(vec![1; 100_000]);
         let mut sent = 0;
-        // Nothing reads b's events, so its channel fills, its reader blocks, TCP stalls and a's outbox fills.
+        // Nothing reads b's events, so its channel fills, its reader blocks, TCP stalls and a's
+        // outbox fills.
         let full = timeout(DEADLINE, async {
             loop {
                 match to_b.try_send(Class::Stream, payload.clone()) {
                     Ok(()) => sent += 1,
                     Err(LinkSendError::Full(_)) if sent > MAX_QUEUED_EVENTS => return,
-                    Err(LinkSendError::Full(_)) => tokio::time::sleep(Duration::from_millis(1)).await,
+                    Err(LinkSendError::Full(_)) => {
+                        tokio::time::sleep(Duration::from_millis(1)).await
+                    }
                     Err(other) => panic!("{other}"),
                 }
             }
@@ -91,7 +106,10 @@ fn a_stalled_peer_fills_the_outbox_and_writability_is_reported_later() {
         for _ in 0..sent {
             b.next_frame(Class::Stream).await;
         }
-        a.until("room", |event| matches!(event, ClusterEvent::LinkWritable { .. }).then_some(())).await;
+        a.until("room", |event| {
+            matches!(event, ClusterEvent::LinkWritable { .. }).then_some(())
+        })
+        .await;
         assert!(to_b.has_capacity(Class::Stream));
     });
 }
@@ -101,12 +119,21 @@ fn an_idle_link_stays_up_and_a_closed_one_rejects_frames() {
     run(async {
         let (mut a, to_b, b, _to_a) = linked_pair().await;
         let before = a.cluster.stats().frames_in;
-        eventually("heartbeats arrive", || a.cluster.stats().frames_in > before + 20).await;
+        eventually("heartbeats arrive", || {
+            a.cluster.stats().frames_in > before + 20
+        })
+        .await;
         assert_eq!(a.cluster.stats().links_lost, 0);
         drop(b);
-        a.until("the end of the link", |event| matches!(event, ClusterEvent::LinkDown { .. }).then_some(())).await;
+        a.until("the end of the link", |event| {
+            matches!(event, ClusterEvent::LinkDown { .. }).then_some(())
+        })
+        .await;
         assert!(to_b.is_closed());
-        assert!(matches!(to_b.try_send(Class::Stream, "late".into()), Err(LinkSendError::Closed(_))));
+        assert!(matches!(
+            to_b.try_send(Class::Stream, "late".into()),
+            Err(LinkSendError::Closed(_))
+        ));
     });
 }
 
@@ -129,11 +156,17 @@ fn garbage_on_the_port_is_counted_and_leaves_the_node_alive() {
             assert!(reply.is_empty());
         }
         let silent = TcpStream::connect(a.addr()).await.unwrap();
-        eventually("all are counted", || a.cluster.stats().garbage_handshakes == 5).await;
+        eventually("all are counted", || {
+            a.cluster.stats().garbage_handshakes == 5
+        })
+        .await;
         drop(silent);
         let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
         socket.send_to(b"not gossip", a.addr()).await.unwrap();
-        eventually("the datagram is counted", || a.cluster.stats().garbage_datagrams == 1).await;
+        eventually("the datagram is counted", || {
+            a.cluster.stats().garbage_datagrams == 1
+        })
+        .await;
         let mut b = Node::start("b", &[a.addr()]).await;
         b.wait_for_link("a").await;
     });
@@ -147,7 +180,10 @@ fn a_flood_of_silent_connections_is_bounded() {
         for _ in 0..MAX_PENDING_HANDSHAKES + 10 {
             flood.push(TcpStream::connect(a.addr()).await.unwrap());
         }
-        eventually("some are dropped", || a.cluster.stats().dropped_connections >= 1).await;
+        eventually("some are dropped", || {
+            a.cluster.stats().dropped_connections >= 1
+        })
+        .await;
         let mut b = Node::start("b", &[a.addr()]).await;
         b.wait_for_link("a").await;
     });
@@ -172,12 +208,18 @@ fn hello(intent: Intent, notice: Option<GoneNotice>) -> Hello {
 /// Completes a handshake as `z`, and returns the connection so that the test can write raw bytes.
 async fn fake_peer(to: &Node) -> TcpStream {
     let mut stream = TcpStream::connect(to.addr()).await.unwrap();
-    stream.write_all(&encode(&hello(Intent::Link, None))).await.unwrap();
+    stream
+        .write_all(&encode(&hello(Intent::Link, None)))
+        .await
+        .unwrap();
     let mut prefix = [0; PREFIX_BYTES];
     stream.read_exact(&mut prefix).await.unwrap();
     let mut body = vec![0; decode_prefix(&prefix).unwrap().1];
     stream.read_exact(&mut body).await.unwrap();
-    assert!(matches!(decode_reply(&body), Ok(HelloReply::Accepted { .. })));
+    assert!(matches!(
+        decode_reply(&body),
+        Ok(HelloReply::Accepted { .. })
+    ));
     stream
 }
 
@@ -208,8 +250,8 @@ fn an_oversized_or_invalid_frame_closes_the_link_and_is_counted() {
     });
 }
 
-/// A peer that has received the leave message correctly notifies the node that it is Gone. With a new incarnation the
-/// node would rejoin, and then stop without leaving gracefully.
+/// A peer that has received the leave message correctly notifies the node that it is Gone. With a
+/// new incarnation the node would rejoin, and then stop without leaving gracefully.
 #[test]
 fn a_node_that_leaves_takes_no_new_incarnation() {
     run(async {
@@ -227,15 +269,26 @@ fn a_node_that_leaves_takes_no_new_incarnation() {
             }
             let mut notice = TcpStream::connect(me.addr).await.unwrap();
             let is_gone = Some(GoneNotice::new(&me, Some(me.incarnation)));
-            notice.write_all(&encode(&hello(Intent::GoneNotice, is_gone))).await.unwrap();
+            notice
+                .write_all(&encode(&hello(Intent::GoneNotice, is_gone)))
+                .await
+                .unwrap();
             notice.read_to_end(&mut Vec::new()).await.unwrap();
             let mut confirmed = Vec::new();
-            frame::encode(Class::Control, &ControlFrame::LeaveAck.payload(), &mut confirmed);
+            frame::encode(
+                Class::Control,
+                &ControlFrame::LeaveAck.payload(),
+                &mut confirmed,
+            );
             peer.write_all(&confirmed).await.unwrap();
             peer
         };
         let (report, _peer) = tokio::join!(a.cluster.leave(DEADLINE), receive_leave);
-        assert_eq!(report.confirmed.len(), 1, "a new incarnation ends all links: {report:?}");
+        assert_eq!(
+            report.confirmed.len(),
+            1,
+            "a new incarnation ends all links: {report:?}"
+        );
     });
 }
 
@@ -264,7 +317,11 @@ fn an_invalid_configuration_is_rejected_before_a_socket_opens() {
     run(async {
         let mut config = config("a", &[]);
         config.advertise = "0.0.0.0:7946".parse().unwrap();
-        let error = Node::start_with(config).await.map(drop).unwrap_err().to_string();
+        let error = Node::start_with(config)
+            .await
+            .map(drop)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("`advertise`"), "{error}");
     });
 }
@@ -277,7 +334,9 @@ fn a_link_closed_by_its_user_is_reported_as_down() {
         drop(b); // it never comes back
         let down = timeout(
             DEADLINE,
-            a.until("the end of the link", |event| matches!(event, ClusterEvent::LinkDown { .. }).then_some(())),
+            a.until("the end of the link", |event| {
+                matches!(event, ClusterEvent::LinkDown { .. }).then_some(())
+            }),
         )
         .await;
         assert!(down.is_ok(), "no LinkDown; links: {:?}", a.cluster.links());
@@ -292,7 +351,8 @@ fn a_failed_has_room_check_triggers_a_writable_event() {
         let full = timeout(DEADLINE, async {
             loop {
                 while to_b.has_capacity(Class::Stream) {
-                    to_b.try_send(Class::Stream, Bytes::from(vec![0; 64 << 10])).unwrap();
+                    to_b.try_send(Class::Stream, Bytes::from(vec![0; 64 << 10]))
+                        .unwrap();
                 }
                 // The socket buffers absorb some of the data first.
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -309,7 +369,9 @@ fn a_failed_has_room_check_triggers_a_writable_event() {
         };
         let writable = timeout(
             DEADLINE,
-            a.until("room", |event| matches!(event, ClusterEvent::LinkWritable { .. }).then_some(())),
+            a.until("room", |event| {
+                matches!(event, ClusterEvent::LinkWritable { .. }).then_some(())
+            }),
         );
         tokio::select! { () = drain => {}, reported = writable => assert!(reported.is_ok(), "no event; room: {}", to_b.has_capacity(Class::Stream)) }
     });

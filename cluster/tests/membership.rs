@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use headcount_cluster::link::handshake::{GoneNotice, Hello, Intent, Refusal, encode};
 use headcount_cluster::{
-    Class, Cluster, ClusterConfig, ClusterEvent, GoneReason, Incarnation, Member, MemberState, NodeId,
+    Class, Cluster, ClusterConfig, ClusterEvent, GoneReason, Incarnation, Member, MemberState,
+    NodeId,
 };
 use headcount_cluster::{StartError, WallClock, WallMs, World};
 use node::cut::{DUAL_STACK_NAME, IPV6_ONLY_NAME, MULTI_HOST_NAME, Switch};
@@ -21,7 +22,11 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 fn member_names(node: &Node) -> Vec<String> {
-    node.cluster.members().iter().map(|(member, _)| member.node.to_string()).collect()
+    node.cluster
+        .members()
+        .iter()
+        .map(|(member, _)| member.node.to_string())
+        .collect()
 }
 
 #[test]
@@ -59,8 +64,13 @@ fn member_up_is_reported_before_seeds_tried_and_link_up() {
     run(async {
         let a = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[a.addr(), dead_addr()]).await;
-        assert!(matches!(b.next_event().await, ClusterEvent::MemberUp(member) if member.node.as_str() == "a"));
-        assert!(matches!(b.next_event().await, ClusterEvent::SeedsTried { accepted: 1 }));
+        assert!(
+            matches!(b.next_event().await, ClusterEvent::MemberUp(member) if member.node.as_str() == "a")
+        );
+        assert!(matches!(
+            b.next_event().await,
+            ClusterEvent::SeedsTried { accepted: 1 }
+        ));
         assert!(matches!(b.next_event().await, ClusterEvent::LinkUp { .. }));
     });
 }
@@ -70,7 +80,10 @@ fn a_dead_seed_is_retried_and_found_when_it_starts() {
     run(async {
         let addr = dead_addr();
         let mut early = Node::start("early", &[addr]).await;
-        assert!(matches!(early.next_event().await, ClusterEvent::SeedsTried { accepted: 0 }));
+        assert!(matches!(
+            early.next_event().await,
+            ClusterEvent::SeedsTried { accepted: 0 }
+        ));
         let ClusterEvent::Alone { tried } = early.next_event().await else {
             panic!("it is alone");
         };
@@ -105,15 +118,24 @@ fn a_seed_that_is_the_node_itself_is_ignored() {
         (config.listen, config.advertise) = (addr, addr);
         config.seeds.push(format!("localhost:{}", addr.port()));
         let mut alone = Node::start_with(config.clone()).await.unwrap();
-        assert!(matches!(alone.next_event().await, ClusterEvent::SeedsTried { accepted: 0 }));
-        assert!(matches!(alone.next_event().await, ClusterEvent::Alone { .. }), "there is nobody to wait for");
+        assert!(matches!(
+            alone.next_event().await,
+            ClusterEvent::SeedsTried { accepted: 0 }
+        ));
+        assert!(
+            matches!(alone.next_event().await, ClusterEvent::Alone { .. }),
+            "there is nobody to wait for"
+        );
         let addr = dead_addr();
         (config.listen, config.advertise) = (addr, addr);
         config.seeds = vec![addr.to_string()];
         config.require_join = true;
         config.join_timeout = Duration::from_millis(200);
         let refused = Node::start_with(config).await.map(drop);
-        assert!(matches!(refused, Err(StartError::NobodyReached { .. })), "{refused:?}");
+        assert!(
+            matches!(refused, Err(StartError::NobodyReached { .. })),
+            "{refused:?}"
+        );
     });
 }
 
@@ -134,32 +156,49 @@ fn a_seed_that_turns_out_later_to_be_the_node_itself_is_not_waited_for() {
         let switch = Switch::default();
         switch.cut();
         let mut alone = Node::start_with_switch(&switch, config).await;
-        assert!(matches!(alone.next_event().await, ClusterEvent::SeedsTried { accepted: 0 }));
+        assert!(matches!(
+            alone.next_event().await,
+            ClusterEvent::SeedsTried { accepted: 0 }
+        ));
         switch.heal();
-        assert!(matches!(alone.next_event().await, ClusterEvent::Alone { .. }));
+        assert!(matches!(
+            alone.next_event().await,
+            ClusterEvent::Alone { .. }
+        ));
     });
 }
 
-/// The peer that found this node may leave, and then no other event would report that all seeds are dead.
+/// The peer that found this node may leave, and then no other event would report that all seeds are
+/// dead.
 #[test]
 fn dead_seeds_are_reported_even_if_a_peer_found_the_node() {
     run(async {
         let mut found = Node::start("found", &[dead_addr()]).await;
         let mut other = Node::start("other", &[found.addr()]).await;
         other.wait_for_link("found").await;
-        found.until("Alone event", |event| matches!(event, ClusterEvent::Alone { .. }).then_some(())).await;
+        found
+            .until("Alone event", |event| {
+                matches!(event, ClusterEvent::Alone { .. }).then_some(())
+            })
+            .await;
         assert_eq!(member_names(&found), ["other"]);
     });
 }
 
-/// The name of a headless service also resolves to other nodes, even while only this one is listening.
+/// The name of a headless service also resolves to other nodes, even while only this one is
+/// listening.
 #[test]
 fn a_seed_name_with_several_addresses_is_waited_for() {
     run(async {
         let config = self_seeded_config(MULTI_HOST_NAME);
         let mut alone = Node::start_with_switch(&Switch::default(), config).await;
-        assert!(matches!(alone.next_event().await, ClusterEvent::SeedsTried { accepted: 0 }));
-        let ClusterEvent::Alone { tried } = alone.next_event().await else { panic!("it is alone") };
+        assert!(matches!(
+            alone.next_event().await,
+            ClusterEvent::SeedsTried { accepted: 0 }
+        ));
+        let ClusterEvent::Alone { tried } = alone.next_event().await else {
+            panic!("it is alone")
+        };
         assert!(!tried[0].1.contains("itself"), "{tried:?}");
     });
 }
@@ -170,8 +209,13 @@ fn a_dual_stack_name_of_the_node_is_recognised_as_itself() {
     run(async {
         let config = self_seeded_config(DUAL_STACK_NAME);
         let mut alone = Node::start_with_switch(&Switch::default(), config).await;
-        assert!(matches!(alone.next_event().await, ClusterEvent::SeedsTried { accepted: 0 }));
-        let ClusterEvent::Alone { tried } = alone.next_event().await else { panic!("it is alone") };
+        assert!(matches!(
+            alone.next_event().await,
+            ClusterEvent::SeedsTried { accepted: 0 }
+        ));
+        let ClusterEvent::Alone { tried } = alone.next_event().await else {
+            panic!("it is alone")
+        };
         assert!(tried[0].1.contains("itself"), "{tried:?}");
     });
 }
@@ -192,7 +236,8 @@ fn a_seed_with_only_another_address_family_is_reported() {
     });
 }
 
-/// The newcomer has the higher incarnation, but the cluster knows the other node, which must keep its name.
+/// The newcomer has the higher incarnation, but the cluster knows the other node, which must keep
+/// its name.
 #[test]
 fn an_unknown_newcomer_stops_when_its_name_is_in_use() {
     run(async {
@@ -201,7 +246,10 @@ fn an_unknown_newcomer_stops_when_its_name_is_in_use() {
         let mut late = config("a", &[seed_addr]);
         late.join_timeout = Duration::from_millis(100);
         let mut late = Node::start_with(late).await.unwrap();
-        late.until("it is alone", |event| matches!(event, ClusterEvent::Alone { .. }).then_some(())).await;
+        late.until("it is alone", |event| {
+            matches!(event, ClusterEvent::Alone { .. }).then_some(())
+        })
+        .await;
         let mut seed = config("x", &[first.addr()]);
         (seed.listen, seed.advertise) = (seed_addr, seed_addr);
         let seed = Node::start_with(seed).await.unwrap();
@@ -243,7 +291,12 @@ fn a_seed_with_another_setting_is_an_error_that_names_it() {
         let mut other = config("b", &[seed.addr()]);
         other.alike.insert("rhythm".into(), "fast".into());
         let error = Node::start_with(other).await.map(drop).unwrap_err();
-        assert!(error.to_string().contains("its `rhythm` is slow, and this node's is fast"), "{error}");
+        assert!(
+            error
+                .to_string()
+                .contains("its `rhythm` is slow, and this node's is fast"),
+            "{error}"
+        );
         assert_eq!(seed.cluster.stats().refused.other_setting, 1);
         assert!(member_names(&seed).is_empty());
     });
@@ -268,22 +321,33 @@ fn a_name_that_a_live_node_has_is_refused() {
         let mut seed = Node::start("a", &[]).await;
         let _holder = Node::start("b", &[seed.addr()]).await;
         seed.wait_for_link("b").await;
-        let error = Node::start_with(config("b", &[seed.addr()])).await.map(drop).unwrap_err();
+        let error = Node::start_with(config("b", &[seed.addr()]))
+            .await
+            .map(drop)
+            .unwrap_err();
         assert!(matches!(error, StartError::NameInUse { .. }), "{error}");
-        let error = Node::start_with(config("a", &[seed.addr()])).await.map(drop).unwrap_err();
+        let error = Node::start_with(config("a", &[seed.addr()]))
+            .await
+            .map(drop)
+            .unwrap_err();
         assert!(matches!(error, StartError::NameInUse { .. }), "{error}");
     });
 }
 
 fn is_superseded(node: &mut Node) -> bool {
-    std::iter::from_fn(|| node.events.try_recv().ok()).any(|event| matches!(event, ClusterEvent::Superseded { .. }))
+    std::iter::from_fn(|| node.events.try_recv().ok())
+        .any(|event| matches!(event, ClusterEvent::Superseded { .. }))
 }
 
-/// The first node contacts the second's address, which is one of its seeds, while the second is starting.
+/// The first node contacts the second's address, which is one of its seeds, while the second is
+/// starting.
 #[test]
 fn a_second_process_with_a_live_name_fails_and_the_first_keeps_running() {
     run(async {
-        let clock_behind = World { clock: Arc::new(StoppedClock), ..World::real() };
+        let clock_behind = World {
+            clock: Arc::new(StoppedClock),
+            ..World::real()
+        };
         for world in [World::real(), clock_behind] {
             let addr = dead_addr();
             let mut first = Node::start("a", &[addr]).await;
@@ -296,7 +360,8 @@ fn a_second_process_with_a_live_name_fails_and_the_first_keeps_running() {
     });
 }
 
-/// The second process has no seeds, so nothing refuses it. The first node and its peer both have it as a seed.
+/// The second process has no seeds, so nothing refuses it. The first node and its peer both have it
+/// as a seed.
 #[test]
 fn a_second_process_that_started_alone_does_not_stop_the_first() {
     run(async {
@@ -318,7 +383,10 @@ fn a_second_process_that_started_alone_does_not_stop_the_first() {
         let before = refusals();
         eventually("it tries twice more", || refusals() >= before + 2).await;
         assert!(!is_superseded(&mut first));
-        assert_eq!(peer.cluster.members(), [(first.cluster.me(), MemberState::Up)]);
+        assert_eq!(
+            peer.cluster.members(),
+            [(first.cluster.me(), MemberState::Up)]
+        );
     });
 }
 
@@ -329,7 +397,10 @@ fn the_older_of_two_nodes_with_one_name_stops_when_clusters_merge() {
         // Within one millisecond chance decides which of the two counts as the older.
         both.sort_by_key(|node| node.cluster.me().incarnation);
         let [mut older, newer] = both;
-        let (mut x, mut y) = (Node::start("x", &[older.addr()]).await, Node::start("y", &[newer.addr()]).await);
+        let (mut x, mut y) = (
+            Node::start("x", &[older.addr()]).await,
+            Node::start("y", &[newer.addr()]).await,
+        );
         tokio::join!(x.wait_for_link("b"), y.wait_for_link("b"));
         let _bridge = Node::start("c", &[x.addr(), y.addr()]).await;
         let by = older
@@ -348,9 +419,14 @@ fn a_port_in_use_is_an_error_that_names_it() {
         let holder = Node::start("a", &[]).await;
         let mut config = config("b", &[]);
         (config.listen, config.advertise) = (holder.addr(), holder.addr());
-        let error = Node::start_with(config).await.map(drop).unwrap_err().to_string();
+        let error = Node::start_with(config)
+            .await
+            .map(drop)
+            .unwrap_err()
+            .to_string();
         assert!(
-            error.contains(&holder.addr().to_string()) && error.contains("another process is using this port"),
+            error.contains(&holder.addr().to_string())
+                && error.contains("another process is using this port"),
             "{error}"
         );
     });
@@ -371,8 +447,13 @@ fn a_leaving_node_is_gone_at_once_and_its_last_frames_arrive_first() {
         assert_eq!(report.confirmed.len(), 1);
         assert!(report.unconfirmed.is_empty());
         assert_eq!(a.next_frame(Class::Stream).await, "last words");
-        assert!(matches!(a.next_event().await, ClusterEvent::LinkDown { .. }));
-        assert!(matches!(a.next_event().await, ClusterEvent::MemberGone(member, GoneReason::Left) if member == leaver));
+        assert!(matches!(
+            a.next_event().await,
+            ClusterEvent::LinkDown { .. }
+        ));
+        assert!(
+            matches!(a.next_event().await, ClusterEvent::MemberGone(member, GoneReason::Left) if member == leaver)
+        );
         assert_eq!(a.cluster.gone(), [leaver.origin()]);
         assert!(member_names(&a).is_empty());
     });
@@ -385,7 +466,10 @@ fn two_nodes_that_leave_at_once_do_not_wait_for_each_other() {
         let mut b = Node::start("b", &[a.addr()]).await;
         tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
         let began = Instant::now();
-        tokio::join!(a.cluster.leave(Duration::from_secs(20)), b.cluster.leave(Duration::from_secs(20)));
+        tokio::join!(
+            a.cluster.leave(Duration::from_secs(20)),
+            b.cluster.leave(Duration::from_secs(20))
+        );
         assert!(began.elapsed() < Duration::from_secs(10));
     });
 }
@@ -416,7 +500,11 @@ fn a_node_that_dies_is_down_and_its_successor_makes_it_gone() {
             _ => None,
         })
         .await;
-        assert!(died.elapsed() < Duration::from_secs(5), "{:?}", died.elapsed());
+        assert!(
+            died.elapsed() < Duration::from_secs(5),
+            "{:?}",
+            died.elapsed()
+        );
         assert_eq!(a.cluster.members(), [(dead.clone(), MemberState::Down)]);
         let b = Node::start("b", &[a.addr()]).await;
         let next = b.cluster.me();
@@ -445,7 +533,11 @@ fn a_restart_before_failure_detection_is_not_delayed() {
         .await;
         let began = Instant::now();
         let b = Node::start("b", &[a.addr()]).await;
-        assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+        assert!(
+            began.elapsed() < Duration::from_secs(1),
+            "{:?}",
+            began.elapsed()
+        );
         let (peer, _) = a.wait_for_link("b").await;
         assert_eq!(peer, b.cluster.me());
     });
@@ -468,8 +560,13 @@ fn a_node_whose_clock_was_set_back_starts_above_the_incarnation_that_is_known() 
         tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
         let old = b.cluster.me();
         b.cluster.leave(Duration::from_secs(5)).await;
-        let world = World { clock: Arc::new(StoppedClock), ..World::real() };
-        let (cluster, _events) = Cluster::start(config("b", &[a.addr()]), world).await.unwrap();
+        let world = World {
+            clock: Arc::new(StoppedClock),
+            ..World::real()
+        };
+        let (cluster, _events) = Cluster::start(config("b", &[a.addr()]), world)
+            .await
+            .unwrap();
         assert!(cluster.me().incarnation > old.incarnation);
         let (peer, _) = a.wait_for_link("b").await;
         assert_eq!(peer, cluster.me());
@@ -482,11 +579,17 @@ fn a_node_declared_gone_takes_an_incarnation_above_the_highest_known() {
     run(async {
         let mut a = Node::start("a", &[]).await;
         let me = a.cluster.me();
-        let highest = me.incarnation.above(Incarnation(me.incarnation.0 + (1 << 40)), 0);
+        let highest = me
+            .incarnation
+            .above(Incarnation(me.incarnation.0 + (1 << 40)), 0);
         let hello = Hello {
             cluster: "headcount".into(),
             shared_settings: BTreeMap::new(),
-            member: Member { node: NodeId::new("z").unwrap(), incarnation: Incarnation(1), addr: me.addr },
+            member: Member {
+                node: NodeId::new("z").unwrap(),
+                incarnation: Incarnation(1),
+                addr: me.addr,
+            },
             intent: Intent::GoneNotice,
             expected: Some(me.node.clone()),
             notice: Some(GoneNotice::new(&me, Some(highest))),
@@ -526,7 +629,9 @@ fn a_partition_within_the_grace_period_needs_no_new_incarnation() {
             match event {
                 ClusterEvent::MemberUp(_) => up_and_linked.0 = true,
                 ClusterEvent::LinkUp { .. } => up_and_linked.1 = true,
-                ClusterEvent::MemberGone(member, reason) => panic!("{member:?} is gone: {reason:?}"),
+                ClusterEvent::MemberGone(member, reason) => {
+                    panic!("{member:?} is gone: {reason:?}")
+                }
                 _ => {}
             }
             (up_and_linked == (true, true)).then_some(())

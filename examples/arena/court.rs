@@ -45,7 +45,11 @@ impl Court {
     /// Assigns a side to a player, unless the player is reconnecting.
     pub(crate) fn add_player(&mut self, player: &str) {
         if self.sides.iter().all(|side| side.player != player) {
-            self.sides.push(Side { player: player.to_owned(), paddle: 0.5, points: 0 });
+            self.sides.push(Side {
+                player: player.to_owned(),
+                paddle: 0.5,
+                points: 0,
+            });
         }
     }
 
@@ -75,13 +79,19 @@ impl Court {
     fn bounce_or_score(&mut self, side: usize) {
         let off_centre = self.ball[1] - self.sides[side].paddle;
         if off_centre.abs() <= PADDLE_REACH {
-            self.speed = [(self.speed[0] * -1.08).clamp(-MAX_SPEED, MAX_SPEED), self.speed[1] / 2.0 + off_centre / 5.0];
+            self.speed = [
+                (self.speed[0] * -1.08).clamp(-MAX_SPEED, MAX_SPEED),
+                self.speed[1] / 2.0 + off_centre / 5.0,
+            ];
             return;
         }
         let other = &mut self.sides[1 - side];
         other.points += 1;
         self.winner = (other.points == POINTS_TO_WIN).then(|| other.player.clone());
         (self.ball, self.rest) = ([0.5; 2], SERVE_DELAY_STEPS);
-        self.speed = [SERVE_SPEED.copysign(-self.speed[0]), SERVE_SPEED.copysign(-self.speed[1]) / 2.0];
+        self.speed = [
+            SERVE_SPEED.copysign(-self.speed[0]),
+            SERVE_SPEED.copysign(-self.speed[1]) / 2.0,
+        ];
     }
 }

@@ -1,6 +1,7 @@
 //! A Pong game with matchmaking across servers, whose matches survive a server crash.
 //!
-//! Without arguments, this starts three servers and prints instructions. `--port` starts a single server.
+//! Without arguments, this starts three servers and prints instructions. `--port` starts a single
+//! server.
 //!
 //! - `main`: one server: its node, its web page and its shutdown
 //! - `player`: a player's connection, from the matchmaking queue to the end of the match
@@ -27,8 +28,8 @@ use crate::player::Arena;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let hint = "Open two of these pages, and press Play on both.\nThen `kill -9` the process that runs the match: the \
-        match fails over to another server.";
+    let hint = "Open two of these pages, and press Play on both.\nThen `kill -9` the process that \
+                runs the match: the match fails over to another server.";
     launcher::run(hint, serve).await
 }
 
@@ -36,17 +37,29 @@ async fn main() -> ExitCode {
 async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Result<(), BoxError> {
     let address = listener.local_addr()?;
     let name = format!("arena-{}", address.port());
-    let node = Node::builder(&name).cluster("arena").listen(listen).seeds(seeds);
+    let node = Node::builder(&name)
+        .cluster("arena")
+        .listen(listen)
+        .seeds(seeds);
     let node = node.join_timeout(Duration::from_secs(1)).start().await?;
 
-    let arena =
-        Arena { matches: node.actors("pong"), wins: node.leaderboard("wins").await?, presence: node.presence() };
+    let arena = Arena {
+        matches: node.actors("pong"),
+        wins: node.leaderboard("wins").await?,
+        presence: node.presence(),
+    };
     let _hosting = arena.matches.host().await?;
     // List this server, so that browsers can fail over to it.
-    node.presence().owned().sadd("servers", address.to_string()).await?;
+    node.presence()
+        .owned()
+        .sadd("servers", address.to_string())
+        .await?;
 
     let page = Html(include_str!("page.html"));
-    let routes = Router::new().route("/", get(page)).route("/play", any(player::connect)).with_state(arena);
+    let routes = Router::new()
+        .route("/", get(page))
+        .route("/play", any(player::connect))
+        .with_state(arena);
     println!("{name} is open at http://{address}");
     tokio::select! {
         served = axum::serve(listener, routes) => served?,

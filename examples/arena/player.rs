@@ -1,4 +1,5 @@
-//! A player's connection: it waits in the queue, takes a seat, and relays moves and frames until the match ends.
+//! A player's connection: it waits in the queue, takes a seat, and relays moves and frames until
+//! the match ends.
 
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::extract::{Query, State};
@@ -33,24 +34,49 @@ pub(crate) async fn connect(
     upgrade: WebSocketUpgrade,
 ) -> Response {
     if !(1..=24).contains(&player.name.chars().count()) {
-        return (StatusCode::BAD_REQUEST, "a name must have 1 to 24 characters").into_response();
+        return (
+            StatusCode::BAD_REQUEST,
+            "a name must have 1 to 24 characters",
+        )
+            .into_response();
     }
-    upgrade.max_message_size(64).on_upgrade(async move |mut socket| {
-        // On any other error the socket closes, and the browser tries the next server.
-        let reason =
-            match handle_player(&arena, player, &mut socket).await.map_err(|error| error.downcast().map(|it| *it)) {
-                Ok(()) | Err(Ok(ActorError::NoSuchActor { .. } | ActorError::NoSeat { .. })) => "The match is over.",
+    upgrade
+        .max_message_size(64)
+        .on_upgrade(async move |mut socket| {
+            // On any other error the socket closes, and the browser tries the next server.
+            let reason = match handle_player(&arena, player, &mut socket)
+                .await
+                .map_err(|error| error.downcast().map(|it| *it))
+            {
+                Ok(()) | Err(Ok(ActorError::NoSuchActor { .. } | ActorError::NoSeat { .. })) => {
+                    "The match is over."
+                }
                 Err(Ok(ActorError::Replaced)) => "Another page is already waiting with your name.",
                 Err(_) => return,
             };
-        let _ = send(&mut socket, json!({ "over": reason, "best": arena.wins.top(5) })).await;
-    })
+            let _ = send(
+                &mut socket,
+                json!({ "over": reason, "best": arena.wins.top(5) }),
+            )
+            .await;
+        })
 }
 
-async fn handle_player(arena: &Arena, Player { name, id }: Player, socket: &mut WebSocket) -> Result<(), BoxError> {
+async fn handle_player(
+    arena: &Arena,
+    Player { name, id }: Player,
+    socket: &mut WebSocket,
+) -> Result<(), BoxError> {
     let servers = arena.presence.smembers("servers").await?;
-    let servers: Vec<_> = servers.iter().map(|server| String::from_utf8_lossy(server)).collect();
-    send(socket, json!({ "servers": servers, "best": arena.wins.top(5) })).await?;
+    let servers: Vec<_> = servers
+        .iter()
+        .map(|server| String::from_utf8_lossy(server))
+        .collect();
+    send(
+        socket,
+        json!({ "servers": servers, "best": arena.wins.top(5) }),
+    )
+    .await?;
 
     let rating = arena.wins.place(&name).map_or(0, |ranked| ranked.points) as i32;
     let pool = arena.matches.pool("duel", 2).widening(2, 2);

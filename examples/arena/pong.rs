@@ -1,4 +1,5 @@
-//! The match: an `actix` actor with a fixed-step game loop, which the cluster runs on one server at a time.
+//! The match: an `actix` actor with a fixed-step game loop, which the cluster runs on one server at
+//! a time.
 
 use std::time::Duration;
 
@@ -72,7 +73,11 @@ impl Handler<Steer> for Pong {
     type Result = Option<f64>;
 
     fn handle(&mut self, Steer { player, to }: Steer, _: &mut Context<Self>) -> Option<f64> {
-        let side = self.court.sides.iter_mut().find(|side| side.player == player)?;
+        let side = self
+            .court
+            .sides
+            .iter_mut()
+            .find(|side| side.player == player)?;
         side.paddle = to.clamp(0.0, 1.0);
         Some(side.paddle)
     }
@@ -85,14 +90,23 @@ impl Pong {
         self.here.save();
         match &self.court.winner {
             None => _ = ctx.run_later(STEP, Self::step),
-            Some(winner) => self.here.award("wins", winner, 1).into_actor(self).map(|_, _, ctx| ctx.stop()).wait(ctx),
+            Some(winner) => self
+                .here
+                .award("wins", winner, 1)
+                .into_actor(self)
+                .map(|_, _, ctx| ctx.stop())
+                .wait(ctx),
         }
     }
 
     fn emit_frame(&self) {
         let (server, process) = (self.here.node().to_string(), std::process::id());
         if !self.court.sides.is_empty() {
-            self.here.emit(&Frame { court: self.court.clone(), server, process });
+            self.here.emit(&Frame {
+                court: self.court.clone(),
+                server,
+                process,
+            });
         }
     }
 }

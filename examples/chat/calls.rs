@@ -1,5 +1,5 @@
-//! A Socket.IO test server whose clients choose which `socketioxide` call it makes. It covers the calls that reach
-//! other servers. `play` tests a cluster of three.
+//! A Socket.IO test server whose clients choose which `socketioxide` call it makes. It covers the
+//! calls that reach other servers. `play` tests a cluster of three.
 
 use std::error::Error;
 use std::time::Duration;
@@ -53,14 +53,25 @@ enum Action {
 /// Takes three arguments: the client port, the node's listen address and the seeds.
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env()).with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt()
+        .with_env_filter(EnvFilter::from_default_env())
+        .with_writer(std::io::stderr)
+        .init();
     let [port, listen, seeds] = &std::env::args().skip(1).collect::<Vec<_>>()[..] else {
-        return Err("expected three arguments: a port, the node's listen address, and the seeds".into());
+        return Err(
+            "expected three arguments: a port, the node's listen address, and the seeds".into(),
+        );
     };
     let listener = TcpListener::bind(format!("127.0.0.1:{port}")).await?;
-    let node = Node::builder(format!("calls-{port}")).listen(listen).seeds(seeds.split(',')).start().await?;
+    let node = Node::builder(format!("calls-{port}"))
+        .listen(listen)
+        .seeds(seeds.split(','))
+        .start()
+        .await?;
     node.ready().await?;
-    let (layer, io) = SocketIo::builder().with_adapter::<Adapter>(node.socketio()).build_layer();
+    let (layer, io) = SocketIo::builder()
+        .with_adapter::<Adapter>(node.socketio())
+        .build_layer();
     add_namespace(&io, "/".to_owned());
     add_namespace(&io, "/side".to_owned());
     println!("open");
@@ -70,17 +81,23 @@ async fn main() -> Result<(), Box<dyn Error>> {
 fn add_namespace(io: &Io, path: String) {
     let server = io.clone();
     let on_connect = async move |socket: Socket| {
-        socket.on("join", async |socket: Socket, Data(room): Data<String>, done: AckSender<Adapter>| {
-            socket.join(room);
-            let _ = done.send(&()); // the client may have disconnected
-        });
-        socket.on("call", async move |socket: Socket, Data(call): Data<Call>, done: AckSender<Adapter>| {
-            let outcome = match execute(&server, &socket, call).await {
-                Ok(result) => json!({ "ok": result }),
-                Err(error) => json!({ "error": error.to_string() }),
-            };
-            let _ = done.send(&outcome);
-        });
+        socket.on(
+            "join",
+            async |socket: Socket, Data(room): Data<String>, done: AckSender<Adapter>| {
+                socket.join(room);
+                let _ = done.send(&()); // the client may have disconnected
+            },
+        );
+        socket.on(
+            "call",
+            async move |socket: Socket, Data(call): Data<Call>, done: AckSender<Adapter>| {
+                let outcome = match execute(&server, &socket, call).await {
+                    Ok(result) => json!({ "ok": result }),
+                    Err(error) => json!({ "error": error.to_string() }),
+                };
+                let _ = done.send(&outcome);
+            },
+        );
     };
     io.ns(path, on_connect.with(admit));
 }
@@ -96,11 +113,19 @@ async fn admit(socket: Socket, TryData(auth): TryData<Value>) -> Result<(), &'st
 }
 
 async fn execute(io: &Io, socket: &Socket, call: Call) -> Result<Value, Box<dyn Error>> {
-    let Call { act, to, except, as_socket, timeout_ms } = call;
+    let Call {
+        act,
+        to,
+        except,
+        as_socket,
+        timeout_ms,
+    } = call;
     let mut targets = if as_socket {
         socket.broadcast()
     } else {
-        io.of(socket.ns()).ok_or("this namespace has been deleted")?.broadcast()
+        io.of(socket.ns())
+            .ok_or("this namespace has been deleted")?
+            .broadcast()
     };
     if !to.is_empty() {
         targets = targets.to(to);
@@ -116,7 +141,12 @@ async fn execute(io: &Io, socket: &Socket, call: Call) -> Result<Value, Box<dyn 
         Action::EmitBinary(bytes) => targets.emit("said", &Bytes::from(bytes)).await?,
         Action::EmitWithAck(value) => {
             let acks = targets.emit_with_ack::<_, Value>("asked", &value).await?;
-            let acks = acks.map(|(id, ack)| (id.to_string(), ack.unwrap_or_else(|error| json!(error.to_string()))));
+            let acks = acks.map(|(id, ack)| {
+                (
+                    id.to_string(),
+                    ack.unwrap_or_else(|error| json!(error.to_string())),
+                )
+            });
             return Ok(json!(acks.collect::<Vec<_>>().await));
         }
         Action::Join(room) => targets.join(room).await?,
@@ -125,11 +155,19 @@ async fn execute(io: &Io, socket: &Socket, call: Call) -> Result<Value, Box<dyn 
         Action::Rooms => return Ok(json!(targets.rooms().await?)),
         Action::FetchSockets => {
             let sockets = targets.fetch_sockets().await?;
-            return Ok(json!(sockets.iter().map(|socket| socket.data().id.to_string()).collect::<Vec<_>>()));
+            return Ok(json!(
+                sockets
+                    .iter()
+                    .map(|socket| socket.data().id.to_string())
+                    .collect::<Vec<_>>()
+            ));
         }
         Action::JoinOne(id, room) => {
             let sockets = targets.fetch_sockets().await?;
-            let one = sockets.iter().find(|socket| socket.data().id.to_string() == id).ok_or("no such socket")?;
+            let one = sockets
+                .iter()
+                .find(|socket| socket.data().id.to_string() == id)
+                .ok_or("no such socket")?;
             one.join(room).await?;
             return Ok(json!(one.rooms().await?));
         }

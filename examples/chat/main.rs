@@ -1,8 +1,8 @@
 //! A Socket.IO chat server in Rust that runs on several machines.
 //!
-//! This is an ordinary `socketioxide` server with rooms. The line with `HeadcountAdapter` lets it reach the clients of
-//! the other servers. Without arguments, this starts three servers and prints instructions. `--port` starts a single
-//! server.
+//! This is an ordinary `socketioxide` server with rooms. The line with `HeadcountAdapter` lets it
+//! reach the clients of the other servers. Without arguments, this starts three servers and prints
+//! instructions. `--port` starts a single server.
 
 use std::error::Error;
 use std::process::{ExitCode, Stdio};
@@ -31,7 +31,8 @@ type Socket = SocketRef<HeadcountAdapter<Emitter>>;
 /// The HTTP port and the node port of each server.
 const SERVERS: [(u16, u16); 3] = [(8011, 9011), (8012, 9012), (8013, 9013)];
 
-/// The packet queue length for each client. Further packets are dropped, and one burst can fill the default of 128.
+/// The packet queue length for each client. Further packets are dropped, and one burst can fill the
+/// default of 128.
 const CLIENT_QUEUE_PACKETS: usize = 16 * 1024;
 
 /// The maximum length of a chat message, in bytes.
@@ -47,7 +48,11 @@ struct Arguments {
     #[arg(long, default_value = "127.0.0.1:9011")]
     listen: String,
     /// Where to find the others: the same list for all
-    #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:9011,127.0.0.1:9012,127.0.0.1:9013")]
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "127.0.0.1:9011,127.0.0.1:9012,127.0.0.1:9013"
+    )]
     seeds: Vec<String>,
 }
 
@@ -66,7 +71,11 @@ struct ChatMessage<'a> {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let Arguments { port, listen, seeds } = Arguments::parse();
+    let Arguments {
+        port,
+        listen,
+        seeds,
+    } = Arguments::parse();
     // Set `RUST_LOG=info` to see the nodes' logs.
     let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
     log.with_writer(std::io::stderr).init();
@@ -86,9 +95,15 @@ async fn main() -> ExitCode {
 /// Runs one server until it receives a shutdown signal.
 async fn serve(port: u16, listen: String, seeds: Vec<String>) -> Result<(), BoxError> {
     let address = format!("127.0.0.1:{port}");
-    let listener =
-        TcpListener::bind(&address).await.map_err(|error| format!("cannot serve the page at {address}: {error}"))?;
-    let node = Node::builder(format!("chat-{port}")).cluster("chat").listen(listen).seeds(seeds).start().await?;
+    let listener = TcpListener::bind(&address)
+        .await
+        .map_err(|error| format!("cannot serve the page at {address}: {error}"))?;
+    let node = Node::builder(format!("chat-{port}"))
+        .cluster("chat")
+        .listen(listen)
+        .seeds(seeds)
+        .start()
+        .await?;
     node.ready().await?;
     node.presence().owned().sadd("servers", &address).await?; // so that browsers can fail over to this server
 
@@ -99,7 +114,10 @@ async fn serve(port: u16, listen: String, seeds: Vec<String>) -> Result<(), BoxE
     let presence = node.presence();
     let on_connect = async move |socket: Socket, Data(guest): Data<Guest>| {
         if let Ok(servers) = presence.smembers("servers").await {
-            let servers: Vec<_> = servers.iter().map(|server| String::from_utf8_lossy(server)).collect();
+            let servers: Vec<_> = servers
+                .iter()
+                .map(|server| String::from_utf8_lossy(server))
+                .collect();
             let _ = socket.emit("servers", &[servers]); // the browser may have disconnected
         }
         join_room(&socket, guest).await;
@@ -109,7 +127,10 @@ async fn serve(port: u16, listen: String, seeds: Vec<String>) -> Result<(), BoxE
     let page = Html(include_str!("page.html"));
     let routes = Router::new().route("/", get(page)).layer(layer);
     let serving = tokio::spawn(async { axum::serve(listener, routes).await });
-    println!("chat-{port} is open at http://{address}  (process {})", std::process::id());
+    println!(
+        "chat-{port} is open at http://{address}  (process {})",
+        std::process::id()
+    );
 
     tokio::select! {
         stopped = shutdown_signal() => stopped?,
@@ -136,28 +157,46 @@ async fn join_room(socket: &Socket, Guest { name, room }: Guest) {
     socket.join(room.clone());
     notify(socket, &room, &name, "joined").await;
     let (speaker, target_room) = (name.clone(), room.clone());
-    socket.on("say", async move |socket: Socket, Data(text): Data<String>| {
-        if text.len() <= MAX_MESSAGE_BYTES {
-            let line = ChatMessage { name: &speaker, text: &text };
-            let _ = socket.within(target_room).emit("line", &line).await;
-        }
-    });
+    socket.on(
+        "say",
+        async move |socket: Socket, Data(text): Data<String>| {
+            if text.len() <= MAX_MESSAGE_BYTES {
+                let line = ChatMessage {
+                    name: &speaker,
+                    text: &text,
+                };
+                let _ = socket.within(target_room).emit("line", &line).await;
+            }
+        },
+    );
     socket.on_disconnect(async move |socket: Socket| notify(&socket, &room, &name, "left").await);
 }
 
 /// Notifies the other members of a room that a guest has joined or left.
 async fn notify(socket: &Socket, room: &str, name: &str, action: &str) {
-    let _ = socket.to(room.to_owned()).emit("notice", &format!("{name} {action}")).await; // some may be gone
+    let _ = socket
+        .to(room.to_owned())
+        .emit("notice", &format!("{name} {action}"))
+        .await; // some may be gone
 }
 
-/// Starts three servers as separate processes, so that any of them can be killed, and waits for all to exit.
+/// Starts three servers as separate processes, so that any of them can be killed, and waits for all
+/// to exit.
 async fn start_cluster() -> Result<(), BoxError> {
     println!("Starting three servers. Open the pages of two, and join the same room.");
-    println!("Then `kill -9` a process: its users reconnect to another server. Ctrl-C stops all servers.\n");
+    println!(
+        "Then `kill -9` a process: its users reconnect to another server. Ctrl-C stops all \
+         servers.\n"
+    );
     let mut servers = JoinSet::new();
     for (port, node) in SERVERS {
         let mut server = Command::new(std::env::current_exe()?);
-        server.args(["--port", &port.to_string(), "--listen", &format!("127.0.0.1:{node}")]);
+        server.args([
+            "--port",
+            &port.to_string(),
+            "--listen",
+            &format!("127.0.0.1:{node}"),
+        ]);
         let mut server = server.stdin(Stdio::null()).kill_on_drop(true).spawn()?;
         servers.spawn(async move { server.wait().await });
     }
@@ -171,7 +210,8 @@ async fn start_cluster() -> Result<(), BoxError> {
 async fn shutdown_signal() -> std::io::Result<()> {
     #[cfg(unix)]
     {
-        let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+        let mut terminate =
+            tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
         tokio::select! {
             interrupted = tokio::signal::ctrl_c() => interrupted,
             _ = terminate.recv() => Ok(()),

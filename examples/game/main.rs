@@ -1,8 +1,8 @@
 //! A browser game that runs on several servers at once.
 //!
-//! Players join a room on any server, see each other, chat, and race for a star. When a server dies, its players
-//! reconnect to another. Without arguments, this starts three servers and prints instructions. `--port` starts a single
-//! server.
+//! Players join a room on any server, see each other, chat, and race for a star. When a server
+//! dies, its players reconnect to another. Without arguments, this starts three servers and prints
+//! instructions. `--port` starts a single server.
 //!
 //! - `main`: one server: its node, its web page and its shutdown
 //! - `room`: a player in a room
@@ -37,8 +37,8 @@ const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let hint = "Open one of these pages and join. It links to the other servers, for a second player.\nThen `kill -9` \
-        a process: its players reconnect to another server.";
+    let hint = "Open one of these pages and join. It links to the other servers, for a second \
+                player.\nThen `kill -9` a process: its players reconnect to another server.";
     launcher::run(hint, serve).await
 }
 
@@ -46,15 +46,23 @@ async fn main() -> ExitCode {
 async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Result<(), BoxError> {
     let address = listener.local_addr()?;
     let name = format!("game-{}", address.port());
-    let node = Node::builder(&name).cluster("game").listen(listen).seeds(seeds);
+    let node = Node::builder(&name)
+        .cluster("game")
+        .listen(listen)
+        .seeds(seeds);
     let node = node.join_timeout(Duration::from_secs(1)).start().await?;
     node.ready().await?;
     let presence = node.presence();
     // List this server, so that browsers can fail over to it.
-    let listing = presence.track("servers", &name, address.to_string()).await?;
+    let listing = presence
+        .track("servers", &name, address.to_string())
+        .await?;
 
     let page = Html(include_str!("page.html"));
-    let routes = Router::new().route("/", get(page)).route("/play", any(play)).with_state(presence);
+    let routes = Router::new()
+        .route("/", get(page))
+        .route("/play", any(play))
+        .with_state(presence);
     let serving = tokio::spawn(async { axum::serve(listener, routes).await });
     println!("{name} is open at http://{address}");
 
@@ -69,12 +77,22 @@ async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Res
     Ok(())
 }
 
-/// Accepts a player's connection, possibly from a page that another server served. If you identify players by cookie,
-/// check the request's `Origin` here.
-async fn play(State(presence): State<ClusterPresence>, player: Query<Player>, upgrade: WebSocketUpgrade) -> Response {
+/// Accepts a player's connection, possibly from a page that another server served. If you identify
+/// players by cookie, check the request's `Origin` here.
+async fn play(
+    State(presence): State<ClusterPresence>,
+    player: Query<Player>,
+    upgrade: WebSocketUpgrade,
+) -> Response {
     let Query(player) = player;
     if !player.is_valid() {
-        return (StatusCode::BAD_REQUEST, "a name and a room must each have 1 to 24 characters").into_response();
+        return (
+            StatusCode::BAD_REQUEST,
+            "a name and a room must each have 1 to 24 characters",
+        )
+            .into_response();
     }
-    upgrade.max_message_size(MAX_REQUEST_BYTES).on_upgrade(|socket| room::play(presence, player, socket))
+    upgrade
+        .max_message_size(MAX_REQUEST_BYTES)
+        .on_upgrade(|socket| room::play(presence, player, socket))
 }

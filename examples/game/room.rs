@@ -1,14 +1,16 @@
 //! A player's connection to a room: requests from the browser, and updates to it.
 //!
-//! Each player has a task that sends updates in order. A browser that stops reading blocks only its own task, because
-//! its updates wait in bounded queues that no other player shares. An atomic command can take seconds during failover,
-//! so it runs in a separate task.
+//! Each player has a task that sends updates in order. A browser that stops reading blocks only its
+//! own task, because its updates wait in bounded queues that no other player shares. An atomic
+//! command can take seconds during failover, so it runs in a separate task.
 
 use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::extract::ws::{Message, WebSocket};
-use headcount::{ClusterPresence, Diff, Error, Event, Presence as _, Presences, Tracking as _, Watching as _};
+use headcount::{
+    ClusterPresence, Diff, Error, Event, Presence as _, Presences, Tracking as _, Watching as _,
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -20,7 +22,8 @@ use crate::stars::{self, text};
 /// A browser is disconnected if it stops reading, or stops responding to pings, for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The rate limit: the minimum time between one browser's requests. It does not delay other players.
+/// The rate limit: the minimum time between one browser's requests. It does not delay other
+/// players.
 const MIN_REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A player and the room to join. A game with a login takes the name from the account.
@@ -40,7 +43,9 @@ enum Request {
 
 impl Player {
     pub(crate) fn is_valid(&self) -> bool {
-        [&self.name, &self.room].iter().all(|text| !text.trim().is_empty() && text.chars().count() <= 24)
+        [&self.name, &self.room]
+            .iter()
+            .all(|text| !text.trim().is_empty() && text.chars().count() <= 24)
     }
 }
 
@@ -51,7 +56,11 @@ pub(crate) async fn play(presence: ClusterPresence, player: Player, mut socket: 
     }
 }
 
-async fn run_session(presence: &ClusterPresence, player: Player, socket: &mut WebSocket) -> Result<(), BoxError> {
+async fn run_session(
+    presence: &ClusterPresence,
+    player: Player,
+    socket: &mut WebSocket,
+) -> Result<(), BoxError> {
     let Player { name, room } = player;
     let topic = format!("room:{room}");
     // The player is present until this is dropped or the server dies.
@@ -65,7 +74,11 @@ async fn run_session(presence: &ClusterPresence, player: Player, socket: &mut We
     let mut pings = interval(IDLE_TIMEOUT / 4);
     let mut last_received = Instant::now();
 
-    send_json(socket, json!({ "you": me, "sky": stars::game_state(presence, &room).await? })).await?;
+    send_json(
+        socket,
+        json!({ "you": me, "sky": stars::game_state(presence, &room).await? }),
+    )
+    .await?;
     loop {
         let update = tokio::select! {
             Some(diff) = players.recv() => json!({ "players": diff_to_json(&diff) }),
@@ -114,8 +127,12 @@ async fn run_session(presence: &ClusterPresence, player: Player, socket: &mut We
 /// Explains to the player why a claim failed.
 fn describe_error(error: &Error) -> String {
     match error {
-        Error::TryAgain(_) => "Servers are joining or leaving. The star is still there: try again.".into(),
-        Error::OutcomeUnknown => "A server failed while you were collecting this star. It may be lost.".into(),
+        Error::TryAgain(_) => {
+            "Servers are joining or leaving. The star is still there: try again.".into()
+        }
+        Error::OutcomeUnknown => {
+            "A server failed while you were collecting this star. It may be lost.".into()
+        }
         error => error.to_string(),
     }
 }

@@ -1,8 +1,8 @@
 //! The game: one star shines in each room, and the first player to take it gets a point.
 //!
-//! The star is a number, from which each browser derives its position. A player takes it with a compare-and-set to the
-//! next number. That command is atomic, because it runs on the key's home node, so a star never awards two points.
-//! Points are counters that any server can increment.
+//! The star is a number, from which each browser derives its position. A player takes it with a
+//! compare-and-set to the next number. That command is atomic, because it runs on the key's home
+//! node, so a star never awards two points. Points are counters that any server can increment.
 
 use std::collections::BTreeMap;
 
@@ -21,16 +21,30 @@ pub(crate) fn prefix(room: &str) -> String {
 pub(crate) async fn game_state(presence: &ClusterPresence, room: &str) -> Result<Value, Error> {
     let star = presence.get(prefix(room) + "star").await?;
     let points = presence.hgetall(prefix(room) + "points").await?;
-    let points: BTreeMap<String, i64> = points.iter().map(|(player, points)| (text(player), number(points))).collect();
+    let points: BTreeMap<String, i64> = points
+        .iter()
+        .map(|(player, points)| (text(player), number(points)))
+        .collect();
     Ok(json!({ "star": star.as_ref().map_or(0, number), "points": points }))
 }
 
-/// Awards a player the point for a star, unless another was faster. This can take a few seconds during failover.
-pub(crate) async fn take(presence: ClusterPresence, room: String, player: String, star: u32) -> Result<(), Error> {
+/// Awards a player the point for a star, unless another was faster. This can take a few seconds
+/// during failover.
+pub(crate) async fn take(
+    presence: ClusterPresence,
+    room: String,
+    player: String,
+    star: u32,
+) -> Result<(), Error> {
     let (current, next) = (star.to_string(), (i64::from(star) + 1).to_string());
     let current = (star > 0).then_some(current.as_bytes()); // the first star has no key yet
-    if presence.compare_and_set_ex(prefix(&room) + "star", current, next, TTL_SECONDS).await? {
-        presence.hincrbyex(prefix(&room) + "points", player, 1, TTL_SECONDS).await?;
+    if presence
+        .compare_and_set_ex(prefix(&room) + "star", current, next, TTL_SECONDS)
+        .await?
+    {
+        presence
+            .hincrbyex(prefix(&room) + "points", player, 1, TTL_SECONDS)
+            .await?;
     }
     Ok(())
 }

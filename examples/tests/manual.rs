@@ -1,5 +1,5 @@
-//! Holds the manual to the tree: each link leads to a file and a heading, each page is listed in the README, and the
-//! log lines that `docs/log.md` explains exist in the code.
+//! Holds the manual to the tree: each link leads to a file and a heading, each page is listed in
+//! the README, and the log lines that `docs/log.md` explains exist in the code.
 
 #![allow(clippy::unwrap_used)] // all of this is a test
 
@@ -8,12 +8,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the examples stand in the workspace").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .expect("the examples stand in the workspace")
+        .to_owned()
 }
 
 /// All files below a folder whose names end so.
 fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
+    let entries =
+        fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let mut found = Vec::new();
     for path in entries.map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
@@ -28,23 +32,37 @@ fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
 
 fn pages() -> Vec<PathBuf> {
     let root = root();
-    let top = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(|name| root.join(name));
-    top.into_iter().chain(files(&root.join("docs"), ".md")).collect()
+    let top = [
+        "README.md",
+        "ARCHITECTURE.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+    ]
+    .map(|name| root.join(name));
+    top.into_iter()
+        .chain(files(&root.join("docs"), ".md"))
+        .collect()
 }
 
 /// A page without its blocks of code.
 fn prose(page: &Path) -> String {
-    let text = fs::read_to_string(page).unwrap_or_else(|error| panic!("{}: {error}", page.display()));
+    let text =
+        fs::read_to_string(page).unwrap_or_else(|error| panic!("{}: {error}", page.display()));
     text.split("```").step_by(2).collect()
 }
 
 /// The anchors of a page's headings, as GitHub makes them.
 fn anchors(page: &Path) -> BTreeSet<String> {
     let prose = prose(page);
-    let headings = prose.lines().filter(|line| line.starts_with('#')).map(|line| line.trim_start_matches('#').trim());
+    let headings = prose
+        .lines()
+        .filter(|line| line.starts_with('#'))
+        .map(|line| line.trim_start_matches('#').trim());
     let anchor = |heading: &str| {
         let kept = heading.to_lowercase().replace(' ', "-");
-        kept.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
+        kept.chars()
+            .filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_'))
+            .collect()
     };
     headings.map(anchor).collect()
 }
@@ -54,8 +72,15 @@ fn links() -> Vec<(PathBuf, String)> {
     let mut links = Vec::new();
     for page in pages() {
         let prose = prose(&page);
-        let targets = prose.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-        links.extend(targets.filter(|target| !target.contains("://")).map(|target| (page.clone(), target.to_owned())));
+        let targets = prose
+            .split("](")
+            .skip(1)
+            .filter_map(|rest| rest.split(')').next());
+        links.extend(
+            targets
+                .filter(|target| !target.contains("://"))
+                .map(|target| (page.clone(), target.to_owned())),
+        );
     }
     links
 }
@@ -65,9 +90,19 @@ fn every_link_leads_to_a_file_and_a_heading() {
     let links = links();
     assert!(links.len() > 20, "the manual has links");
     for (page, target) in links {
-        let (file, anchor) = target.split_once('#').map_or((&*target, None), |(file, anchor)| (file, Some(anchor)));
-        let there = if file.is_empty() { page.clone() } else { page.parent().unwrap().join(file) };
-        assert!(there.exists(), "{} links to {target}, which is not there", page.display());
+        let (file, anchor) = target
+            .split_once('#')
+            .map_or((&*target, None), |(file, anchor)| (file, Some(anchor)));
+        let there = if file.is_empty() {
+            page.clone()
+        } else {
+            page.parent().unwrap().join(file)
+        };
+        assert!(
+            there.exists(),
+            "{} links to {target}, which is not there",
+            page.display()
+        );
         if let Some(anchor) = anchor {
             assert!(
                 anchors(&there).contains(anchor),
@@ -82,16 +117,26 @@ fn every_link_leads_to_a_file_and_a_heading() {
 fn every_page_is_listed_where_readers_look_for_it() {
     for page in files(&root().join("docs"), ".md") {
         let name = page.strip_prefix(root()).unwrap().display().to_string();
-        let index = if name.contains("internals") { "ARCHITECTURE.md" } else { "README.md" };
-        let listed = fs::read_to_string(root().join(index)).unwrap().contains(&format!("]({name})"));
+        let index = if name.contains("internals") {
+            "ARCHITECTURE.md"
+        } else {
+            "README.md"
+        };
+        let listed = fs::read_to_string(root().join(index))
+            .unwrap()
+            .contains(&format!("]({name})"));
         assert!(listed, "{index} does not list {name}");
     }
 }
 
 /// The code's text without the line breaks that a string continues over.
 fn sources() -> String {
-    let folders = ["cluster/src", "presence-actor/src", "runtime/src"].map(|folder| root().join(folder));
-    let texts = folders.iter().flat_map(|folder| files(folder, ".rs")).map(|file| fs::read_to_string(file).unwrap());
+    let folders =
+        ["cluster/src", "presence-actor/src", "runtime/src"].map(|folder| root().join(folder));
+    let texts = folders
+        .iter()
+        .flat_map(|folder| files(folder, ".rs"))
+        .map(|file| fs::read_to_string(file).unwrap());
     let text: String = texts.collect();
     let mut parts = text.split("\\\n");
     let first = parts.next().unwrap_or_default().to_owned();
@@ -104,10 +149,16 @@ fn the_log_lines_that_operators_look_up_exist() {
     let sources = sources();
     let mut looked_up = 0;
     for table in log.split("| the log says |").skip(1) {
-        let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
+        let rows = table
+            .lines()
+            .skip(2)
+            .take_while(|line| line.starts_with('|'));
         for words in rows.filter_map(|row| row.split('`').nth(1)) {
             looked_up += 1;
-            assert!(sources.contains(words), "docs/log.md explains a log line that is not in the code: {words}");
+            assert!(
+                sources.contains(words),
+                "docs/log.md explains a log line that is not in the code: {words}"
+            );
         }
     }
     assert!(looked_up > 10, "the tables of log lines were found");

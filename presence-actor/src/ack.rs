@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use crate::error::Error;
 
-/// The nodes that must have applied a write before its call returns. If they do not confirm in time, the call fails
-/// with [`Error::NotConfirmed`]. The write is not rolled back: this node keeps it and continues to replicate it.
+/// The nodes that must have applied a write before its call returns. If they do not confirm in
+/// time, the call fails with [`Error::NotConfirmed`]. The write is not rolled back: this node keeps
+/// it and continues to replicate it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Ack {
     /// Only this node. The call never waits.
@@ -24,7 +25,11 @@ impl Ack {
     ///
     /// # Errors
     /// [`Error::TooFewPeers`] if more peers are required than are known.
-    pub(crate) fn peers_needed(self, up: impl FnOnce() -> usize, known: usize) -> Result<usize, Error> {
+    pub(crate) fn peers_needed(
+        self,
+        up: impl FnOnce() -> usize,
+        known: usize,
+    ) -> Result<usize, Error> {
         match self {
             Self::Local => Ok(0),
             Self::Peers(wanted) if wanted > known => Err(Error::TooFewPeers { wanted, known }),
@@ -58,7 +63,13 @@ mod tests {
     #[test]
     fn requiring_more_peers_than_are_known_fails() {
         assert_eq!(Ack::Peers(2).peers_needed(|| 2, 2), Ok(2));
-        assert_eq!(Ack::Peers(3).peers_needed(|| 2, 2), Err(Error::TooFewPeers { wanted: 3, known: 2 }));
+        assert_eq!(
+            Ack::Peers(3).peers_needed(|| 2, 2),
+            Err(Error::TooFewPeers {
+                wanted: 3,
+                known: 2
+            })
+        );
         assert_eq!(Ack::All.peers_needed(|| 1, 2), Ok(1));
     }
 }

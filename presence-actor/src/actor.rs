@@ -1,9 +1,10 @@
 //! The presence actor: the I/O and timer shell around the core.
 //!
-//! It makes no decisions. Cluster events and frames are passed to the core in arrival order, and frames are sent
-//! whenever the core may have output and a link has capacity. Work that would block readers is done in slices, yielding
-//! to the thread's other tasks in between. Nothing here is `Send`: it runs on the cluster's thread, with or without an
-//! actix system, and therefore also in a simulation.
+//! It makes no decisions. Cluster events and frames are passed to the core in arrival order, and
+//! frames are sent whenever the core may have output and a link has capacity. Work that would block
+//! readers is done in slices, yielding to the thread's other tasks in between. Nothing here is
+//! `Send`: it runs on the cluster's thread, with or without an actix system, and therefore also in
+//! a simulation.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,7 +15,9 @@ use actix::{Actor, ActorFutureExt as _, AsyncContext, Context, StreamHandler, Wr
 use bytes::Bytes;
 use futures::StreamExt as _;
 use headcount_cluster::codec::CodecError;
-use headcount_cluster::{Class, ClusterEvent, GoneReason, Link, LinkSendError, Member, MemberState, Origin};
+use headcount_cluster::{
+    Class, ClusterEvent, GoneReason, Link, LinkSendError, Member, MemberState, Origin,
+};
 use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
 
@@ -82,13 +85,16 @@ pub struct PresenceActor {
 
 impl fmt::Debug for PresenceActor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PresenceActor").field("links", &self.links.len()).finish_non_exhaustive()
+        f.debug_struct("PresenceActor")
+            .field("links", &self.links.len())
+            .finish_non_exhaustive()
     }
 }
 
 impl PresenceActor {
-    /// Creates an actor for `shared`, driven by cluster events. `notify` receives events for the owner. `on_direct` is
-    /// called synchronously and in order for messages on direct topics; it blocks the node, so it must be fast.
+    /// Creates an actor for `shared`, driven by cluster events. `notify` receives events for the
+    /// owner. `on_direct` is called synchronously and in order for messages on direct topics; it
+    /// blocks the node, so it must be fast.
     pub fn new(
         shared: Arc<Shared>,
         cluster: mpsc::Receiver<ClusterEvent>,
@@ -117,8 +123,9 @@ impl PresenceActor {
 
     /// Sends pending frames on every link that has capacity.
     fn flush(&mut self, context: &mut Context<Self>) {
-        let (mut pending_peers, has_held_confirmations) =
-            self.shared.write(|state, _| (state.peers_with_output(), state.has_delayed_acks()));
+        let (mut pending_peers, has_held_confirmations) = self
+            .shared
+            .write(|state, _| (state.peers_with_output(), state.has_delayed_acks()));
         if has_held_confirmations && !std::mem::replace(&mut self.release_scheduled, true) {
             context.run_later(CONFIRMATION_DELAY, |actor, _| {
                 actor.release_scheduled = false;
@@ -127,21 +134,37 @@ impl PresenceActor {
         }
         pending_peers.sort_by_key(|origin| Some(*origin) != self.last_sender);
         for origin in pending_peers {
-            let Some(link) = self.links.get(&origin) else { continue };
+            let Some(link) = self.links.get(&origin) else {
+                continue;
+            };
             link.disable_direct_writes();
-            // Usually only a few small frames are pending, and one lock acquisition collects them all.
+            // Usually only a few small frames are pending, and one lock acquisition collects them
+            // all.
             if link.is_below_low_watermark() {
-                let (frames, has_more) =
-                    self.shared.write_topics(|state| (state.poll_direct_write(origin), state.has_output_for(origin)));
-                if !(frames.into_iter().all(|frame| self.send(link, Class::Stream, frame)) && has_more) {
+                let (frames, has_more) = self.shared.write_topics(|state| {
+                    (
+                        state.poll_direct_write(origin),
+                        state.has_output_for(origin),
+                    )
+                });
+                if !(frames
+                    .into_iter()
+                    .all(|frame| self.send(link, Class::Stream, frame))
+                    && has_more)
+                {
                     continue;
                 }
             }
             self.flush_class(origin, link, Class::Stream, State::poll_stream);
             // One part at a time, so that small frames are not delayed for long.
-            while link.is_below_low_watermark() && self.send_next(origin, link, Class::Stream, State::poll_part) {}
+            while link.is_below_low_watermark()
+                && self.send_next(origin, link, Class::Stream, State::poll_part)
+            {}
             self.flush_class(origin, link, Class::Bulk, State::poll_bulk);
-            if self.shared.read(|state, _| state.is_peer_overflowing(origin)) {
+            if self
+                .shared
+                .read(|state, _| state.is_peer_overflowing(origin))
+            {
                 warn!(node = %self.node, peer = %link.peer().node, "{} is not reading from its link; closing the \
                     link", link.peer().node);
                 link.close("the peer is not reading");
@@ -157,7 +180,9 @@ impl PresenceActor {
 
     /// Sends the next frame. Returns whether there was one and the link is still usable.
     fn send_next(&self, origin: Origin, link: &Link, class: Class, poll: PollFrame) -> bool {
-        self.shared.write_fair(|state, _| poll(state, origin)).is_some_and(|frame| self.send(link, class, frame))
+        self.shared
+            .write_fair(|state, _| poll(state, origin))
+            .is_some_and(|frame| self.send(link, class, frame))
     }
 
     fn send(&self, link: &Link, class: Class, frame: Bytes) -> bool {
@@ -165,7 +190,8 @@ impl PresenceActor {
             Ok(()) => true,
             Err(LinkSendError::Closed(_)) => false,
             Err(refused) => {
-                // Capacity was checked and every command limit is below the frame limit, so this is a bug.
+                // Capacity was checked and every command limit is below the frame limit, so this is
+                // a bug.
                 error!(node = %self.node, peer = %link.peer().node, ?class, "a frame was refused by its link: {refused}");
                 link.close("a frame could not be sent");
                 false
@@ -178,11 +204,15 @@ impl PresenceActor {
         while let Some(event) = self.shared.write(|state, _| state.poll_event()) {
             match event {
                 StateEvent::Ready(by) => self.notify(PresenceEvent::Ready(by)),
-                StateEvent::DeclareGone(origin, reason) => self.notify(PresenceEvent::DeclareGone(origin, reason)),
+                StateEvent::DeclareGone(origin, reason) => {
+                    self.notify(PresenceEvent::DeclareGone(origin, reason))
+                }
                 StateEvent::ClockTrusted => self.notify(PresenceEvent::ClockAssumed),
                 StateEvent::ClockAhead { peer, ahead_ms } => {
-                    let peer =
-                        self.links.get(&peer).map_or_else(|| peer.to_string(), |link| link.peer().node.to_string());
+                    let peer = self
+                        .links
+                        .get(&peer)
+                        .map_or_else(|| peer.to_string(), |link| link.peer().node.to_string());
                     log::clock_ahead(&self.node, &peer, ahead_ms);
                 }
                 event => log::event(&self.node, &event),
@@ -192,26 +222,36 @@ impl PresenceActor {
 
     /// Delivers the messages received on direct topics.
     fn deliver_direct(&self) {
-        self.shared.write_topics(State::take_arrivals).into_iter().for_each(&self.on_direct);
+        self.shared
+            .write_topics(State::take_arrivals)
+            .into_iter()
+            .for_each(&self.on_direct);
     }
 
     /// Does a slice of background work and asks for the next.
     fn work(&mut self, context: &mut Context<Self>) {
-        // The leftovers of a snapshot load are large, so they are dropped after the lock is released.
-        let (working, _deferred_drop) =
-            self.shared.write_fair(|state, now| (state.work(now), state.take_deferred_drop()));
+        // The leftovers of a snapshot load are large, so they are dropped after the lock is
+        // released.
+        let (working, _deferred_drop) = self
+            .shared
+            .write_fair(|state, now| (state.work(now), state.take_deferred_drop()));
         self.deliver_direct();
         self.working = working;
         if self.working {
-            // A message to itself would be handled in the same turn, and gossip and links would wait for all slices.
-            context.spawn(tokio::task::yield_now().into_actor(self).map(|(), actor, context| actor.work(context)));
+            // A message to itself would be handled in the same turn, and gossip and links would
+            // wait for all slices.
+            context.spawn(
+                tokio::task::yield_now()
+                    .into_actor(self)
+                    .map(|(), actor, context| actor.work(context)),
+            );
         } else {
             self.shared.wake();
         }
     }
 
-    /// Schedules the next gossip round one interval from now. Rounds missed during a pause are not made up, because
-    /// rounds measure how long peers have had to respond.
+    /// Schedules the next gossip round one interval from now. Rounds missed during a pause are not
+    /// made up, because rounds measure how long peers have had to respond.
     fn schedule_gossip(&mut self, context: &mut Context<Self>) {
         let gossip_interval = self.shared.read(|state, _| state.limits().gossip_interval);
         context.run_later(gossip_interval, |actor, context| {
@@ -226,19 +266,34 @@ impl PresenceActor {
     fn apply_cluster_event(&mut self, event: ClusterEvent, context: &mut Context<Self>) {
         match event {
             ClusterEvent::MemberUp(member) => {
-                self.notify(PresenceEvent::Member { member, state: MemberState::Up, reason: None });
+                self.notify(PresenceEvent::Member {
+                    member,
+                    state: MemberState::Up,
+                    reason: None,
+                });
             }
             ClusterEvent::MemberDown(member) => {
-                self.notify(PresenceEvent::Member { member, state: MemberState::Down, reason: None });
+                self.notify(PresenceEvent::Member {
+                    member,
+                    state: MemberState::Down,
+                    reason: None,
+                });
             }
             ClusterEvent::MemberGone(member, reason) => {
                 self.remove_link(member.origin());
                 self.start_work(context);
-                self.notify(PresenceEvent::Member { member, state: MemberState::Gone, reason: Some(reason) });
+                self.notify(PresenceEvent::Member {
+                    member,
+                    state: MemberState::Gone,
+                    reason: Some(reason),
+                });
             }
             ClusterEvent::LinkUp { peer, link } => {
                 debug!(node = %self.node, peer = %peer.node, "link up");
-                self.shared.direct_writers.lock().insert(peer.origin(), Arc::clone(link.direct_writer()));
+                self.shared
+                    .direct_writers
+                    .lock()
+                    .insert(peer.origin(), Arc::clone(link.direct_writer()));
                 self.links.insert(peer.origin(), link);
             }
             ClusterEvent::LinkDown { peer, reason, .. } => {
@@ -270,7 +325,8 @@ impl PresenceActor {
         self.shared.direct_writers.lock().remove(&peer);
     }
 
-    /// Applies small frames under one lock acquisition: handing the lock over after each costs more than the frame.
+    /// Applies small frames under one lock acquisition: handing the lock over after each costs more
+    /// than the frame.
     fn apply_frames(&self, from: Origin, frames: &[Bytes]) {
         let (mut frames, mut handled) = (frames.iter(), Ok::<_, CodecError>(true));
         while let Ok(true) = handled {
@@ -317,10 +373,13 @@ impl Actor for PresenceActor {
                 .ready_chunks(MAX_EVENT_BATCH),
             );
         }
-        context.add_stream(futures::stream::unfold(Arc::clone(&self.shared), |shared| async {
-            shared.wait_for_wake().await;
-            Some((Woken, shared))
-        }));
+        context.add_stream(futures::stream::unfold(
+            Arc::clone(&self.shared),
+            |shared| async {
+                shared.wait_for_wake().await;
+                Some((Woken, shared))
+            },
+        ));
         context.run_interval(TICK_INTERVAL, Self::start_work);
         self.schedule_gossip(context);
     }
@@ -342,14 +401,16 @@ impl StreamHandler<Vec<ClusterEvent>> for PresenceActor {
         while let Some(event) = events.next() {
             if let ClusterEvent::Frame { from, payload, .. } = event {
                 let mut frames = vec![payload];
-                while let Some(ClusterEvent::Frame { payload, .. }) = events.next_if(|next| is_small_frame(next, from))
+                while let Some(ClusterEvent::Frame { payload, .. }) =
+                    events.next_if(|next| is_small_frame(next, from))
                 {
                     frames.push(payload);
                 }
                 self.apply_frames(from, &frames);
                 self.last_sender = Some(from);
             } else {
-                self.shared.write(|state, now| state.handle_cluster(&event, now));
+                self.shared
+                    .write(|state, now| state.handle_cluster(&event, now));
                 self.apply_cluster_event(event, context);
             }
         }

@@ -1,8 +1,8 @@
 //! The Presence API: Colyseus' method names and argument order, with Redis's replies.
 //!
-//! Keys, members, fields and values are bytes. A write returns once this node has applied it, and is replicated to
-//! every peer asynchronously. Each method behaves like the Redis command of the same name. Where Colyseus'
-//! `LocalPresence` differs from Redis, this API follows Redis.
+//! Keys, members, fields and values are bytes. A write returns once this node has applied it, and
+//! is replicated to every peer asynchronously. Each method behaves like the Redis command of the
+//! same name. Where Colyseus' `LocalPresence` differs from Redis, this API follows Redis.
 
 use std::future::Future;
 use std::time::Duration;
@@ -44,8 +44,9 @@ use crate::values::Values;
 /// ```
 ///
 /// # Dropping a future
-/// A future may be dropped at any time, as `tokio::select!` and `tokio::time::timeout` do. A command starts when its
-/// future is first polled. Dropping the future after that has the following effect:
+/// A future may be dropped at any time, as `tokio::select!` and `tokio::time::timeout` do. A
+/// command starts when its future is first polled. Dropping the future after that has the following
+/// effect:
 ///
 /// | command | on a node |
 /// |---|---|
@@ -55,47 +56,55 @@ use crate::values::Values;
 /// | [`rpop`](Self::rpop), [`lpop`](Self::lpop), [`brpop`](Self::brpop), [`blpop`](Self::blpop) | a popped element is returned to its list |
 /// | other [atomic commands](#commands-at-a-keys-home) | may or may not be executed, as after [`Error::OutcomeUnknown`] |
 ///
-/// With the Redis backend, a write also may or may not be executed, and an element popped by `rpop` or `lpop` is lost.
-/// `brpop` and `blpop` return theirs to the list.
+/// With the Redis backend, a write also may or may not be executed, and an element popped by `rpop`
+/// or `lpop` is lost. `brpop` and `blpop` return theirs to the list.
 ///
 /// # Commands at a key's home
-/// Most commands execute on the calling node and are eventually consistent: concurrent writes merge. *Atomic commands*
-/// are those whose result must not be returned twice: pops, `set_nx`, `getset`, `compare_and_set`, and increments
-/// through [`atomic`](Self::atomic). They execute one at a time on the key's *home node*, one of the nodes that are Up
-/// and ready, and return once the write has been replicated to the calling node. The guarantees are:
+/// Most commands execute on the calling node and are eventually consistent: concurrent writes
+/// merge. *Atomic commands* are those whose result must not be returned twice: pops, `set_nx`,
+/// `getset`, `compare_and_set`, and increments through [`atomic`](Self::atomic). They execute one
+/// at a time on the key's *home node*, one of the nodes that are Up and ready, and return once the
+/// write has been replicated to the calling node. The guarantees are:
 ///
-/// - While no node joins or leaves, each result is returned once in the whole cluster. The home node first applies
-///   everything that the calling node wrote before the call.
-/// - A caller that gets a reply sees what the key's previous users had written before they changed it: the next holder
-///   of a lock reads the previous holder's writes, and the consumer of a job reads the producer's. This includes their
-///   atomic commands on other home nodes. It requires release 0.1.3 or later on all nodes.
-/// - If the home node fails, the call is retried on the next home node with the same call ID once the failure is
-///   detected (`detection_time`). The new home node first catches up with all remaining nodes. A command is therefore
-///   not executed again, nor an element popped again, if any of them has received the first result.
-/// - Two nodes are never the home node of a key at the same time as long as some node can reach both: each node grants
-///   a one-second lease to one membership view at a time. This requires clocks that run at about the same rate, but not
-///   synchronized clocks.
-/// - With `home_requires = "any"` (the default), the cluster continues without nodes that have been unresponsive for
-///   two seconds. During a partition each side continues independently, so an element can be popped once on each side.
-/// - With `"majority"`, a side without more than half of the nodes returns [`Error::TryAgain`], and a result is
-///   returned only after more than half of the nodes have the write. Results are then unique across partitions and
-///   crashes too. The total includes all nodes that are Up or Down and, for one day, nodes that timed out, unless they
-///   rejoin under the same name. The guarantee does not hold while nodes join a partitioned cluster, or if a partition
-///   lasts longer than that day and `grace`.
-/// - [`Error::TryAgain`] means that the command had no effect: if an element was popped, it is returned to its list.
-///   After [`Error::OutcomeUnknown`] the command may have been executed.
-/// - A leaving node waits up to five seconds for the results of its pending calls. [`Error::Closed`] then means the
-///   same as [`Error::TryAgain`], unless the home node of a pop did not respond in that time.
-/// - Blocked pops of a list are served in the order in which they started, according to each calling node's clock.
+/// - While no node joins or leaves, each result is returned once in the whole cluster. The home
+///   node first applies everything that the calling node wrote before the call.
+/// - A caller that gets a reply sees what the key's previous users had written before they changed
+///   it: the next holder of a lock reads the previous holder's writes, and the consumer of a job
+///   reads the producer's. This includes their atomic commands on other home nodes. It requires
+///   release 0.1.3 or later on all nodes.
+/// - If the home node fails, the call is retried on the next home node with the same call ID once
+///   the failure is detected (`detection_time`). The new home node first catches up with all
+///   remaining nodes. A command is therefore not executed again, nor an element popped again, if
+///   any of them has received the first result.
+/// - Two nodes are never the home node of a key at the same time as long as some node can reach
+///   both: each node grants a one-second lease to one membership view at a time. This requires
+///   clocks that run at about the same rate, but not synchronized clocks.
+/// - With `home_requires = "any"` (the default), the cluster continues without nodes that have been
+///   unresponsive for two seconds. During a partition each side continues independently, so an
+///   element can be popped once on each side.
+/// - With `"majority"`, a side without more than half of the nodes returns [`Error::TryAgain`], and
+///   a result is returned only after more than half of the nodes have the write. Results are then
+///   unique across partitions and crashes too. The total includes all nodes that are Up or Down
+///   and, for one day, nodes that timed out, unless they rejoin under the same name. The guarantee
+///   does not hold while nodes join a partitioned cluster, or if a partition lasts longer than that
+///   day and `grace`.
+/// - [`Error::TryAgain`] means that the command had no effect: if an element was popped, it is
+///   returned to its list. After [`Error::OutcomeUnknown`] the command may have been executed.
+/// - A leaving node waits up to five seconds for the results of its pending calls.
+///   [`Error::Closed`] then means the same as [`Error::TryAgain`], unless the home node of a pop
+///   did not respond in that time.
+/// - Blocked pops of a list are served in the order in which they started, according to each
+///   calling node's clock.
 ///
 /// # Errors of all commands
-/// In addition to the errors listed for each method, a write can fail with [`Error::Closed`] once the node has left,
-/// and with [`Error::OutOfMemory`] if it may add data and the executing node is over `max_memory_bytes`. Through an
-/// [acknowledging](Self::acknowledged) handle it can also fail with [`Error::TooFewPeers`], or with
-/// [`Error::NotConfirmed`], in which case the write is kept.
+/// In addition to the errors listed for each method, a write can fail with [`Error::Closed`] once
+/// the node has left, and with [`Error::OutOfMemory`] if it may add data and the executing node is
+/// over `max_memory_bytes`. Through an [acknowledging](Self::acknowledged) handle it can also fail
+/// with [`Error::TooFewPeers`], or with [`Error::NotConfirmed`], in which case the write is kept.
 pub trait Presence: Clone + Send + Sync + 'static {
-    /// Subscribes to a topic. Returns once every connected peer has confirmed the subscription or left, so that later
-    /// publishes on any node are delivered, or after a bounded wait. Dropping the [`Subscription`] unsubscribes.
+    /// Subscribes to a topic. Returns once every connected peer has confirmed the subscription or
+    /// left, so that later publishes on any node are delivered, or after a bounded wait. Dropping
+    /// the [`Subscription`] unsubscribes.
     ///
     /// # Errors
     /// [`Error::TooLarge`] for the topic, [`Error::TooMany`] subscriptions, [`Error::Closed`].
@@ -107,23 +116,27 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// As [`subscribe`](Self::subscribe).
     fn psubscribe(&self, pattern: impl Arg) -> impl Future<Output = Result<Subscription>> + Send;
 
-    /// Ends all subscriptions to a topic that were made through this handle or its clones, and returns their number. A
-    /// [`Subscription`] still yields the messages that it has queued, then `Disconnected`. Pattern subscriptions are not
-    /// affected.
+    /// Ends all subscriptions to a topic that were made through this handle or its clones, and
+    /// returns their number. A [`Subscription`] still yields the messages that it has queued, then
+    /// `Disconnected`. Pattern subscriptions are not affected.
     ///
     /// # Errors
     /// [`Error::Closed`].
     fn unsubscribe(&self, topic: impl Arg) -> impl Future<Output = Result<usize>> + Send;
 
-    /// Sends a message to every subscriber in the cluster, at most once and in order per publisher and topic.
-    /// Returns the number of subscriptions to which it was addressed.
+    /// Sends a message to every subscriber in the cluster, at most once and in order per publisher
+    /// and topic. Returns the number of subscriptions to which it was addressed.
     ///
     /// # Errors
     /// [`Error::TooLarge`] for topic or message, [`Error::Closed`].
-    fn publish(&self, topic: impl Arg, message: impl Arg) -> impl Future<Output = Result<usize>> + Send;
+    fn publish(
+        &self,
+        topic: impl Arg,
+        message: impl Arg,
+    ) -> impl Future<Output = Result<usize>> + Send;
 
-    /// Topics with at least one subscriber anywhere in the cluster, in byte order; with a pattern, those that match it.
-    /// As in Redis's `PUBSUB CHANNELS`, subscriptions by pattern do not count.
+    /// Topics with at least one subscriber anywhere in the cluster, in byte order; with a pattern,
+    /// those that match it. As in Redis's `PUBSUB CHANNELS`, subscriptions by pattern do not count.
     ///
     /// # Errors
     /// [`Error::TooLarge`] for the pattern, [`Error::Closed`].
@@ -144,13 +157,21 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// Sets a string that expires after `seconds`.
     ///
     /// # Errors
-    /// [`Error::InvalidExpiry`] unless `seconds` is positive; [`Error::TooLarge`], [`Error::Closed`].
-    fn setex(&self, key: impl Arg, value: impl Arg, seconds: i64) -> impl Future<Output = Result<()>> + Send;
+    /// [`Error::InvalidExpiry`] unless `seconds` is positive; [`Error::TooLarge`],
+    /// [`Error::Closed`].
+    fn setex(
+        &self,
+        key: impl Arg,
+        value: impl Arg,
+        seconds: i64,
+    ) -> impl Future<Output = Result<()>> + Send;
 
-    /// Sets a key to expire after `seconds`; zero or a negative number deletes it. Returns whether the key existed.
+    /// Sets a key to expire after `seconds`; zero or a negative number deletes it. Returns whether
+    /// the key existed.
     ///
     /// # Errors
-    /// [`Error::InvalidExpiry`] if the deadline overflows the clock's range in either direction; [`Error::Closed`].
+    /// [`Error::InvalidExpiry`] if the deadline overflows the clock's range in either direction;
+    /// [`Error::Closed`].
     fn expire(&self, key: impl Arg, seconds: i64) -> impl Future<Output = Result<bool>> + Send;
 
     /// Removes the expiry of a key. Returns whether it had one.
@@ -180,12 +201,14 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// Adds members to a set; returns how many were new.
     ///
     /// # Errors
-    /// [`Error::WrongType`], [`Error::TooLarge`], [`Error::TooMany`], [`Error::WrongArity`] without members,
-    /// [`Error::Closed`].
-    fn sadd(&self, key: impl Arg, members: impl Args) -> impl Future<Output = Result<usize>> + Send;
+    /// [`Error::WrongType`], [`Error::TooLarge`], [`Error::TooMany`], [`Error::WrongArity`] without
+    /// members, [`Error::Closed`].
+    fn sadd(&self, key: impl Arg, members: impl Args)
+    -> impl Future<Output = Result<usize>> + Send;
 
-    /// Returns all members of a set, in no particular order. Until the set changes, all reads share one cached list,
-    /// unless the set has more than [`MAX_CACHED_MEMBERS`](crate::limits::MAX_CACHED_MEMBERS) members.
+    /// Returns all members of a set, in no particular order. Until the set changes, all reads share
+    /// one cached list, unless the set has more than
+    /// [`MAX_CACHED_MEMBERS`](crate::limits::MAX_CACHED_MEMBERS) members.
     ///
     /// # Errors
     /// [`Error::WrongType`], [`Error::Closed`].
@@ -195,13 +218,19 @@ pub trait Presence: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// [`Error::WrongType`], [`Error::Closed`].
-    fn sismember(&self, key: impl Arg, member: impl Arg) -> impl Future<Output = Result<bool>> + Send;
+    fn sismember(
+        &self,
+        key: impl Arg,
+        member: impl Arg,
+    ) -> impl Future<Output = Result<bool>> + Send;
 
     /// Removes members from a set; returns how many were in it.
     ///
     /// # Errors
-    /// [`Error::WrongType`], [`Error::TooMany`], [`Error::WrongArity`] without members, [`Error::Closed`].
-    fn srem(&self, key: impl Arg, members: impl Args) -> impl Future<Output = Result<usize>> + Send;
+    /// [`Error::WrongType`], [`Error::TooMany`], [`Error::WrongArity`] without members,
+    /// [`Error::Closed`].
+    fn srem(&self, key: impl Arg, members: impl Args)
+    -> impl Future<Output = Result<usize>> + Send;
 
     /// The number of members of a set.
     ///
@@ -212,14 +241,20 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// The members that are in all of the sets.
     ///
     /// # Errors
-    /// [`Error::WrongType`], [`Error::TooMany`], [`Error::WrongArity`] without keys, [`Error::Closed`].
+    /// [`Error::WrongType`], [`Error::TooMany`], [`Error::WrongArity`] without keys,
+    /// [`Error::Closed`].
     fn sinter(&self, keys: impl Args) -> impl Future<Output = Result<Vec<Bytes>>> + Send;
 
     /// Sets a field of a hash. Returns whether the field is new.
     ///
     /// # Errors
     /// [`Error::WrongType`], [`Error::TooLarge`], [`Error::Closed`].
-    fn hset(&self, key: impl Arg, field: impl Arg, value: impl Arg) -> impl Future<Output = Result<bool>> + Send;
+    fn hset(
+        &self,
+        key: impl Arg,
+        field: impl Arg,
+        value: impl Arg,
+    ) -> impl Future<Output = Result<bool>> + Send;
 
     /// Sets several fields of a hash, given as pairs; returns how many are new.
     ///
@@ -231,14 +266,21 @@ pub trait Presence: Clone + Send + Sync + 'static {
         pairs: &[(impl Arg + Sync, impl Arg + Sync)],
     ) -> impl Future<Output = Result<usize>> + Send;
 
-    /// Increments a field of a hash, and returns the new value as seen by this node. A missing field counts as zero.
+    /// Increments a field of a hash, and returns the new value as seen by this node. A missing
+    /// field counts as zero.
     ///
     /// # Errors
-    /// [`Error::HashValueNotAnInteger`], [`Error::Overflow`], [`Error::WrongType`], [`Error::TooLarge`],
-    /// [`Error::Closed`].
-    fn hincrby(&self, key: impl Arg, field: impl Arg, by: i64) -> impl Future<Output = Result<i64>> + Send;
+    /// [`Error::HashValueNotAnInteger`], [`Error::Overflow`], [`Error::WrongType`],
+    /// [`Error::TooLarge`], [`Error::Closed`].
+    fn hincrby(
+        &self,
+        key: impl Arg,
+        field: impl Arg,
+        by: i64,
+    ) -> impl Future<Output = Result<i64>> + Send;
 
-    /// [`hincrby`](Self::hincrby) and [`expire`](Self::expire) of the whole hash in one step, as in Colyseus.
+    /// [`hincrby`](Self::hincrby) and [`expire`](Self::expire) of the whole hash in one step, as in
+    /// Colyseus.
     ///
     /// # Errors
     /// The errors of both commands.
@@ -254,7 +296,11 @@ pub trait Presence: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// [`Error::WrongType`], [`Error::Closed`].
-    fn hget(&self, key: impl Arg, field: impl Arg) -> impl Future<Output = Result<Option<Bytes>>> + Send;
+    fn hget(
+        &self,
+        key: impl Arg,
+        field: impl Arg,
+    ) -> impl Future<Output = Result<Option<Bytes>>> + Send;
 
     /// All fields of a hash with their values, in no particular order.
     ///
@@ -271,7 +317,8 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// Removes fields from a hash; returns how many were in it.
     ///
     /// # Errors
-    /// [`Error::WrongType`], [`Error::TooMany`], [`Error::WrongArity`] without fields, [`Error::Closed`].
+    /// [`Error::WrongType`], [`Error::TooMany`], [`Error::WrongArity`] without fields,
+    /// [`Error::Closed`].
     fn hdel(&self, key: impl Arg, fields: impl Args) -> impl Future<Output = Result<usize>> + Send;
 
     /// The number of fields of a hash.
@@ -296,56 +343,71 @@ pub trait Presence: Clone + Send + Sync + 'static {
         self.incrby(key, -1)
     }
 
-    /// Increments a counter, and returns the new value as seen by this node. A missing counter counts as zero.
+    /// Increments a counter, and returns the new value as seen by this node. A missing counter
+    /// counts as zero.
     ///
     /// # Errors
-    /// [`Error::NotAnInteger`], [`Error::Overflow`], [`Error::WrongType`], [`Error::TooLarge`], [`Error::Closed`].
+    /// [`Error::NotAnInteger`], [`Error::Overflow`], [`Error::WrongType`], [`Error::TooLarge`],
+    /// [`Error::Closed`].
     fn incrby(&self, key: impl Arg, by: i64) -> impl Future<Output = Result<i64>> + Send;
 
-    /// Appends elements to a list, and returns its length as seen by this node. Concurrent pushes are all kept, in the
-    /// same order on every node.
+    /// Appends elements to a list, and returns its length as seen by this node. Concurrent pushes
+    /// are all kept, in the same order on every node.
     ///
     /// # Errors
-    /// [`Error::WrongType`], [`Error::TooLarge`], [`Error::TooMany`], [`Error::WrongArity`] without values,
-    /// [`Error::Closed`].
-    fn rpush(&self, key: impl Arg, values: impl Args) -> impl Future<Output = Result<usize>> + Send;
+    /// [`Error::WrongType`], [`Error::TooLarge`], [`Error::TooMany`], [`Error::WrongArity`] without
+    /// values, [`Error::Closed`].
+    fn rpush(&self, key: impl Arg, values: impl Args)
+    -> impl Future<Output = Result<usize>> + Send;
 
-    /// Adds elements to the head of a list, and returns its length as this node sees it. The last element given becomes
-    /// the first of the list.
+    /// Adds elements to the head of a list, and returns its length as this node sees it. The last
+    /// element given becomes the first of the list.
     ///
     /// # Errors
     /// As [`rpush`](Self::rpush).
-    fn lpush(&self, key: impl Arg, values: impl Args) -> impl Future<Output = Result<usize>> + Send;
+    fn lpush(&self, key: impl Arg, values: impl Args)
+    -> impl Future<Output = Result<usize>> + Send;
 
-    /// Removes and returns the last element of a list. This is an [atomic command](Self#commands-at-a-keys-home).
+    /// Removes and returns the last element of a list. This is an
+    /// [atomic command](Self#commands-at-a-keys-home).
     ///
     /// # Errors
     /// [`Error::WrongType`], [`Error::TryAgain`], [`Error::TooMany`] open calls, [`Error::Closed`].
     fn rpop(&self, key: impl Arg) -> impl Future<Output = Result<Option<Bytes>>> + Send;
 
-    /// Removes and returns the first element of a list. This is an [atomic command](Self#commands-at-a-keys-home).
+    /// Removes and returns the first element of a list. This is an
+    /// [atomic command](Self#commands-at-a-keys-home).
     ///
     /// # Errors
     /// As [`rpop`](Self::rpop).
     fn lpop(&self, key: impl Arg) -> impl Future<Output = Result<Option<Bytes>>> + Send;
 
-    /// Pops the last element of the first non-empty list, waiting while all are empty. Returns the key and the element,
-    /// or `Disconnected` after `timeout`; a timeout of zero waits indefinitely. The longest-waiting pop in the cluster is
-    /// served first.
+    /// Pops the last element of the first non-empty list, waiting while all are empty. Returns the
+    /// key and the element, or `Disconnected` after `timeout`; a timeout of zero waits
+    /// indefinitely. The longest-waiting pop in the cluster is served first.
     ///
     /// If a pop is in progress when the timeout expires, the call waits for its result for at most
-    /// [`Limits::home_wait`](crate::Limits::home_wait). Requires a tokio runtime with the time driver enabled.
+    /// [`Limits::home_wait`](crate::Limits::home_wait). Requires a tokio runtime with the time
+    /// driver enabled.
     ///
     /// # Errors
-    /// [`Error::WrongType`], [`Error::TryAgain`] without a required majority, [`Error::WrongArity`] without keys,
-    /// [`Error::TooMany`] blocked pops, [`Error::Closed`].
-    fn brpop(&self, keys: impl Args, timeout: Duration) -> impl Future<Output = Result<Option<(Bytes, Bytes)>>> + Send;
+    /// [`Error::WrongType`], [`Error::TryAgain`] without a required majority, [`Error::WrongArity`]
+    /// without keys, [`Error::TooMany`] blocked pops, [`Error::Closed`].
+    fn brpop(
+        &self,
+        keys: impl Args,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Option<(Bytes, Bytes)>>> + Send;
 
     /// As [`brpop`](Self::brpop), from the head of the list.
     ///
     /// # Errors
     /// As [`brpop`](Self::brpop).
-    fn blpop(&self, keys: impl Args, timeout: Duration) -> impl Future<Output = Result<Option<(Bytes, Bytes)>>> + Send;
+    fn blpop(
+        &self,
+        keys: impl Args,
+        timeout: Duration,
+    ) -> impl Future<Output = Result<Option<(Bytes, Bytes)>>> + Send;
 
     /// The number of elements of a list.
     ///
@@ -357,36 +419,51 @@ pub trait Presence: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// [`Error::WrongType`], [`Error::Closed`].
-    fn lrange(&self, key: impl Arg, start: i64, stop: i64) -> impl Future<Output = Result<Vec<Bytes>>> + Send;
+    fn lrange(
+        &self,
+        key: impl Arg,
+        start: i64,
+        stop: i64,
+    ) -> impl Future<Output = Result<Vec<Bytes>>> + Send;
 
     /// Sets a string unless the key exists, and returns whether it was set. This is an [atomic
     /// command](Self#commands-at-a-keys-home).
     ///
     /// # Errors
     /// [`Error::TooLarge`], [`Error::OutOfMemory`], [`Error::TryAgain`], [`Error::OutcomeUnknown`],
-    /// [`Error::NotConfirmed`] where `home_requires` is `majority`, [`Error::HomedOwned`], [`Error::TooMany`] open
-    /// calls, [`Error::Closed`].
+    /// [`Error::NotConfirmed`] where `home_requires` is `majority`, [`Error::HomedOwned`],
+    /// [`Error::TooMany`] open calls, [`Error::Closed`].
     fn set_nx(&self, key: impl Arg, value: impl Arg) -> impl Future<Output = Result<bool>> + Send;
 
-    /// [`set_nx`](Self::set_nx) with an expiry of `seconds`, for example for a lock that must expire if its holder
-    /// crashes.
+    /// [`set_nx`](Self::set_nx) with an expiry of `seconds`, for example for a lock that must
+    /// expire if its holder crashes.
     ///
     /// # Errors
     /// As [`set_nx`](Self::set_nx), and [`Error::InvalidExpiry`] unless `seconds` is positive.
-    fn set_nx_ex(&self, key: impl Arg, value: impl Arg, seconds: i64) -> impl Future<Output = Result<bool>> + Send;
+    fn set_nx_ex(
+        &self,
+        key: impl Arg,
+        value: impl Arg,
+        seconds: i64,
+    ) -> impl Future<Output = Result<bool>> + Send;
 
     /// Sets a string, clears its expiry and returns the previous value. This is an [atomic
     /// command](Self#commands-at-a-keys-home).
     ///
     /// # Errors
     /// As [`set_nx`](Self::set_nx), and [`Error::WrongType`].
-    fn getset(&self, key: impl Arg, value: impl Arg) -> impl Future<Output = Result<Option<Bytes>>> + Send;
+    fn getset(
+        &self,
+        key: impl Arg,
+        value: impl Arg,
+    ) -> impl Future<Output = Result<Option<Bytes>>> + Send;
 
     /// Sets a string if it has the expected value, and returns whether it did. This is an [atomic
     /// command](Self#commands-at-a-keys-home).
     ///
-    /// `Disconnected` means a missing key, so a `new` of `Disconnected` deletes the key: `compare_and_set(lock, Some(mine), Disconnected)`
-    /// releases a lock if the caller still holds it. As with `SET`, any previous expiry is cleared.
+    /// `Disconnected` means a missing key, so a `new` of `Disconnected` deletes the key:
+    /// `compare_and_set(lock, Some(mine), Disconnected)` releases a lock if the caller still holds
+    /// it. As with `SET`, any previous expiry is cleared.
     ///
     /// # Errors
     /// As [`getset`](Self::getset).
@@ -397,8 +474,8 @@ pub trait Presence: Clone + Send + Sync + 'static {
         new: Option<&[u8]>,
     ) -> impl Future<Output = Result<bool>> + Send;
 
-    /// [`compare_and_set`](Self::compare_and_set) with an expiry of `seconds`: `compare_and_set_ex(lock, Some(mine),
-    /// mine, 30)` renews a lock if the caller still holds it.
+    /// [`compare_and_set`](Self::compare_and_set) with an expiry of `seconds`:
+    /// `compare_and_set_ex(lock, Some(mine), mine, 30)` renews a lock if the caller still holds it.
     ///
     /// # Errors
     /// As [`getset`](Self::getset), and [`Error::InvalidExpiry`] unless `seconds` is positive.
@@ -410,48 +487,53 @@ pub trait Presence: Clone + Send + Sync + 'static {
         seconds: i64,
     ) -> impl Future<Output = Result<bool>> + Send;
 
-    /// Returns a handle whose `incr`, `incrby`, `decr`, `hincrby` and `hincrbyex` are [atomic
-    /// commands](Self#commands-at-a-keys-home): each call sees the result of the previous one. They can fail with the
-    /// errors of [`set_nx`](Self::set_nx). Other commands are not affected.
+    /// Returns a handle whose `incr`, `incrby`, `decr`, `hincrby` and `hincrbyex` are
+    /// [atomic commands](Self#commands-at-a-keys-home): each call sees the result of the previous
+    /// one. They can fail with the errors of [`set_nx`](Self::set_nx). Other commands are not
+    /// affected.
     ///
-    /// Results are unique only if every increment of the key uses such a handle. A value may be skipped: if a home node
-    /// becomes unreachable after applying an increment but before replicating it, the next home node applies it too,
-    /// and both increments count once the first node is reachable again.
+    /// Results are unique only if every increment of the key uses such a handle. A value may be
+    /// skipped: if a home node becomes unreachable after applying an increment but before
+    /// replicating it, the next home node applies it too, and both increments count once the first
+    /// node is reachable again.
     ///
     /// To implement `Presence` for your own type, provide this behaviour in the required method
-    /// `fn homed(&self) -> Self`, which is the former name of this one and is hidden from the documentation.
+    /// `fn homed(&self) -> Self`, which is the former name of this one and is hidden from the
+    /// documentation.
     #[doc(alias = "homed")]
     #[must_use]
     fn atomic(&self) -> Self {
         self.homed()
     }
 
-    /// The former name of [`atomic`](Self::atomic). It remains the required method, because released implementations
-    /// of this trait define it.
+    /// The former name of [`atomic`](Self::atomic). It remains the required method, because
+    /// released implementations of this trait define it.
     #[doc(hidden)]
     #[must_use]
     fn homed(&self) -> Self;
 
-    /// Returns a handle whose writes wait until other nodes have applied them, or fail with [`Error::NotConfirmed`]
-    /// after `timeout`. The write is kept in either case. For a single call, use `presence.acknowledged(..).set(..)`.
+    /// Returns a handle whose writes wait until other nodes have applied them, or fail with
+    /// [`Error::NotConfirmed`] after `timeout`. The write is kept in either case. For a single
+    /// call, use `presence.acknowledged(..).set(..)`.
     ///
-    /// A pop that is not confirmed in time is put back and fails with [`Error::TryAgain`]. Blocking pops do not wait
-    /// for other nodes; where that is needed, set `home_requires` to `majority`.
+    /// A pop that is not confirmed in time is put back and fails with [`Error::TryAgain`]. Blocking
+    /// pops do not wait for other nodes; where that is needed, set `home_requires` to `majority`.
     #[must_use]
     fn acknowledged(&self, ack: Ack, timeout: Duration) -> Self;
 
-    /// Returns a handle that writes ephemeral entries owned by this node. Other nodes hide them while this node is
-    /// Down, and remove them when it is Gone.
+    /// Returns a handle that writes ephemeral entries owned by this node. Other nodes hide them
+    /// while this node is Down, and remove them when it is Gone.
     ///
-    /// A value is owned by its last writer. When that owner leaves, the previous value is not restored. When the owner
-    /// of the previous value leaves, the new value remains.
+    /// A value is owned by its last writer. When that owner leaves, the previous value is not
+    /// restored. When the owner of the previous value leaves, the new value remains.
     #[must_use]
     #[doc(alias = "ephemeral")]
     fn owned(&self) -> Self;
 
-    /// Returns a handle whose writes and subscriptions are owned by a new session, for example one player's connection.
-    /// They are removed when the last clone of the handle is dropped, or with this node. Keep the handle for as long as
-    /// the connection lasts: `presence.session().subscribe(..)` as a single expression ends immediately.
+    /// Returns a handle whose writes and subscriptions are owned by a new session, for example one
+    /// player's connection. They are removed when the last clone of the handle is dropped, or with
+    /// this node. Keep the handle for as long as the connection lasts:
+    /// `presence.session().subscribe(..)` as a single expression ends immediately.
     #[must_use]
     fn session(&self) -> Self;
 }

@@ -1,7 +1,7 @@
 //! Command argument types: a single value, or a list wherever Redis accepts several.
 //!
-//! An integer has no bytes to borrow; its digits must be formatted into a buffer. Commands therefore read arguments
-//! through [`Arg::arg_bytes`], whose result owns that buffer.
+//! An integer has no bytes to borrow; its digits must be formatted into a buffer. Commands
+//! therefore read arguments through [`Arg::arg_bytes`], whose result owns that buffer.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,7 +11,8 @@ use std::ops::Deref;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// One value: text, bytes, or an integer, which is written in decimal digits as Redis clients write it.
+/// One value: text, bytes, or an integer, which is written in decimal digits as Redis clients write
+/// it.
 ///
 /// ```
 /// # use headcount_presence::{LocalPresence, Presence};
@@ -24,15 +25,17 @@ use parking_lot::Mutex;
 /// # }).unwrap();
 /// ```
 ///
-/// A `u8` is treated as a byte, not a number: `[u8; 3]` is one three-byte value. Use `u32::from(level)` for a number.
+/// A `u8` is treated as a byte, not a number: `[u8; 3]` is one three-byte value. Use
+/// `u32::from(level)` for a number.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a value: text, bytes or an integer",
     note = "a `u8` is a byte; as a number, write it as `u32::from(n)`",
     note = "convert any other type to text first: `x.to_string()`"
 )]
 pub trait Arg: Send {
-    /// Returns the value's bytes. Generic code should call [`arg_bytes`](Self::arg_bytes) instead: for an integer, this
-    /// method keeps the digits in memory until the process exits, once for each distinct number.
+    /// Returns the value's bytes. Generic code should call [`arg_bytes`](Self::arg_bytes) instead:
+    /// for an integer, this method keeps the digits in memory until the process exits, once for
+    /// each distinct number.
     fn bytes(&self) -> &[u8];
 
     /// Returns the value's bytes, or the decimal digits of an integer.
@@ -118,7 +121,16 @@ macro_rules! arg {
     )*};
 }
 
-arg!(&str, &String, &[u8], &Vec<u8>, &Bytes, String, Bytes, Vec<u8>);
+arg!(
+    &str,
+    &String,
+    &[u8],
+    &Vec<u8>,
+    &Bytes,
+    String,
+    Bytes,
+    Vec<u8>
+);
 
 impl<const N: usize> Arg for [u8; N] {
     fn bytes(&self) -> &[u8] {
@@ -165,7 +177,8 @@ macro_rules! integer {
 
 integer!(i8, i16, i32, i64, isize, u16, u32, u64, usize);
 
-/// Interns an integer's digits for the life of the process, so that [`Arg::bytes`] can return a reference.
+/// Interns an integer's digits for the life of the process, so that [`Arg::bytes`] can return a
+/// reference.
 fn intern(digits: &[u8]) -> &'static [u8] {
     static INTERNED: Mutex<BTreeSet<&[u8]>> = Mutex::new(BTreeSet::new());
     let mut all = INTERNED.lock();
@@ -178,7 +191,10 @@ fn intern(digits: &[u8]) -> &'static [u8] {
 }
 
 /// Calls `take` with the bytes of all `values`, in order.
-pub(crate) fn with_slices<'a, R>(values: impl Iterator<Item = ArgBytes<'a>>, take: impl FnOnce(&[&[u8]]) -> R) -> R {
+pub(crate) fn with_slices<'a, R>(
+    values: impl Iterator<Item = ArgBytes<'a>>,
+    take: impl FnOnce(&[&[u8]]) -> R,
+) -> R {
     let values: Vec<ArgBytes<'a>> = values.collect();
     let slices: Vec<&[u8]> = values.iter().map(Deref::deref).collect();
     take(&slices)
@@ -248,7 +264,11 @@ mod tests {
     #[test]
     fn a_list_of_u8_is_one_value_of_bytes() {
         [1_u8, 2].with(|values| assert_eq!(values, [[1, 2]]));
-        assert_eq!(value([1, 2]), [1, 2], "as a single value, a list of u8 is its bytes");
+        assert_eq!(
+            value([1, 2]),
+            [1, 2],
+            "as a single value, a list of u8 is its bytes"
+        );
     }
 
     /// Programs written before integer arguments existed implement only `bytes`.

@@ -1,11 +1,14 @@
 //! Batch sizes: how much one frame carries, and how much work is done in one lock acquisition.
 //!
-//! A node uses the values in [`crate::limits`]. They are collected in a struct so that tests can use small ones, and
-//! expose bugs at slice or frame boundaries with a handful of entries instead of thousands.
+//! A node uses the values in [`crate::limits`]. They are collected in a struct so that tests can
+//! use small ones, and expose bugs at slice or frame boundaries with a handful of entries instead
+//! of thousands.
 
 use headcount_cluster::knobs::Knob;
 
-use crate::limits::{FRAME_TARGET_BYTES, MAX_RESWEEP_BYTES, PART_BYTES, SLICE_ENTRIES, SNAPSHOT_CHUNK_ENTRIES};
+use crate::limits::{
+    FRAME_TARGET_BYTES, MAX_RESWEEP_BYTES, PART_BYTES, SLICE_ENTRIES, SNAPSHOT_CHUNK_ENTRIES,
+};
 
 /// A node's batch sizes.
 #[derive(Debug, Clone, Copy)]

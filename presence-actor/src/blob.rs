@@ -1,8 +1,9 @@
 //! Compact byte strings: inline up to 15 bytes, on the heap beyond that.
 //!
-//! Names of players, rooms and fields are short, and a node stores millions of them. A pointer, length and allocation
-//! for each would cost more than the data. A blob is 16 bytes, and its first byte has spare values that an enclosing
-//! enum can use as its discriminant (see [`crate::store::register`]).
+//! Names of players, rooms and fields are short, and a node stores millions of them. A pointer,
+//! length and allocation for each would cost more than the data. A blob is 16 bytes, and its first
+//! byte has spare values that an enclosing enum can use as its discriminant (see
+//! [`crate::store::register`]).
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -24,14 +25,15 @@ pub struct Blob(BlobRepr);
 #[derive(Clone)]
 enum BlobRepr {
     Inline(Length, [u8; Blob::INLINE]),
-    /// A thin pointer, because a fat one would enlarge every blob. The length is stored just before the bytes, so a
-    /// lookup incurs one cache miss.
+    /// A thin pointer, because a fat one would enlarge every blob. The length is stored just before
+    /// the bytes, so a lookup incurs one cache miss.
     Heap(ThinArc<(), u8>),
 }
 
 type Thin = triomphe::HeaderSliceWithLengthProtected<(), u8>;
 
-/// The inline length. An enum instead of an integer, so that the compiler can use the other values as a niche.
+/// The inline length. An enum instead of an integer, so that the compiler can use the other values
+/// as a niche.
 #[derive(Clone, Copy)]
 #[rustfmt::skip]
 enum Length { L0, L1, L2, L3, L4, L5, L6, L7, L8, L9, L10, L11, L12, L13, L14, L15 }
@@ -50,10 +52,15 @@ impl Blob {
     pub fn heap_bytes(length: usize) -> usize {
         /// The stored length, the reference count and the allocator's overhead.
         const ALLOCATION: usize = 32;
-        if length > Self::INLINE { length + ALLOCATION } else { 0 }
+        if length > Self::INLINE {
+            length + ALLOCATION
+        } else {
+            0
+        }
     }
 
-    /// Replaces the contents, in place if both are inline, or if the length is the same and no clone shares them.
+    /// Replaces the contents, in place if both are inline, or if the length is the same and no
+    /// clone shares them.
     pub(crate) fn assign(&mut self, bytes: &[u8]) {
         match (&mut self.0, LENGTHS.get(bytes.len())) {
             (BlobRepr::Inline(length, buffer), Some(new)) => {
@@ -61,8 +68,9 @@ impl Blob {
                 *length = *new;
             }
             (BlobRepr::Heap(arc), None) if arc.slice.len() == bytes.len() => {
-                let rewrite =
-                    |arc: &mut _| Arc::get_mut(arc).map(|it: &mut Thin| it.slice_mut().copy_from_slice(bytes));
+                let rewrite = |arc: &mut _| {
+                    Arc::get_mut(arc).map(|it: &mut Thin| it.slice_mut().copy_from_slice(bytes))
+                };
                 if arc.with_arc_mut(rewrite).is_none() {
                     *self = bytes.into();
                 }
@@ -71,7 +79,8 @@ impl Blob {
         }
     }
 
-    /// Equivalent to slice `==`, but avoids a function call for 4 to 16 bytes, the usual length of names.
+    /// Equivalent to slice `==`, but avoids a function call for 4 to 16 bytes, the usual length of
+    /// names.
     #[inline]
     pub(crate) fn equals(&self, bytes: &[u8]) -> bool {
         fn ends<const N: usize>(bytes: &[u8]) -> Option<([u8; N], [u8; N])> {
@@ -205,7 +214,10 @@ mod tests {
             for bytes in &all[differing + 1..] {
                 let mut other = bytes.clone();
                 other[differing] ^= 1;
-                assert!(!Blob::from(&bytes[..]).equals(&other), "{bytes:?} at {differing}");
+                assert!(
+                    !Blob::from(&bytes[..]).equals(&other),
+                    "{bytes:?} at {differing}"
+                );
             }
         }
         for (a, b) in all.iter().zip(all.iter().rev()) {
@@ -216,6 +228,9 @@ mod tests {
 
     #[test]
     fn a_blob_is_sixteen_bytes_and_has_a_niche() {
-        assert_eq!((size_of::<Blob>(), size_of::<Option<Option<Blob>>>()), (16, 16));
+        assert_eq!(
+            (size_of::<Blob>(), size_of::<Option<Option<Blob>>>()),
+            (16, 16)
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Command validation that does not depend on stored data.
 //!
-//! It covers sizes, counts and expiry times. The state and every other backend of [`Presence`](crate::Presence) call
-//! these functions, so that all backends reject a call with the same error.
+//! It covers sizes, counts and expiry times. The state and every other backend of
+//! [`Presence`](crate::Presence) call these functions, so that all backends reject a call with the
+//! same error.
 
 use headcount_cluster::WallMs;
 
@@ -24,7 +25,12 @@ impl Limits {
     /// # Errors
     /// [`Error::TooLarge`].
     pub fn check_value(&self, value: &[u8]) -> Result<()> {
-        check_size("value", value.len(), self.max_value_bytes, "max_value_bytes")
+        check_size(
+            "value",
+            value.len(),
+            self.max_value_bytes,
+            "max_value_bytes",
+        )
     }
 
     /// Checks the field of a counter.
@@ -32,7 +38,12 @@ impl Limits {
     /// # Errors
     /// [`Error::TooLarge`].
     pub fn check_counter_field(&self, field: &[u8]) -> Result<()> {
-        check_size("counter's field", field.len(), MAX_COUNTED_FIELD_BYTES, "MAX_COUNTED_FIELD_BYTES")
+        check_size(
+            "counter's field",
+            field.len(),
+            MAX_COUNTED_FIELD_BYTES,
+            "MAX_COUNTED_FIELD_BYTES",
+        )
     }
 
     /// Checks the values of a variadic command. An empty list is an arity error.
@@ -41,18 +52,30 @@ impl Limits {
     /// [`Error::WrongArity`], [`Error::TooMany`], [`Error::TooLarge`].
     pub fn check_values(&self, command: &'static str, values: &[&[u8]]) -> Result<()> {
         if values.is_empty() {
-            return Err(Error::WrongArity { command: command.to_owned() });
+            return Err(Error::WrongArity {
+                command: command.to_owned(),
+            });
         }
         if values.len() > self.max_arguments {
             let (count, limit) = (values.len(), self.max_arguments);
-            return Err(Error::TooMany { what: "arguments", count, limit, name: "max_arguments" });
+            return Err(Error::TooMany {
+                what: "arguments",
+                count,
+                limit,
+                name: "max_arguments",
+            });
         }
         let mut bytes = 0;
         for value in values {
             self.check_value(value)?;
             bytes += value.len();
         }
-        check_size("command", bytes, self.max_command_bytes, "max_command_bytes")
+        check_size(
+            "command",
+            bytes,
+            self.max_command_bytes,
+            "max_command_bytes",
+        )
     }
 
     /// Checks a topic or pattern of a user.
@@ -61,7 +84,11 @@ impl Limits {
     /// [`Error::TooLarge`], [`Error::ReservedTopic`].
     pub fn check_topic(&self, topic: &[u8]) -> Result<()> {
         self.check_topic_bytes(topic)?;
-        if is_direct(topic) { Err(Error::ReservedTopic) } else { Ok(()) }
+        if is_direct(topic) {
+            Err(Error::ReservedTopic)
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks the length of any topic or pattern.
@@ -69,7 +96,12 @@ impl Limits {
     /// # Errors
     /// [`Error::TooLarge`].
     pub fn check_topic_bytes(&self, topic: &[u8]) -> Result<()> {
-        check_size("topic", topic.len(), self.max_topic_bytes, "max_topic_bytes")
+        check_size(
+            "topic",
+            topic.len(),
+            self.max_topic_bytes,
+            "max_topic_bytes",
+        )
     }
 
     /// Checks a message.
@@ -77,7 +109,12 @@ impl Limits {
     /// # Errors
     /// [`Error::TooLarge`].
     pub fn check_message(&self, message: &[u8]) -> Result<()> {
-        check_size("message", message.len(), self.max_message_bytes, "max_message_bytes")
+        check_size(
+            "message",
+            message.len(),
+            self.max_message_bytes,
+            "max_message_bytes",
+        )
     }
 
     /// Checks that another subscription is allowed when `existing` already exist.
@@ -87,7 +124,12 @@ impl Limits {
     pub fn check_subscriptions(&self, existing: usize) -> Result<()> {
         let (count, limit) = (existing + 1, self.max_subscriptions);
         if count > limit {
-            return Err(Error::TooMany { what: "subscriptions", count, limit, name: "max_subscriptions" });
+            return Err(Error::TooMany {
+                what: "subscriptions",
+                count,
+                limit,
+                name: "max_subscriptions",
+            });
         }
         Ok(())
     }
@@ -99,14 +141,28 @@ impl Limits {
     pub fn check_blocked_pops(&self, existing: usize) -> Result<()> {
         let (count, limit) = (existing + 1, self.max_blocked_pops);
         if count > limit {
-            return Err(Error::TooMany { what: "blocked pops", count, limit, name: "max_blocked_pops" });
+            return Err(Error::TooMany {
+                what: "blocked pops",
+                count,
+                limit,
+                name: "max_blocked_pops",
+            });
         }
         Ok(())
     }
 }
 
 fn check_size(what: &'static str, bytes: usize, limit: usize, name: &'static str) -> Result<()> {
-    if bytes > limit { Err(Error::TooLarge { what, bytes, limit, name }) } else { Ok(()) }
+    if bytes > limit {
+        Err(Error::TooLarge {
+            what,
+            bytes,
+            limit,
+            name,
+        })
+    } else {
+        Ok(())
+    }
 }
 
 /// The deadline `seconds` from now.
@@ -124,10 +180,15 @@ pub fn deadline(command: &'static str, seconds: i64, now: WallMs) -> Result<Wall
 /// [`Error::InvalidExpiry`] if it is beyond the clock's range.
 pub fn deadline_at(command: &'static str, at_ms: u64) -> Result<WallMs> {
     // A timestamp holds 48 bits of milliseconds, about 8,900 years.
-    if at_ms < 1 << 48 { Ok(WallMs(at_ms)) } else { Err(Error::InvalidExpiry { command }) }
+    if at_ms < 1 << 48 {
+        Ok(WallMs(at_ms))
+    } else {
+        Err(Error::InvalidExpiry { command })
+    }
 }
 
-/// The deadline `seconds` from now, or `None` if it is not in the future: the command then deletes the key.
+/// The deadline `seconds` from now, or `None` if it is not in the future: the command then deletes
+/// the key.
 ///
 /// # Errors
 /// As [`deadline`], and, as in Redis, if it is too far in the past for the clock's range.
@@ -144,5 +205,9 @@ pub fn expiry(command: &'static str, seconds: i64, now: WallMs) -> Result<Option
 /// # Errors
 /// As [`deadline`].
 pub fn positive_deadline(command: &'static str, seconds: i64, now: WallMs) -> Result<WallMs> {
-    if seconds <= 0 { Err(Error::InvalidExpiry { command }) } else { deadline(command, seconds, now) }
+    if seconds <= 0 {
+        Err(Error::InvalidExpiry { command })
+    } else {
+        deadline(command, seconds, now)
+    }
 }

@@ -1,8 +1,8 @@
 //! Chunked sending of large messages to one peer.
 //!
-//! Other pending data is sent between parts, so small messages on other topics overtake a large one. Later messages on
-//! the large message's own topic queue here behind it, which preserves the invariant that each topic stays in order.
-//! Only [`REPLY_TOPIC`] are unordered.
+//! Other pending data is sent between parts, so small messages on other topics overtake a large
+//! one. Later messages on the large message's own topic queue here behind it, which preserves the
+//! invariant that each topic stays in order. Only [`REPLY_TOPIC`] are unordered.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -51,15 +51,23 @@ impl ChunkQueue {
 
     /// The number of queued messages, including a partly sent one.
     pub(crate) fn messages(&self) -> u64 {
-        self.items.iter().filter(|(_, item)| matches!(item, ChunkItem::Message { .. })).count() as u64
+        self.items
+            .iter()
+            .filter(|(_, item)| matches!(item, ChunkItem::Message { .. }))
+            .count() as u64
     }
 
     /// Records that a frame overtook the chunk queue.
     pub(crate) fn record_overtake(&mut self, bytes: usize) {
-        self.overtaking_bytes = if self.is_empty() { 0 } else { self.overtaking_bytes + bytes };
+        self.overtaking_bytes = if self.is_empty() {
+            0
+        } else {
+            self.overtaking_bytes + bytes
+        };
     }
 
-    /// Whether enough bytes have overtaken the queue that a part must be sent, however busy the link is.
+    /// Whether enough bytes have overtaken the queue that a part must be sent, however busy the
+    /// link is.
     pub(crate) fn is_due(&self) -> bool {
         self.overtaking_bytes >= Knob::PartTurnBytes.cap(MAX_OVERTAKING_BYTES)
     }
@@ -71,7 +79,10 @@ impl ChunkQueue {
         let (after, bytes) = match item {
             ChunkItem::Message { after, bytes } => (*after, bytes),
             ChunkItem::Missed { count } => {
-                let frame = wire::encode(&Frame::Missed { topic: Some(topic.clone()), count: *count });
+                let frame = wire::encode(&Frame::Missed {
+                    topic: Some(topic.clone()),
+                    count: *count,
+                });
                 return Some((frame, self.pop()));
             }
         };

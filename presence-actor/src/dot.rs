@@ -1,7 +1,8 @@
 //! Write identifiers: an entry's dot (origin and sequence number), timestamp and owner.
 //!
-//! An origin is 64 bits on the wire and an index of 32 in memory ([`OriginIx`]), because every entry carries one.
-//! Invariant: an index is only meaningful inside the state that gave it; it never leaves the node.
+//! An origin is 64 bits on the wire and an index of 32 in memory ([`OriginIx`]), because every
+//! entry carries one. Invariant: an index is only meaningful inside the state that gave it; it
+//! never leaves the node.
 
 use std::num::NonZeroU32;
 
@@ -11,7 +12,8 @@ use serde::{Deserialize, Serialize};
 /// An origin's index in this node's origin table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct OriginIx(
-    /// The index plus one. It is never zero, which leaves a niche for enum layouts ([`crate::inline_vec`]).
+    /// The index plus one. It is never zero, which leaves a niche for enum layouts
+    /// ([`crate::inline_vec`]).
     NonZeroU32,
 );
 

@@ -1,7 +1,7 @@
 //! Command errors.
 //!
-//! Messages begin with Redis's error codes (`WRONGTYPE`, `ERR`, `OOM`), because the console and the Redis protocol
-//! server forward them unchanged.
+//! Messages begin with Redis's error codes (`WRONGTYPE`, `ERR`, `OOM`), because the console and the
+//! Redis protocol server forward them unchanged.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,8 @@ pub enum Error {
         /// The type that the command requires.
         needed: Type,
     },
-    /// The key holds a type that this API does not support. Another program may have written it to a shared backend.
+    /// The key holds a type that this API does not support. Another program may have written it to
+    /// a shared backend.
     #[error("WRONGTYPE Operation against a key holding the wrong kind of value: {} holds a {found}, the command needs a {needed}", printable(.key))]
     ForeignType {
         /// The key.
@@ -44,7 +45,8 @@ pub enum Error {
     /// The result would not fit into 64 bits.
     #[error("ERR increment or decrement would overflow")]
     Overflow,
-    /// The expiry is not positive although the command requires that, or it overflows the clock's range.
+    /// The expiry is not positive although the command requires that, or it overflows the clock's
+    /// range.
     #[error("ERR invalid expire time in '{command}' command")]
     InvalidExpiry {
         /// The command's name in lower case.
@@ -55,8 +57,8 @@ pub enum Error {
     BadTimeout,
     /// The executing node is over its memory limit. Commands that add no data still work.
     #[error(
-        "OOM command not allowed: on the node that executes it, data uses {used} bytes, over the limit of {limit} \
-         (max_memory_bytes)"
+        "OOM command not allowed: on the node that executes it, data uses {used} bytes, over the \
+         limit of {limit} (max_memory_bytes)"
     )]
     OutOfMemory {
         /// The bytes used by that node's keys and entries, by its own accounting.
@@ -88,8 +90,12 @@ pub enum Error {
         /// The limit's name in [`Limits`](crate::limits::Limits).
         name: &'static str,
     },
-    /// The topic or pattern begins with the prefix that is reserved for internal messages between nodes.
-    #[error("ERR topics and patterns that begin with a zero byte and \"headcount:\" are reserved; choose another name")]
+    /// The topic or pattern begins with the prefix that is reserved for internal messages between
+    /// nodes.
+    #[error(
+        "ERR topics and patterns that begin with a zero byte and \"headcount:\" are reserved; \
+         choose another name"
+    )]
     ReservedTopic,
     /// The number of arguments does not fit the command.
     #[error("ERR wrong number of arguments for '{command}' command")]
@@ -107,17 +113,20 @@ pub enum Error {
     #[error("ERR syntax error")]
     Syntax,
     /// The handle asks for more confirmations than this node has peers. Nothing was written.
-    #[error("ERR the write needs the confirmation of {wanted} peers, but this node knows only {known}")]
+    #[error(
+        "ERR the write needs the confirmation of {wanted} peers, but this node knows only {known}"
+    )]
     TooFewPeers {
         /// The confirmations that the handle asks for.
         wanted: usize,
         /// The peers that are Up or Down.
         known: usize,
     },
-    /// Too few peers confirmed the write in time. This node keeps the write and continues to replicate it.
+    /// Too few peers confirmed the write in time. This node keeps the write and continues to
+    /// replicate it.
     #[error(
-        "ERR only {confirmed} of {wanted} peers confirmed the write in time; this node keeps it and continues to \
-         replicate it"
+        "ERR only {confirmed} of {wanted} peers confirmed the write in time; this node keeps it \
+         and continues to replicate it"
     )]
     NotConfirmed {
         /// The peers that confirmed in time.
@@ -125,17 +134,20 @@ pub enum Error {
         /// The confirmations that were needed.
         wanted: usize,
     },
-    /// The key's home node cannot execute the command now. The command had no effect and can be retried.
+    /// The key's home node cannot execute the command now. The command had no effect and can be
+    /// retried.
     #[error("TRYAGAIN {0}")]
     TryAgain(TryAgain),
-    /// The key's home node stopped responding or was partitioned away, or this node left before the reply arrived. The
-    /// command may have been executed, or may still be.
+    /// The key's home node stopped responding or was partitioned away, or this node left before the
+    /// reply arrived. The command may have been executed, or may still be.
     #[error(
-        "ERR the outcome is unknown: the key's home node stopped responding or was partitioned from other nodes, or \
-         this node left first; the command may have been carried out, or may still be"
+        "ERR the outcome is unknown: the key's home node stopped responding or was partitioned \
+         from other nodes, or this node left first; the command may have been carried out, or may \
+         still be"
     )]
     OutcomeUnknown,
-    /// The key's home node rejected a command that this node allows, because the two nodes have different limits.
+    /// The key's home node rejected a command that this node allows, because the two nodes have
+    /// different limits.
     #[error("ERR the key's home node ({home}) refused the command: {reason}")]
     RefusedByHome {
         /// The name of the home node.
@@ -143,16 +155,17 @@ pub enum Error {
         /// The reason reported by the home node.
         reason: String,
     },
-    /// An atomic write was attempted through an owned or session handle. The key's home node performs the write, so its
-    /// entries cannot be owned by this node or session.
+    /// An atomic write was attempted through an owned or session handle. The key's home node
+    /// performs the write, so its entries cannot be owned by this node or session.
     #[error(
-        "ERR this command writes on the key's home node, so its entries cannot be owned by a node or a session; use a \
-         handle for shared entries, or `Node::lock` for a lock that is released when its node stops"
+        "ERR this command writes on the key's home node, so its entries cannot be owned by a node \
+         or a session; use a handle for shared entries, or `Node::lock` for a lock that is \
+         released when its node stops"
     )]
     #[doc(alias = "AtomicOwned")]
     HomedOwned,
-    /// The backend, for example Redis, failed or cannot execute the command. The message says so if the command may
-    /// have been executed anyway.
+    /// The backend, for example Redis, failed or cannot execute the command. The message says so if
+    /// the command may have been executed anyway.
     #[error("ERR {backend}: {message}")]
     Backend {
         /// The backend's name.
@@ -177,15 +190,17 @@ pub enum TryAgain {
         /// Nodes that are Up or Down, and those that timed out within the last day.
         known: usize,
     },
-    /// The home node was unreachable or could not serve in time, because nodes are joining or leaving or disagree about
-    /// the membership.
+    /// The home node was unreachable or could not serve in time, because nodes are joining or
+    /// leaving or disagree about the membership.
     #[error(
-        "the key's home node could not execute the command in time; nodes are joining or leaving, or some cannot reach \
-         each other"
+        "the key's home node could not execute the command in time; nodes are joining or leaving, \
+         or some cannot reach each other"
     )]
     NoAnswer,
     /// Too few peers confirmed a pop in time, and the element was put back.
-    #[error("only {confirmed} of {wanted} peers confirmed the pop in time, so the element was put back")]
+    #[error(
+        "only {confirmed} of {wanted} peers confirmed the pop in time, so the element was put back"
+    )]
     PopNotConfirmed {
         /// The peers that confirmed in time.
         confirmed: usize,
@@ -196,24 +211,28 @@ pub enum TryAgain {
     #[error("too many commands are queued on the key's home node")]
     Overloaded,
     /// `home_requires` is `majority`, and not more than half of the `voters` are Up and caught up.
-    #[error("only {up} of {voters} voters are up and have caught up, and home_requires is majority")]
+    #[error(
+        "only {up} of {voters} voters are up and have caught up, and home_requires is majority"
+    )]
     NoVoters {
         /// Voters that are Up and caught up, including this node if it is one.
         up: usize,
         /// The total number of voters.
         voters: usize,
     },
-    /// The key has expired according to this node's data file, which may be stale until the node has synchronized with
-    /// its peers.
+    /// The key has expired according to this node's data file, which may be stale until the node
+    /// has synchronized with its peers.
     #[error(
-        "the key has expired according to this node's data file, which may be out of date; wait until the node is ready"
+        "the key has expired according to this node's data file, which may be out of date; wait \
+         until the node is ready"
     )]
     NotReady,
-    /// `home_requires` is `majority`, and too many nodes were restarted while another is absent. The absent node may
-    /// hold results that the restarted nodes would return a second time.
+    /// `home_requires` is `majority`, and too many nodes were restarted while another is absent.
+    /// The absent node may hold results that the restarted nodes would return a second time.
     #[error(
-        "only {caught_up} of the {known} known nodes may vote, because an absent node may hold the results of earlier \
-         atomic commands; start all nodes of the cluster, or see this node's log"
+        "only {caught_up} of the {known} known nodes may vote, because an absent node may hold \
+         the results of earlier atomic commands; start all nodes of the cluster, or see this \
+         node's log"
     )]
     NotCaughtUp {
         /// Nodes that are Up and count towards a majority, this one included where it does.
@@ -223,7 +242,8 @@ pub enum TryAgain {
     },
 }
 
-/// Formats a key for an error message: non-printable bytes are escaped, and it is truncated to 64 bytes.
+/// Formats a key for an error message: non-printable bytes are escaped, and it is truncated to 64
+/// bytes.
 fn printable(key: &Bytes) -> String {
     let shown = key.get(..64.min(key.len())).unwrap_or_default();
     let rest = if key.len() > shown.len() { "..." } else { "" };

@@ -7,12 +7,13 @@ use std::str::FromStr;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[doc(alias = "quorum")]
 pub enum HomeRequires {
-    /// All nodes that can reach each other. During a partition every side serves, so a result is unique only within its
-    /// side.
+    /// All nodes that can reach each other. During a partition every side serves, so a result is
+    /// unique only within its side.
     #[default]
     Any,
-    /// More than half of the nodes that are Up or Down, or of [`Limits::voters`](crate::limits::Limits::voters) if that
-    /// is set. More than half must also have applied a write before the home node replies.
+    /// More than half of the nodes that are Up or Down, or of
+    /// [`Limits::voters`](crate::limits::Limits::voters) if that is set. More than half must also
+    /// have applied a write before the home node replies.
     Majority,
 }
 

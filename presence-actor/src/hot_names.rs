@@ -1,8 +1,9 @@
-//! Hot key and topic detection: the most frequently written keys and most frequently published topics.
+//! Hot key and topic detection: the most frequently written keys and most frequently published
+//! topics.
 //!
-//! Names are sampled at a rate that decreases within each round, and each sample is weighted by the number skipped. A
-//! node that writes millions of entries a second therefore pays one subtraction for each. Counts from earlier rounds
-//! decay, so the result estimates the current rate.
+//! Names are sampled at a rate that decreases within each round, and each sample is weighted by the
+//! number skipped. A node that writes millions of entries a second therefore pays one subtraction
+//! for each. Counts from earlier rounds decay, so the result estimates the current rate.
 
 use std::time::Duration;
 
@@ -12,8 +13,8 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::blob::Blob;
 
-/// The number of names tracked. Beyond it a new name replaces the rarest and inherits its count (the Space-Saving
-/// algorithm), so that no frequent name is missed.
+/// The number of names tracked. Beyond it a new name replaces the rarest and inherits its count
+/// (the Space-Saving algorithm), so that no frequent name is missed.
 const MAX_NAMES: usize = 64;
 
 /// The number of samples after which the sampling rate is halved.
@@ -39,7 +40,13 @@ pub(crate) struct HotNames {
 
 impl Default for HotNames {
     fn default() -> Self {
-        Self { skip: 0, samples: 0, weight: 1, counts: Vec::new(), rng: SmallRng::seed_from_u64(0) }
+        Self {
+            skip: 0,
+            samples: 0,
+            weight: 1,
+            counts: Vec::new(),
+            rng: SmallRng::seed_from_u64(0),
+        }
     }
 }
 
@@ -61,7 +68,9 @@ impl HotNames {
             *count += weight;
         } else if self.counts.len() < MAX_NAMES {
             self.counts.push((name.into(), weight));
-        } else if let Some((rarest, count)) = self.counts.iter_mut().min_by(|a, b| a.1.total_cmp(&b.1)) {
+        } else if let Some((rarest, count)) =
+            self.counts.iter_mut().min_by(|a, b| a.1.total_cmp(&b.1))
+        {
             rarest.assign(name);
             *count += weight;
         }
@@ -86,8 +95,13 @@ impl HotNames {
         let mut counts: Vec<&(Blob, f64)> = self.counts.iter().collect();
         counts.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
         // In a steady state, a count is the sum of a geometric series of per-round additions.
-        let rate = |count: f64| count * (1.0 - DECAY) / DECAY / round.as_secs_f64().max(f64::MIN_POSITIVE);
-        counts.into_iter().take(limit).map(|(name, count)| (name.to_bytes(), rate(*count))).collect()
+        let rate =
+            |count: f64| count * (1.0 - DECAY) / DECAY / round.as_secs_f64().max(f64::MIN_POSITIVE);
+        counts
+            .into_iter()
+            .take(limit)
+            .map(|(name, count)| (name.to_bytes(), rate(*count)))
+            .collect()
     }
 }
 
@@ -103,7 +117,10 @@ mod tests {
         for _ in 0..rounds {
             let most = names.iter().map(|(_, times)| *times).max().unwrap();
             for turn in 0..most {
-                names.iter().filter(|(_, times)| turn < *times).for_each(|(name, _)| hot_names.record(name.as_bytes()));
+                names
+                    .iter()
+                    .filter(|(_, times)| turn < *times)
+                    .for_each(|(name, _)| hot_names.record(name.as_bytes()));
             }
             hot_names.end_round();
         }
@@ -114,7 +131,9 @@ mod tests {
     fn estimated_rates_match_the_actual_rates() {
         let rates = rates_after(200, &[("often", 20), ("sometimes", 5), ("rarely", 1)]);
         for ((name, rate), (expected, times)) in
-            rates.iter().zip([("often", 100.0), ("sometimes", 25.0), ("rarely", 5.0)])
+            rates
+                .iter()
+                .zip([("often", 100.0), ("sometimes", 25.0), ("rarely", 5.0)])
         {
             assert_eq!(name, expected);
             assert!((rate / times - 1.0).abs() < 0.01, "{name:?}: {rate}");
@@ -123,7 +142,10 @@ mod tests {
 
     #[test]
     fn high_rates_in_a_periodic_pattern_are_estimated_by_sampling() {
-        let rates = rates_after(100, &[("a", 20_000), ("b", 20_000), ("c", 10_000), ("d", 100)]);
+        let rates = rates_after(
+            100,
+            &[("a", 20_000), ("b", 20_000), ("c", 10_000), ("d", 100)],
+        );
         assert_eq!(rates[2].0, "c");
         for ((name, rate), expected) in rates.iter().zip([100_000.0, 100_000.0, 50_000.0]) {
             assert!((rate / expected - 1.0).abs() < 0.2, "{name:?}: {rate}");
@@ -140,7 +162,11 @@ mod tests {
                 hot_names.end_round();
             }
         }
-        let names: Vec<Bytes> = hot_names.top(2, ROUND).into_iter().map(|(name, _)| name).collect();
+        let names: Vec<Bytes> = hot_names
+            .top(2, ROUND)
+            .into_iter()
+            .map(|(name, _)| name)
+            .collect();
         assert_eq!(names, ["", "often"]);
         assert!(hot_names.counts.len() <= MAX_NAMES);
     }

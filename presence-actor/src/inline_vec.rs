@@ -4,8 +4,8 @@
 
 use std::ops::{Deref, DerefMut};
 
-/// Items in insertion order, with a cached value if there are several. It is the size of one item if that type has a
-/// niche.
+/// Items in insertion order, with a cached value if there are several. It is the size of one item
+/// if that type has a niche.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum InlineVec<T, N = ()> {
     One(T),
@@ -30,9 +30,10 @@ impl<T, N: Default> HeapItems<T, N> {
 impl<T, N: Default> InlineVec<T, N> {
     pub(crate) fn push(&mut self, value: T) {
         *self = match std::mem::take(self) {
-            Self::One(first) => {
-                Self::Heap(Some(Box::new(HeapItems { items: vec![first, value], cache: N::default() })))
-            }
+            Self::One(first) => Self::Heap(Some(Box::new(HeapItems {
+                items: vec![first, value],
+                cache: N::default(),
+            }))),
             Self::Heap(None) => Self::One(value),
             Self::Heap(Some(mut heap)) => {
                 heap.items_mut().push(value);
@@ -119,7 +120,11 @@ mod tests {
         list.retain(|n| *n != 2);
         assert_eq!(*list, [7, 1, 3]);
         list.retain(|n| *n == 3);
-        assert_eq!(list, InlineVec::One(3), "a single item is stored inline again");
+        assert_eq!(
+            list,
+            InlineVec::One(3),
+            "a single item is stored inline again"
+        );
         list.retain(|_| false);
         assert_eq!(list, InlineVec::Heap(None));
     }
@@ -138,7 +143,10 @@ mod tests {
         ];
         for change in changes {
             list.cache().unwrap().set(true);
-            assert!(list.len() > 1 && list.cache().unwrap().get(), "reading keeps the cache");
+            assert!(
+                list.len() > 1 && list.cache().unwrap().get(),
+                "reading keeps the cache"
+            );
             change(&mut list);
             assert!(!list.cache().unwrap().get());
         }

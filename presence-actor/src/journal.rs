@@ -1,10 +1,11 @@
 //! The journal: every change to the replica, as ordered records for the data file.
 //!
-//! A file begins with a snapshot, followed by operations and any snapshots loaded from peers. A node therefore replays
-//! its file just as it processes a peer's data, and entries keep their dots. The shell handles checksums and file I/O.
+//! A file begins with a snapshot, followed by operations and any snapshots loaded from peers. A
+//! node therefore replays its file just as it processes a peer's data, and entries keep their dots.
+//! The shell handles checksums and file I/O.
 //!
-//! This is a stored format, together with [`Op`](crate::op::Op) and [`Part`](crate::wire::Part): only append variants,
-//! never reorder them, and increase the file version with each addition.
+//! This is a stored format, together with [`Op`](crate::op::Op) and [`Part`](crate::wire::Part):
+//! only append variants, never reorder them, and increase the file version with each addition.
 
 use bytes::Bytes;
 use headcount_cluster::knobs::Knob;
@@ -65,7 +66,12 @@ enum Page {
 
 impl Journal {
     /// Adds the operation that `encode` writes, and returns its bytes.
-    pub(crate) fn add_op(&mut self, origin: Origin, seq: u64, encode: impl FnOnce(&mut Vec<u8>)) -> &[u8] {
+    pub(crate) fn add_op(
+        &mut self,
+        origin: Origin,
+        seq: u64,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) -> &[u8] {
         if self.open.len() >= Knob::JournalPageBytes.cap(PAGE_BYTES) {
             self.close_page();
             self.open.reserve(PAGE_BYTES.next_power_of_two());
@@ -83,14 +89,19 @@ impl Journal {
         codec::append(record, &mut self.open);
     }
 
-    pub(crate) fn add_snapshot(&mut self, chunks: impl Iterator<Item = Bytes>, covered: KnownVersions) {
+    pub(crate) fn add_snapshot(
+        &mut self,
+        chunks: impl Iterator<Item = Bytes>,
+        covered: KnownVersions,
+    ) {
         self.close_page();
         self.closed.extend(chunks.map(Page::Chunk));
         self.add(&JournalRecord::Snapshot(covered));
     }
 
     fn close_page(&mut self) {
-        self.closed.push(Page::Records(std::mem::take(&mut self.open)));
+        self.closed
+            .push(Page::Records(std::mem::take(&mut self.open)));
     }
 
     /// Drops all records when they take more than `max_bytes`.
@@ -100,7 +111,10 @@ impl Journal {
             Page::Chunk(chunk) => chunk.len(),
         });
         if bytes.sum::<usize>() > max_bytes {
-            *self = Self { has_gap: true, ..Self::default() };
+            *self = Self {
+                has_gap: true,
+                ..Self::default()
+            };
         }
     }
 

@@ -1,18 +1,21 @@
 //! Replicated data and pub/sub for one node, and the actor that exchanges both with peers.
 //!
-//! The core, [`State`](core::State), is a deterministic state machine: it takes commands and frames and returns frames
-//! and events, with no I/O, clock or task. Two thin shells wrap it. [`ClusterPresence`] lets any thread read and write
-//! without a round trip, and [`PresenceActor`](actor::PresenceActor) handles all traffic with peers.
+//! The core, [`State`](core::State), is a deterministic state machine: it takes commands and frames
+//! and returns frames and events, with no I/O, clock or task. Two thin shells wrap it.
+//! [`ClusterPresence`] lets any thread read and write without a round trip, and
+//! [`PresenceActor`](actor::PresenceActor) handles all traffic with peers.
 //!
 //! # Layout
 //! A module may only use modules that are listed before it.
-//! - [`values`], [`reply`], [`error`], [`integer`], [`args`]: argument and result types; `ack`: write acknowledgement
-//!   levels
-//! - `home_requires`, [`limits`], `batch_sizes`: settings, limits and batch sizes; [`stats`]: metrics; `uptime`: the node's
-//!   running time
-//! - `raw`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and collections
+//! - [`values`], [`reply`], [`error`], [`integer`], [`args`]: argument and result types; `ack`:
+//!   write acknowledgement levels
+//! - `home_requires`, [`limits`], `batch_sizes`: settings, limits and batch sizes; [`stats`]:
+//!   metrics; `uptime`: the node's running time
+//! - `raw`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and
+//!   collections
 //! - `hot_names`: the most frequently used names
-//! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that they may carry
+//! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
+//!   they may carry
 //! - [`pubsub`]: topics, patterns, interest, subscriptions; [`checks`]: command validation that needs no stored data
 //! - `wire`: frames; `chunking`: chunking of large messages; `outbox`: the send queue for each peer
 //! - `journal`: the records that a node persists
@@ -64,10 +67,13 @@ pub mod values;
 pub mod watch;
 mod wire;
 
-/// Internals for servers that execute batches of commands directly on the [`State`](core::State), under one lock.
+/// Internals for servers that execute batches of commands directly on the [`State`](core::State),
+/// under one lock.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::atomic::{AtomicCommand, AtomicReply, Edit, ReplacePolicy, SetExpiry, WriteCondition};
+    pub use crate::atomic::{
+        AtomicCommand, AtomicReply, Edit, ReplacePolicy, SetExpiry, WriteCondition,
+    };
     pub use crate::blob::Blob;
     pub use crate::core::replica::table::{NamedValue, Table};
     pub use crate::element::{ElementKey, End};

@@ -1,7 +1,7 @@
 //! Limits of the presence layer.
 //!
-//! Limits on which both sides of a link must agree are constants. The others are settings, with defaults that suit a
-//! game server. Zero never means "unlimited": it means "none allowed".
+//! Limits on which both sides of a link must agree are constants. The others are settings, with
+//! defaults that suit a game server. Zero never means "unlimited": it means "none allowed".
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,46 +17,55 @@ pub const FRAME_TARGET_BYTES: usize = 64 * 1024;
 /// Messages larger than this many bytes are sent in parts of this size.
 pub const PART_BYTES: usize = 256 * 1024;
 
-/// Bytes of other frames after which one part of a queued message is sent, so that a busy link cannot starve it.
+/// Bytes of other frames after which one part of a queued message is sent, so that a busy link
+/// cannot starve it.
 pub const MAX_OVERTAKING_BYTES: usize = 1024 * 1024;
 
 /// The longest message that a configuration may allow.
 pub const MAX_CONFIGURABLE_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 
-/// Maximum size of a reassembled message from a peer: the longest message, plus its topic and any request header.
+/// Maximum size of a reassembled message from a peer: the longest message, plus its topic and any
+/// request header.
 pub const MAX_REASSEMBLED_BYTES: usize = MAX_CONFIGURABLE_MESSAGE_BYTES + 1024 * 1024;
 
-/// The longest message for a peer older than 0.1.2, which does not accept parts and limits frames to 8 MiB.
+/// The longest message for a peer older than 0.1.2, which does not accept parts and limits frames
+/// to 8 MiB.
 pub const MAX_UNCHUNKED_BYTES: usize = 7 * 1024 * 1024;
 
-/// Maximum bytes of events queued for one subscriber or watcher. Beyond it the oldest are dropped and counted.
+/// Maximum bytes of events queued for one subscriber or watcher. Beyond it the oldest are dropped
+/// and counted.
 pub const MAX_MAILBOX_BYTES: usize = 64 * 1024 * 1024;
 
-/// Entries of one key of which watchers are notified one by one when a command changes them all at once. Beyond it
-/// they get a gap: describing millions of changes would stall the node.
+/// Entries of one key of which watchers are notified one by one when a command changes them all at
+/// once. Beyond it they get a gap: describing millions of changes would stall the node.
 pub const MAX_WATCHED_ENTRIES: usize = 100_000;
 
-/// Maximum length of a counter's field name. Removing a counter repeats the name for each node that incremented it.
+/// Maximum length of a counter's field name. Removing a counter repeats the name for each node that
+/// incremented it.
 pub const MAX_COUNTED_FIELD_BYTES: usize = 64 * 1024;
 
 /// Entries in one snapshot chunk.
 pub const SNAPSHOT_CHUNK_ENTRIES: usize = 512;
 
-/// Entries that background work (applying, merging, dropping, sweeping) processes before it releases the state lock.
+/// Entries that background work (applying, merging, dropping, sweeping) processes before it
+/// releases the state lock.
 pub const SLICE_ENTRIES: usize = 256;
 
-/// Maximum bytes of names recorded for entries that operations add during a sweep. Beyond it the sweep restarts.
+/// Maximum bytes of names recorded for entries that operations add during a sweep. Beyond it the
+/// sweep restarts.
 pub const MAX_RESWEEP_BYTES: usize = 1024 * 1024;
 
-/// The highest accepted sequence number of an operation or call. An origin that writes a billion operations a second
-/// needs over a century to reach it, so a higher number is invalid. Arithmetic below it cannot overflow.
+/// The highest accepted sequence number of an operation or call. An origin that writes a billion
+/// operations a second needs over a century to reach it, so a higher number is invalid. Arithmetic
+/// below it cannot overflow.
 pub const MAX_SEQUENCE: u64 = u64::MAX >> 2;
 
-/// The highest accepted position of a list element. As with [`MAX_SEQUENCE`], only invalid input exceeds it.
+/// The highest accepted position of a list element. As with [`MAX_SEQUENCE`], only invalid input
+/// exceeds it.
 pub const MAX_POSITION: i64 = i64::MAX >> 2;
 
-/// Other origins' contributions that one operation may list as observed. A removal that observed more is
-/// split into several operations.
+/// Other origins' contributions that one operation may list as observed. A removal that observed
+/// more is split into several operations.
 pub const MAX_OBSERVED_COUNTS: usize = 4096;
 
 /// Maximum number of commands queued on a home node until it may serve.
@@ -65,62 +74,70 @@ pub const MAX_PARKED_COMMANDS: usize = 100_000;
 /// Maximum total bytes of the commands queued on a home node.
 pub const MAX_PARKED_BYTES: usize = 64 * 1024 * 1024;
 
-/// Number of recent pops remembered to detect that two home nodes popped the same element, so that it is requeued once.
+/// Number of recent pops remembered to detect that two home nodes popped the same element, so that
+/// it is requeued once.
 pub const MAX_POPPED_ELEMENTS: usize = 100_000;
 
-/// Maximum number of pops recorded for one element. An element that was popped this often is never requeued.
+/// Maximum number of pops recorded for one element. An element that was popped this often is never
+/// requeued.
 pub const MAX_POPS_PER_ELEMENT: usize = 16;
 
 /// Maximum blocked pops that a home node holds for one calling node. Further ones are ignored.
 pub const MAX_WAITERS_PER_CALLER: usize = 1_000_000;
 
-/// How long counter tombstones and dead origins are retained after a peer times out, since it may return with stale
-/// data.
+/// How long counter tombstones and dead origins are retained after a peer times out, since it may
+/// return with stale data.
 pub const TOMBSTONE_RETENTION: Duration = Duration::from_hours(24);
 
 /// Counter tombstones may take `max_memory_bytes` divided by this, in addition to the data.
 pub const TOMBSTONE_MEMORY_DIVISOR: usize = 2;
 
-/// Bytes of field names in observed contributions after which a removal is split into several operations.
+/// Bytes of field names in observed contributions after which a removal is split into several
+/// operations.
 pub const MAX_OBSERVED_BYTES: usize = 1024 * 1024;
 
-/// Maximum bytes of members or fields in one operation, for commands that write more than their arguments name.
+/// Maximum bytes of members or fields in one operation, for commands that write more than their
+/// arguments name.
 pub const MAX_OP_BATCH_BYTES: usize = 1024 * 1024;
 
-/// Timeout in gossip rounds. A snapshot transfer is abandoned after this many rounds without a chunk. A stream that is
-/// blocked this long on a dependency that no peer seems to have triggers a snapshot request to its author.
+/// Timeout in gossip rounds. A snapshot transfer is abandoned after this many rounds without a
+/// chunk. A stream that is blocked this long on a dependency that no peer seems to have triggers a
+/// snapshot request to its author.
 pub const TIMEOUT_ROUNDS: u64 = 25;
 
-/// Gossip rounds without any peer after which a node whose seeds had responded considers itself alone. Ten seconds at
-/// the default interval.
+/// Gossip rounds without any peer after which a node whose seeds had responded considers itself
+/// alone. Ten seconds at the default interval.
 pub const ALONE_AFTER_ROUNDS: u64 = 50;
 
-/// Maximum forgotten origins whose numbers are retained although no peer mentions them. Every snapshot lists them.
+/// Maximum forgotten origins whose numbers are retained although no peer mentions them. Every
+/// snapshot lists them.
 pub const MAX_FORGOTTEN_ORIGINS: usize = 1024;
 
-/// The same limit for a cluster with persistence. A data file that predates this many node starts may resurrect removed
-/// entries.
+/// The same limit for a cluster with persistence. A data file that predates this many node starts
+/// may resurrect removed entries.
 pub const MAX_FORGOTTEN_WITH_PERSISTENCE: usize = 65_536;
 
-/// Maximum bytes queued for a disk that has made no progress for [`DISK_STALL_TIMEOUT`]. Beyond it they are dropped, and the
-/// data file is rewritten.
+/// Maximum bytes queued for a disk that has made no progress for [`DISK_STALL_TIMEOUT`]. Beyond it
+/// they are dropped, and the data file is rewritten.
 pub const MAX_UNSAVED_BYTES: usize = 256 * 1024 * 1024;
 
 /// See [`MAX_UNSAVED_BYTES`].
 pub const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum frames, excluding messages, queued for a peer that is not reading. Beyond it the link is closed.
+/// Maximum frames, excluding messages, queued for a peer that is not reading. Beyond it the link is
+/// closed.
 pub const MAX_QUEUED_FRAMES: usize = 100_000;
 
-/// Maximum bytes of one origin's operations that are buffered until their causal dependencies arrive. Beyond it they
-/// are dropped and fetched again by anti-entropy.
+/// Maximum bytes of one origin's operations that are buffered until their causal dependencies
+/// arrive. Beyond it they are dropped and fetched again by anti-entropy.
 pub const MAX_OP_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
-/// The largest set, in members, whose member list is cached between reads. The cache roughly doubles the set's memory.
+/// The largest set, in members, whose member list is cached between reads. The cache roughly
+/// doubles the set's memory.
 pub const MAX_CACHED_MEMBERS: usize = 4096;
 
-/// Maximum number of configured voters. Each must respond before a home node replies, and five already tolerate two
-/// failures.
+/// Maximum number of configured voters. Each must respond before a home node replies, and five
+/// already tolerate two failures.
 pub const MAX_VOTERS: usize = 31;
 
 /// Limits of one node's data and topics. Zero means "none allowed".
@@ -137,31 +154,34 @@ pub struct Limits {
     pub max_command_bytes: usize,
     /// Longest topic or pattern. Default 64 KiB.
     pub max_topic_bytes: usize,
-    /// Longest message, request and reply, at most [`MAX_CONFIGURABLE_MESSAGE_BYTES`]. Default 64 MiB.
+    /// Longest message, request and reply, at most [`MAX_CONFIGURABLE_MESSAGE_BYTES`]. Default 64
+    /// MiB.
     pub max_message_bytes: usize,
     /// Most subscriptions on this node. Default 1,000,000.
     pub max_subscriptions: usize,
-    /// Messages queued for one subscriber, up to [`MAX_MAILBOX_BYTES`] in total. Beyond it the oldest are dropped and
-    /// counted. Default 1,024.
+    /// Messages queued for one subscriber, up to [`MAX_MAILBOX_BYTES`] in total. Beyond it the
+    /// oldest are dropped and counted. Default 1,024.
     pub subscriber_queue: usize,
     /// Most watches of keys and prefixes on this node. Default 100,000.
     pub max_watches: usize,
-    /// Changes queued for one watcher, up to [`MAX_MAILBOX_BYTES`] in total. Beyond it the oldest are dropped and
-    /// counted. Default 1,024.
+    /// Changes queued for one watcher, up to [`MAX_MAILBOX_BYTES`] in total. Beyond it the oldest
+    /// are dropped and counted. Default 1,024.
     pub watcher_queue: usize,
-    /// Bytes of messages queued for one peer. Beyond it new ones are dropped and counted. Messages over [`PART_BYTES`]
-    /// use a separate queue with the same limit, and an empty queue accepts a message of any length. Default 64 MiB.
+    /// Bytes of messages queued for one peer. Beyond it new ones are dropped and counted. Messages
+    /// over [`PART_BYTES`] use a separate queue with the same limit, and an empty queue accepts a
+    /// message of any length. Default 64 MiB.
     pub peer_queue_bytes: usize,
-    /// Bytes of operations that are kept for peers that missed them; a peer that missed more loads a snapshot. Default
-    /// 64 MiB.
+    /// Bytes of operations that are kept for peers that missed them; a peer that missed more loads
+    /// a snapshot. Default 64 MiB.
     pub oplog_bytes: usize,
-    /// Bytes of keys and entries, by the node's own accounting. Beyond it writes that may add data fail with `OOM`;
-    /// other commands still work. The node still applies its peers' writes, so set the same limit on all nodes. Default
-    /// 4 GiB.
+    /// Bytes of keys and entries, by the node's own accounting. Beyond it writes that may add data
+    /// fail with `OOM`; other commands still work. The node still applies its peers' writes, so set
+    /// the same limit on all nodes. Default 4 GiB.
     pub max_memory_bytes: usize,
     /// Bytes of a snapshot that are held while it is being received. Default 4 GiB.
     pub snapshot_bytes: usize,
-    /// How far a peer's clock may be ahead before this node's clock stops following it. Default 60 s.
+    /// How far a peer's clock may be ahead before this node's clock stops following it. Default 60
+    /// s.
     pub max_clock_skew: Duration,
     /// How long `subscribe` waits for peers to confirm. Default 2 s.
     pub subscribe_wait: Duration,
@@ -171,19 +191,23 @@ pub struct Limits {
     pub max_blocked_pops: usize,
     /// Most pending requests from this node to others. Default 100,000.
     pub max_open_requests: usize,
-    /// Most requests of one name that this node handles concurrently. Beyond it callers get a busy error. Default
-    /// 10,000.
+    /// Most requests of one name that this node handles concurrently. Beyond it callers get a busy
+    /// error. Default 10,000.
     pub max_handled_requests: usize,
-    /// How long an atomic command waits for its key's home node. Default 10 s, so that it outlasts failure detection.
+    /// How long an atomic command waits for its key's home node. Default 10 s, so that it outlasts
+    /// failure detection.
     pub home_wait: Duration,
-    /// The nodes that must agree before a home node serves. Must be the same on all nodes. Default `Any`.
+    /// The nodes that must agree before a home node serves. Must be the same on all nodes. Default
+    /// `Any`.
     pub home_requires: HomeRequires,
-    /// The nodes that count towards a majority when `home_requires` is [`HomeRequires::Majority`], at most
-    /// [`MAX_VOTERS`]. Default: empty, which means all known nodes.
+    /// The nodes that count towards a majority when `home_requires` is [`HomeRequires::Majority`],
+    /// at most [`MAX_VOTERS`]. Default: empty, which means all known nodes.
     pub voters: BTreeSet<NodeId>,
-    /// The expected cluster size. A node is ready once more than half of that many nodes have met. Default 0: no wait.
+    /// The expected cluster size. A node is ready once more than half of that many nodes have met.
+    /// Default 0: no wait.
     pub fleet_size: usize,
-    /// How long entries whose owner is not in the membership stay hidden before they are removed. Default 10 min.
+    /// How long entries whose owner is not in the membership stay hidden before they are removed.
+    /// Default 10 min.
     pub grace: Duration,
     /// The time between two gossip rounds. Default 200 ms.
     pub gossip_interval: Duration,

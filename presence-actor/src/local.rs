@@ -1,7 +1,7 @@
 //! Presence without a cluster: the same core with zero peers.
 //!
-//! For tests, single servers, and code that should work with or without a cluster. It needs no runtime or background
-//! task: reads hide expired keys, and writes remove them.
+//! For tests, single servers, and code that should work with or without a cluster. It needs no
+//! runtime or background task: reads hide expired keys, and writes remove them.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::core::State;
 use crate::handle::{ClusterPresence, HasHandle, Shared};
 use crate::limits::Limits;
 
-/// A presence without a cluster: the data and topics of this process alone, for tests and for a single server.
+/// A presence without a cluster: the data and topics of this process alone, for tests and for a
+/// single server.
 ///
 /// ```
 /// use headcount_presence::{LocalPresence, Presence};
@@ -36,7 +37,12 @@ impl LocalPresence {
     /// Creates an empty presence with the given limits and clock.
     #[doc(hidden)]
     pub fn with_limits(limits: Limits, clock: Arc<dyn WallClock>) -> Self {
-        Self { handle: ClusterPresence::new(&Shared::without_actor(State::local(limits, random_seed()), clock)) }
+        Self {
+            handle: ClusterPresence::new(&Shared::without_actor(
+                State::local(limits, random_seed()),
+                clock,
+            )),
+        }
     }
 }
 

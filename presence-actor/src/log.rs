@@ -1,6 +1,7 @@
 //! Log messages about this node's data.
 //!
-//! The core decides when to log; this module only formats. Membership events are logged by the cluster crate.
+//! The core decides when to log; this module only formats. Membership events are logged by the
+//! cluster crate.
 
 use headcount_cluster::NodeId;
 use tracing::{error, info, warn};
@@ -18,11 +19,27 @@ pub(crate) fn clock_ahead(node: &str, peer: &str, ahead_ms: u64) {
 
 pub(crate) fn event(node: &str, event: &StateEvent) {
     match event {
-        StateEvent::Memory { memory, used, limit } => log_memory(node, *memory, *used, *limit),
-        StateEvent::Majority { is_lost: true, voters_only: false, absent, behind, .. } if !behind.is_empty() => {
+        StateEvent::Memory {
+            memory,
+            used,
+            limit,
+        } => log_memory(node, *memory, *used, *limit),
+        StateEvent::Majority {
+            is_lost: true,
+            voters_only: false,
+            absent,
+            behind,
+            ..
+        } if !behind.is_empty() => {
             log_restarted(node, absent, behind);
         }
-        StateEvent::Majority { is_lost: true, total, voters_only: false, absent, .. } => warn!(
+        StateEvent::Majority {
+            is_lost: true,
+            total,
+            voters_only: false,
+            absent,
+            ..
+        } => warn!(
             %node,
             known = total,
             "no majority: at most half of the {total} nodes are up as seen from this node, and home_requires is majority. \
@@ -31,7 +48,13 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
              still be running behind a partition",
             join_names(absent)
         ),
-        StateEvent::Majority { is_lost: true, total, voters_only: true, absent, behind } => warn!(
+        StateEvent::Majority {
+            is_lost: true,
+            total,
+            voters_only: true,
+            absent,
+            behind,
+        } => warn!(
             %node,
             voters = total,
             "no majority: at most half of the {total} voters are up and have caught up, and home_requires is majority. \
@@ -41,7 +64,12 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             join_names(absent),
             join_names(behind)
         ),
-        StateEvent::Majority { is_lost: false, total, voters_only, .. } => {
+        StateEvent::Majority {
+            is_lost: false,
+            total,
+            voters_only,
+            ..
+        } => {
             let whole = if *voters_only { "voters" } else { "nodes" };
             info!(%node, "more than half of the {total} {whole} are up again; atomic commands are available again");
         }
@@ -97,7 +125,9 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             "this node cannot catch up, because a peer's snapshot is larger than snapshot_bytes ({limit} bytes): restart \
              it with a higher limits.snapshot_bytes, or delete data"
         ),
-        StateEvent::ReplicasAgree => info!(%node, "the replica comparison no longer finds differences"),
+        StateEvent::ReplicasAgree => {
+            info!(%node, "the replica comparison no longer finds differences")
+        }
         StateEvent::TombstonesEvicted { count } => warn!(
             %node,
             count,
@@ -120,7 +150,11 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
 }
 
 fn log_restarted(node: &str, absent: &[NodeId], behind: &[NodeId]) {
-    let absent = if absent.is_empty() { "the remaining nodes of fleet_size".to_owned() } else { join_names(absent) };
+    let absent = if absent.is_empty() {
+        "the remaining nodes of fleet_size".to_owned()
+    } else {
+        join_names(absent)
+    };
     warn!(%node, "atomic commands fail with TRYAGAIN because an absent node may hold results that newly started nodes \
         would return again (home_requires is majority). Not voting yet: {}. Start or reconnect {absent}. If they are \
         permanently lost, FORGET each one that MEMBERS lists, and then use PROCEED if commands still \
@@ -138,7 +172,9 @@ fn log_absent_persistent_nodes(node: &str, absent: &[NodeId]) {
 
 fn log_memory(node: &str, memory: MemoryPressure, used: usize, limit: usize) {
     match memory {
-        MemoryPressure::Normal => info!(%node, used, limit, "data uses {used} bytes; memory is available again"),
+        MemoryPressure::Normal => {
+            info!(%node, used, limit, "data uses {used} bytes; memory is available again")
+        }
         MemoryPressure::High => info!(
             %node,
             used,

@@ -1,11 +1,12 @@
 //! Replicated operations, the items of an origin's stream.
 //!
-//! An operation records its effect, and which of the entries that it removes its author had *observed*. Applying it
-//! removes and adds exactly those entries, so the outcome does not depend on when it arrives. Conflicts between the
-//! remaining entries are resolved at read time ([`crate::store`]). An author has always observed its own earlier
-//! entries, and never lists them.
+//! An operation records its effect, and which of the entries that it removes its author had
+//! *observed*. Applying it removes and adds exactly those entries, so the outcome does not depend
+//! on when it arrives. Conflicts between the remaining entries are resolved at read time
+//! ([`crate::store`]). An author has always observed its own earlier entries, and never lists them.
 //!
-//! Variants are numbered on the wire in declaration order: append only, and never reorder or reuse a number.
+//! Variants are numbered on the wire in declaration order: append only, and never reorder or reuse
+//! a number.
 
 use headcount_cluster::{Hlc, Origin, WallMs};
 use serde::{Deserialize, Serialize};
@@ -93,7 +94,8 @@ pub(crate) enum Action<'a> {
         deadline: Option<WallMs>,
         observed: ObservedEntries<'a>,
     },
-    /// Removes all entries of one of the author's sessions in one step, in time proportional to their number.
+    /// Removes all entries of one of the author's sessions in one step, in time proportional to
+    /// their number.
     EndSession { session: Owner },
     /// The author has received the results of all its calls up to this number.
     ResultsAcked { through: u64 },
@@ -117,9 +119,9 @@ pub(crate) enum Action<'a> {
 
 /// A step of an origin's contribution to a counter.
 ///
-/// `total` is what the origin has added since `epoch`, the sequence number of the contribution's first step, this
-/// step included. That makes a step enough to rebuild a contribution whose earlier part was erased here:
-/// what was erased is `total - delta`.
+/// `total` is what the origin has added since `epoch`, the sequence number of the contribution's
+/// first step, this step included. That makes a step enough to rebuild a contribution whose earlier
+/// part was erased here: what was erased is `total - delta`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CounterStep {
     pub(crate) delta: i64,
@@ -130,19 +132,24 @@ pub(crate) struct CounterStep {
 /// What an operation had observed of the entries in its scope.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ObservedEntries<'a> {
-    /// Per other origin with entries in the scope, the highest sequence number among them. All its entries in the scope
-    /// up to that number were observed too, because streams are applied without gaps.
+    /// Per other origin with entries in the scope, the highest sequence number among them. All its
+    /// entries in the scope up to that number were observed too, because streams are applied
+    /// without gaps.
     pub(crate) dots: Vec<(Origin, u64)>,
-    /// Other origins' contributions in the scope, with the amount that was observed: a contribution grows,
-    /// so that its dot alone would not say how much of it is meant.
+    /// Other origins' contributions in the scope, with the amount that was observed: a contribution
+    /// grows, so that its dot alone would not say how much of it is meant.
     #[serde(borrow)]
     pub(crate) counts: Vec<ObservedContribution<'a>>,
 }
 
 impl ObservedEntries<'_> {
-    /// The operations that a node must have applied first. Only a fold lists contributions beyond its dots.
+    /// The operations that a node must have applied first. Only a fold lists contributions beyond
+    /// its dots.
     pub(crate) fn dependencies(&self) -> impl Iterator<Item = (Origin, u64)> {
-        self.dots.iter().copied().chain(self.counts.iter().map(|count| (count.origin, count.epoch)))
+        self.dots
+            .iter()
+            .copied()
+            .chain(self.counts.iter().map(|count| (count.origin, count.epoch)))
     }
 }
 
@@ -220,7 +227,10 @@ impl<'a> Action<'a> {
     /// The element that it pops.
     pub(crate) fn popped(&self) -> Option<PoppedElement> {
         if let Self::Pop { key, element, .. } = self {
-            Some(PoppedElement { key: key.0.into(), element: *element })
+            Some(PoppedElement {
+                key: key.0.into(),
+                element: *element,
+            })
         } else {
             None
         }

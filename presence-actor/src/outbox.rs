@@ -1,10 +1,11 @@
 //! The ordered send queue for one peer: frames, interest updates and messages.
 //!
-//! Operations are not queued: they stay in this node's log, and each message records the operation after which it was
-//! published. A large message that reaches the front moves to the [chunk queue](crate::parcels). Messages are bounded
-//! in bytes, with a separate budget for large ones so that they cannot crowd out small ones. Where messages were
-//! dropped, the peer is sent their number at that position. Invariant: the queue is private to this module, so its
-//! counters always match its contents.
+//! Operations are not queued: they stay in this node's log, and each message records the operation
+//! after which it was published. A large message that reaches the front moves to the
+//! [chunk queue](crate::parcels). Messages are bounded in bytes, with a separate budget for large
+//! ones so that they cannot crowd out small ones. Where messages were dropped, the peer is sent
+//! their number at that position. Invariant: the queue is private to this module, so its counters
+//! always match its contents.
 
 use std::collections::VecDeque;
 
@@ -66,8 +67,8 @@ pub(crate) enum EnqueueOutcome {
 #[derive(Debug)]
 enum OutboxItem {
     Frame(Vec<u8>),
-    /// Discards all interest sent earlier; this node's names follow. The last name, or this item if there are none,
-    /// carries the version of the whole set. The others have version zero.
+    /// Discards all interest sent earlier; this node's names follow. The last name, or this item if
+    /// there are none, carries the version of the whole set. The others have version zero.
     InterestReset {
         version: u64,
     },
@@ -111,9 +112,14 @@ impl Outbox {
         self.part_bytes = part_bytes;
     }
 
-    /// Queues a message after this node's operation `after`, unless its size class (small or large) would then exceed
-    /// `cap` bytes. An empty class accepts a message of any length.
-    pub(crate) fn enqueue_message(&mut self, after: u64, message: &Bytes, cap: usize) -> EnqueueOutcome {
+    /// Queues a message after this node's operation `after`, unless its size class (small or large)
+    /// would then exceed `cap` bytes. An empty class accepts a message of any length.
+    pub(crate) fn enqueue_message(
+        &mut self,
+        after: u64,
+        message: &Bytes,
+        cap: usize,
+    ) -> EnqueueOutcome {
         let bytes = message.len();
         if bytes > self.max_message_bytes() {
             return EnqueueOutcome::TooLong;
@@ -124,18 +130,29 @@ impl Outbox {
         }
         *queued += bytes;
         self.messages += 1;
-        self.items.push_back(OutboxItem::Message { after, bytes: message.clone() });
+        self.items.push_back(OutboxItem::Message {
+            after,
+            bytes: message.clone(),
+        });
         EnqueueOutcome::Queued
     }
 
     /// The longest message that the peer takes, its topic included.
     pub(crate) fn max_message_bytes(&self) -> usize {
-        if self.part_bytes == usize::MAX { MAX_UNCHUNKED_BYTES } else { MAX_REASSEMBLED_BYTES }
+        if self.part_bytes == usize::MAX {
+            MAX_UNCHUNKED_BYTES
+        } else {
+            MAX_REASSEMBLED_BYTES
+        }
     }
 
     /// The queued byte count for the size class of this length.
     fn queued_bytes_mut(&mut self, length: usize) -> &mut usize {
-        if length > self.part_bytes { &mut self.large_bytes } else { &mut self.small_bytes }
+        if length > self.part_bytes {
+            &mut self.large_bytes
+        } else {
+            &mut self.small_bytes
+        }
     }
 
     /// Counts a message that the peer does not get.
@@ -147,22 +164,43 @@ impl Outbox {
     pub(crate) fn enqueue_missed(&mut self, topic: &[u8]) {
         let most_notes = Knob::MissedTopics.cap(MAX_MISSED_TOPICS);
         let recent = self.items.iter().rev().take(most_notes);
-        let is_at_limit = recent.take_while(|item| matches!(item, OutboxItem::Missed { .. })).count() == most_notes;
+        let is_at_limit = recent
+            .take_while(|item| matches!(item, OutboxItem::Missed { .. }))
+            .count()
+            == most_notes;
         match self.items.back_mut() {
-            Some(OutboxItem::Missed { topic: same, count }) if same.as_ref().is_none_or(|same| **same == *topic) => {
+            Some(OutboxItem::Missed { topic: same, count })
+                if same.as_ref().is_none_or(|same| **same == *topic) =>
+            {
                 *count += 1;
             }
-            Some(OutboxItem::Missed { topic, count }) if is_at_limit => (*topic, *count) = (None, *count + 1),
+            Some(OutboxItem::Missed { topic, count }) if is_at_limit => {
+                (*topic, *count) = (None, *count + 1)
+            }
             _ => {
                 self.messages += 1;
-                self.items.push_back(OutboxItem::Missed { topic: Some(topic.into()), count: 1 });
+                self.items.push_back(OutboxItem::Missed {
+                    topic: Some(topic.into()),
+                    count: 1,
+                });
             }
         }
     }
 
     /// Queues the local subscriber count of a name.
-    pub(crate) fn enqueue_interest(&mut self, kind: SubscriptionKind, name: &[u8], count: u32, version: u64) {
-        self.items.push_back(OutboxItem::Interest { kind, name: name.into(), count, version });
+    pub(crate) fn enqueue_interest(
+        &mut self,
+        kind: SubscriptionKind,
+        name: &[u8],
+        count: u32,
+        version: u64,
+    ) {
+        self.items.push_back(OutboxItem::Interest {
+            kind,
+            name: name.into(),
+            count,
+            version,
+        });
     }
 
     /// Queues all names with local subscribers as one version, replacing all interest sent earlier.
@@ -171,12 +209,19 @@ impl Outbox {
         names: impl Iterator<Item = (SubscriptionKind, &'a Blob, u32)>,
         version: u64,
     ) {
-        self.items.push_back(OutboxItem::InterestReset { version: 0 });
-        let interest =
-            names.map(|(kind, name, count)| OutboxItem::Interest { kind, name: name.clone(), count, version: 0 });
+        self.items
+            .push_back(OutboxItem::InterestReset { version: 0 });
+        let interest = names.map(|(kind, name, count)| OutboxItem::Interest {
+            kind,
+            name: name.clone(),
+            count,
+            version: 0,
+        });
         self.items.extend(interest);
-        if let Some(OutboxItem::InterestReset { version: last } | OutboxItem::Interest { version: last, .. }) =
-            self.items.back_mut()
+        if let Some(
+            OutboxItem::InterestReset { version: last }
+            | OutboxItem::Interest { version: last, .. },
+        ) = self.items.back_mut()
         {
             *last = version;
         }
@@ -208,9 +253,16 @@ impl Outbox {
 
     /// Discards the queue after the link has closed. Returns the number of messages lost.
     pub(crate) fn clear(&mut self) -> u64 {
-        let queued = self.items.iter().filter(|item| matches!(item, OutboxItem::Message { .. })).count() as u64;
+        let queued = self
+            .items
+            .iter()
+            .filter(|item| matches!(item, OutboxItem::Message { .. }))
+            .count() as u64;
         let lost = queued + self.chunks.messages();
-        *self = Self { dropped: self.dropped + lost, ..Self::default() };
+        *self = Self {
+            dropped: self.dropped + lost,
+            ..Self::default()
+        };
         lost
     }
 
@@ -225,8 +277,8 @@ impl Outbox {
         })
     }
 
-    /// Returns the next frame, batching items up to about `frame_bytes`. Includes only messages that were published
-    /// before this node's operation `before`.
+    /// Returns the next frame, batching items up to about `frame_bytes`. Includes only messages
+    /// that were published before this node's operation `before`.
     pub(crate) fn take(&mut self, before: u64, frame_bytes: usize) -> Option<Vec<u8>> {
         while self.move_to_chunk_queue(before) {}
         let frame = match self.items.front()? {
@@ -236,11 +288,15 @@ impl Outbox {
                     wire::encode(&Frame::Missed { topic, count })
                 }
                 OutboxItem::Frame(frame) => frame,
-                OutboxItem::InterestReset { .. } | OutboxItem::Interest { .. } | OutboxItem::Message { .. } => {
+                OutboxItem::InterestReset { .. }
+                | OutboxItem::Interest { .. }
+                | OutboxItem::Message { .. } => {
                     return None;
                 }
             },
-            OutboxItem::InterestReset { .. } | OutboxItem::Interest { .. } => self.take_interest(frame_bytes),
+            OutboxItem::InterestReset { .. } | OutboxItem::Interest { .. } => {
+                self.take_interest(frame_bytes)
+            }
             OutboxItem::Message { .. } => self.take_messages(before, frame_bytes)?,
         };
         self.record_overtake(frame.len());
@@ -266,13 +322,18 @@ impl Outbox {
         Some(frame)
     }
 
-    /// Moves the first item to the chunk queue if it belongs there and is due. Returns whether it did.
+    /// Moves the first item to the chunk queue if it belongs there and is due. Returns whether it
+    /// did.
     fn move_to_chunk_queue(&mut self, before: u64) -> bool {
         let topic = match self.items.front() {
-            Some(OutboxItem::Message { after, bytes }) if *after < before && self.needs_chunk_queue(bytes) => {
+            Some(OutboxItem::Message { after, bytes })
+                if *after < before && self.needs_chunk_queue(bytes) =>
+            {
                 message::topic_of(bytes)
             }
-            Some(OutboxItem::Missed { topic: Some(topic), .. }) if self.chunks.blocks_topic(topic) => topic,
+            Some(OutboxItem::Missed {
+                topic: Some(topic), ..
+            }) if self.chunks.blocks_topic(topic) => topic,
             _ => return false,
         };
         let topic = Blob::from(topic);
@@ -301,8 +362,17 @@ impl Outbox {
                     reset = true;
                     version = *at;
                 }
-                OutboxItem::Interest { kind, name, count: subscribers, version: at } if body.len() < frame_bytes => {
-                    let named = SubscriberCount { kind: *kind, name: Raw(name), count: *subscribers };
+                OutboxItem::Interest {
+                    kind,
+                    name,
+                    count: subscribers,
+                    version: at,
+                } if body.len() < frame_bytes => {
+                    let named = SubscriberCount {
+                        kind: *kind,
+                        name: Raw(name),
+                        count: *subscribers,
+                    };
                     codec::append(&named, &mut body);
                     version = version.max(*at);
                     count += 1;
@@ -311,7 +381,11 @@ impl Outbox {
             }
             self.items.pop_front();
         }
-        let mut frame = wire::encode(&Frame::Interest { version, reset, count });
+        let mut frame = wire::encode(&Frame::Interest {
+            version,
+            reset,
+            count,
+        });
         frame.extend_from_slice(&body);
         frame
     }

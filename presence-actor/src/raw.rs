@@ -28,7 +28,9 @@ pub(crate) struct RawList<'a>(pub(crate) SmallVec<[Raw<'a>; 2]>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for RawList<'a> {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_seq(RawListVisitor(PhantomData)).map(RawList)
+        deserializer
+            .deserialize_seq(RawListVisitor(PhantomData))
+            .map(RawList)
     }
 }
 
@@ -42,7 +44,10 @@ impl<'de: 'a, 'a> serde::de::Visitor<'de> for RawListVisitor<'a> {
         f.write_str("a sequence of byte strings")
     }
 
-    fn visit_seq<A: serde::de::SeqAccess<'de>>(self, mut sequence: A) -> Result<Self::Value, A::Error> {
+    fn visit_seq<A: serde::de::SeqAccess<'de>>(
+        self,
+        mut sequence: A,
+    ) -> Result<Self::Value, A::Error> {
         let mut values = SmallVec::new();
         while let Some(value) = sequence.next_element()? {
             values.push(value);

@@ -1,17 +1,19 @@
 //! An extendible hash table of entries by name, which grows incrementally.
 //!
-//! An ordinary hash table rehashes everything when it is full, which blocks readers for tens of milliseconds at a
-//! million entries. Here a directory maps the top bits of a hash to segments of at most [`MAX_SEGMENT_ENTRIES`]. A full
-//! segment is split on one more bit, so an insertion moves one segment, and occasionally the directory (four bytes for
-//! several entries). A small table is a single segment. Sparse sibling segments are merged, so that scanning a few
-//! entries never passes many empty segments.
+//! An ordinary hash table rehashes everything when it is full, which blocks readers for tens of
+//! milliseconds at a million entries. Here a directory maps the top bits of a hash to segments of
+//! at most [`MAX_SEGMENT_ENTRIES`]. A full segment is split on one more bit, so an insertion moves
+//! one segment, and occasionally the directory (four bytes for several entries). A small table is a
+//! single segment. Sparse sibling segments are merged, so that scanning a few entries never passes
+//! many empty segments.
 //!
-//! The hash is keyed with the node's secret seed, so that names cannot be chosen to collide in one segment. It is
-//! deterministic for a given seed, so that simulations are reproducible. A scan in hash order ([`SegmentedMap::after`]) resumes
-//! from the last entry visited and reaches every entry that remains, regardless of insertions, removals and splits.
+//! The hash is keyed with the node's secret seed, so that names cannot be chosen to collide in one
+//! segment. It is deterministic for a given seed, so that simulations are reproducible. A scan in
+//! hash order ([`SegmentedMap::after`]) resumes from the last entry visited and reaches every entry
+//! that remains, regardless of insertions, removals and splits.
 //!
-//! A command usually looks up an entry and then changes it, so the position of the last such lookup is checked first.
-//! It is only a hint, and is verified by comparing the name.
+//! A command usually looks up an entry and then changes it, so the position of the last such lookup
+//! is checked first. It is only a hint, and is verified by comparing the name.
 
 use rand::{Rng, RngExt as _};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -22,11 +24,13 @@ use crate::blob::Blob;
 const MAX_SEGMENT_ENTRIES: usize = 32;
 /// A segment with at most this many entries may be merged with its sibling.
 const SPARSE_ENTRIES: usize = MAX_SEGMENT_ENTRIES / 4;
-/// Siblings are merged only if they have at most this many entries together: half of the split threshold.
+/// Siblings are merged only if they have at most this many entries together: half of the split
+/// threshold.
 const MAX_MERGED_ENTRIES: usize = MAX_SEGMENT_ENTRIES / 2;
 /// A directory with more slots for each segment than this is halved.
 const SLOTS_PER_SEGMENT: usize = 4;
-/// The directory has at most one slot for this many entries. With well-distributed hashes it has about half of that.
+/// The directory has at most one slot for this many entries. With well-distributed hashes it has
+/// about half of that.
 const ENTRIES_PER_SLOT: usize = 4;
 /// The maximum number of hash bits used to choose a slot: the width of a slot number.
 const MAX_BITS: usize = u32::BITS as usize;
@@ -44,7 +48,8 @@ pub(crate) struct SegmentedMap<V> {
     layout: Layout<V>,
 }
 
-/// The position of an entry. After an insertion or removal it may refer to another entry, or to none.
+/// The position of an entry. After an insertion or removal it may refer to another entry, or to
+/// none.
 #[derive(Debug, Clone, Copy, Default)]
 struct Position {
     segment: u32,
@@ -78,8 +83,9 @@ struct Segment<V> {
     bits: u32,
     /// The shared bits, padded with zeros.
     prefix: u32,
-    /// The low bits of each entry's hash, so that a lookup rarely reads an entry other than the right one. They are
-    /// stored inline because lookups in a large table are dominated by cache misses.
+    /// The low bits of each entry's hash, so that a lookup rarely reads an entry other than the
+    /// right one. They are stored inline because lookups in a large table are dominated by cache
+    /// misses.
     fingerprints: [u8; MAX_SEGMENT_ENTRIES],
     entries: Vec<(Blob, V)>,
 }
@@ -87,7 +93,11 @@ struct Segment<V> {
 impl<V> SegmentedMap<V> {
     /// Creates an empty table that hashes with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { seed, hint: Position::default(), layout: Layout::Single(Segment::new(0, 0, 0)) }
+        Self {
+            seed,
+            hint: Position::default(),
+            layout: Layout::Single(Segment::new(0, 0, 0)),
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -115,9 +125,12 @@ impl<V> SegmentedMap<V> {
         self.get_mut(name).map(|value| &*value)
     }
 
-    /// The entry, if [`lookup_for_write`](Self::lookup_for_write) cached its position and nothing was inserted or removed since.
+    /// The entry, if [`lookup_for_write`](Self::lookup_for_write) cached its position and nothing
+    /// was inserted or removed since.
     pub(crate) fn get_hinted(&self, name: &[u8]) -> Option<&V> {
-        self.at(self.hint).filter(|(known, _)| known.equals(name)).map(|(_, value)| value)
+        self.at(self.hint)
+            .filter(|(known, _)| known.equals(name))
+            .map(|(_, value)| value)
     }
 
     pub(crate) fn get_mut(&mut self, name: &[u8]) -> Option<&mut V> {
@@ -148,7 +161,9 @@ impl<V> SegmentedMap<V> {
     /// Takes an entry out.
     pub(crate) fn remove(&mut self, name: &[u8]) -> Option<(Blob, V)> {
         let (position, seed) = (self.find(name)?, self.seed);
-        let entry = self.segment_at_mut(position).take(position.index as usize, seed);
+        let entry = self
+            .segment_at_mut(position)
+            .take(position.index as usize, seed);
         if let Layout::Split(directory) = &mut self.layout {
             directory.len -= 1;
             directory.merge_sparse(xxh3_64_with_seed(name, seed), seed);
@@ -162,7 +177,9 @@ impl<V> SegmentedMap<V> {
         let seed = self.seed;
         let mut len = 0;
         for segment in self.segments_mut() {
-            segment.entries.retain_mut(|(name, value)| keep(name, value));
+            segment
+                .entries
+                .retain_mut(|(name, value)| keep(name, value));
             for index in 0..segment.entries.len() {
                 segment.set_fingerprint(index, xxh3_64_with_seed(&segment.entries[index].0, seed));
             }
@@ -178,46 +195,68 @@ impl<V> SegmentedMap<V> {
 
     /// All entries, in an order determined by the seed and the history of changes.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Blob, &V)> + Clone {
-        self.segments().flat_map(|segment| &segment.entries).map(|(name, value)| (name, value))
+        self.segments()
+            .flat_map(|segment| &segment.entries)
+            .map(|(name, value)| (name, value))
     }
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }
 
-    /// The entries after `name` in hash order, whether or not that name exists. All entries for `None`.
-    pub(crate) fn after(&self, name: Option<Blob>) -> impl Iterator<Item = (&Blob, &V)> + use<'_, V> {
+    /// The entries after `name` in hash order, whether or not that name exists. All entries for
+    /// `None`.
+    pub(crate) fn after(
+        &self,
+        name: Option<Blob>,
+    ) -> impl Iterator<Item = (&Blob, &V)> + use<'_, V> {
         let cursor_entry = name.map(|name| (self.hash(&name), name));
         let seed = self.seed;
-        self.segments_from(cursor_entry.as_ref().map_or(0, |(hash, _)| *hash)).flat_map(move |segment| {
-            let hashed = segment.entries.iter().map(|(name, value)| (xxh3_64_with_seed(name, seed), name, value));
-            let is_remaining =
-                |hash: &u64, name: &Blob| cursor_entry.as_ref().is_none_or(|(at, after)| (hash, name) > (at, after));
-            let mut entries: Vec<_> = hashed.filter(|(hash, name, _)| is_remaining(hash, name)).collect();
-            entries.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| a.1.cmp(b.1)));
-            entries.into_iter().map(|(_, name, value)| (name, value))
-        })
+        self.segments_from(cursor_entry.as_ref().map_or(0, |(hash, _)| *hash))
+            .flat_map(move |segment| {
+                let hashed = segment
+                    .entries
+                    .iter()
+                    .map(|(name, value)| (xxh3_64_with_seed(name, seed), name, value));
+                let is_remaining = |hash: &u64, name: &Blob| {
+                    cursor_entry
+                        .as_ref()
+                        .is_none_or(|(at, after)| (hash, name) > (at, after))
+                };
+                let mut entries: Vec<_> = hashed
+                    .filter(|(hash, name, _)| is_remaining(hash, name))
+                    .collect();
+                entries.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| a.1.cmp(b.1)));
+                entries.into_iter().map(|(_, name, value)| (name, value))
+            })
     }
 
-    /// The segment for hashes that begin with these 32 bits, and the first bits of the next segment (zero after the
-    /// last).
+    /// The segment for hashes that begin with these 32 bits, and the first bits of the next segment
+    /// (zero after the last).
     pub(crate) fn segment_entries(&self, from: u32) -> (&[(Blob, V)], u32) {
         let segment = match &self.layout {
             Layout::Single(segment) => segment,
             Layout::Split(directory) => directory.segment(u64::from(from) << u32::BITS),
         };
-        (&segment.entries, (u64::from(segment.prefix) + (1 << (u32::BITS - segment.bits))) as u32)
+        (
+            &segment.entries,
+            (u64::from(segment.prefix) + (1 << (u32::BITS - segment.bits))) as u32,
+        )
     }
 
     /// Probes a random position, which may be empty. Every entry is equally likely.
     pub(crate) fn probe_random(&self, rng: &mut impl Rng) -> Option<(&Blob, &V)> {
         let (segment, capacity) = match &self.layout {
             Layout::Single(segment) => (segment, segment.entries.len().max(1)),
-            Layout::Split(directory) => {
-                (&*directory.segments[rng.random_range(0..directory.segments.len())], MAX_SEGMENT_ENTRIES)
-            }
+            Layout::Split(directory) => (
+                &*directory.segments[rng.random_range(0..directory.segments.len())],
+                MAX_SEGMENT_ENTRIES,
+            ),
         };
-        segment.entries.get(rng.random_range(0..capacity.max(segment.entries.len()))).map(|(name, value)| (name, value))
+        segment
+            .entries
+            .get(rng.random_range(0..capacity.max(segment.entries.len())))
+            .map(|(name, value)| (name, value))
     }
 
     fn hash(&self, name: &[u8]) -> u64 {
@@ -229,7 +268,9 @@ impl<V> SegmentedMap<V> {
             Layout::Single(segment) => (Some(segment), &[][..]),
             Layout::Split(directory) => (None, &directory.segments[..]),
         };
-        single.into_iter().chain(several.iter().map(|segment| &**segment))
+        single
+            .into_iter()
+            .chain(several.iter().map(|segment| &**segment))
     }
 
     fn segments_mut(&mut self) -> impl Iterator<Item = &mut Segment<V>> {
@@ -237,7 +278,9 @@ impl<V> SegmentedMap<V> {
             Layout::Single(segment) => (Some(segment), &mut [][..]),
             Layout::Split(directory) => (None, &mut directory.segments[..]),
         };
-        single.into_iter().chain(several.iter_mut().map(|segment| &mut **segment))
+        single
+            .into_iter()
+            .chain(several.iter_mut().map(|segment| &mut **segment))
     }
 
     /// The segments in the order of hashes, from the one of a hash on.
@@ -258,7 +301,10 @@ impl<V> SegmentedMap<V> {
 
     #[inline]
     fn find(&self, name: &[u8]) -> Option<Position> {
-        if self.at(self.hint).is_some_and(|(known, _)| known.equals(name)) {
+        if self
+            .at(self.hint)
+            .is_some_and(|(known, _)| known.equals(name))
+        {
             Some(self.hint)
         } else {
             self.search(name)
@@ -273,7 +319,10 @@ impl<V> SegmentedMap<V> {
             Layout::Split(directory) => (directory.segment_index(hash), directory.segment(hash)),
         };
         let index = segment.find(hash, name)?;
-        Some(Position { segment: number, index: index as u32 })
+        Some(Position {
+            segment: number,
+            index: index as u32,
+        })
     }
 
     /// The entry at a position, if any.
@@ -315,15 +364,23 @@ impl<V> SegmentedMap<V> {
         }
     }
 
-    /// Rebuilds a sparse table after a bulk removal, whose cost was comparable to that of the rebuild.
+    /// Rebuilds a sparse table after a bulk removal, whose cost was comparable to that of the
+    /// rebuild.
     fn rebuild_if_sparse(&mut self) {
         match &self.layout {
-            Layout::Split(directory) if directory.len < directory.segments.len() * SPARSE_ENTRIES / 2 => {}
+            Layout::Split(directory)
+                if directory.len < directory.segments.len() * SPARSE_ENTRIES / 2 => {}
             Layout::Single(_) | Layout::Split(_) => return,
         }
         let sparse = std::mem::replace(&mut self.layout, Layout::Single(Segment::new(0, 0, 0)));
-        let Layout::Split(directory) = sparse else { return };
-        for (name, value) in directory.segments.into_iter().flat_map(|segment| segment.entries) {
+        let Layout::Split(directory) = sparse else {
+            return;
+        };
+        for (name, value) in directory
+            .segments
+            .into_iter()
+            .flat_map(|segment| segment.entries)
+        {
             self.push(self.hash(&name), name, value);
         }
     }
@@ -340,7 +397,13 @@ impl<V> Directory<V> {
     fn new(segment: Segment<V>) -> Self {
         let mut by_bits = [0; MAX_BITS + 1];
         by_bits[0] = 1;
-        Self { len: segment.entries.len(), bits: 0, slots: vec![0], segments: vec![Box::new(segment)], by_bits }
+        Self {
+            len: segment.entries.len(),
+            bits: 0,
+            slots: vec![0],
+            segments: vec![Box::new(segment)],
+            by_bits,
+        }
     }
 
     /// Which segment a hash falls into.
@@ -367,15 +430,19 @@ impl<V> Directory<V> {
         slot & !(self.slot_count(bits) - 1)
     }
 
-    /// Splits the segment of a hash while it is full. Colliding hashes stay in one oversized segment, so that the
-    /// directory cannot grow without bound.
+    /// Splits the segment of a hash while it is full. Colliding hashes stay in one oversized
+    /// segment, so that the directory cannot grow without bound.
     fn split_while_full(&mut self, hash: u64, seed: u64) {
         while self.segment(hash).entries.len() >= MAX_SEGMENT_ENTRIES {
             if self.segment(hash).bits == self.bits {
                 if self.slots.len() * ENTRIES_PER_SLOT > self.len {
                     return;
                 }
-                self.slots = self.slots.iter().flat_map(|segment| [*segment, *segment]).collect();
+                self.slots = self
+                    .slots
+                    .iter()
+                    .flat_map(|segment| [*segment, *segment])
+                    .collect();
                 self.bits += 1;
             }
             let upper = self.segment_mut(hash).split(seed);
@@ -402,7 +469,11 @@ impl<V> Directory<V> {
             self.by_bits[bits - 1] += 1;
             let half = self.segments.swap_remove(from);
             // The last segment was moved into the freed index, and it may be the merge target.
-            let into = if into == self.segments.len() { from } else { into };
+            let into = if into == self.segments.len() {
+                from
+            } else {
+                into
+            };
             self.segments[into].merge(*half, seed);
             self.update_slots(into);
             if from < self.segments.len() {
@@ -420,15 +491,19 @@ impl<V> Directory<V> {
         if segment.entries.len() > SPARSE_ENTRIES || segment.bits == 0 {
             return None;
         }
-        let other = self.slots[self.first_slot(slot, segment.bits) ^ self.slot_count(segment.bits)] as usize;
+        let other = self.slots[self.first_slot(slot, segment.bits) ^ self.slot_count(segment.bits)]
+            as usize;
         let half = &self.segments[other];
-        let is_sparse = half.bits == segment.bits && half.entries.len() + segment.entries.len() <= MAX_MERGED_ENTRIES;
+        let is_sparse = half.bits == segment.bits
+            && half.entries.len() + segment.entries.len() <= MAX_MERGED_ENTRIES;
         is_sparse.then_some((index, other))
     }
 
     /// Gives slots back when no segment needs the last bit.
     fn halve_if_sparse(&mut self) {
-        if self.by_bits[self.bits as usize] == 0 && self.slots.len() > self.segments.len() * SLOTS_PER_SEGMENT {
+        if self.by_bits[self.bits as usize] == 0
+            && self.slots.len() > self.segments.len() * SLOTS_PER_SEGMENT
+        {
             let half = self.slots.len() / 2;
             // In place: fresh memory of this size costs milliseconds at its first use.
             (0..half).for_each(|slot| self.slots[slot] = self.slots[2 * slot]);
@@ -441,7 +516,12 @@ impl<V> Directory<V> {
 
 impl<V> Segment<V> {
     fn new(bits: u32, prefix: u32, capacity: usize) -> Self {
-        Self { bits, prefix, fingerprints: [0; MAX_SEGMENT_ENTRIES], entries: Vec::with_capacity(capacity) }
+        Self {
+            bits,
+            prefix,
+            fingerprints: [0; MAX_SEGMENT_ENTRIES],
+            entries: Vec::with_capacity(capacity),
+        }
     }
 
     fn find(&self, hash: u64, name: &[u8]) -> Option<usize> {
@@ -465,11 +545,13 @@ impl<V> Segment<V> {
     }
 
     fn has_name_at(&self, index: usize, name: &[u8]) -> bool {
-        self.entries.get(index).is_some_and(|(known, _)| known.equals(name))
+        self.entries
+            .get(index)
+            .is_some_and(|(known, _)| known.equals(name))
     }
 
-    /// Stores an entry's fingerprint. Entries beyond the segment's normal capacity, caused by hash collisions, need
-    /// none.
+    /// Stores an entry's fingerprint. Entries beyond the segment's normal capacity, caused by hash
+    /// collisions, need none.
     fn set_fingerprint(&mut self, index: usize, hash: u64) {
         if let Some(stored) = self.fingerprints.get_mut(index) {
             *stored = fingerprint(hash);
@@ -509,11 +591,19 @@ impl<V> Segment<V> {
     fn split(&mut self, seed: u64) -> Self {
         self.bits += 1;
         let half = self.entries.len() / 2;
-        let mut upper = Self::new(self.bits, self.prefix | 1 << (u32::BITS - self.bits), half + 2);
+        let mut upper = Self::new(
+            self.bits,
+            self.prefix | 1 << (u32::BITS - self.bits),
+            half + 2,
+        );
         let mut lower = Self::new(self.bits, self.prefix, half + 2);
         for (name, value) in std::mem::take(&mut self.entries) {
             let hash = xxh3_64_with_seed(&name, seed);
-            let into = if top_bits(hash, self.bits) & 1 == 1 { &mut upper } else { &mut lower };
+            let into = if top_bits(hash, self.bits) & 1 == 1 {
+                &mut upper
+            } else {
+                &mut lower
+            };
             into.push(hash, name, value);
         }
         *self = lower;
@@ -562,17 +652,41 @@ mod tests {
 
     /// Checks the invariants of the segments and the directory.
     fn check<V>(entries: &SegmentedMap<V>) {
-        let Layout::Split(directory) = &entries.layout else { return };
+        let Layout::Split(directory) = &entries.layout else {
+            return;
+        };
         assert_eq!(directory.slots.len(), 1 << directory.bits);
-        assert_eq!(directory.len, directory.segments.iter().map(|segment| segment.entries.len()).sum::<usize>());
-        let covered: usize = directory.segments.iter().map(|segment| directory.slot_count(segment.bits)).sum();
-        assert_eq!(covered, directory.slots.len(), "segments cover all slots once");
+        assert_eq!(
+            directory.len,
+            directory
+                .segments
+                .iter()
+                .map(|segment| segment.entries.len())
+                .sum::<usize>()
+        );
+        let covered: usize = directory
+            .segments
+            .iter()
+            .map(|segment| directory.slot_count(segment.bits))
+            .sum();
+        assert_eq!(
+            covered,
+            directory.slots.len(),
+            "segments cover all slots once"
+        );
         for bits in 0..=directory.bits {
-            let counted = directory.segments.iter().filter(|segment| segment.bits == bits).count();
+            let counted = directory
+                .segments
+                .iter()
+                .filter(|segment| segment.bits == bits)
+                .count();
             assert_eq!(directory.by_bits[bits as usize] as usize, counted);
         }
         for (index, segment) in directory.segments.iter().enumerate() {
-            assert!(segment.entries.len() <= MAX_SEGMENT_ENTRIES, "hashes are well distributed");
+            assert!(
+                segment.entries.len() <= MAX_SEGMENT_ENTRIES,
+                "hashes are well distributed"
+            );
             for ((name, _), known) in segment.entries.iter().zip(&segment.fingerprints) {
                 let hash = entries.hash(name);
                 let found = directory.slots[top_bits(hash, directory.bits)] as usize;
@@ -601,9 +715,14 @@ mod tests {
 
     fn apply(entries: &mut SegmentedMap<u32>, model: &mut BTreeMap<Vec<u8>, u32>, step: &Step) {
         match step {
-            Step::Insert(n) => assert_eq!(entries.insert(&name(*n), *n), model.insert(name(*n), *n)),
+            Step::Insert(n) => {
+                assert_eq!(entries.insert(&name(*n), *n), model.insert(name(*n), *n))
+            }
             Step::Remove(n) => {
-                assert_eq!(entries.remove(&name(*n)).map(|(_, value)| value), model.remove(&name(*n)));
+                assert_eq!(
+                    entries.remove(&name(*n)).map(|(_, value)| value),
+                    model.remove(&name(*n))
+                );
             }
             Step::RetainOdd => {
                 entries.retain(|_, value| *value % 2 == 1);
@@ -611,7 +730,10 @@ mod tests {
             }
             Step::RemoveFrom(first) => {
                 for n in *first..*first + 300 {
-                    assert_eq!(entries.remove(&name(n)).is_some(), model.remove(&name(n)).is_some());
+                    assert_eq!(
+                        entries.remove(&name(n)).is_some(),
+                        model.remove(&name(n)).is_some()
+                    );
                 }
             }
         }
@@ -662,15 +784,25 @@ mod tests {
     fn no_insertion_moves_more_than_a_segment() {
         let mut entries = SegmentedMap::new(3);
         let sizes = |entries: &SegmentedMap<u32>| -> usize {
-            entries.segments().map(|segment| segment.entries.len()).max().unwrap()
+            entries
+                .segments()
+                .map(|segment| segment.entries.len())
+                .max()
+                .unwrap()
         };
         for n in 0..50_000 {
             entries.insert(&name(n), n);
         }
         check(&entries);
         assert!(sizes(&entries) <= MAX_SEGMENT_ENTRIES);
-        let Layout::Split(directory) = &entries.layout else { panic!("a large table has a directory") };
-        assert!(directory.slots.len() * ENTRIES_PER_SLOT <= entries.len(), "{} slots", directory.slots.len());
+        let Layout::Split(directory) = &entries.layout else {
+            panic!("a large table has a directory")
+        };
+        assert!(
+            directory.slots.len() * ENTRIES_PER_SLOT <= entries.len(),
+            "{} slots",
+            directory.slots.len()
+        );
     }
 
     #[test]
@@ -679,7 +811,9 @@ mod tests {
         for n in 0..2 * MAX_SEGMENT_ENTRIES as u32 {
             assert_eq!(*entries.push(0, name(n)[..].into(), n), n);
         }
-        let Layout::Split(directory) = &entries.layout else { panic!("a large table has a directory") };
+        let Layout::Split(directory) = &entries.layout else {
+            panic!("a large table has a directory")
+        };
         assert!(directory.slots.len() <= 2 * MAX_SEGMENT_ENTRIES / ENTRIES_PER_SLOT);
     }
 
@@ -700,7 +834,10 @@ mod tests {
     fn capacity_is_released_when_entries_are_removed() {
         let mut entries = filled(0..10_000);
         let capacity = |entries: &SegmentedMap<u32>| -> usize {
-            entries.segments().map(|segment| segment.entries.capacity()).sum()
+            entries
+                .segments()
+                .map(|segment| segment.entries.capacity())
+                .sum()
         };
         let full = capacity(&entries);
         assert!(full < 10_000 * 5 / 4, "{full}");
@@ -710,21 +847,34 @@ mod tests {
         assert!(matches!(entries.layout, Layout::Single(_)));
     }
 
-    /// Empty segments must be freed: otherwise a scan of what is left of a large table would pass all of them at
-    /// once.
+    /// Empty segments must be freed: otherwise a scan of what is left of a large table would pass
+    /// all of them at once.
     #[test]
     fn segments_are_released_when_entries_are_removed() {
         let by_one = |entries: &mut SegmentedMap<u32>| {
-            (0..100_000).filter(|n| n % 1_000 != 0).for_each(|n| drop(entries.remove(&name(n))))
+            (0..100_000)
+                .filter(|n| n % 1_000 != 0)
+                .for_each(|n| drop(entries.remove(&name(n))))
         };
-        let at_once = |entries: &mut SegmentedMap<u32>| entries.retain(|_, n| n.is_multiple_of(1_000));
+        let at_once =
+            |entries: &mut SegmentedMap<u32>| entries.retain(|_, n| n.is_multiple_of(1_000));
         for empty in [&by_one as &dyn Fn(&mut SegmentedMap<u32>), &at_once] {
             let mut entries = filled(0..100_000);
             empty(&mut entries);
             check(&entries);
-            let Layout::Split(directory) = &entries.layout else { panic!("a table of 100 entries has a directory") };
-            assert!(directory.segments.len() <= 100 / 4, "{} segments", directory.segments.len());
-            assert!(directory.slots.len() <= 100, "{} slots", directory.slots.len());
+            let Layout::Split(directory) = &entries.layout else {
+                panic!("a table of 100 entries has a directory")
+            };
+            assert!(
+                directory.segments.len() <= 100 / 4,
+                "{} segments",
+                directory.segments.len()
+            );
+            assert!(
+                directory.slots.len() <= 100,
+                "{} slots",
+                directory.slots.len()
+            );
         }
     }
 

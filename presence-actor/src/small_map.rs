@@ -1,14 +1,15 @@
 //! An ordered map that is a sorted vector while it is small.
 //!
-//! A `BTreeMap` allocates room for eleven entries at once, which is 720 bytes for a list of one element. Invariant: at
-//! most one of the two representations holds entries.
+//! A `BTreeMap` allocates room for eleven entries at once, which is 720 bytes for a list of one
+//! element. Invariant: at most one of the two representations holds entries.
 
 use std::collections::{BTreeMap, btree_map};
 use std::iter::{Chain, Map};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::slice;
 
-/// The most entries in the vector. Small in tests, so that all simulations exercise both representations.
+/// The most entries in the vector. Small in tests, so that all simulations exercise both
+/// representations.
 const MAX_SMALL: usize = if cfg!(test) { 4 } else { 64 };
 
 #[derive(Debug)]
@@ -18,7 +19,8 @@ pub(crate) struct SmallMap<K, V> {
 }
 
 type Split<K, V> = fn(&(K, V)) -> (&K, &V);
-pub(crate) type Iter<'a, K, V> = Chain<Map<slice::Iter<'a, (K, V)>, Split<K, V>>, btree_map::Iter<'a, K, V>>;
+pub(crate) type Iter<'a, K, V> =
+    Chain<Map<slice::Iter<'a, (K, V)>, Split<K, V>>, btree_map::Iter<'a, K, V>>;
 
 impl<K: Ord + Copy, V> SmallMap<K, V> {
     pub(crate) fn len(&self) -> usize {
@@ -30,25 +32,38 @@ impl<K: Ord + Copy, V> SmallMap<K, V> {
     }
 
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
-        self.search(key).map_or_else(|_| self.large.get(key), |index| Some(&self.small[index].1))
+        self.search(key)
+            .map_or_else(|_| self.large.get(key), |index| Some(&self.small[index].1))
     }
 
     pub(crate) fn first_key_value(&self) -> Option<(&K, &V)> {
-        self.small.first().map(split).or_else(|| self.large.first_key_value())
+        self.small
+            .first()
+            .map(split)
+            .or_else(|| self.large.first_key_value())
     }
 
     pub(crate) fn last_key_value(&self) -> Option<(&K, &V)> {
-        self.small.last().map(split).or_else(|| self.large.last_key_value())
+        self.small
+            .last()
+            .map(split)
+            .or_else(|| self.large.last_key_value())
     }
 
     pub(crate) fn iter(&self) -> Iter<'_, K, V> {
-        self.small.iter().map(split as Split<K, V>).chain(&self.large)
+        self.small
+            .iter()
+            .map(split as Split<K, V>)
+            .chain(&self.large)
     }
 
     /// The entries after `key`, or all entries for `None`.
     pub(crate) fn after(&self, key: Option<K>) -> impl Iterator<Item = (&K, &V)> {
         let start = self.small.partition_point(|(known, _)| Some(*known) <= key);
-        self.small[start..].iter().map(split).chain(self.large.range((key.map_or(Unbounded, Excluded), Unbounded)))
+        self.small[start..].iter().map(split).chain(
+            self.large
+                .range((key.map_or(Unbounded, Excluded), Unbounded)),
+        )
     }
 
     /// Adds an entry unless its key exists. Returns whether it did.
@@ -57,11 +72,15 @@ impl<K: Ord + Copy, V> SmallMap<K, V> {
             self.large = std::mem::take(&mut self.small).into_iter().collect();
         }
         if !self.large.is_empty() {
-            let btree_map::Entry::Vacant(vacant) = self.large.entry(key) else { return false };
+            let btree_map::Entry::Vacant(vacant) = self.large.entry(key) else {
+                return false;
+            };
             vacant.insert(value);
             return true;
         }
-        let Err(index) = self.search(&key) else { return false };
+        let Err(index) = self.search(&key) else {
+            return false;
+        };
         if self.small.len() == self.small.capacity() {
             self.small.reserve_exact(self.small.len() / 2 + 1);
         }
@@ -88,8 +107,8 @@ impl<K: Ord + Copy, V> SmallMap<K, V> {
         self.small.binary_search_by(|(known, _)| known.cmp(key))
     }
 
-    /// Frees unused memory. The thresholds are apart from those for growing, so that a queue of steady length does not
-    /// reallocate.
+    /// Frees unused memory. The thresholds are apart from those for growing, so that a queue of
+    /// steady length does not reallocate.
     fn shrink(&mut self) {
         if (1..=MAX_SMALL / 2).contains(&self.large.len()) {
             self.small = std::mem::take(&mut self.large).into_iter().collect();
@@ -105,7 +124,10 @@ fn split<K, V>((key, value): &(K, V)) -> (&K, &V) {
 
 impl<K, V> Default for SmallMap<K, V> {
     fn default() -> Self {
-        Self { small: Vec::new(), large: BTreeMap::new() }
+        Self {
+            small: Vec::new(),
+            large: BTreeMap::new(),
+        }
     }
 }
 

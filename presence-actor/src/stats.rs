@@ -1,7 +1,8 @@
-//! Node metrics. The table in `runtime/src/metrics/table.rs` exposes them in `STATS` and as exported metrics.
+//! Node metrics. The table in `runtime/src/metrics/table.rs` exposes them in `STATS` and as
+//! exported metrics.
 
-/// Counters and gauges for a node's data and topics. A counter starts at zero when the node starts and only increases;
-/// a gauge is the current value.
+/// Counters and gauges for a node's data and topics. A counter starts at zero when the node starts
+/// and only increases; a gauge is the current value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct Stats {
@@ -9,7 +10,8 @@ pub struct Stats {
     pub keys: usize,
     /// Gauge: entries of all keys, including hidden ones.
     pub rows: usize,
-    /// Gauge: bytes used by keys, entries and indexes, by the node's own accounting; limited by `max_memory_bytes`.
+    /// Gauge: bytes used by keys, entries and indexes, by the node's own accounting; limited by
+    /// `max_memory_bytes`.
     pub memory_bytes: usize,
     /// Gauge: the limit of `memory_bytes`.
     pub memory_limit: usize,
@@ -18,11 +20,13 @@ pub struct Stats {
     pub owned_rows: Vec<(headcount_cluster::Origin, usize)>,
     /// Gauge: keys with entries of two types, one of which is hidden.
     pub type_conflicts: usize,
-    /// Gauge: incarnations of nodes that this node keeps track of, including dead ones that it has not forgotten yet.
+    /// Gauge: incarnations of nodes that this node keeps track of, including dead ones that it has
+    /// not forgotten yet.
     pub origins: usize,
     /// Gauge: local subscriptions.
     pub subscriptions: usize,
-    /// Gauge: pending atomic commands and blocked pops, both from this node and served by it for others.
+    /// Gauge: pending atomic commands and blocked pops, both from this node and served by it for
+    /// others.
     pub open_calls: usize,
     /// Gauge: local watches of keys and prefixes.
     pub watches: usize,
@@ -36,7 +40,8 @@ pub struct Stats {
     pub disk_bytes: u64,
     /// Gauge: whole seconds since this node's file was last up to date.
     pub disk_behind_seconds: u64,
-    /// Gauge: nodes with a `data_dir` that stopped without handing over their data and have not returned.
+    /// Gauge: nodes with a `data_dir` that stopped without handing over their data and have not
+    /// returned.
     pub disks_absent: usize,
     /// Gauge: hosted actors on this node, matchmakers included.
     pub actors: usize,
@@ -88,11 +93,15 @@ pub struct Stats {
     pub counter_tombstones: usize,
     /// Counter: entries that were compared with a peer's in the background.
     pub compared_rows: u64,
-    /// Counter: compared entries that the peer lacked or stored differently, although both had applied the same writes.
+    /// Counter: compared entries that the peer lacked or stored differently, although both had
+    /// applied the same writes.
     pub differing_rows: u64,
 }
 
 /// Serializes only the total, because origin numbers are meaningless outside the process.
-fn sum<S: serde::Serializer>(entries: &[(headcount_cluster::Origin, usize)], serializer: S) -> Result<S::Ok, S::Error> {
+fn sum<S: serde::Serializer>(
+    entries: &[(headcount_cluster::Origin, usize)],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     serializer.serialize_u64(entries.iter().map(|(_, entries)| *entries as u64).sum())
 }

@@ -1,9 +1,11 @@
-//! Node uptime: the clock for timeouts of hours or days, such as those for removing or forgetting a node.
+//! Node uptime: the clock for timeouts of hours or days, such as those for removing or forgetting a
+//! node.
 //!
-//! The wall clock can jump by hours or years, even repeatedly. Uptime therefore accumulates the wall time between
-//! gossip rounds, capped at [`MAX_ROUND_INTERVALS`] gossip intervals for each round. Whatever the clock does, a timeout takes
-//! at least half the intended number of rounds. A process pause counts as one round, as it does for membership. If
-//! rounds run late, uptime advances too slowly, which is safe. Invariant: uptime never decreases.
+//! The wall clock can jump by hours or years, even repeatedly. Uptime therefore accumulates the
+//! wall time between gossip rounds, capped at [`MAX_ROUND_INTERVALS`] gossip intervals for each
+//! round. Whatever the clock does, a timeout takes at least half the intended number of rounds. A
+//! process pause counts as one round, as it does for membership. If rounds run late, uptime
+//! advances too slowly, which is safe. Invariant: uptime never decreases.
 
 use std::time::Duration;
 
@@ -41,7 +43,12 @@ pub(crate) struct UptimeClock {
 impl UptimeClock {
     /// Starts at zero uptime.
     pub(crate) fn new(now: WallMs, gossip_interval: Duration) -> Self {
-        Self { round: 0, uptime: Duration::ZERO, last_round_at: now, max_round: gossip_interval * MAX_ROUND_INTERVALS }
+        Self {
+            round: 0,
+            uptime: Duration::ZERO,
+            last_round_at: now,
+            max_round: gossip_interval * MAX_ROUND_INTERVALS,
+        }
     }
 
     /// The number of the present gossip round.
@@ -97,8 +104,8 @@ mod tests {
         assert_eq!(start.since(clock.uptime()), Duration::ZERO);
     }
 
-    /// A round adds its actual duration. Otherwise, with a long gossip interval, a one-day timeout would last longer
-    /// than a day.
+    /// A round adds its actual duration. Otherwise, with a long gossip interval, a one-day timeout
+    /// would last longer than a day.
     #[test]
     fn uptime_is_accurate_for_any_gossip_interval() {
         for interval_ms in [50, 200, 5_000] {
@@ -115,10 +122,22 @@ mod tests {
         let mut clock = UptimeClock::new(WallMs(5_000), INTERVAL);
         let start = clock.uptime();
         clock.handle_round(WallMs(1 << 50));
-        assert_eq!(clock.uptime().since(start), 2 * INTERVAL, "the clock jumps forward");
+        assert_eq!(
+            clock.uptime().since(start),
+            2 * INTERVAL,
+            "the clock jumps forward"
+        );
         clock.handle_round(WallMs(5_000));
-        assert_eq!(clock.uptime().since(start), 2 * INTERVAL, "the clock jumps back");
+        assert_eq!(
+            clock.uptime().since(start),
+            2 * INTERVAL,
+            "the clock jumps back"
+        );
         clock.handle_round(WallMs(5_200));
-        assert_eq!(clock.uptime().since(start), 3 * INTERVAL, "uptime advances normally afterwards");
+        assert_eq!(
+            clock.uptime().since(start),
+            3 * INTERVAL,
+            "uptime advances normally afterwards"
+        );
     }
 }

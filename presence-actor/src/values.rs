@@ -1,7 +1,8 @@
 //! Shared, immutable lists of values.
 //!
-//! Reading a large set repeatedly should not copy its members each time. Until the set changes, all reads share one
-//! reference-counted list. Later changes to the set do not affect a list that was already returned.
+//! Reading a large set repeatedly should not copy its members each time. Until the set changes, all
+//! reads share one reference-counted list. Later changes to the set do not affect a list that was
+//! already returned.
 
 use std::fmt;
 use std::ops::Deref;
@@ -9,8 +10,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// An immutable list of values that is cheap to clone. Dereferences to a slice of [`Bytes`]. The values may share one
-/// allocation, so copy a value out of a long list if you keep it for a long time.
+/// An immutable list of values that is cheap to clone. Dereferences to a slice of [`Bytes`]. The
+/// values may share one allocation, so copy a value out of a long list if you keep it for a long
+/// time.
 ///
 /// ```
 /// use headcount_presence::Values;
@@ -22,10 +24,13 @@ use bytes::Bytes;
 pub struct Values(Arc<[Bytes]>);
 
 impl Values {
-    /// Copies the values into a single allocation, because allocating for each value costs more than copying it.
+    /// Copies the values into a single allocation, because allocating for each value costs more
+    /// than copying it.
     pub(crate) fn copies<'a>(values: impl Iterator<Item = &'a [u8]> + Clone) -> Self {
         let mut bytes = Vec::with_capacity(values.clone().map(<[u8]>::len).sum());
-        values.clone().for_each(|value| bytes.extend_from_slice(value));
+        values
+            .clone()
+            .for_each(|value| bytes.extend_from_slice(value));
         let all = Bytes::from(bytes);
         let mut start = 0;
         let slices = values.map(|value| {

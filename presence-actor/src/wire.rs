@@ -1,8 +1,9 @@
 //! Wire protocol of the presence layer.
 //!
-//! A frame is an encoded [`Frame`], followed for bulk variants by raw bytes: operations and messages are encoded once
-//! and copied unchanged to all peers. Variants are numbered in declaration order: append only, and never reorder or
-//! reuse a number. Frames are untrusted input: counts are iterated over and never used to preallocate.
+//! A frame is an encoded [`Frame`], followed for bulk variants by raw bytes: operations and
+//! messages are encoded once and copied unchanged to all peers. Variants are numbered in
+//! declaration order: append only, and never reorder or reuse a number. Frames are untrusted input:
+//! counts are iterated over and never used to preallocate.
 
 use headcount_cluster::codec::{self, CodecError};
 use headcount_cluster::{GoneReason, Hlc, NodeId, Origin, WallMs};
@@ -23,16 +24,19 @@ pub(crate) const LINK_PROTOCOL_WITH_VOTES: u16 = 2;
 /// The first link protocol version that sends large messages in parts.
 pub(crate) const LINK_PROTOCOL_WITH_PARTS: u16 = 3;
 
-/// The first link protocol version that delays acknowledgements unless the writer is waiting for them.
+/// The first link protocol version that delays acknowledgements unless the writer is waiting for
+/// them.
 pub(crate) const LINK_PROTOCOL_WITH_AWAITS: u16 = 4;
 
 /// The first link protocol version in which home nodes execute [`Edit`](crate::answers::Edit)s.
 pub(crate) const LINK_PROTOCOL_WITH_EDITS: u16 = 5;
 
-/// The first link protocol version in which atomic commands and their replies list their causal dependencies.
+/// The first link protocol version in which atomic commands and their replies list their causal
+/// dependencies.
 pub(crate) const LINK_PROTOCOL_WITH_CAUSALITY: u16 = 6;
 
-/// How many operations of other homes a call may name. A caller that depends on more writes a fence instead.
+/// How many operations of other homes a call may name. A caller that depends on more writes a fence
+/// instead.
 pub(crate) const MAX_DEPENDENCIES: usize = 4;
 /// The first link protocol version in which nodes compare their replicas.
 pub(crate) const LINK_PROTOCOL_WITH_DIGESTS: u16 = 6;
@@ -46,15 +50,19 @@ pub(crate) struct KnownVersions {
     pub(crate) vector: WireVector,
     /// Origins that are Gone and of which the sender stores no entries. They still count as known.
     pub(crate) retired: WireVector,
-    /// Origins that the sender has forgotten: in a snapshot, all that it has a record of; otherwise, those that the
-    /// receiver still mentions.
+    /// Origins that the sender has forgotten: in a snapshot, all that it has a record of;
+    /// otherwise, those that the receiver still mentions.
     pub(crate) forgotten: WireVector,
 }
 
 impl KnownVersions {
     /// All entries.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Origin, u64)> {
-        self.vector.iter().chain(&self.retired).chain(&self.forgotten).copied()
+        self.vector
+            .iter()
+            .chain(&self.retired)
+            .chain(&self.forgotten)
+            .copied()
     }
 }
 
@@ -64,8 +72,9 @@ pub(crate) enum Frame {
     Hello {
         known: KnownVersions,
         ready: bool,
-        /// Origins that are permanently Gone, whose ephemeral entries must not reappear. For a node that timed out, the
-        /// number is the milliseconds during which it may still return under a new origin.
+        /// Origins that are permanently Gone, whose ephemeral entries must not reappear. For a node
+        /// that timed out, the number is the milliseconds during which it may still return under a
+        /// new origin.
         gone: Vec<(Origin, u64)>,
         /// Peers that are Up. A joining node should connect to them before it becomes ready.
         up: Vec<(Origin, NodeId)>,
@@ -73,85 +82,148 @@ pub(crate) enum Frame {
         absent: Vec<NodeId>,
     },
     /// What the sender knows. `resync` asks the peer to push its own stream from there.
-    Vector { known: KnownVersions, ready: bool, resync: bool },
+    Vector {
+        known: KnownVersions,
+        ready: bool,
+        resync: bool,
+    },
     /// Asks for what the peer knows beyond this vector.
     Pull { number: u64, vector: WireVector },
-    /// The pull with this number asked for operations that are not kept any more; a snapshot has them.
+    /// The pull with this number asked for operations that are not kept any more; a snapshot has
+    /// them.
     LogTruncated { number: u64 },
     /// Operations of an origin, numbered from `first`; their encodings follow.
-    Ops { origin: Origin, first: u64, count: u64 },
+    Ops {
+        origin: Origin,
+        first: u64,
+        count: u64,
+    },
     /// The sender has applied the peer's own operations up to this one.
     Applied { seq: u64 },
     /// Subscriber counts; [`SubscriberCount`] follow. `reset` discards all earlier counts.
-    Interest { version: u64, reset: bool, count: u64 },
+    Interest {
+        version: u64,
+        reset: bool,
+        count: u64,
+    },
     /// The sender has applied the peer's interest up to this version.
     InterestApplied { version: u64 },
-    /// Messages; [`Message`](crate::pubsub::message::Message)s follow. `after` is the last of the sender's own
-    /// operations before any of them.
+    /// Messages; [`Message`](crate::pubsub::message::Message)s follow. `after` is the last of the
+    /// sender's own operations before any of them.
     Messages { after: u64, count: u64 },
-    /// Origins that are permanently Gone. For a node that timed out, the number is the milliseconds during which it may
-    /// still return under a new origin.
-    Gone { gone: Vec<(Origin, u64)>, reason: GoneReason },
+    /// Origins that are permanently Gone. For a node that timed out, the number is the milliseconds
+    /// during which it may still return under a new origin.
+    Gone {
+        gone: Vec<(Origin, u64)>,
+        reason: GoneReason,
+    },
     /// Asks for a snapshot under a number of the sender's choice.
     SnapshotRequest { id: u64 },
     /// The snapshot cannot be served or finished now.
     SnapshotRefused { id: u64 },
-    /// A snapshot chunk; [`Part`]s follow. The last chunk carries the version vector, which was captured before the
-    /// first.
-    Snapshot { id: u64, parts: u64, last: Option<KnownVersions> },
-    /// Asks a home node to execute a command once it has applied the caller's operations up to `after`. With `confirm`,
-    /// it also reports when more than half of the nodes have the write.
-    AtomicRequest { number: u64, command: AtomicCommand, after: u64, confirm: bool },
-    /// The result of a command that wrote nothing. Other results are carried by the operation that the command wrote.
-    AtomicReply { number: u64, outcome: Result<AtomicReply, Rejection> },
+    /// A snapshot chunk; [`Part`]s follow. The last chunk carries the version vector, which was
+    /// captured before the first.
+    Snapshot {
+        id: u64,
+        parts: u64,
+        last: Option<KnownVersions>,
+    },
+    /// Asks a home node to execute a command once it has applied the caller's operations up to
+    /// `after`. With `confirm`, it also reports when more than half of the nodes have the write.
+    AtomicRequest {
+        number: u64,
+        command: AtomicCommand,
+        after: u64,
+        confirm: bool,
+    },
+    /// The result of a command that wrote nothing. Other results are carried by the operation that
+    /// the command wrote.
+    AtomicReply {
+        number: u64,
+        outcome: Result<AtomicReply, Rejection>,
+    },
     /// More than half of the nodes have what the command wrote.
     Confirmed { number: u64 },
     /// The caller has cancelled the call.
     Cancel { number: u64 },
     /// The sender waits for an element of one of these lists, since this moment.
-    Wait { number: u64, keys: Vec<Blob>, since: WallMs },
-    /// The list that has an element for the blocked pop with this number, or `None` if there is none yet.
+    Wait {
+        number: u64,
+        keys: Vec<Blob>,
+        since: WallMs,
+    },
+    /// The list that has an element for the blocked pop with this number, or `None` if there is
+    /// none yet.
     Offer { number: u64, key: Option<Blob> },
     /// The sender has cancelled its blocked pop.
     CancelWait { number: u64 },
-    /// Requests a lease: the receiver is to hold this view, and no other, for the lease period. As a home node in that
-    /// view, the sender uses timestamps up to `until`.
+    /// Requests a lease: the receiver is to hold this view, and no other, for the lease period. As
+    /// a home node in that view, the sender uses timestamps up to `until`.
     LeaseRequest { number: u64, view: u64, until: Hlc },
-    /// Grants the lease with the sender's version vector, or refuses it with `None`. Home nodes of other views may have
-    /// used timestamps up to `used`.
-    LeaseReply { number: u64, vector: Option<WireVector>, used: Hlc },
+    /// Grants the lease with the sender's version vector, or refuses it with `None`. Home nodes of
+    /// other views may have used timestamps up to `used`.
+    LeaseReply {
+        number: u64,
+        vector: Option<WireVector>,
+        used: Hlc,
+    },
     /// The home node's lease expired before more than half of the nodes had the command's write.
     LeaseExpired { number: u64 },
     /// Asks a node that has applied the pop `by` which other pops of the same element it knows.
     PopsRequest { element: ElementKey, by: Dot },
-    /// All pops of an element that the sender knows, with their outcomes. It is authoritative for its own.
-    PopsReply { element: ElementKey, pops: Vec<PopRecord> },
-    /// A hash of the sender's configured voters, and whether it is an active voter. This and later variants are only
-    /// sent to nodes that support [`LINK_PROTOCOL_WITH_VOTES`].
+    /// All pops of an element that the sender knows, with their outcomes. It is authoritative for
+    /// its own.
+    PopsReply {
+        element: ElementKey,
+        pops: Vec<PopRecord>,
+    },
+    /// A hash of the sender's configured voters, and whether it is an active voter. This and later
+    /// variants are only sent to nodes that support [`LINK_PROTOCOL_WITH_VOTES`].
     Vote { voters: u64, votes: bool },
     /// An operator has removed this node with `FORGET`.
     Forget { node: NodeId },
-    /// `count` messages were dropped at this point because the sender's queue was full. `None` means any topic.
+    /// `count` messages were dropped at this point because the sender's queue was full. `None`
+    /// means any topic.
     Missed { topic: Option<Blob>, count: u64 },
-    /// A part of a large message, the next of the sender's; bytes of a [`Message`](crate::pubsub::message::Message)
-    /// follow. `after` is the last of the sender's own operations before it. It goes only to nodes that speak
-    /// [`LINK_PROTOCOL_WITH_PARTS`].
+    /// A part of a large message, the next of the sender's; bytes of a
+    /// [`Message`](crate::pubsub::message::Message) follow. `after` is the last of the sender's own
+    /// operations before it. It goes only to nodes that speak [`LINK_PROTOCOL_WITH_PARTS`].
     MessagePart { after: u64, is_last: bool },
     /// The sender waits for `Applied` up to this operation. It goes only to nodes that speak
     /// [`LINK_PROTOCOL_WITH_AWAITS`].
     AckRequest { seq: u64 },
-    /// An `AtomicRequest` that also waits for `dependencies`, the writes that other home nodes made for the caller. This and the
-    /// next two variants are only sent to nodes that support [`LINK_PROTOCOL_WITH_CAUSALITY`].
-    AtomicRequestAfter { number: u64, command: AtomicCommand, after: u64, confirm: bool, dependencies: WireVector },
+    /// An `AtomicRequest` that also waits for `dependencies`, the writes that other home nodes made
+    /// for the caller. This and the next two variants are only sent to nodes that support
+    /// [`LINK_PROTOCOL_WITH_CAUSALITY`].
+    AtomicRequestAfter {
+        number: u64,
+        command: AtomicCommand,
+        after: u64,
+        confirm: bool,
+        dependencies: WireVector,
+    },
     /// An `AtomicReply` that takes effect once the sender's operations up to `after` are applied.
-    AtomicReplyAfter { number: u64, outcome: Result<AtomicReply, Rejection>, after: u64 },
-    /// Asks for a third node's operations from `first` to `last`, which the receiver has named as a dependency.
+    AtomicReplyAfter {
+        number: u64,
+        outcome: Result<AtomicReply, Rejection>,
+        after: u64,
+    },
+    /// Asks for a third node's operations from `first` to `last`, which the receiver has named as a
+    /// dependency.
     Fetch { first: u64, last: Dot },
-    /// Asks which of these entries the receiver lacks once it has applied `vector`. It goes only to nodes that speak
-    /// [`LINK_PROTOCOL_WITH_DIGESTS`].
-    CompareRequest { id: u64, vector: WireVector, keys: Vec<KeyDigests> },
+    /// Asks which of these entries the receiver lacks once it has applied `vector`. It goes only to
+    /// nodes that speak [`LINK_PROTOCOL_WITH_DIGESTS`].
+    CompareRequest {
+        id: u64,
+        vector: WireVector,
+        keys: Vec<KeyDigests>,
+    },
     /// The entries that the sender lacked at `vector`, by their ascending indices in the request.
-    CompareReply { id: u64, vector: WireVector, missing: Vec<u32> },
+    CompareReply {
+        id: u64,
+        vector: WireVector,
+        missing: Vec<u32>,
+    },
 }
 
 /// Digests of some entries of a key.
@@ -214,10 +286,7 @@ pub(crate) enum WireContent<'a> {
         erased: i64,
     },
     /// A contribution that was erased whole, and how far.
-    Tombstone {
-        epoch: u64,
-        total: i64,
-    },
+    Tombstone { epoch: u64, total: i64 },
 }
 
 /// What a value says about its key's expiry.
@@ -236,7 +305,11 @@ pub(crate) enum SnapshotPart<'a> {
     /// An entry of the string.
     String(WireTag, #[serde(borrow)] WireContent<'a>),
     /// An entry of a field.
-    Field(#[serde(borrow)] Raw<'a>, WireTag, #[serde(borrow)] WireContent<'a>),
+    Field(
+        #[serde(borrow)] Raw<'a>,
+        WireTag,
+        #[serde(borrow)] WireContent<'a>,
+    ),
     /// An entry of a member.
     Member(#[serde(borrow)] Raw<'a>, WireTag),
     /// An expiry entry.
@@ -263,8 +336,13 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         Frame::Pull { vector, .. }
         | Frame::CompareRequest { vector, .. }
         | Frame::CompareReply { vector, .. }
-        | Frame::LeaseReply { vector: Some(vector), .. } => {
-            vector.iter().try_for_each(|(_, seq)| check_sequence(*seq))?;
+        | Frame::LeaseReply {
+            vector: Some(vector),
+            ..
+        } => {
+            vector
+                .iter()
+                .try_for_each(|(_, seq)| check_sequence(*seq))?;
             None
         }
         Frame::Ops { first: seq, .. }
@@ -280,16 +358,31 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::Wait { number: seq, .. }
         | Frame::Offer { number: seq, .. }
         | Frame::CancelWait { number: seq } => return check_sequence(*seq).map(|()| frame),
-        Frame::AtomicRequestAfter { number, dependencies, .. } => {
+        Frame::AtomicRequestAfter {
+            number,
+            dependencies,
+            ..
+        } => {
             if dependencies.len() > MAX_DEPENDENCIES {
-                return Err(CodecError::malformed("a call with more dependencies than MAX_NEEDS"));
+                return Err(CodecError::malformed(
+                    "a call with more dependencies than MAX_NEEDS",
+                ));
             }
             check_sequence(*number)?;
-            dependencies.iter().try_for_each(|(_, seq)| check_sequence(*seq))?;
+            dependencies
+                .iter()
+                .try_for_each(|(_, seq)| check_sequence(*seq))?;
             None
         }
-        Frame::AtomicReplyAfter { number: one, after: other, .. }
-        | Frame::Fetch { first: one, last: Dot { seq: other, .. } } => {
+        Frame::AtomicReplyAfter {
+            number: one,
+            after: other,
+            ..
+        }
+        | Frame::Fetch {
+            first: one,
+            last: Dot { seq: other, .. },
+        } => {
             check_sequence(*one.max(other))?;
             None
         }
@@ -300,7 +393,8 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         }
         Frame::PopsReply { element, pops } => {
             check_element_key(element)?;
-            pops.iter().try_for_each(|pop| check_sequence(pop.dot.seq.max(pop.call.1)))?;
+            pops.iter()
+                .try_for_each(|pop| check_sequence(pop.dot.seq.max(pop.call.1)))?;
             None
         }
         Frame::LogTruncated { .. }
@@ -315,7 +409,10 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::Forget { .. }
         | Frame::Missed { .. } => None,
     };
-    known.into_iter().flat_map(KnownVersions::iter).try_for_each(|(_, seq)| check_sequence(seq))?;
+    known
+        .into_iter()
+        .flat_map(KnownVersions::iter)
+        .try_for_each(|(_, seq)| check_sequence(seq))?;
     Ok(frame)
 }
 
@@ -324,7 +421,9 @@ pub(crate) fn decode_op<'a>(run: &mut &'a [u8]) -> Result<Op<'a>, CodecError> {
     let op: Op<'_> = codec::decode_next(run)?;
     match &op.action {
         Action::Incr { step, .. } => check_sequence(step.epoch)?,
-        Action::Push { position, values, .. } => {
+        Action::Push {
+            position, values, ..
+        } => {
             check_position(*position)?;
             check_not_empty(values)?;
         }
@@ -339,10 +438,18 @@ pub(crate) fn decode_op<'a>(run: &mut &'a [u8]) -> Result<Op<'a>, CodecError> {
         | Action::Expire { .. }
         | Action::EndSession { .. } => {}
     }
-    op.result.iter().try_for_each(|result| check_sequence(result.number))?;
+    op.result
+        .iter()
+        .try_for_each(|result| check_sequence(result.number))?;
     if let Some(observed) = op.action.observed() {
-        observed.dots.iter().try_for_each(|(_, seq)| check_sequence(*seq))?;
-        observed.counts.iter().try_for_each(|count| check_sequence(count.seq.max(count.epoch)))?;
+        observed
+            .dots
+            .iter()
+            .try_for_each(|(_, seq)| check_sequence(*seq))?;
+        observed
+            .counts
+            .iter()
+            .try_for_each(|count| check_sequence(count.seq.max(count.epoch)))?;
     }
     Ok(op)
 }
@@ -357,7 +464,10 @@ pub(crate) fn decode_part<'a>(chunk: &mut &'a [u8]) -> Result<SnapshotPart<'a>, 
         SnapshotPart::CallResult(_, number, record) => {
             check_sequence(*number)?;
             check_sequence(record.dot.seq)?;
-            record.popped.iter().try_for_each(|taken| check_element_key(&taken.element))?;
+            record
+                .popped
+                .iter()
+                .try_for_each(|taken| check_element_key(&taken.element))?;
         }
         SnapshotPart::Member(_, tag) | SnapshotPart::Expiry(tag, _) => check_sequence(tag.seq)?,
         SnapshotPart::String(tag, content) | SnapshotPart::Field(_, tag, content) => {
@@ -365,7 +475,11 @@ pub(crate) fn decode_part<'a>(chunk: &mut &'a [u8]) -> Result<SnapshotPart<'a>, 
             match content {
                 WireContent::Value { .. } => {}
                 WireContent::Tombstone { epoch, .. } => check_sequence(*epoch)?,
-                WireContent::Count { epoch, erased_through, .. } => {
+                WireContent::Count {
+                    epoch,
+                    erased_through,
+                    ..
+                } => {
                     check_sequence(*epoch)?;
                     if *erased_through >= tag.seq {
                         return Err(CodecError::malformed(
@@ -381,7 +495,11 @@ pub(crate) fn decode_part<'a>(chunk: &mut &'a [u8]) -> Result<SnapshotPart<'a>, 
 
 /// Rejects an empty addition, which would create a container without entries.
 fn check_not_empty(values: &RawList<'_>) -> Result<(), CodecError> {
-    if values.0.is_empty() { Err(CodecError::malformed("an addition with no values")) } else { Ok(()) }
+    if values.0.is_empty() {
+        Err(CodecError::malformed("an addition with no values"))
+    } else {
+        Ok(())
+    }
 }
 
 fn check_element_key(name: &ElementKey) -> Result<(), CodecError> {
@@ -398,7 +516,9 @@ fn check_position(position: i64) -> Result<(), CodecError> {
 
 pub(crate) fn check_sequence(seq: u64) -> Result<(), CodecError> {
     if seq > MAX_SEQUENCE {
-        return Err(CodecError::malformed("a sequence number beyond MAX_SEQUENCE"));
+        return Err(CodecError::malformed(
+            "a sequence number beyond MAX_SEQUENCE",
+        ));
     }
     Ok(())
 }
@@ -409,7 +529,11 @@ mod tests {
     use crate::element::End;
 
     fn request_after(dependencies: usize) -> Frame {
-        let command = AtomicCommand::Pop { end: End::Left, key: b"k"[..].into(), wait: None };
+        let command = AtomicCommand::Pop {
+            end: End::Left,
+            key: b"k"[..].into(),
+            wait: None,
+        };
         Frame::AtomicRequestAfter {
             number: 1,
             command,
@@ -426,8 +550,17 @@ mod tests {
 
     #[test]
     fn the_numbers_on_the_wire_stay() {
-        let element = ElementKey { position: 0, stamp: Hlc(1), origin: Origin(1), seq: 1, index: 0 };
-        let by = Dot { origin: Origin(1), seq: 2 };
+        let element = ElementKey {
+            position: 0,
+            stamp: Hlc(1),
+            origin: Origin(1),
+            seq: 1,
+            index: 0,
+        };
+        let by = Dot {
+            origin: Origin(1),
+            seq: 2,
+        };
         let frames = [
             (
                 Frame::Hello {
@@ -439,48 +572,179 @@ mod tests {
                 },
                 0,
             ),
-            (Frame::Vector { known: KnownVersions::default(), ready: false, resync: false }, 1),
-            (Frame::Pull { number: 1, vector: vec![] }, 2),
+            (
+                Frame::Vector {
+                    known: KnownVersions::default(),
+                    ready: false,
+                    resync: false,
+                },
+                1,
+            ),
+            (
+                Frame::Pull {
+                    number: 1,
+                    vector: vec![],
+                },
+                2,
+            ),
             (Frame::LogTruncated { number: 1 }, 3),
-            (Frame::Ops { origin: Origin(1), first: 1, count: 1 }, 4),
+            (
+                Frame::Ops {
+                    origin: Origin(1),
+                    first: 1,
+                    count: 1,
+                },
+                4,
+            ),
             (Frame::Applied { seq: 1 }, 5),
-            (Frame::Interest { version: 1, reset: false, count: 0 }, 6),
+            (
+                Frame::Interest {
+                    version: 1,
+                    reset: false,
+                    count: 0,
+                },
+                6,
+            ),
             (Frame::InterestApplied { version: 1 }, 7),
             (Frame::Messages { after: 0, count: 0 }, 8),
-            (Frame::Gone { gone: vec![], reason: GoneReason::Left }, 9),
+            (
+                Frame::Gone {
+                    gone: vec![],
+                    reason: GoneReason::Left,
+                },
+                9,
+            ),
             (Frame::SnapshotRequest { id: 1 }, 10),
             (Frame::SnapshotRefused { id: 1 }, 11),
-            (Frame::Snapshot { id: 1, parts: 0, last: None }, 12),
+            (
+                Frame::Snapshot {
+                    id: 1,
+                    parts: 0,
+                    last: None,
+                },
+                12,
+            ),
             (
                 Frame::AtomicRequest {
                     number: 1,
-                    command: AtomicCommand::Pop { end: End::Left, key: b"k"[..].into(), wait: None },
+                    command: AtomicCommand::Pop {
+                        end: End::Left,
+                        key: b"k"[..].into(),
+                        wait: None,
+                    },
                     after: 0,
                     confirm: false,
                 },
                 13,
             ),
-            (Frame::AtomicReply { number: 1, outcome: Ok(AtomicReply::Nil) }, 14),
+            (
+                Frame::AtomicReply {
+                    number: 1,
+                    outcome: Ok(AtomicReply::Nil),
+                },
+                14,
+            ),
             (Frame::Confirmed { number: 1 }, 15),
             (Frame::Cancel { number: 1 }, 16),
-            (Frame::Wait { number: 1, keys: vec![], since: WallMs(1) }, 17),
-            (Frame::Offer { number: 1, key: None }, 18),
+            (
+                Frame::Wait {
+                    number: 1,
+                    keys: vec![],
+                    since: WallMs(1),
+                },
+                17,
+            ),
+            (
+                Frame::Offer {
+                    number: 1,
+                    key: None,
+                },
+                18,
+            ),
             (Frame::CancelWait { number: 1 }, 19),
-            (Frame::LeaseRequest { number: 1, view: 1, until: Hlc(1) }, 20),
-            (Frame::LeaseReply { number: 1, vector: None, used: Hlc(1) }, 21),
+            (
+                Frame::LeaseRequest {
+                    number: 1,
+                    view: 1,
+                    until: Hlc(1),
+                },
+                20,
+            ),
+            (
+                Frame::LeaseReply {
+                    number: 1,
+                    vector: None,
+                    used: Hlc(1),
+                },
+                21,
+            ),
             (Frame::LeaseExpired { number: 1 }, 22),
             (Frame::PopsRequest { element, by }, 23),
-            (Frame::PopsReply { element, pops: vec![PopRecord { dot: by, call: (Origin(1), 1), outcome: None }] }, 24),
-            (Frame::Vote { voters: 1, votes: true }, 25),
-            (Frame::Forget { node: NodeId::new("n").unwrap() }, 26),
-            (Frame::Missed { topic: None, count: 1 }, 27),
-            (Frame::MessagePart { after: 1, is_last: true }, 28),
+            (
+                Frame::PopsReply {
+                    element,
+                    pops: vec![PopRecord {
+                        dot: by,
+                        call: (Origin(1), 1),
+                        outcome: None,
+                    }],
+                },
+                24,
+            ),
+            (
+                Frame::Vote {
+                    voters: 1,
+                    votes: true,
+                },
+                25,
+            ),
+            (
+                Frame::Forget {
+                    node: NodeId::new("n").unwrap(),
+                },
+                26,
+            ),
+            (
+                Frame::Missed {
+                    topic: None,
+                    count: 1,
+                },
+                27,
+            ),
+            (
+                Frame::MessagePart {
+                    after: 1,
+                    is_last: true,
+                },
+                28,
+            ),
             (Frame::AckRequest { seq: 1 }, 29),
             (request_after(MAX_DEPENDENCIES), 30),
-            (Frame::AtomicReplyAfter { number: 1, outcome: Ok(AtomicReply::Nil), after: 1 }, 31),
+            (
+                Frame::AtomicReplyAfter {
+                    number: 1,
+                    outcome: Ok(AtomicReply::Nil),
+                    after: 1,
+                },
+                31,
+            ),
             (Frame::Fetch { first: 1, last: by }, 32),
-            (Frame::CompareRequest { id: 1, vector: vec![], keys: vec![] }, 33),
-            (Frame::CompareReply { id: 1, vector: vec![], missing: vec![] }, 34),
+            (
+                Frame::CompareRequest {
+                    id: 1,
+                    vector: vec![],
+                    keys: vec![],
+                },
+                33,
+            ),
+            (
+                Frame::CompareReply {
+                    id: 1,
+                    vector: vec![],
+                    missing: vec![],
+                },
+                34,
+            ),
         ];
         for (frame, number) in frames {
             let bytes = encode(&frame);

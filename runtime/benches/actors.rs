@@ -1,4 +1,5 @@
-//! Benchmarks of hosted actors, matchmaking queues and leaderboards, compared with plain `actix` and plain requests.
+//! Benchmarks of hosted actors, matchmaking queues and leaderboards, compared with plain `actix`
+//! and plain requests.
 //!
 //! `cargo bench -p headcount --bench actors`. All nodes are in this process, on loopback.
 
@@ -79,13 +80,18 @@ async fn start_hosts(count: usize) -> (Vec<Node>, Vec<Hosting>) {
 
 async fn create(node: &Node, count: usize) {
     let create = async |id: usize| drop(sums(node).create(id.to_string()).await.expect("an actor"));
-    futures::stream::iter(0..count).for_each_concurrent(500, create).await;
+    futures::stream::iter(0..count)
+        .for_each_concurrent(500, create)
+        .await;
 }
 
 async fn until(condition: impl AsyncFn() -> bool) -> Duration {
     let start = Instant::now();
     while !condition().await {
-        assert!(start.elapsed() < Duration::from_mins(1), "timed out waiting for a condition");
+        assert!(
+            start.elapsed() < Duration::from_mins(1),
+            "timed out waiting for a condition"
+        );
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     start.elapsed()
@@ -117,27 +123,43 @@ async fn bench_ask() {
     let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let system = actix::System::new();
-        sender.send(system.block_on(async { Sum(0).start() })).expect("a caller");
+        sender
+            .send(system.block_on(async { Sum(0).start() }))
+            .expect("a caller");
         system.run()
     });
     let (plain, (nodes, _hostings)) = (receiver.recv().expect("an address"), start_hosts(1).await);
     let other = measure::start("other", nodes.first()).await;
     other.ready().await.expect("a ready node");
-    let _serving = nodes[0].requests().serve_bytes("echo", async |request: Asked<Bytes>| request.value).await;
-    let (local, remote, requests) =
-        (sums(&nodes[0]).create("a").await.expect("an actor"), sums(&other).get("a"), other.requests());
+    let _serving = nodes[0]
+        .requests()
+        .serve_bytes("echo", async |request: Asked<Bytes>| request.value)
+        .await;
+    let (local, remote, requests) = (
+        sums(&nodes[0]).create("a").await.expect("an actor"),
+        sums(&other).get("a"),
+        other.requests(),
+    );
     let mut rounds = Vec::new();
     for _ in 0..3 * ROUNDS {
         rounds.push([
             median_micros(async || local.ask(Add(1)).await.expect("a reply")).await,
             median_micros(async || plain.send(Add(1)).await.expect("a reply")).await,
             median_micros(async || remote.ask(Add(1)).await.expect("a reply")).await,
-            median_micros(async || requests.ask_bytes("0", "echo", "1").await.expect("a reply")).await,
+            median_micros(async || requests.ask_bytes("0", "echo", "1").await.expect("a reply"))
+                .await,
         ]);
     }
-    let [local, plain, remote, bytes] = [0, 1, 2, 3].map(|at| median(rounds.iter().map(|round| round[at]).collect()));
-    println!("ask on the host: {local:.1} us; plain actix across threads {plain:.1} us; {:.2} times", local / plain);
-    println!("ask from another node: {remote:.1} us; ask_bytes {bytes:.1} us; {:.2} times", remote / bytes);
+    let [local, plain, remote, bytes] =
+        [0, 1, 2, 3].map(|at| median(rounds.iter().map(|round| round[at]).collect()));
+    println!(
+        "ask on the host: {local:.1} us; plain actix across threads {plain:.1} us; {:.2} times",
+        local / plain
+    );
+    println!(
+        "ask from another node: {remote:.1} us; ask_bytes {bytes:.1} us; {:.2} times",
+        remote / bytes
+    );
     nodes.into_iter().chain([other]).for_each(Node::kill);
 }
 
@@ -148,12 +170,17 @@ async fn bench_queue() {
         let (start, mut players) = (Instant::now(), tokio::task::JoinSet::new());
         for player in 0..10_000 {
             let pool = sums(&nodes[player % 3]).pool("ranked", seats);
-            players.spawn(
-                async move { pool.queue(player.to_string(), 1500 + player as i32 % 50).await.expect("a match") },
-            );
+            players.spawn(async move {
+                pool.queue(player.to_string(), 1500 + player as i32 % 50)
+                    .await
+                    .expect("a match")
+            });
         }
         players.join_all().await;
-        println!("10,000 players on three nodes are in running matches of {seats} after {:.2?}", start.elapsed());
+        println!(
+            "10,000 players on three nodes are in running matches of {seats} after {:.2?}",
+            start.elapsed()
+        );
         nodes.into_iter().for_each(Node::kill);
     }
 }
@@ -163,17 +190,35 @@ async fn bench_failover() {
     create(&nodes[0], 3000).await;
     let lost = nodes[2].stats().presence.actors;
     nodes.remove(2).kill();
-    let lease = until(async || nodes[0].presence().scard("headcount:leases:1").await == Ok(2)).await;
-    let rest = until(async || nodes.iter().map(|node| node.stats().presence.actors).sum::<usize>() == 3000).await;
-    println!("a killed host's lease expires after {lease:.2?}, and its {lost} actors are running {rest:.2?} later");
+    let lease =
+        until(async || nodes[0].presence().scard("headcount:leases:1").await == Ok(2)).await;
+    let rest = until(async || {
+        nodes
+            .iter()
+            .map(|node| node.stats().presence.actors)
+            .sum::<usize>()
+            == 3000
+    })
+    .await;
+    println!(
+        "a killed host's lease expires after {lease:.2?}, and its {lost} actors are running \
+         {rest:.2?} later"
+    );
     nodes.into_iter().for_each(Node::kill);
 }
 
 async fn bench_leaderboard() {
-    let (node, players) =
-        (measure::start("a", None).await, (0..MILLION).map(|at| format!("player-{at}")).collect::<Vec<_>>());
+    let (node, players) = (
+        measure::start("a", None).await,
+        (0..MILLION)
+            .map(|at| format!("player-{at}"))
+            .collect::<Vec<_>>(),
+    );
     for (at, player) in players.iter().enumerate() {
-        node.presence().hset("wins", player, at * 7919 % 100_003).await.expect("a write");
+        node.presence()
+            .hset("wins", player, at * 7919 % 100_003)
+            .await
+            .expect("a write");
     }
     let start = Instant::now();
     let wins = node.leaderboard("wins").await.expect("a leaderboard");
@@ -184,7 +229,9 @@ async fn bench_leaderboard() {
         println!("  {what}: {:.2?}", start.elapsed() / 100_000);
     };
     time_each("place", &|player| drop(black_box(wins.place(player))));
-    time_each("around, 5 on each side", &|player| drop(black_box(wins.around(player, 5))));
+    time_each("around, 5 on each side", &|player| {
+        drop(black_box(wins.around(player, 5)))
+    });
     time_each("hincrby, then place", &|player| {
         measure::expect_ready(node.presence().hincrby("wins", player, 1)).expect("a write");
         black_box(wins.place(player));

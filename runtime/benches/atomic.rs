@@ -1,8 +1,9 @@
 //! The cost of an uncontended atomic command, in this build and in another one.
 //!
-//! `cargo bench --bench atomic -- OTHER [THIS]` takes the paths of `headcount` programs. Each runs as three nodes on
-//! loopback. One Redis client sends one command at a time, on keys with all three home nodes. The clusters take short
-//! turns, so that both see the same load on the machine, and the median of the turns is shown. Needs Linux.
+//! `cargo bench --bench atomic -- OTHER [THIS]` takes the paths of `headcount` programs. Each runs
+//! as three nodes on loopback. One Redis client sends one command at a time, on keys with all three
+//! home nodes. The clusters take short turns, so that both see the same load on the machine, and
+//! the median of the turns is shown. Needs Linux.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // it measures real time, and shares the tests' client
 
@@ -29,9 +30,13 @@ use crate::wire::Client;
 const TURNS: usize = 41;
 const COMMANDS_PER_TURN: usize = 500;
 
-/// The command that prepares a key outside the measurement, and the atomic command. `#` stands for the key's number.
-const COMMANDS: [(&str, &str); 3] =
-    [("DEL lock:#", "SET lock:# v NX"), ("RPUSH jobs:# v", "LPOP jobs:#"), ("SET token:# v", "GETDEL token:#")];
+/// The command that prepares a key outside the measurement, and the atomic command. `#` stands for
+/// the key's number.
+const COMMANDS: [(&str, &str); 3] = [
+    ("DEL lock:#", "SET lock:# v NX"),
+    ("RPUSH jobs:# v", "LPOP jobs:#"),
+    ("SET token:# v", "GETDEL token:#"),
+];
 
 struct Cluster {
     nodes: Vec<Competitor>,
@@ -45,24 +50,49 @@ impl Cluster {
         let ports = [address(), address(), address()];
         let start = |n: usize| {
             let mut command = Command::new(program);
-            command.args(["node", "--log", "error", "--name", &format!("n{n}"), "--listen", &listens[n]]);
-            command.args(["--seeds", &listens.join(","), "--fleet-size", "3", "--home-requires", home_requires]);
+            command.args([
+                "node",
+                "--log",
+                "error",
+                "--name",
+                &format!("n{n}"),
+                "--listen",
+                &listens[n],
+            ]);
+            command.args([
+                "--seeds",
+                &listens.join(","),
+                "--fleet-size",
+                "3",
+                "--home-requires",
+                home_requires,
+            ]);
             Competitor::start(command.args(["--resp-listen", &ports[n]])).expect("the program runs")
         };
         let mut nodes: Vec<Competitor> = (0..listens.len()).map(start).collect();
         for node in &mut nodes {
             // A node prints its first line when it is ready.
-            BufReader::new(node.0.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
+            BufReader::new(node.0.stdout.as_mut().unwrap())
+                .read_line(&mut String::new())
+                .unwrap();
         }
-        Self { nodes, client: Client::connect(ports[0].parse().unwrap()) }
+        Self {
+            nodes,
+            client: Client::connect(ports[0].parse().unwrap()),
+        }
     }
 
     /// Microseconds for which all threads of all nodes have run.
     fn processor_us(&self) -> f64 {
-        let threads = |node: &Competitor| std::fs::read_dir(format!("/proc/{}/task", node.0.id())).unwrap();
+        let threads =
+            |node: &Competitor| std::fs::read_dir(format!("/proc/{}/task", node.0.id())).unwrap();
         let threads = self.nodes.iter().flat_map(threads).flatten();
-        let stats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
-        stats.filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e3
+        let stats = threads
+            .filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
+        stats
+            .filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok())
+            .sum::<f64>()
+            / 1e3
     }
 
     /// Sends a command for each key, and returns the median latency in microseconds.
@@ -82,26 +112,47 @@ impl Cluster {
         self.send(prepare);
         let before = self.processor_us();
         let latency = self.send(command);
-        [(self.processor_us() - before) / COMMANDS_PER_TURN as f64, latency]
+        [
+            (self.processor_us() - before) / COMMANDS_PER_TURN as f64,
+            latency,
+        ]
     }
 }
 
 fn main() {
     let mut paths = std::env::args().skip(1).filter(|arg| !arg.starts_with('-'));
     let built = || env!("CARGO_BIN_EXE_headcount").to_owned();
-    let programs = [paths.next().unwrap_or_else(built), paths.next().unwrap_or_else(built)];
+    let programs = [
+        paths.next().unwrap_or_else(built),
+        paths.next().unwrap_or_else(built),
+    ];
     println!("other: {}\nthis:  {}", programs[0], programs[1]);
-    println!("{:<28}{:>24}{:>24}", "", "processor time, us", "latency, us");
+    println!(
+        "{:<28}{:>24}{:>24}",
+        "", "processor time, us", "latency, us"
+    );
     println!("{:<28}{}", "", "   other    this   ratio".repeat(2));
     for home_requires in ["any", "majority"] {
-        let mut clusters = programs.each_ref().map(|program| Cluster::start(program, home_requires));
+        let mut clusters = programs
+            .each_ref()
+            .map(|program| Cluster::start(program, home_requires));
         for (prepare, command) in COMMANDS {
-            let turn = |_| clusters.each_mut().map(|cluster| cluster.turn(prepare, command));
+            let turn = |_| {
+                clusters
+                    .each_mut()
+                    .map(|cluster| cluster.turn(prepare, command))
+            };
             let turns: Vec<[[f64; 2]; 2]> = (0..TURNS).map(turn).collect();
             print!("{home_requires:<10}{command:<18}");
             for figure in 0..2 {
-                let [other, this] = [0, 1].map(|build| median(turns.iter().map(|turn| turn[build][figure]).collect()));
-                let ratio = median(turns.iter().map(|[other, this]| this[figure] / other[figure]).collect());
+                let [other, this] = [0, 1]
+                    .map(|build| median(turns.iter().map(|turn| turn[build][figure]).collect()));
+                let ratio = median(
+                    turns
+                        .iter()
+                        .map(|[other, this]| this[figure] / other[figure])
+                        .collect(),
+                );
                 print!("{other:>8.1}{this:>8.1}{ratio:>8.2}");
             }
             println!();

@@ -1,4 +1,5 @@
-//! What a deploy costs: how long calls wait while nodes are restarted, and how long a node takes to load much data.
+//! What a deploy costs: how long calls wait while nodes are restarted, and how long a node takes to
+//! load much data.
 //!
 //! `cargo bench -p headcount --bench deploy` prints two tables. There are no timing assertions.
 
@@ -23,7 +24,10 @@ async fn main() {
     for requires in [HomeRequires::Any, HomeRequires::Majority] {
         bench_restarts(requires).await;
     }
-    println!("a node joins while another writes     ready, s   longest stall of the joiner, of the other, ms");
+    println!(
+        "a node joins while another writes     ready, s   longest stall of the joiner, of the \
+         other, ms"
+    );
     for millions in [1, 4, 10] {
         bench_join(millions).await;
     }
@@ -31,15 +35,26 @@ async fn main() {
 
 async fn bench_restarts(requires: HomeRequires) {
     let ready = async |index: usize, seed: Option<&Node>| {
-        let builder = Node::builder(format!("n{index}")).listen("127.0.0.1:0").home_requires(requires);
-        let node = builder.seeds(seed.map(|seed| seed.me().addr.to_string())).start().await.expect("a node");
+        let builder = Node::builder(format!("n{index}"))
+            .listen("127.0.0.1:0")
+            .home_requires(requires);
+        let node = builder
+            .seeds(seed.map(|seed| seed.me().addr.to_string()))
+            .start()
+            .await
+            .expect("a node");
         node.ready().await.expect("a ready node");
         node
     };
     let caller = ready(4, None).await;
     let mut others = join_all((0..4).map(|index| ready(index, Some(&caller)))).await;
     sleep(Duration::from_secs(2)).await;
-    measure_calls(&format!("{requires}, no restarts"), &caller, sleep(Duration::from_secs(4))).await;
+    measure_calls(
+        &format!("{requires}, no restarts"),
+        &caller,
+        sleep(Duration::from_secs(4)),
+    )
+    .await;
     let restarting = async {
         for index in (0..4).cycle().take(20) {
             others.remove(0).leave().await;
@@ -67,14 +82,20 @@ async fn measure_calls(name: &str, node: &Node, meanwhile: impl Future<Output = 
         meanwhile.await;
         is_over.set(true);
     });
-    println!("  {name:34} {:>9} {:>8} {:>13}", calls.get(), failed.get(), longest.get().as_millis());
+    println!(
+        "  {name:34} {:>9} {:>8} {:>13}",
+        calls.get(),
+        failed.get(),
+        longest.get().as_millis()
+    );
 }
 
 async fn bench_join(millions: u64) {
     let old = start("old", None).await;
     let presence = old.presence();
     for entry in 0..millions * MILLION {
-        expect_ready(presence.sadd(format!("set {}", entry / 1000), format!("member {entry}"))).expect("a write");
+        expect_ready(presence.sadd(format!("set {}", entry / 1000), format!("member {entry}")))
+            .expect("a write");
     }
     let began = Instant::now();
     let joiner = start("joiner", Some(&old)).await;
@@ -83,7 +104,10 @@ async fn bench_join(millions: u64) {
         let mut longest = Duration::ZERO;
         while !is_ready() {
             let spawned = Instant::now();
-            node.runtime().spawn(sleep(PAUSE)).await.expect("a node's thread");
+            node.runtime()
+                .spawn(sleep(PAUSE))
+                .await
+                .expect("a node's thread");
             longest = longest.max(spawned.elapsed());
             (0..20).for_each(|_| expect_ready(presence.set("busy", "1")).expect("a write"));
         }

@@ -1,4 +1,5 @@
-//! The cost of `data_dir`: write speed compared with an in-memory node and with Redis, disk usage, and startup time.
+//! The cost of `data_dir`: write speed compared with an in-memory node and with Redis, disk usage,
+//! and startup time.
 //!
 //! `cargo bench -p headcount --bench disk` prints a table. There are no timing assertions.
 
@@ -26,37 +27,67 @@ const BATCH: u64 = 100;
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let directory = directory();
-    let nodes = [("in memory", start(None).await), ("with data_dir", start(Some(directory.path())).await)];
+    let nodes = [
+        ("in memory", start(None).await),
+        ("with data_dir", start(Some(directory.path())).await),
+    ];
     for (_, node) in &nodes {
         set(node, 0..MILLION);
     }
-    nodes[1].1.save(1, Duration::from_mins(1)).await.expect("a disk");
+    nodes[1]
+        .1
+        .save(1, Duration::from_mins(1))
+        .await
+        .expect("a disk");
     let data = nodes[1].1.stats().presence.disk_bytes as f64;
-    println!("the data: {:.0} MB in the file, {} MB of keys and values", data / 1e6, key(0).len() + VALUE.len());
-    println!("SET of a million keys    100,000/s: median ns, 99.9 % ns, longest us     peak, M/s   folder / data");
+    println!(
+        "the data: {:.0} MB in the file, {} MB of keys and values",
+        data / 1e6,
+        key(0).len() + VALUE.len()
+    );
+    println!(
+        "SET of a million keys    100,000/s: median ns, 99.9 % ns, longest us     peak, M/s   \
+         folder / data"
+    );
     for (name, node) in nodes.iter().cycle().take(6) {
-        let ([p50, tail, longest], paced) = with_largest_size(directory.path(), || write_paced(node));
+        let ([p50, tail, longest], paced) =
+            with_largest_size(directory.path(), || write_paced(node));
         let (peak, unpaced) = with_largest_size(directory.path(), || {
             let began = Instant::now();
             set(node, 0..5 * MILLION);
             millions_per_second(5 * MILLION, began.elapsed())
         });
         let has_file = node.save(1, Duration::from_mins(1)).await.is_ok();
-        let sizes =
-            if has_file { format!("{:.1}, at peak {:.1}", paced / data, unpaced / data) } else { String::new() };
-        println!("  {name:30} {p50:>12} {tail:>10} {:>11} {peak:>13.2}   {sizes}", longest / 1000);
+        let sizes = if has_file {
+            format!("{:.1}, at peak {:.1}", paced / data, unpaced / data)
+        } else {
+            String::new()
+        };
+        println!(
+            "  {name:30} {p50:>12} {tail:>10} {:>11} {peak:>13.2}   {sizes}",
+            longest / 1000
+        );
         thread::sleep(Duration::from_secs(2));
     }
-    let redis =
-        redis_rate().map_or_else(|| "needs redis-server and redis-benchmark".to_owned(), |it| format!("{it:.2}"));
-    println!("  {:66} {redis:>13}", "Redis, appendfsync everysec, 50 connections, pipelines of 100");
+    let redis = redis_rate().map_or_else(
+        || "needs redis-server and redis-benchmark".to_owned(),
+        |it| format!("{it:.2}"),
+    );
+    println!(
+        "  {:66} {redis:>13}",
+        "Redis, appendfsync everysec, 50 connections, pipelines of 100"
+    );
     let [_, (_, node)] = nodes;
     for callers in [1, 64] {
-        println!("SET, then save(1), by {callers:2} callers: {:.0} per second", save_rate(&node, callers).await);
+        println!(
+            "SET, then save(1), by {callers:2} callers: {:.0} per second",
+            save_rate(&node, callers).await
+        );
     }
     restart(node, directory.path(), "a million").await;
     let node = start(Some(directory.path())).await;
-    (MILLION..10 * MILLION).for_each(|n| expect_ready(node.presence().set(key(n), VALUE)).expect("a write"));
+    (MILLION..10 * MILLION)
+        .for_each(|n| expect_ready(node.presence().set(key(n), VALUE)).expect("a write"));
     restart(node, directory.path(), "ten million").await;
 }
 
@@ -66,8 +97,10 @@ fn directory() -> TempDir {
 }
 
 async fn start(directory: Option<&Path>) -> Node {
-    let builder =
-        directory.into_iter().fold(Node::builder("a").listen("127.0.0.1:0"), headcount::NodeBuilder::data_dir);
+    let builder = directory.into_iter().fold(
+        Node::builder("a").listen("127.0.0.1:0"),
+        headcount::NodeBuilder::data_dir,
+    );
     let node = builder.start().await.expect("a node");
     node.ready().await.expect("a ready node");
     node
@@ -83,7 +116,8 @@ fn set(node: &Node, writes: std::ops::Range<u64>) {
     writes.for_each(|n| expect_ready(presence.set(key(n % MILLION), VALUE)).expect("a write"));
 }
 
-/// Ten seconds of writes. Returns the nanoseconds of the median, of the 99.9th percentile and of the longest.
+/// Ten seconds of writes. Returns the nanoseconds of the median, of the 99.9th percentile and of
+/// the longest.
 fn write_paced(node: &Node) -> [u128; 3] {
     let (presence, began) = (node.presence(), Instant::now());
     let write = |n| {
@@ -103,7 +137,11 @@ fn with_largest_size<T: Send>(directory: &Path, work: impl FnOnce() -> T + Send)
         let (working, mut largest) = (scope.spawn(work), 0);
         while !working.is_finished() {
             let files = fs::read_dir(directory.join("a")).expect("a folder");
-            largest = largest.max(files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum());
+            largest = largest.max(
+                files
+                    .filter_map(|file| Some(file.ok()?.metadata().ok()?.len()))
+                    .sum(),
+            );
             thread::sleep(Duration::from_millis(5));
         }
         (working.join().expect("the work"), largest as f64)
@@ -130,9 +168,18 @@ async fn restart(mut node: Node, directory: &Path, label: &str) {
         node.leave().await;
         // Let the previous node free its memory.
         thread::sleep(Duration::from_secs(3));
-        let (bytes, began) = (fs::metadata(directory.join("a/data")).expect("a file").len(), Instant::now());
+        let (bytes, began) = (
+            fs::metadata(directory.join("a/data"))
+                .expect("a file")
+                .len(),
+            Instant::now(),
+        );
         node = start(Some(directory)).await;
-        print!("  {:.2} s ({} MB)", began.elapsed().as_secs_f64(), bytes / MILLION);
+        print!(
+            "  {:.2} s ({} MB)",
+            began.elapsed().as_secs_f64(),
+            bytes / MILLION
+        );
     }
     println!();
     node.leave().await;
@@ -140,16 +187,38 @@ async fn restart(mut node: Node, directory: &Path, label: &str) {
 
 /// Millions of writes a second.
 fn redis_rate() -> Option<f64> {
-    let (directory, addr) = (directory(), TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?);
-    let settings = format!("--bind 127.0.0.1 --port {} --appendonly yes --appendfsync everysec --save ", addr.port());
+    let (directory, addr) = (
+        directory(),
+        TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?,
+    );
+    let settings = format!(
+        "--bind 127.0.0.1 --port {} --appendonly yes --appendfsync everysec --save ",
+        addr.port()
+    );
     let mut server = Command::new("redis-server");
-    let mut server = server.args(settings.split(' ')).current_dir(&directory).stdout(Stdio::null()).spawn().ok()?;
-    (0..500).take_while(|_| TcpStream::connect(addr).is_err()).for_each(|_| thread::sleep(Duration::from_millis(10)));
-    let load =
-        format!("-h 127.0.0.1 -p {} -t set -n 3000000 -r {MILLION} -d {} -P 100 --csv", addr.port(), VALUE.len());
+    let mut server = server
+        .args(settings.split(' '))
+        .current_dir(&directory)
+        .stdout(Stdio::null())
+        .spawn()
+        .ok()?;
+    (0..500)
+        .take_while(|_| TcpStream::connect(addr).is_err())
+        .for_each(|_| thread::sleep(Duration::from_millis(10)));
+    let load = format!(
+        "-h 127.0.0.1 -p {} -t set -n 3000000 -r {MILLION} -d {} -P 100 --csv",
+        addr.port(),
+        VALUE.len()
+    );
     let rate = |_| {
-        let table =
-            String::from_utf8(Command::new("redis-benchmark").args(load.split(' ')).output().ok()?.stdout).ok()?;
+        let table = String::from_utf8(
+            Command::new("redis-benchmark")
+                .args(load.split(' '))
+                .output()
+                .ok()?
+                .stdout,
+        )
+        .ok()?;
         table.lines().last()?.split('"').nth(3)?.parse().ok()
     };
     let rates: Option<Vec<f64>> = (0..3).map(rate).collect();

@@ -1,7 +1,8 @@
 //! Replication between two nodes on loopback: latency, throughput, catching up and joining.
 //!
-//! `cargo bench -p headcount --bench presence` prints one table. Machines are noisy, so each rate is the median of several rounds, and
-//! lines that are compared come from one run. There are no timing assertions.
+//! `cargo bench -p headcount --bench presence` prints one table. Machines are noisy, so each rate
+//! is the median of several rounds, and lines that are compared come from one run. There are no
+//! timing assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -24,8 +25,11 @@ const OPS_PER_ROUND: u64 = 200_000;
 fn main() {
     println!("headcount: {OPS_PER_ROUND} operations per round, median of {ROUNDS} rounds\n");
     repair();
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .expect("a runtime");
     runtime.block_on(async {
         between_two_nodes(None).await;
         between_two_nodes(Some(&ClusterKey::generate())).await;
@@ -46,7 +50,8 @@ fn member(index: u64) -> Member {
     }
 }
 
-/// Exchanges frames between two linked cores until both are idle. Returns the number of bytes exchanged.
+/// Exchanges frames between two linked cores until both are idle. Returns the number of bytes
+/// exchanged.
 fn exchange_frames(a: &mut State, b: &mut State, now: WallMs) -> usize {
     let mut bytes = 0;
     loop {
@@ -55,7 +60,8 @@ fn exchange_frames(a: &mut State, b: &mut State, now: WallMs) -> usize {
             let (to, from) = (b.origin(), a.origin());
             while let Some(frame) = a.poll_stream(to).or_else(|| a.poll_bulk(to)) {
                 bytes += frame.len();
-                b.handle_frame(from, &frame, now).expect("cores understand each other");
+                b.handle_frame(from, &frame, now)
+                    .expect("cores understand each other");
             }
             std::mem::swap(a, b);
         }
@@ -73,7 +79,8 @@ fn link(a: &mut State, b: &mut State, now: WallMs) {
     }
 }
 
-/// The cost of repairing a hundred missed writes among a million entries, on cores without a network.
+/// The cost of repairing a hundred missed writes among a million entries, on cores without a
+/// network.
 fn repair() {
     let now = WallMs(1_000_000);
     let mut a = State::clustered(&member(1), Limits::default(), now, 1);
@@ -81,8 +88,12 @@ fn repair() {
     a.handle_alone(vec![]);
     b.handle_seeds_tried(1);
     for n in 0..MILLION {
-        let written =
-            a.replica.sadd(Owner::SHARED, format!("set-{}", n % 1000).as_bytes(), &[n.to_string().as_bytes()], now);
+        let written = a.replica.sadd(
+            Owner::SHARED,
+            format!("set-{}", n % 1000).as_bytes(),
+            &[n.to_string().as_bytes()],
+            now,
+        );
         written.expect("a write");
     }
     link(&mut a, &mut b, now);
@@ -91,12 +102,18 @@ fn repair() {
     let copy = start.elapsed();
     assert_eq!(a.digest(), b.digest());
     println!("catch-up between two protocol cores, without a network");
-    println!("  snapshot of a million entries             {:>12} bytes  {:>9.1} ms", bytes, copy.as_secs_f64() * 1e3);
+    println!(
+        "  snapshot of a million entries             {:>12} bytes  {:>9.1} ms",
+        bytes,
+        copy.as_secs_f64() * 1e3
+    );
     for (state, peer) in [(&mut a, member(2)), (&mut b, member(1))] {
         state.handle_link_down(peer.origin(), now);
     }
     for n in 0..100_u64 {
-        a.replica.set(Owner::SHARED, name(n).as_bytes(), b"changed", None, now).expect("a write");
+        a.replica
+            .set(Owner::SHARED, name(n).as_bytes(), b"changed", None, now)
+            .expect("a write");
     }
     let start = Instant::now();
     link(&mut a, &mut b, now);
@@ -121,13 +138,18 @@ async fn between_two_nodes(key: Option<&ClusterKey>) {
     let a = start("a", None, key).await;
     let b = start("b", Some(&a), key).await;
     let (on_a, on_b) = (a.presence(), b.presence());
-    println!("between two nodes on loopback{}", if key.is_some() { ", encrypted" } else { "" });
+    println!(
+        "between two nodes on loopback{}",
+        if key.is_some() { ", encrypted" } else { "" }
+    );
     let mut delays: Vec<Duration> = (0..5_000_u64)
         .map(|n| {
             let value = n.to_string();
             let start = Instant::now();
             expect_ready(on_a.set("probe", &value)).expect("a write");
-            while expect_ready(on_b.get("probe")).expect("a read").as_deref() != Some(value.as_bytes()) {
+            while expect_ready(on_b.get("probe")).expect("a read").as_deref()
+                != Some(value.as_bytes())
+            {
                 std::thread::yield_now();
             }
             start.elapsed()
@@ -168,7 +190,10 @@ async fn between_two_nodes(key: Option<&ClusterKey>) {
             millions_per_second(OPS_PER_ROUND, start.elapsed())
         })
         .collect();
-    println!("  messages of 128 bytes from A to B     {:>7.2} million per second", median(rates));
+    println!(
+        "  messages of 128 bytes from A to B     {:>7.2} million per second",
+        median(rates)
+    );
     let writes = (0..ROUNDS)
         .map(|_| {
             let start = Instant::now();
@@ -181,7 +206,10 @@ async fn between_two_nodes(key: Option<&ClusterKey>) {
             millions_per_second(OPS_PER_ROUND, start.elapsed())
         })
         .collect();
-    println!("  hset on A, replicated and confirmed   {:>7.2} million per second\n", median(writes));
+    println!(
+        "  hset on A, replicated and confirmed   {:>7.2} million per second\n",
+        median(writes)
+    );
     listener.abort();
     a.leave().await;
     b.leave().await;
@@ -195,7 +223,10 @@ async fn joiner() {
     }
     let begin = Instant::now();
     let b = start("b", Some(&a), None).await;
-    println!("a joining node loads a million entries and is ready after {:.2} s", begin.elapsed().as_secs_f64());
+    println!(
+        "a joining node loads a million entries and is ready after {:.2} s",
+        begin.elapsed().as_secs_f64()
+    );
     assert_eq!(a.digest(), b.digest());
     a.leave().await;
     b.leave().await;

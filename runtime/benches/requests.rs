@@ -1,7 +1,7 @@
 //! Request latency and throughput between two nodes on loopback, compared with a bare TCP echo.
 //!
-//! `cargo bench -p headcount --bench requests` prints one table. Machines are noisy, so all lines come from one run,
-//! and each is the median of several rounds. There are no timing assertions.
+//! `cargo bench -p headcount --bench requests` prints one table. Machines are noisy, so all lines
+//! come from one run, and each is the median of several rounds. There are no timing assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -28,21 +28,49 @@ const REQUESTS_PER_TASK: usize = 2_000;
 const PAYLOAD: &[u8; 32] = &[7; 32];
 
 fn main() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build();
     runtime.expect("a runtime").block_on(async {
-        println!("request and reply of {} bytes on loopback, median of {ROUNDS} rounds", PAYLOAD.len());
+        println!(
+            "request and reply of {} bytes on loopback, median of {ROUNDS} rounds",
+            PAYLOAD.len()
+        );
         println!("  one at a time                                      median   99th percentile");
         let mut echo = connect_echo().await;
-        print_latency("bare TCP echo, both ends on one runtime", async || exchange(&mut echo).await).await;
+        print_latency("bare TCP echo, both ends on one runtime", async || {
+            exchange(&mut echo).await
+        })
+        .await;
 
         let (a, b) = two_nodes().await;
-        let _serving =
-            b.requests().serve_bytes("echo", async |request: Asked<Bytes>| request.value).await.expect("served");
-        let _own = a.requests().serve_bytes("echo", async |request: Asked<Bytes>| request.value).await.expect("served");
+        let _serving = b
+            .requests()
+            .serve_bytes("echo", async |request: Asked<Bytes>| request.value)
+            .await
+            .expect("served");
+        let _own = a
+            .requests()
+            .serve_bytes("echo", async |request: Asked<Bytes>| request.value)
+            .await
+            .expect("served");
         let requests = a.requests();
-        print_latency("ask_bytes, another node", async || ask(&requests, "b").await).await;
-        print_latency("ask_bytes, the local node", async || ask(&requests, "a").await).await;
-        let (presence, mut replies) = (a.presence(), a.presence().subscribe("back").await.expect("a subscription"));
+        print_latency("ask_bytes, another node", async || {
+            ask(&requests, "b").await
+        })
+        .await;
+        print_latency("ask_bytes, the local node", async || {
+            ask(&requests, "a").await
+        })
+        .await;
+        let (presence, mut replies) = (
+            a.presence(),
+            a.presence()
+                .subscribe("back")
+                .await
+                .expect("a subscription"),
+        );
         publish_back(&b).await;
         print_latency("publish, round trip", async || {
             presence.publish("there", PAYLOAD).await.expect("a message");
@@ -50,7 +78,10 @@ fn main() {
         })
         .await;
         println!("  from {TASKS} tasks, per second");
-        println!("    ask_bytes, another node                   {:>12.0}", median(concurrent_rates(&requests).await));
+        println!(
+            "    ask_bytes, another node                   {:>12.0}",
+            median(concurrent_rates(&requests).await)
+        );
         a.leave().await;
         b.leave().await;
     });
@@ -64,14 +95,22 @@ async fn two_nodes() -> (Node, Node) {
 }
 
 async fn publish_back(node: &Node) {
-    let (presence, mut messages) = (node.presence(), node.presence().subscribe("there").await.expect("a subscription"));
-    tokio::spawn(
-        async move { while messages.recv().await.is_some() && presence.publish("back", PAYLOAD).await.is_ok() {} },
+    let (presence, mut messages) = (
+        node.presence(),
+        node.presence()
+            .subscribe("there")
+            .await
+            .expect("a subscription"),
     );
+    tokio::spawn(async move {
+        while messages.recv().await.is_some() && presence.publish("back", PAYLOAD).await.is_ok() {}
+    });
 }
 
 async fn ask(requests: &Requests, node: &str) {
-    let reply = requests.ask_bytes(node, "echo", Bytes::from_static(PAYLOAD)).await;
+    let reply = requests
+        .ask_bytes(node, "echo", Bytes::from_static(PAYLOAD))
+        .await;
     assert_eq!(reply.expect("a reply"), PAYLOAD[..]);
 }
 
@@ -84,7 +123,10 @@ async fn connect_echo() -> TcpStream {
         stream.set_nodelay(true).expect("a socket");
         let mut received = *PAYLOAD;
         while stream.read_exact(&mut received).await.is_ok() {
-            stream.write_all(&received).await.expect("an open connection");
+            stream
+                .write_all(&received)
+                .await
+                .expect("an open connection");
         }
     });
     let stream = TcpStream::connect(address).await.expect("a connection");
@@ -113,7 +155,11 @@ async fn print_latency(what: &str, mut once: impl AsyncFnMut()) {
         medians.push(micros(delays[SEQUENTIAL_REQUESTS / 2]));
         worst.push(micros(delays[SEQUENTIAL_REQUESTS * 99 / 100]));
     }
-    println!("    {what:<45} {:>8.0} us {:>12.0} us", median(medians), median(worst));
+    println!(
+        "    {what:<45} {:>8.0} us {:>12.0} us",
+        median(medians),
+        median(worst)
+    );
 }
 
 /// Requests a second, by round.

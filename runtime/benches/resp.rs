@@ -1,7 +1,8 @@
 //! The Redis port of one node and of three, compared with `redis-server` under `redis-benchmark`.
 //!
-//! On few cores `redis-benchmark` is the bottleneck, so the result that counts is the servers' CPU time per command.
-//! Rounds alternate between the servers, and the median is shown. An argument selects commands by name.
+//! On few cores `redis-benchmark` is the bottleneck, so the result that counts is the servers' CPU
+//! time per command. Rounds alternate between the servers, and the median is shown. An argument
+//! selects commands by name.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -46,21 +47,55 @@ struct Server {
 impl Server {
     fn redis() -> Result<Self, Unavailable> {
         let (port, mut command) = (free_port(), Command::new("redis-server"));
-        command.args(["--bind", "127.0.0.1", "--save", "", "--loglevel", "warning", "--port", &port.to_string()]);
-        let process = Competitor::start(&mut command).map_err(Unavailable::on_spawn("redis-server", "redis-server"))?;
-        Ok(Self { processes: vec![process], ports: vec![port] }.wait_until_ready())
+        command.args([
+            "--bind",
+            "127.0.0.1",
+            "--save",
+            "",
+            "--loglevel",
+            "warning",
+            "--port",
+            &port.to_string(),
+        ]);
+        let process = Competitor::start(&mut command)
+            .map_err(Unavailable::on_spawn("redis-server", "redis-server"))?;
+        Ok(Self {
+            processes: vec![process],
+            ports: vec![port],
+        }
+        .wait_until_ready())
     }
 
     fn nodes(count: usize) -> Self {
-        let listens: Vec<String> = (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect();
+        let listens: Vec<String> = (0..count)
+            .map(|_| format!("127.0.0.1:{}", free_port()))
+            .collect();
         let ports: Vec<u16> = (0..count).map(|_| free_port()).collect();
         let start = |(n, (listen, port)): (usize, (&String, &u16))| {
             let mut command = Command::new(env!("CARGO_BIN_EXE_headcount"));
-            command.args(["node", "--log", "error", "--name", &format!("n{n}"), "--listen", listen]);
-            command.args(["--seeds", &listens.join(","), "--fleet-size", &count.to_string()]);
-            Competitor::start(command.args(["--resp-listen", &format!("127.0.0.1:{port}")])).expect("the program runs")
+            command.args([
+                "node",
+                "--log",
+                "error",
+                "--name",
+                &format!("n{n}"),
+                "--listen",
+                listen,
+            ]);
+            command.args([
+                "--seeds",
+                &listens.join(","),
+                "--fleet-size",
+                &count.to_string(),
+            ]);
+            Competitor::start(command.args(["--resp-listen", &format!("127.0.0.1:{port}")]))
+                .expect("the program runs")
         };
-        Self { processes: listens.iter().zip(&ports).enumerate().map(start).collect(), ports }.wait_until_ready()
+        Self {
+            processes: listens.iter().zip(&ports).enumerate().map(start).collect(),
+            ports,
+        }
+        .wait_until_ready()
     }
 
     fn wait_until_ready(self) -> Self {
@@ -76,21 +111,51 @@ impl Server {
 
     /// The CPU time of all threads, in microseconds.
     fn cpu_micros(&self) -> f64 {
-        let threads = |process: &Competitor| std::fs::read_dir(format!("/proc/{}/task", process.0.id()));
-        let threads = self.processes.iter().flat_map(|process| threads(process).expect("this needs Linux")).flatten();
-        let stats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
-        stats.filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e3
+        let threads =
+            |process: &Competitor| std::fs::read_dir(format!("/proc/{}/task", process.0.id()));
+        let threads = self
+            .processes
+            .iter()
+            .flat_map(|process| threads(process).expect("this needs Linux"))
+            .flatten();
+        let stats = threads
+            .filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
+        stats
+            .filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok())
+            .sum::<f64>()
+            / 1e3
     }
 
     /// Microseconds of processor time for a command, and thousands of commands a second.
-    fn measure(&self, command: &str, subscribers: usize, depth: usize) -> Result<[f64; 2], Unavailable> {
+    fn measure(
+        &self,
+        command: &str,
+        subscribers: usize,
+        depth: usize,
+    ) -> Result<[f64; 2], Unavailable> {
         let last = self.ports[self.ports.len() - 1];
-        let subscribe = |_| send_command(last, "SUBSCRIBE news").expect("a subscription").0;
+        let subscribe = |_| {
+            send_command(last, "SUBSCRIBE news")
+                .expect("a subscription")
+                .0
+        };
         let subscribers: Vec<TcpStream> = (0..subscribers).map(subscribe).collect();
         let count = if depth == 1 { 50_000 } else { 400_000 };
         let mut load = Command::new("redis-benchmark");
-        load.args(["-q", "-c", "50", "-r", "10000", "-P", &depth.to_string(), "-n", &count.to_string()]);
-        load.args(["-p", &self.ports[0].to_string()]).args(command.split(' ')).stderr(Stdio::null());
+        load.args([
+            "-q",
+            "-c",
+            "50",
+            "-r",
+            "10000",
+            "-P",
+            &depth.to_string(),
+            "-n",
+            &count.to_string(),
+        ]);
+        load.args(["-p", &self.ports[0].to_string()])
+            .args(command.split(' '))
+            .stderr(Stdio::null());
         std::thread::scope(|scope| {
             for mut subscriber in &subscribers {
                 scope.spawn(move || io::copy(&mut subscriber, &mut io::sink()));
@@ -99,12 +164,24 @@ impl Server {
             let output = load.output();
             let (used, elapsed) = (self.cpu_micros() - before, start.elapsed());
             for subscriber in &subscribers {
-                subscriber.shutdown(Shutdown::Both).expect("no subscriber was disconnected");
+                subscriber
+                    .shutdown(Shutdown::Both)
+                    .expect("no subscriber was disconnected");
             }
-            if !output.map_err(Unavailable::on_spawn("redis-benchmark", "redis-tools"))?.status.success() {
-                return Err(Unavailable::Failed("redis-benchmark", format!("{command} got an error")));
+            if !output
+                .map_err(Unavailable::on_spawn("redis-benchmark", "redis-tools"))?
+                .status
+                .success()
+            {
+                return Err(Unavailable::Failed(
+                    "redis-benchmark",
+                    format!("{command} got an error"),
+                ));
             }
-            Ok([used / f64::from(count), f64::from(count) / elapsed.as_secs_f64() / 1e3])
+            Ok([
+                used / f64::from(count),
+                f64::from(count) / elapsed.as_secs_f64() / 1e3,
+            ])
         })
     }
 }
@@ -121,7 +198,10 @@ fn compare() -> Result<(), Unavailable> {
     let filter = std::env::args().skip(1).find(|arg| !arg.starts_with('-'));
     let servers = [Server::redis()?, Server::nodes(1), Server::nodes(3)];
     for depth in [16, 1] {
-        println!("\n50 connections, pipelines of {depth}: CPU us per command; thousand commands per second");
+        println!(
+            "\n50 connections, pipelines of {depth}: CPU us per command; thousand commands per \
+             second"
+        );
         println!(
             "{:<12}{:>8}{:>8}{:>8}{:>8}  |{:>8}{:>8}{:>8}",
             "", "Redis", "1 node", "ratio", "3 nodes", "Redis", "1 node", "3 nodes"
@@ -139,13 +219,22 @@ fn compare() -> Result<(), Unavailable> {
                     depth,
                 )?);
             }
-            let medians =
-                |metric: usize| samples.each_ref().map(|all| median(all.iter().map(|it| it[metric]).collect()));
-            let ([redis, one, three], [redis_rate, one_rate, three_rate]) = (medians(0), medians(1));
-            let name = if name == "PUBLISH" { format!("{name} {subscribers}") } else { name.to_owned() };
+            let medians = |metric: usize| {
+                samples
+                    .each_ref()
+                    .map(|all| median(all.iter().map(|it| it[metric]).collect()))
+            };
+            let ([redis, one, three], [redis_rate, one_rate, three_rate]) =
+                (medians(0), medians(1));
+            let name = if name == "PUBLISH" {
+                format!("{name} {subscribers}")
+            } else {
+                name.to_owned()
+            };
             let ratio = one / redis;
             println!(
-                "{name:<12}{redis:>8.2}{one:>8.2}{ratio:>8.2}{three:>8.2}  |{redis_rate:>8.0}{one_rate:>8.0}{three_rate:>8.0}"
+                "{name:<12}{redis:>8.2}{one:>8.2}{ratio:>8.2}{three:>8.2}  \
+                 |{redis_rate:>8.0}{one_rate:>8.0}{three_rate:>8.0}"
             );
         }
     }

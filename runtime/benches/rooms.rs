@@ -1,7 +1,8 @@
 //! Benchmarks of rooms on three nodes, as a cluster on loopback and on the Redis backend.
 //!
-//! `cargo bench -p headcount --features redis --bench rooms` prints one table. Without `redis-server`, it says so and
-//! measures only the cluster. Each result is the median of several rounds. There are no timing assertions.
+//! `cargo bench -p headcount --features redis --bench
+//! rooms` prints one table. Without `redis-server`, it says so and measures only the cluster. Each
+//! result is the median of several rounds. There are no timing assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -33,11 +34,17 @@ const JOINS: usize = 2_000;
 const PACKET: &[u8; 100] = &[7; 100];
 
 fn main() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build();
     runtime.expect("a runtime").block_on(async {
         println!("three nodes with {SOCKETS} sockets each in one room; median of {ROUNDS} rounds");
         let first = start("a", None).await;
-        let nodes = [start("b", Some(&first)).await, start("c", Some(&first)).await];
+        let nodes = [
+            start("b", Some(&first)).await,
+            start("c", Some(&first)).await,
+        ];
         let mut rooms = vec![first.rooms("/").await.expect("rooms")];
         for node in &nodes {
             node.ready().await.expect("a ready node");
@@ -45,14 +52,26 @@ fn main() {
         }
         measure("cluster", &rooms).await;
 
-        if Command::new("redis-server").arg("--version").stdout(Stdio::null()).status().is_err() {
-            println!("no Redis to compare with: `redis-server` is not on the PATH; install it, for example: apt-get install redis-server");
+        if Command::new("redis-server")
+            .arg("--version")
+            .stdout(Stdio::null())
+            .status()
+            .is_err()
+        {
+            println!(
+                "no Redis to compare with: `redis-server` is not on the PATH; install it, for \
+                 example: apt-get install redis-server"
+            );
             return;
         }
         let server = Server::start().await;
         let (mut nodes, mut rooms) = (Vec::new(), Vec::new());
         for name in ["a", "b", "c"] {
-            let node = Node::builder(name).redis(server.options()).start().await.expect("a node");
+            let node = Node::builder(name)
+                .redis(server.options())
+                .start()
+                .await
+                .expect("a node");
             rooms.push(node.rooms("/").await.expect("rooms"));
             nodes.push(node);
         }
@@ -69,10 +88,18 @@ async fn measure(name: &str, rooms: &[Rooms]) {
     let mut crowd = Vec::new();
     for (node, rooms) in rooms.iter().enumerate() {
         for first in (0..SOCKETS).step_by(CONNECT_BATCH) {
-            crowd.extend(join_all((first..first + CONNECT_BATCH).map(|n| connect(rooms, format!("{node}-{n}")))).await);
+            crowd.extend(
+                join_all(
+                    (first..first + CONNECT_BATCH).map(|n| connect(rooms, format!("{node}-{n}"))),
+                )
+                .await,
+            );
         }
     }
-    print_result("sockets that connect and join, per second", crowd.len() as f64 / begin.elapsed().as_secs_f64());
+    print_result(
+        "sockets that connect and join, per second",
+        crowd.len() as f64 / begin.elapsed().as_secs_f64(),
+    );
     for one in rooms {
         while one.size("crowd").await.expect("a size") < crowd.len() {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -82,7 +109,11 @@ async fn measure(name: &str, rooms: &[Rooms]) {
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
         let begin = Instant::now();
-        rooms[0].to("crowd").broadcast(&PACKET[..]).await.expect("sent");
+        rooms[0]
+            .to("crowd")
+            .broadcast(&PACKET[..])
+            .await
+            .expect("sent");
         for socket in &mut crowd {
             socket.recv().await.expect("the node runs");
         }

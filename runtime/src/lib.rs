@@ -1,9 +1,10 @@
-//! Embedded presence, pub/sub and match hosting for game servers, with no Redis to run. Every node holds a full replica
-//! of the data.
+//! Embedded presence, pub/sub and match hosting for game servers, with no Redis to run. Every node
+//! holds a full replica of the data.
 //!
-//! A [`Node`] discovers its peers through a list of seeds. Nodes replicate sets, hashes, counters, strings and lists as
-//! eventually consistent CRDTs, and send pub/sub messages directly to the nodes that have subscribers. Programs read
-//! and write through [`Presence`], whose methods are named after Redis commands.
+//! A [`Node`] discovers its peers through a list of seeds. Nodes replicate sets, hashes, counters,
+//! strings and lists as eventually consistent CRDTs, and send pub/sub messages directly to the
+//! nodes that have subscribers. Programs read and write through [`Presence`], whose methods are
+//! named after Redis commands.
 //!
 //! ```
 //! use headcount::{Node, Presence};
@@ -26,13 +27,14 @@
 //! # }
 //! ```
 //!
-//! The following sections show four features that Redis does not have. Where one node is enough, the examples use
-//! [`LocalPresence`], an in-process implementation with the same methods as a node's handle.
+//! The following sections show four features that Redis does not have. Where one node is enough,
+//! the examples use [`LocalPresence`], an in-process implementation with the same methods as a
+//! node's handle.
 //!
 //! # `owned`: ephemeral entries
-//! Entries written through [`owned`](Presence::owned) disappear from all nodes when the writing node leaves or crashes.
-//! Entries written through [`session`](Presence::session) are removed when the session handle is dropped, for example
-//! when a player disconnects.
+//! Entries written through [`owned`](Presence::owned) disappear from all nodes when the writing
+//! node leaves or crashes. Entries written through [`session`](Presence::session) are removed when
+//! the session handle is dropped, for example when a player disconnects.
 //!
 //! ```
 //! use headcount::{ChangeKind, Node, Presence, WatchEvent, Watching};
@@ -77,7 +79,8 @@
 //! ```
 //!
 //! # `watch`: change notifications
-//! [`watch`](Watching::watch) yields every change to a key, made on any node, with the old and the new value.
+//! [`watch`](Watching::watch) yields every change to a key, made on any node, with the old and the
+//! new value.
 //!
 //! ```
 //! use headcount::{LocalPresence, Presence, WatchEvent, Watching};
@@ -95,9 +98,10 @@
 //! ```
 //!
 //! # `atomic`: atomic commands
-//! Counters are CRDTs, so two nodes that increment concurrently may both see the same result. An increment through
-//! [`atomic`](Presence::atomic) runs on the key's home node and is atomic across the cluster, as are pops,
-//! [`set_nx`](Presence::set_nx) and [`compare_and_set`](Presence::compare_and_set).
+//! Counters are CRDTs, so two nodes that increment concurrently may both see the same result. An
+//! increment through [`atomic`](Presence::atomic) runs on the key's home node and is atomic across
+//! the cluster, as are pops, [`set_nx`](Presence::set_nx) and
+//! [`compare_and_set`](Presence::compare_and_set).
 //!
 //! ```
 //! use headcount::{LocalPresence, Presence};
@@ -117,12 +121,13 @@
 //! Each module may depend only on the modules listed before it.
 //! - `names`: arguments that take one or more names
 //! - `rpc/`: [`Requests`], request/reply calls between nodes, and from external processes to a node
-//! - `redis_backend/`: the same API on a Redis server instead of a cluster, and the import from Redis
+//! - `redis_backend/`: the same API on a Redis server instead of a cluster, and the import from
+//!   Redis
 //! - [`config`]: settings from a file, the environment and flags
 //! - `persistence/`: the data file in the node's data directory
 //! - `game/`: game features
-//!   - `game/rooms`: [`Rooms`], which groups the sockets of all nodes, and [`Emitter`], which reaches them from other
-//!     processes
+//!   - `game/rooms`: [`Rooms`], which groups the sockets of all nodes, and [`Emitter`], which
+//!     reaches them from other processes
 //!   - `game/socketio`: the adapter for socketioxide servers
 //!   - `game/lease`: a node's lease and worker threads
 //!   - `game/lock`: [`Lock`], distributed locks
@@ -138,8 +143,8 @@
 //! - `start/`: the node's thread, which wires these modules together
 //! - `bin/`: the CLI, with its console and demo
 //!
-//! Data structures and pub/sub are implemented in the crate `headcount-presence`, and membership and links in
-//! `headcount-cluster`. This crate re-exports everything that users need from them.
+//! Data structures and pub/sub are implemented in the crate `headcount-presence`, and membership
+//! and links in `headcount-cluster`. This crate re-exports everything that users need from them.
 
 pub mod config;
 mod game;
@@ -155,14 +160,14 @@ mod start;
 
 /// Storage backends: implementations of [`Presence`] that do not use a cluster of nodes.
 ///
-/// A backend executes commands and returns the same results as a node. Argument validation, types and error messages
-/// come from `headcount-presence`.
+/// A backend executes commands and returns the same results as a node. Argument validation, types
+/// and error messages come from `headcount-presence`.
 #[cfg(feature = "redis")]
 pub mod backend {
     /// Redis backend: the presence API for teams that already run Redis and want to keep it.
     ///
-    /// Keys, values and topics are stored as ordinary Redis data, so other programs can use them. Start with
-    /// [`RedisNode`](crate::RedisNode) or [`RedisPresence`](crate::RedisPresence).
+    /// Keys, values and topics are stored as ordinary Redis data, so other programs can use them.
+    /// Start with [`RedisNode`](crate::RedisNode) or [`RedisPresence`](crate::RedisPresence).
     pub mod redis {
         pub use crate::redis_backend::*;
         #[doc(hidden)] // former names
@@ -181,32 +186,35 @@ pub use game::actors;
 pub use game::leaderboard::{Leaderboard, LeaderboardEntry};
 pub use game::lock::Lock;
 pub use game::rooms::{
-    Acks, Emitter, Packet, RoomChange, RoomChanges, Rooms, RoomsError, Selection, Socket, SocketEvent, SocketInfo,
+    Acks, Emitter, Packet, RoomChange, RoomChanges, Rooms, RoomsError, Selection, Socket,
+    SocketEvent, SocketInfo,
 };
 #[cfg(feature = "socketioxide")]
 pub use game::socketio::{Acknowledgements, HeadcountAdapter, SocketIoError, SocketIoState};
 #[doc(inline)]
 pub use headcount_cluster::{
-    ClusterKey, ClusterStats, GoneReason, Incarnation, KeyError, KeyMode, Member, MemberDetails, MemberState, NodeId,
-    Origin, VERSION,
+    ClusterKey, ClusterStats, GoneReason, Incarnation, KeyError, KeyMode, Member, MemberDetails,
+    MemberState, NodeId, Origin, VERSION,
 };
 #[doc(inline)]
 pub use headcount_presence::{
-    Ack, Arg, ArgBytes, Args, Author, Change, ChangeKind, Command, Diff, Error, Event, ForgetError, HomeRequires,
-    Limits, LocalPresence, Presence, PresenceDiffs, PresenceRef, Presences, Present, Reply, Stats, Subscription,
-    Tracked, Tracking, TryAgain, Ttl, Type, Values, Watch, WatchEvent, Watching,
+    Ack, Arg, ArgBytes, Args, Author, Change, ChangeKind, Command, Diff, Error, Event, ForgetError,
+    HomeRequires, Limits, LocalPresence, Presence, PresenceDiffs, PresenceRef, Presences, Present,
+    Reply, Stats, Subscription, Tracked, Tracking, TryAgain, Ttl, Type, Values, Watch, WatchEvent,
+    Watching,
 };
 pub use names::Names;
 pub use node::{
-    ClusterPresence, LeaveReport, MemberEvent, Members, Node, NodeBuilder, NodeError, NodeStats, Ready, ReadyBy,
-    SaveError, StopReason,
+    ClusterPresence, LeaveReport, MemberEvent, Members, Node, NodeBuilder, NodeError, NodeStats,
+    Ready, ReadyBy, SaveError, StopReason,
 };
 #[doc(inline)]
 pub use persistence::DiskError;
 #[cfg(feature = "redis")]
 pub use redis_backend::{
-    Import, ImportError, ImportRefusal, ImportRefusedKeys, ImportReport, RedisBuilder, RedisClients, RedisMember,
-    RedisMemberEvent, RedisMembers, RedisNode, RedisNodeBuilder, RedisPresence, RedisStats,
+    Import, ImportError, ImportRefusal, ImportRefusedKeys, ImportReport, RedisBuilder,
+    RedisClients, RedisMember, RedisMemberEvent, RedisMembers, RedisNode, RedisNodeBuilder,
+    RedisPresence, RedisStats,
 };
 pub use rpc::client::ClientError;
 pub use rpc::{Asked, Replies, RequestError, Requests, ServeError, Serving};

@@ -12,14 +12,20 @@ fn current_metrics(snapshotter: &Snapshotter) -> BTreeMap<String, f64> {
     let all = snapshotter.snapshot().into_vec().into_iter();
     all.map(|(key, _, help, value)| {
         assert!(help.is_some(), "{key:?}");
-        let labels: Vec<String> =
-            key.key().labels().map(|label| format!("{}={}", label.key(), label.value())).collect();
+        let labels: Vec<String> = key
+            .key()
+            .labels()
+            .map(|label| format!("{}={}", label.key(), label.value()))
+            .collect();
         let value = match value {
             DebugValue::Counter(count) => count as f64,
             DebugValue::Gauge(value) => value.into_inner(),
             DebugValue::Histogram(_) => panic!("{key:?}"),
         };
-        (format!("{}{{{}}}", key.key().name(), labels.join(",")), value)
+        (
+            format!("{}{{{}}}", key.key().name(), labels.join(",")),
+            value,
+        )
     })
     .collect()
 }
@@ -29,11 +35,23 @@ async fn the_facade_receives_metrics_and_the_departure_of_a_member() {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
     recorder.install().unwrap();
-    let first = Node::builder("first").listen("127.0.0.1:0").start().await.unwrap();
-    let second =
-        Node::builder("second").listen("127.0.0.1:0").seeds([first.me().addr.to_string()]).start().await.unwrap();
+    let first = Node::builder("first")
+        .listen("127.0.0.1:0")
+        .start()
+        .await
+        .unwrap();
+    let second = Node::builder("second")
+        .listen("127.0.0.1:0")
+        .seeds([first.me().addr.to_string()])
+        .start()
+        .await
+        .unwrap();
     second.ready().await.unwrap();
-    second.presence().sadd("lobby", ["ann", "bob"]).await.unwrap();
+    second
+        .presence()
+        .sadd("lobby", ["ann", "bob"])
+        .await
+        .unwrap();
     let until = async |condition: &dyn Fn(&BTreeMap<String, f64>) -> bool| {
         let mut now = current_metrics(&snapshotter);
         while !condition(&now) {
@@ -44,12 +62,21 @@ async fn the_facade_receives_metrics_and_the_departure_of_a_member() {
     let wait = async {
         until(&|now| {
             now.get("headcount_rows{node=first}") == Some(&2.0)
-                && now.get(&format!("headcount_build_info{{node=first,version={}}}", headcount::VERSION)) == Some(&1.0)
+                && now.get(&format!(
+                    "headcount_build_info{{node=first,version={}}}",
+                    headcount::VERSION
+                )) == Some(&1.0)
                 && now.get("headcount_member_up{node=first,member=second}") == Some(&1.0)
         })
         .await;
         second.leave().await;
-        until(&|now| now.get("headcount_member_up{node=first,member=second}").is_some_and(|up| up.is_nan())).await;
+        until(&|now| {
+            now.get("headcount_member_up{node=first,member=second}")
+                .is_some_and(|up| up.is_nan())
+        })
+        .await;
     };
-    tokio::time::timeout(Duration::from_secs(30), wait).await.expect("the facade receives both in time");
+    tokio::time::timeout(Duration::from_secs(30), wait)
+        .await
+        .expect("the facade receives both in time");
 }

@@ -1,6 +1,8 @@
-//! Holds the list "Layout" in a crate's `lib.rs` to its word: a part uses only parts that stand before it there.
+//! Holds the list "Layout" in a crate's `lib.rs` to its word: a part uses only parts that stand
+//! before it there.
 //!
-//! A part is a folder or a file below `src/`. Tests may use what they like, and a re-export is no use.
+//! A part is a folder or a file below `src/`. Tests may use what they like, and a re-export is no
+//! use.
 
 #![allow(clippy::unwrap_used)] // all of this is a test
 
@@ -14,18 +16,28 @@ fn sources(path: &Path) -> Vec<(PathBuf, String)> {
         return Vec::new();
     }
     if path.is_dir() {
-        return fs::read_dir(path).unwrap().flat_map(|entry| sources(&entry.unwrap().path())).collect();
+        return fs::read_dir(path)
+            .unwrap()
+            .flat_map(|entry| sources(&entry.unwrap().path()))
+            .collect();
     }
     let text = fs::read_to_string(path).unwrap();
     let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
-    vec![(path.to_owned(), code.lines().flat_map(|line| [line.split("//").next().unwrap(), "\n"]).collect())]
+    vec![(
+        path.to_owned(),
+        code.lines()
+            .flat_map(|line| [line.split("//").next().unwrap(), "\n"])
+            .collect(),
+    )]
 }
 
 fn words(code: &str) -> impl Iterator<Item = &str> {
-    code.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
+    code.split(|c: char| !c.is_alphanumeric() && c != '_')
+        .filter(|word| !word.is_empty())
 }
 
-/// Expands the path at the start of `text`, which may contain braces as in a `use`, into full paths.
+/// Expands the path at the start of `text`, which may contain braces as in a `use`, into full
+/// paths.
 fn expand<'a>(text: &mut &'a str, mut path: Vec<&'a str>) -> Vec<Vec<&'a str>> {
     loop {
         *text = text.trim_start();
@@ -41,7 +53,10 @@ fn expand<'a>(text: &mut &'a str, mut path: Vec<&'a str>) -> Vec<Vec<&'a str>> {
                 }
             }
         }
-        let (name, rest) = text.split_at(text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap());
+        let (name, rest) = text.split_at(
+            text.find(|c: char| !c.is_alphanumeric() && c != '_')
+                .unwrap(),
+        );
         if name.is_empty() {
             return Vec::new();
         }
@@ -53,10 +68,17 @@ fn expand<'a>(text: &mut &'a str, mut path: Vec<&'a str>) -> Vec<Vec<&'a str>> {
     }
 }
 
-/// The paths that a source names with `crate::` or `super::`, each relative to the root of the crate.
+/// The paths that a source names with `crate::` or `super::`, each relative to the root of the
+/// crate.
 fn named<'a>(file: &'a Path, code: &'a str) -> Vec<Vec<&'a str>> {
-    let module = file.iter().map(|name| name.to_str().unwrap().trim_end_matches(".rs")).filter(|name| *name != "mod");
-    let starts = code.match_indices("crate::").chain(code.match_indices("super::")).map(|(start, _)| start);
+    let module = file
+        .iter()
+        .map(|name| name.to_str().unwrap().trim_end_matches(".rs"))
+        .filter(|name| *name != "mod");
+    let starts = code
+        .match_indices("crate::")
+        .chain(code.match_indices("super::"))
+        .map(|(start, _)| start);
     let starts = starts.filter(|start| !code[..*start].ends_with("::"));
     let resolve = |path: Vec<&'a str>| {
         let mut resolved: Vec<&str> = module.clone().collect();
@@ -69,40 +91,59 @@ fn named<'a>(file: &'a Path, code: &'a str) -> Vec<Vec<&'a str>> {
         }
         resolved
     };
-    starts.flat_map(|start| expand(&mut &code[start..], Vec::new())).map(resolve).collect()
+    starts
+        .flat_map(|start| expand(&mut &code[start..], Vec::new()))
+        .map(resolve)
+        .collect()
 }
 
 fn src(folder: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join(folder).join("src")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .unwrap()
+        .join(folder)
+        .join("src")
 }
 
 /// The arrows that point against a layout.
 fn upwards(src: &Path, layout: &str) -> Vec<String> {
-    let list = layout.lines().filter(|line| line.starts_with("//! - ") || line.starts_with("//!   "));
+    let list = layout
+        .lines()
+        .filter(|line| line.starts_with("//! - ") || line.starts_with("//!   "));
     let names = list.flat_map(|line| line.split('`').skip(1).step_by(2));
-    let parts: Vec<PathBuf> = names.map(|name| src.join(name).with_extension("")).collect();
+    let parts: Vec<PathBuf> = names
+        .map(|name| src.join(name).with_extension(""))
+        .collect();
     let place_of = |file: &Path| {
-        let place = file.with_extension("").ancestors().find_map(|path| parts.iter().position(|part| part == path));
+        let place = file
+            .with_extension("")
+            .ancestors()
+            .find_map(|path| parts.iter().position(|part| part == path));
         place.unwrap_or_else(|| panic!("{} is missing in the layout of lib.rs", file.display()))
     };
     let mut sources = sources(src);
     sources.retain(|(file, _)| *file != src.join("lib.rs") && !file.starts_with(src.join("bin")));
     let mut types = BTreeMap::new();
     for (file, code) in &sources {
-        let definitions =
-            ["pub struct ", "pub enum ", "pub trait "].into_iter().flat_map(|head| code.split(head).skip(1));
+        let definitions = ["pub struct ", "pub enum ", "pub trait "]
+            .into_iter()
+            .flat_map(|head| code.split(head).skip(1));
         for name in definitions.filter_map(|definition| words(definition).next()) {
             types.entry(name).or_insert_with(|| place_of(file));
         }
     }
     let home_of = |path: &[&str]| match *path.first()? {
-        module if module.starts_with(char::is_lowercase) => Some(place_of(&src.join(path.join("/")))),
+        module if module.starts_with(char::is_lowercase) => {
+            Some(place_of(&src.join(path.join("/"))))
+        }
         name => types.get(name).copied(),
     };
     let mut arrows = Vec::new();
     for (file, code) in &sources {
         let relative = file.strip_prefix(src).unwrap();
-        let later = named(relative, code).into_iter().filter(|path| home_of(path) > Some(place_of(file)));
+        let later = named(relative, code)
+            .into_iter()
+            .filter(|path| home_of(path) > Some(place_of(file)));
         arrows.extend(later.map(|path| format!("{} uses {}", relative.display(), path.join("::"))));
     }
     arrows
@@ -112,7 +153,11 @@ fn upwards(src: &Path, layout: &str) -> Vec<String> {
 fn parts_use_only_what_stands_before_them() {
     for src in ["cluster", "presence-actor", "runtime"].map(src) {
         let arrows = upwards(&src, &fs::read_to_string(src.join("lib.rs")).unwrap());
-        assert!(arrows.is_empty(), "against the layout of lib.rs in {}: {arrows:#?}", src.display());
+        assert!(
+            arrows.is_empty(),
+            "against the layout of lib.rs in {}: {arrows:#?}",
+            src.display()
+        );
     }
 }
 
@@ -120,15 +165,30 @@ fn parts_use_only_what_stands_before_them() {
 fn an_arrow_through_the_root_of_the_crate_is_seen() {
     let layout = format!("//! - `metrics/table`\n{}", include_str!("../src/lib.rs"));
     let file = Path::new("metrics").join("table.rs");
-    assert_eq!(upwards(&src("runtime"), &layout), [format!("{} uses NodeStats", file.display())]);
+    assert_eq!(
+        upwards(&src("runtime"), &layout),
+        [format!("{} uses NodeStats", file.display())]
+    );
 }
 
 #[test]
 fn nested_and_relative_imports_are_resolved() {
-    let code =
-        "use crate::{Node, game::{rooms::Rooms as R, lease,}};\nuse super::super::rpc::*;\nsuper::actors::f();\n";
-    let paths: Vec<String> = named(Path::new("game/lock.rs"), code).iter().map(|path| path.join("::")).collect();
-    assert_eq!(paths, ["Node", "game::rooms::Rooms", "game::lease", "rpc", "game::actors::f"]);
+    let code = "use crate::{Node, game::{rooms::Rooms as R, lease,}};\nuse \
+                super::super::rpc::*;\nsuper::actors::f();\n";
+    let paths: Vec<String> = named(Path::new("game/lock.rs"), code)
+        .iter()
+        .map(|path| path.join("::"))
+        .collect();
+    assert_eq!(
+        paths,
+        [
+            "Node",
+            "game::rooms::Rooms",
+            "game::lease",
+            "rpc",
+            "game::actors::f"
+        ]
+    );
 }
 
 #[test]

@@ -1,12 +1,14 @@
 //! Seeded randomness for code that gets its entropy from the operating system.
 //!
-//! Hash map keys and chitchat's generators come from `getrandom`, where no seed can be injected. This crate therefore
-//! defines that symbol itself: the dynamic loader prefers a program's own definition to the C library's, so every
-//! caller reaches ours. A seeded thread gets numbers derived from its seed, and other threads use the system call.
-//! Invariant: each thread has one random stream. A run therefore has its own thread, seeds it before any map or
-//! generator exists there, and never moves to another thread.
+//! Hash map keys and chitchat's generators come from `getrandom`, where no seed can be injected.
+//! This crate therefore defines that symbol itself: the dynamic loader prefers a program's own
+//! definition to the C library's, so every caller reaches ours. A seeded thread gets numbers
+//! derived from its seed, and other threads use the system call. Invariant: each thread has one
+//! random stream. A run therefore has its own thread, seeds it before any map or generator exists
+//! there, and never moves to another thread.
 //!
-//! This is the only file in this crate that uses `unsafe`, which overriding a C library symbol requires.
+//! This is the only file in this crate that uses `unsafe`, which overriding a C library symbol
+//! requires.
 
 #![allow(unsafe_code)]
 
@@ -17,12 +19,13 @@ use std::cell::Cell;
 pub use self::seed_thread as arm;
 
 thread_local! {
-    /// The state of this thread's random stream. It has no initializer or destructor to run, so it can be read at any
-    /// time.
+    /// The state of this thread's random stream. It has no initializer or destructor to run, so it
+    /// can be read at any time.
     static STREAM: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Derives a number from a seed and a purpose. The result is deterministic, and differs for each purpose.
+/// Derives a number from a seed and a purpose. The result is deterministic, and differs for each
+/// purpose.
 pub fn derive(seed: u64, purpose: u64) -> u64 {
     scramble(seed ^ scramble(purpose.wrapping_add(0x9e37_79b9_7f4a_7c15)))
 }
@@ -30,13 +33,18 @@ pub fn derive(seed: u64, purpose: u64) -> u64 {
 /// Derives all further randomness on this thread from `seed`.
 ///
 /// # Panics
-/// If `getrandom` does not resolve to the definition in this crate, because runs would then not be reproducible.
+/// If `getrandom` does not resolve to the definition in this crate, because runs would then not be
+/// reproducible.
 pub fn seed_thread(seed: u64) {
-    assert!(is_interposed(), "`getrandom` is not overridden: simulations need Linux and a dynamic loader");
+    assert!(
+        is_interposed(),
+        "`getrandom` is not overridden: simulations need Linux and a dynamic loader"
+    );
     STREAM.set(Some(seed));
 }
 
-/// Returns the next 64 bits of a seeded thread (`SplitMix64`), or `None` if the thread is not seeded.
+/// Returns the next 64 bits of a seeded thread (`SplitMix64`), or `None` if the thread is not
+/// seeded.
 fn next() -> Option<u64> {
     let state = STREAM.get()?.wrapping_add(0x9e37_79b9_7f4a_7c15);
     STREAM.set(Some(state));
@@ -56,18 +64,21 @@ mod symbol {
     /// Replaces the C library's function of the same name, and has the same contract.
     ///
     /// # Safety
-    /// `buffer` must be valid for writes of `length` bytes. It is not accessed if `length` is 0, which is how callers
-    /// probe for the function.
+    /// `buffer` must be valid for writes of `length` bytes. It is not accessed if `length` is 0,
+    /// which is how callers probe for the function.
     #[unsafe(no_mangle)]
     unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> isize {
         let mut written = 0;
         while written < length {
             let Some(bits) = super::next() else {
                 // SAFETY: the system call has the same requirements, which the caller has met.
-                return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize };
+                return unsafe {
+                    libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize
+                };
             };
             let count = (length - written).min(size_of::<u64>());
-            // SAFETY: `written + count <= length`, and the caller guarantees `length` writable bytes.
+            // SAFETY: `written + count <= length`, and the caller guarantees `length` writable
+            // bytes.
             unsafe {
                 let target = buffer.cast::<u8>().add(written);
                 std::ptr::copy_nonoverlapping(bits.to_le_bytes().as_ptr(), target, count);
@@ -109,7 +120,11 @@ mod tests {
                 seed_thread(seed);
             }
             // A thread's second map has different keys, which are derived from those of the first.
-            [RandomState::new().hash_one(1), RandomState::new().hash_one(1), next().unwrap_or_default()]
+            [
+                RandomState::new().hash_one(1),
+                RandomState::new().hash_one(1),
+                next().unwrap_or_default(),
+            ]
         });
         thread.join().unwrap()
     }

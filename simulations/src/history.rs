@@ -1,7 +1,9 @@
-//! The history of a run: its requests, replies, received messages and node samples. It is the checkers' only input.
+//! The history of a run: its requests, replies, received messages and node samples. It is the
+//! checkers' only input.
 //!
-//! A history is plain data, so a test can give a checker a faulty one. Times are milliseconds of virtual time since the
-//! start. Clients and nodes are identified by their numbers in the plan, and processes by their unique [`Origin`].
+//! A history is plain data, so a test can give a checker a faulty one. Times are milliseconds of
+//! virtual time since the start. Clients and nodes are identified by their numbers in the plan, and
+//! processes by their unique [`Origin`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -17,8 +19,9 @@ use crate::stage::Traffic;
 // Names used by releases up to 0.1.2.
 #[doc(hidden)]
 pub use self::{
-    FINAL_SAMPLE_LEAD_MS as BEFORE_THE_END_MS, KeyContents as Shown, NodeSample as Seen, ProcessEnd as End,
-    ReadyRecord as Readied, ReceivedEvent as Heard, RequestRecord as Asked, WatchedCopy as Copied,
+    FINAL_SAMPLE_LEAD_MS as BEFORE_THE_END_MS, KeyContents as Shown, NodeSample as Seen,
+    ProcessEnd as End, ReadyRecord as Readied, ReceivedEvent as Heard, RequestRecord as Asked,
+    WatchedCopy as Copied,
 };
 
 /// A version vector: the highest sequence number that a node has applied from each origin.
@@ -70,11 +73,13 @@ pub struct RequestRecord {
     pub ask: ClientRequest,
     /// When the request was made.
     pub at: u64,
-    /// When the node began to execute it, which is later than `at` if the node was paused. `None` if it never did.
+    /// When the node began to execute it, which is later than `at` if the node was paused. `None`
+    /// if it never did.
     pub begun: Option<u64>,
     /// The node's version vector immediately before execution, including forgotten origins.
     pub saw: Vector,
-    /// Whether the node was loading a snapshot. If so, readers may see entries that `saw` does not cover yet.
+    /// Whether the node was loading a snapshot. If so, readers may see entries that `saw` does not
+    /// cover yet.
     pub loading: bool,
     /// Whether the node reported that it was ready.
     pub ready: bool,
@@ -82,12 +87,14 @@ pub struct RequestRecord {
     pub memory_bytes: usize,
     /// How many nodes, including this one, must have the write before the reply.
     pub holders: usize,
-    /// The first and last sequence numbers of the operations that the node wrote immediately for the request, if any.
+    /// The first and last sequence numbers of the operations that the node wrote immediately for
+    /// the request, if any.
     pub wrote: Option<(u64, u64)>,
-    /// How many running nodes, including this one, had those operations at the time of the reply. Set only for
-    /// acknowledged writes.
+    /// How many running nodes, including this one, had those operations at the time of the reply.
+    /// Set only for acknowledged writes.
     pub had_by: Option<usize>,
-    /// The time of the reply and its result. `None` if the request was cancelled or the process died first.
+    /// The time of the reply and its result. `None` if the request was cancelled or the process
+    /// died first.
     pub answer: Option<(u64, Result<Reply, Error>)>,
     /// When the client cancelled the request, if it did.
     pub given_up: Option<u64>,
@@ -117,12 +124,14 @@ impl RequestRecord {
 
     /// Whether the node had applied the writes of `other` when it executed this request.
     pub fn has_seen(&self, other: &Self) -> bool {
-        let (Some(author), Some((_, last))) = (other.process, other.wrote) else { return false };
+        let (Some(author), Some((_, last))) = (other.process, other.wrote) else {
+            return false;
+        };
         self.saw.get(&author).is_some_and(|known| *known >= last)
     }
 
-    /// When the request took effect, assuming that it takes no time. A paused process executes it later than it was
-    /// made.
+    /// When the request took effect, assuming that it takes no time. A paused process executes it
+    /// later than it was made.
     pub fn done_at(&self) -> u64 {
         self.begun.unwrap_or(self.at)
     }
@@ -216,13 +225,15 @@ pub struct Sample {
     pub nodes: Vec<Option<NodeSample>>,
     /// The total traffic between nodes so far.
     pub carried: Traffic,
-    /// How many snapshot transfers faults have interrupted so far. The plan does not determine when that happens.
+    /// How many snapshot transfers faults have interrupted so far. The plan does not determine when
+    /// that happens.
     pub broken_snapshots: u64,
 }
 
 /// The sampled state of one node.
 #[derive(Debug, Clone, PartialEq)]
-// The flags are independent: a ready node can also be paused, load a snapshot and retain dead origins.
+// The flags are independent: a ready node can also be paused, load a snapshot and retain dead
+// origins.
 #[allow(clippy::struct_excessive_bools)]
 pub struct NodeSample {
     /// Its origin.
@@ -259,8 +270,9 @@ pub struct NodeSample {
     pub dropped_for: BTreeMap<Origin, u64>,
     /// How many messages it has dropped from each publisher. Publishers with none are omitted.
     pub dropped_of: BTreeMap<Origin, u64>,
-    /// The visible contents of the keys to which the plan's clients add ephemeral entries. The last sample, and the one
-    /// taken [`FINAL_SAMPLE_LEAD_MS`] earlier, cover every key that the clients use.
+    /// The visible contents of the keys to which the plan's clients add ephemeral entries. The last
+    /// sample, and the one taken [`FINAL_SAMPLE_LEAD_MS`] earlier, cover every key that the clients
+    /// use.
     pub keys: Keys,
     /// The topics that have a subscriber on any node, as far as this node knows.
     pub topics: Vec<Bytes>,

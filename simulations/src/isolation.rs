@@ -1,8 +1,8 @@
 //! Runs each simulation on a dedicated thread.
 //!
-//! All randomness on a thread derives from the first seed that it is given (see [`entropy`]), so each run needs a fresh
-//! thread. A panic is returned as a message, so that a failed assertion in a node's core is reported as a finding and
-//! does not end the program.
+//! All randomness on a thread derives from the first seed that it is given (see [`entropy`]), so
+//! each run needs a fresh thread. A panic is returned as a message, so that a failed assertion in a
+//! node's core is reported as a finding and does not end the program.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -28,26 +28,38 @@ thread_local! {
 ///
 /// # Errors
 /// The panic's message and location, or the reason why the thread could not be started.
-pub fn run_isolated<T: Send + 'static>(seed: u64, work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+pub fn run_isolated<T: Send + 'static>(
+    seed: u64,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, String> {
     install_panic_hook();
     let work = move || {
         entropy::seed_thread(seed);
         catch_unwind(AssertUnwindSafe(work))
             .map_err(|panic| LAST_PANIC.take().unwrap_or_else(|| panic_message(&*panic)))
     };
-    let thread = thread::Builder::new().name(THREAD_NAME.to_owned()).stack_size(STACK_BYTES).spawn(work);
+    let thread = thread::Builder::new()
+        .name(THREAD_NAME.to_owned())
+        .stack_size(STACK_BYTES)
+        .spawn(work);
     let thread = thread.map_err(|error| format!("cannot start the simulation thread: {error}"))?;
-    thread.join().unwrap_or_else(|panic| Err(panic_message(&*panic)))
+    thread
+        .join()
+        .unwrap_or_else(|panic| Err(panic_message(&*panic)))
 }
 
-/// Installs a panic hook that captures the panics of simulation threads. Other threads' panics are printed as usual.
+/// Installs a panic hook that captures the panics of simulation threads. Other threads' panics are
+/// printed as usual.
 fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             if thread::current().name() == Some(THREAD_NAME) {
-                let location = info.location().map(|at| format!(" ({}:{})", at.file(), at.line())).unwrap_or_default();
+                let location = info
+                    .location()
+                    .map(|at| format!(" ({}:{})", at.file(), at.line()))
+                    .unwrap_or_default();
                 LAST_PANIC.set(Some(format!("{}{location}", panic_message(info.payload()))));
             } else {
                 previous_hook(info);
@@ -58,7 +70,8 @@ fn install_panic_hook() {
 
 fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "a panic without a message".to_owned())
+    text.or_else(|| panic.downcast_ref::<String>().cloned())
+        .unwrap_or_else(|| "a panic without a message".to_owned())
 }
 
 #[cfg(test)]
@@ -77,6 +90,9 @@ mod tests {
     #[test]
     fn a_panic_is_returned_as_a_message_with_its_location() {
         let message = run_isolated(1, || assert_eq!(1 + 1, 3, "arithmetic")).unwrap_err();
-        assert!(message.contains("arithmetic") && message.contains("isolation.rs"), "{message}");
+        assert!(
+            message.contains("arithmetic") && message.contains("isolation.rs"),
+            "{message}"
+        );
     }
 }

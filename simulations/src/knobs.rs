@@ -1,7 +1,8 @@
 //! Chooses the internal limits that a plan's nodes run with.
 //!
-//! The choice follows from the plan's seed and scenario name, so a saved plan needs no field for it. Each knob has its
-//! own random stream: adding one changes neither the others nor the plan's steps.
+//! The choice follows from the plan's seed and scenario name, so a saved plan needs no field for
+//! it. Each knob has its own random stream: adding one changes neither the others nor the plan's
+//! steps.
 
 use headcount_cluster::knobs::Knob;
 use xxhash_rust::xxh3::xxh3_64;
@@ -12,7 +13,8 @@ use crate::scenarios;
 
 /// Each knob, with its least and greatest value. Every guarantee must hold throughout these ranges.
 const RANGES: [(Knob, u64, u64); 31] = [
-    // Longer than the generated partitions, because the guarantees exclude partitions that outlast it.
+    // Longer than the generated partitions, because the guarantees exclude partitions that outlast
+    // it.
     (Knob::AbsenceSeconds, 240, 480),
     (Knob::BulkQueueBytes, 64, 4_096),
     (Knob::CallDependencies, 1, 2),
@@ -61,25 +63,40 @@ pub(crate) fn of(plan: &Plan) -> Vec<(Knob, usize)> {
     for (knob, least, most) in RANGES {
         let mut dice = stream(&format!("{knob:?}"));
         if dice.percent(share) {
-            // In the end all nodes call one home node at once, and none of those calls may be refused.
-            let floor = if knob == Knob::ParkedCommands { plan.nodes } else { 0 };
+            // In the end all nodes call one home node at once, and none of those calls may be
+            // refused.
+            let floor = if knob == Knob::ParkedCommands {
+                plan.nodes
+            } else {
+                0
+            };
             knobs.push((knob, floor.max(dice.spread(least, most) as usize)));
         }
     }
-    // Evicting tombstones suspends guarantees, so it is confined to one scenario. The comparison must then repair the
-    // differences before the run ends.
+    // Evicting tombstones suspends guarantees, so it is confined to one scenario. The comparison
+    // must then repair the differences before the run ends.
     let mut dice = stream("tombstones");
     if scenario == scenarios::DELETED_COUNTERS && dice.percent(50) {
-        knobs.retain(|(knob, _)| ![Knob::ComparisonPauseRounds, Knob::ChunkEntries, Knob::FrameBytes].contains(knob));
+        knobs.retain(|(knob, _)| {
+            ![
+                Knob::ComparisonPauseRounds,
+                Knob::ChunkEntries,
+                Knob::FrameBytes,
+            ]
+            .contains(knob)
+        });
         knobs.push((Knob::ComparisonPauseRounds, 10));
         knobs.push((Knob::TombstoneBytes, dice.spread(64, 400) as usize));
     }
     knobs
 }
 
-/// Whether a plan's nodes have so little room for counter tombstones that they evict some that are still needed.
+/// Whether a plan's nodes have so little room for counter tombstones that they evict some that are
+/// still needed.
 pub(crate) fn evicts_tombstones(plan: &Plan) -> bool {
-    of(plan).iter().any(|(knob, _)| *knob == Knob::TombstoneBytes)
+    of(plan)
+        .iter()
+        .any(|(knob, _)| *knob == Knob::TombstoneBytes)
 }
 
 #[cfg(test)]
@@ -96,7 +113,9 @@ mod tests {
     use crate::trial::{Trial, WorldKind};
 
     fn plan(scenario: &str, seed: u64) -> Plan {
-        scenarios::by_name(scenario).unwrap().plan(seed, 3, Duration::from_secs(10))
+        scenarios::by_name(scenario)
+            .unwrap()
+            .plan(seed, 3, Duration::from_secs(10))
     }
 
     #[test]
@@ -110,24 +129,56 @@ mod tests {
     #[test]
     fn a_call_that_an_overloaded_home_node_refuses_may_be_retried() {
         let _knobs = KnobGuard::set(&[(Knob::ParkedCommands, 1)]);
-        let plan = Plan { nodes: 5, steps: Vec::new(), calm_ms: 12_000, ..plan("lock-race", 1) };
-        let history = play(&plan, &mut CoreWorld::new(plan.seed, plan.nodes, &plan.settings));
-        let errors: Vec<Error> = history.asked.into_iter().filter_map(|asked| asked.answer?.1.err()).collect();
+        let plan = Plan {
+            nodes: 5,
+            steps: Vec::new(),
+            calm_ms: 12_000,
+            ..plan("lock-race", 1)
+        };
+        let history = play(
+            &plan,
+            &mut CoreWorld::new(plan.seed, plan.nodes, &plan.settings),
+        );
+        let errors: Vec<Error> = history
+            .asked
+            .into_iter()
+            .filter_map(|asked| asked.answer?.1.err())
+            .collect();
         assert!(errors.len() > 1, "{errors:?}");
-        assert!(errors.iter().all(|error| *error == Error::TryAgain(TryAgain::Overloaded)), "{errors:?}");
+        assert!(
+            errors
+                .iter()
+                .all(|error| *error == Error::TryAgain(TryAgain::Overloaded)),
+            "{errors:?}"
+        );
     }
 
     #[test]
     fn knobs_reach_the_nodes_in_both_worlds() {
         let has_small_parts = |seed: &u64| {
-            of(&plan("storm+knobs", *seed)).iter().any(|(knob, value)| *knob == Knob::PartBytes && *value < 16)
+            of(&plan("storm+knobs", *seed))
+                .iter()
+                .any(|(knob, value)| *knob == Knob::PartBytes && *value < 16)
         };
         let seed = (0..1_000).find(has_small_parts).unwrap();
         for world in [WorldKind::Core, WorldKind::Full] {
             let hash = |scenario| {
-                Trial::of(&Plan { calm_ms: 8_000, ..plan(scenario, seed) }, world).history.unwrap().trace_hash
+                Trial::of(
+                    &Plan {
+                        calm_ms: 8_000,
+                        ..plan(scenario, seed)
+                    },
+                    world,
+                )
+                .history
+                .unwrap()
+                .trace_hash
             };
-            assert_ne!(hash("reply-channel+knobs"), hash("reply-channel"), "{world}");
+            assert_ne!(
+                hash("reply-channel+knobs"),
+                hash("reply-channel"),
+                "{world}"
+            );
         }
     }
 }

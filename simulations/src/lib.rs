@@ -1,9 +1,10 @@
 //! Deterministic simulation testing: production nodes on a simulated network with a virtual clock.
 //!
-//! A [`Simulation`] holds the settings: a seed, the machines and the node configuration. A scenario runs in its
-//! [`World`], where it starts nodes, writes through them, partitions the network, kills and restarts nodes, and waits
-//! for conditions. The same seed always produces the same run, in any process and build, down to each delivered byte.
-//! The [`Trace`] records the run, and shows where two runs differ.
+//! A [`Simulation`] holds the settings: a seed, the machines and the node configuration. A scenario
+//! runs in its [`World`], where it starts nodes, writes through them, partitions the network, kills
+//! and restarts nodes, and waits for conditions. The same seed always produces the same run, in any
+//! process and build, down to each delivered byte. The [`Trace`] records the run, and shows where
+//! two runs differ.
 //!
 //! # Layout
 //! - [`full`]: complete nodes on a simulated network; use this for your own simulations
@@ -16,7 +17,8 @@
 //! - [`checkers`]: the guarantees that every history must satisfy; [`model`]: a reference model of a single Redis
 //!   server
 //! - [`trial`]: runs one plan on a dedicated thread ([`isolation`]) and checks it; [`sometimes`]: events that must occur in
-//!   some runs; [`shrinking`]: minimizes failing plans; [`regressions`]: seeds that once violated a guarantee;
+//!   some runs; [`shrinking`]: minimizes failing plans; [`regressions`]: seeds that once violated a
+//!   guarantee;
 //!   [`report`]: an HTML report of a run
 //! - [`entropy`]: seeded randomness; `knobs`: the internal limits that a seed shrinks
 //!

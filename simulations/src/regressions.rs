@@ -1,8 +1,8 @@
 //! Regression seeds: seeds that once exposed a bug.
 //!
-//! They are listed in `regressions.toml`, each with a one-line reason. A seed produces the same plan only while its
-//! scenario is unchanged. A change to the generator can therefore turn it into an ordinary seed, so each bug also has
-//! its own test next to the fix.
+//! They are listed in `regressions.toml`, each with a one-line reason. A seed produces the same
+//! plan only while its scenario is unchanged. A change to the generator can therefore turn it into
+//! an ordinary seed, so each bug also has its own test next to the fix.
 
 use std::time::Duration;
 
@@ -43,7 +43,8 @@ struct File {
 /// If `regressions.toml`, which is compiled in, is invalid.
 pub fn all() -> Vec<Regression> {
     let file: Result<File, _> = toml::from_str(include_str!("../regressions.toml"));
-    file.expect("regressions.toml is checked by a test").regression
+    file.expect("regressions.toml is checked by a test")
+        .regression
 }
 
 impl Regression {
@@ -52,7 +53,8 @@ impl Regression {
     /// # Panics
     /// If the scenario does not exist.
     pub fn plan(&self) -> Plan {
-        let scenario = scenarios::by_name(&self.scenario).expect("regressions.toml is checked by a test");
+        let scenario =
+            scenarios::by_name(&self.scenario).expect("regressions.toml is checked by a test");
         scenario.plan(self.seed, self.nodes, Duration::from_mins(self.minutes))
     }
 }

@@ -1,18 +1,24 @@
 //! Plan shrinking: minimizes a plan that violates a guarantee, while preserving the violation.
 //!
-//! This is delta debugging (Zeller and Hildebrandt, 2002): it removes half of the steps, then quarters, eighths and
-//! finally single steps. It first tries larger cuts that often succeed: everything after the violation, whole nodes,
-//! whole clients and whole kinds of fault. Last, it resets the settings to their defaults. The caller decides whether a
-//! candidate still fails. The number of candidates is bounded, because each one costs a complete run.
+//! This is delta debugging (Zeller and Hildebrandt, 2002): it removes half of the steps, then
+//! quarters, eighths and finally single steps. It first tries larger cuts that often succeed:
+//! everything after the violation, whole nodes, whole clients and whole kinds of fault. Last, it
+//! resets the settings to their defaults. The caller decides whether a candidate still fails. The
+//! number of candidates is bounded, because each one costs a complete run.
 
 use std::collections::BTreeSet;
 
 use crate::plan::{Event, Fault, FaultKind, Plan, Settings, Step};
 
-/// Shrinks a plan. `still_fails` runs a candidate and returns whether it still fails; it is called at most `tries`
-/// times. Returns the smallest failing plan that was found, which is the original if no smaller one fails.
+/// Shrinks a plan. `still_fails` runs a candidate and returns whether it still fails; it is called
+/// at most `tries` times. Returns the smallest failing plan that was found, which is the original
+/// if no smaller one fails.
 pub fn shrink(plan: &Plan, tries: usize, still_fails: &mut dyn FnMut(&Plan) -> bool) -> Plan {
-    let mut shrinker = Shrinker { best: plan.clone(), tries, still_fails };
+    let mut shrinker = Shrinker {
+        best: plan.clone(),
+        tries,
+        still_fails,
+    };
     loop {
         let before = size(&shrinker.best);
         shrinker.shorten();
@@ -38,7 +44,8 @@ struct Shrinker<'a> {
 }
 
 impl Shrinker<'_> {
-    /// Runs the candidate, and keeps it as the best plan if it still fails. Returns whether it was kept.
+    /// Runs the candidate, and keeps it as the best plan if it still fails. Returns whether it was
+    /// kept.
     fn try_plan(&mut self, candidate: Plan) -> bool {
         if self.tries == 0 || candidate == self.best {
             return false;
@@ -52,7 +59,10 @@ impl Shrinker<'_> {
     }
 
     fn try_steps(&mut self, steps: Vec<Step>) -> bool {
-        let candidate = Plan { steps, ..self.best.clone() };
+        let candidate = Plan {
+            steps,
+            ..self.best.clone()
+        };
         self.try_plan(candidate)
     }
 
@@ -61,8 +71,18 @@ impl Shrinker<'_> {
         let mut part = 2;
         while part <= 32 && self.tries > 0 {
             let storm_ms = self.best.storm_ms - self.best.storm_ms / part;
-            let steps = self.best.steps.iter().filter(|step| step.at_ms < storm_ms).cloned().collect();
-            let shorter = Plan { storm_ms, steps, ..self.best.clone() };
+            let steps = self
+                .best
+                .steps
+                .iter()
+                .filter(|step| step.at_ms < storm_ms)
+                .cloned()
+                .collect();
+            let shorter = Plan {
+                storm_ms,
+                steps,
+                ..self.best.clone()
+            };
             if !self.try_plan(shorter) {
                 part *= 2;
             }
@@ -80,9 +100,12 @@ impl Shrinker<'_> {
 
     /// Removes whole kinds of fault and whole clients.
     fn drop_groups(&mut self) {
-        let kinds: BTreeSet<FaultKind> = self.best.faults().map(|(_, fault)| fault.kind()).collect();
+        let kinds: BTreeSet<FaultKind> =
+            self.best.faults().map(|(_, fault)| fault.kind()).collect();
         for kind in kinds {
-            self.keep_steps(|step| !matches!(&step.event, Event::Fault(fault) if fault.kind() == kind));
+            self.keep_steps(
+                |step| !matches!(&step.event, Event::Fault(fault) if fault.kind() == kind),
+            );
         }
         let clients: BTreeSet<u32> = self.best.steps.iter().filter_map(client_of).collect();
         for client in clients {
@@ -91,7 +114,13 @@ impl Shrinker<'_> {
     }
 
     fn keep_steps(&mut self, keep: impl Fn(&Step) -> bool) {
-        let steps = self.best.steps.iter().filter(|step| keep(step)).cloned().collect();
+        let steps = self
+            .best
+            .steps
+            .iter()
+            .filter(|step| keep(step))
+            .cloned()
+            .collect();
         self.try_steps(steps);
     }
 
@@ -112,8 +141,14 @@ impl Shrinker<'_> {
     }
 
     fn reset_settings(&mut self) {
-        let defaults = Settings { grace_ms: self.best.settings.grace_ms, ..Settings::default() };
-        let candidate = Plan { settings: defaults, ..self.best.clone() };
+        let defaults = Settings {
+            grace_ms: self.best.settings.grace_ms,
+            ..Settings::default()
+        };
+        let candidate = Plan {
+            settings: defaults,
+            ..self.best.clone()
+        };
         self.try_plan(candidate);
     }
 }
@@ -125,20 +160,32 @@ fn client_of(step: &Step) -> Option<u32> {
     }
 }
 
-/// Returns the plan without a node and the steps that involve it. Higher node numbers are decremented.
+/// Returns the plan without a node and the steps that involve it. Higher node numbers are
+/// decremented.
 fn without_node(plan: &Plan, removed: usize) -> Plan {
     let renumber = |node: usize| if node > removed { node - 1 } else { node };
     let mut steps = Vec::new();
     for step in &plan.steps {
         let event = match &step.event {
             Event::Ask { node, .. } if *node == removed => continue,
-            Event::Ask { client, node, ask } => Event::Ask { client: *client, node: renumber(*node), ask: ask.clone() },
+            Event::Ask { client, node, ask } => Event::Ask {
+                client: *client,
+                node: renumber(*node),
+                ask: ask.clone(),
+            },
             Event::Fault(fault) if fault.nodes().contains(&removed) => continue,
             Event::Fault(fault) => Event::Fault(fault.map_nodes(renumber)),
         };
-        steps.push(Step { at_ms: step.at_ms, event });
+        steps.push(Step {
+            at_ms: step.at_ms,
+            event,
+        });
     }
-    Plan { nodes: plan.nodes - 1, steps, ..plan.clone() }
+    Plan {
+        nodes: plan.nodes - 1,
+        steps,
+        ..plan.clone()
+    }
 }
 
 impl Fault {
@@ -166,18 +213,61 @@ impl Fault {
             Self::Leave { node } => Self::Leave { node: map(node) },
             Self::Pause { node } => Self::Pause { node: map(node) },
             Self::Resume { node } => Self::Resume { node: map(node) },
-            Self::Cut { from, to } => Self::Cut { from: map(from), to: map(to) },
-            Self::Mend { from, to } => Self::Mend { from: map(from), to: map(to) },
-            Self::Lose { from, to, percent } => Self::Lose { from: map(from), to: map(to), percent },
-            Self::Repeat { from, to, percent } => Self::Repeat { from: map(from), to: map(to), percent },
-            Self::Delay { from, to, min_ms, max_ms } => Self::Delay { from: map(from), to: map(to), min_ms, max_ms },
-            Self::Clog { from, to, ms } => Self::Clog { from: map(from), to: map(to), ms },
-            Self::Narrow { from, to, bytes_per_second } => {
-                Self::Narrow { from: map(from), to: map(to), bytes_per_second }
-            }
-            Self::Widen { from, to } => Self::Widen { from: map(from), to: map(to) },
-            Self::SetClock { node, ahead_ms } => Self::SetClock { node: map(node), ahead_ms },
-            Self::BreakSnapshot { from, to } => Self::BreakSnapshot { from: map(from), to: map(to) },
+            Self::Cut { from, to } => Self::Cut {
+                from: map(from),
+                to: map(to),
+            },
+            Self::Mend { from, to } => Self::Mend {
+                from: map(from),
+                to: map(to),
+            },
+            Self::Lose { from, to, percent } => Self::Lose {
+                from: map(from),
+                to: map(to),
+                percent,
+            },
+            Self::Repeat { from, to, percent } => Self::Repeat {
+                from: map(from),
+                to: map(to),
+                percent,
+            },
+            Self::Delay {
+                from,
+                to,
+                min_ms,
+                max_ms,
+            } => Self::Delay {
+                from: map(from),
+                to: map(to),
+                min_ms,
+                max_ms,
+            },
+            Self::Clog { from, to, ms } => Self::Clog {
+                from: map(from),
+                to: map(to),
+                ms,
+            },
+            Self::Narrow {
+                from,
+                to,
+                bytes_per_second,
+            } => Self::Narrow {
+                from: map(from),
+                to: map(to),
+                bytes_per_second,
+            },
+            Self::Widen { from, to } => Self::Widen {
+                from: map(from),
+                to: map(to),
+            },
+            Self::SetClock { node, ahead_ms } => Self::SetClock {
+                node: map(node),
+                ahead_ms,
+            },
+            Self::BreakSnapshot { from, to } => Self::BreakSnapshot {
+                from: map(from),
+                to: map(to),
+            },
         }
     }
 }
@@ -195,7 +285,9 @@ mod tests {
 
     #[test]
     fn two_relevant_steps_are_found_among_hundreds() {
-        let plan = scenarios::by_name("rolling-deploy").unwrap().plan(1, 5, Duration::from_mins(5));
+        let plan = scenarios::by_name("rolling-deploy")
+            .unwrap()
+            .plan(1, 5, Duration::from_mins(5));
         let mut runs = 0;
         let mut fails = |candidate: &Plan| {
             runs += 1;
@@ -204,13 +296,20 @@ mod tests {
         };
         let small = shrink(&plan, 500, &mut fails);
         assert_eq!(small.steps.len(), 2, "{:#?}", small.steps);
-        assert!(small.nodes == 1 && small.storm_ms < plan.storm_ms / 2, "{} nodes, {} ms", small.nodes, small.storm_ms);
+        assert!(
+            small.nodes == 1 && small.storm_ms < plan.storm_ms / 2,
+            "{} nodes, {} ms",
+            small.nodes,
+            small.storm_ms
+        );
         assert!(runs < 200, "{runs}");
     }
 
     #[test]
     fn a_minimal_plan_is_unchanged_and_attempts_are_bounded() {
-        let plan = scenarios::by_name("storm").unwrap().plan(1, 4, Duration::from_mins(1));
+        let plan = scenarios::by_name("storm")
+            .unwrap()
+            .plan(1, 4, Duration::from_mins(1));
         let mut runs = 0;
         let same = shrink(&plan, 50, &mut |_| {
             runs += 1;
@@ -221,11 +320,20 @@ mod tests {
 
     #[test]
     fn removing_a_node_renumbers_the_others() {
-        let plan = scenarios::by_name("storm").unwrap().plan(1, 4, Duration::from_mins(2));
+        let plan = scenarios::by_name("storm")
+            .unwrap()
+            .plan(1, 4, Duration::from_mins(2));
         let fewer = without_node(&plan, 0);
         assert_eq!(fewer.nodes, 3);
-        assert!(fewer.faults().all(|(_, fault)| fault.nodes().iter().all(|node| *node < 3)));
-        let kept = plan.faults().filter(|(_, fault)| !fault.nodes().contains(&0)).count();
+        assert!(
+            fewer
+                .faults()
+                .all(|(_, fault)| fault.nodes().iter().all(|node| *node < 3))
+        );
+        let kept = plan
+            .faults()
+            .filter(|(_, fault)| !fault.nodes().contains(&0))
+            .count();
         assert_eq!(fewer.faults().count(), kept);
     }
 }

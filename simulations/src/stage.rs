@@ -1,8 +1,9 @@
-//! The interface that both worlds offer for running a plan: time, fault injection and access to nodes.
+//! The interface that both worlds offer for running a plan: time, fault injection and access to
+//! nodes.
 //!
-//! A stage only executes calls and makes no decisions of its own. Nodes are identified by number. A stage is driven by
-//! one thread and is deterministic: the same calls in the same order produce the same history and the same
-//! [`trace_hash`](Stage::trace_hash).
+//! A stage only executes calls and makes no decisions of its own. Nodes are identified by number. A
+//! stage is driven by one thread and is deterministic: the same calls in the same order produce the
+//! same history and the same [`trace_hash`](Stage::trace_hash).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -31,8 +32,8 @@ pub trait Stage {
     /// Injects a fault.
     fn inject(&mut self, fault: &Fault);
 
-    /// Heals all faults except deaths: restores the network, resumes paused processes and corrects clocks. Stopped
-    /// processes are not restarted.
+    /// Heals all faults except deaths: restores the network, resumes paused processes and corrects
+    /// clocks. Stopped processes are not restarted.
     fn heal(&mut self);
 
     /// Returns a node's current state, or `Disconnected` if its process is not running.
@@ -41,12 +42,12 @@ pub trait Stage {
     /// Returns a node's current origin, or `Disconnected` if its process is not running.
     fn origin(&self, node: usize) -> Option<Origin>;
 
-    /// Spawns a job in a node's process. The job does not run while the process is paused, and is dropped if the
-    /// process dies. Returns false if the process is not running.
+    /// Spawns a job in a node's process. The job does not run while the process is paused, and is
+    /// dropped if the process dies. Returns false if the process is not running.
     fn run(&mut self, node: usize, job: LocalBoxFuture<'static, ()>) -> bool;
 
-    /// How often each kind of fault has taken effect so far, for example by crashing a running node, losing a datagram
-    /// or stalling a stream.
+    /// How often each kind of fault has taken effect so far, for example by crashing a running
+    /// node, losing a datagram or stalling a stream.
     fn occurred(&self) -> BTreeMap<FaultKind, u64>;
 
     /// The total traffic between nodes so far.

@@ -1,8 +1,8 @@
 //! Trials: running one plan and checking its history.
 //!
-//! Each trial has its own thread (see [`alone`]). A panic on that thread, whether from an invariant in a core or from a
-//! node's task, is reported like any other violation. Violations are identified by their guarantee, so shrinking can
-//! test whether a smaller plan violates the same one.
+//! Each trial has its own thread (see [`alone`]). A panic on that thread, whether from an invariant
+//! in a core or from a node's task, is reported like any other violation. Violations are identified
+//! by their guarantee, so shrinking can test whether a smaller plan violates the same one.
 
 use std::fmt;
 
@@ -55,7 +55,12 @@ impl Trial {
             Ok((history, verdicts)) => (Some(history), verdicts),
             Err(message) => (None, vec![panic_result(message)]),
         };
-        Self { plan: plan.clone(), world, history, verdicts }
+        Self {
+            plan: plan.clone(),
+            world,
+            history,
+            verdicts,
+        }
     }
 
     /// The results of the guarantees that were violated.
@@ -75,12 +80,17 @@ impl Trial {
 
     /// The internal limits that were shrunk, as `name=value`.
     pub fn knobs(&self) -> Vec<String> {
-        knobs::of(&self.plan).iter().map(|(knob, value)| format!("{knob:?}={value}")).collect()
+        knobs::of(&self.plan)
+            .iter()
+            .map(|(knob, value)| format!("{knob:?}={value}"))
+            .collect()
     }
 
     /// The hash of the trace, or 0 if the run panicked.
     pub fn trace_hash(&self) -> u64 {
-        self.history.as_ref().map_or(0, |history| history.trace_hash)
+        self.history
+            .as_ref()
+            .map_or(0, |history| history.trace_hash)
     }
 }
 
@@ -110,18 +120,29 @@ fn has_disks(plan: &Plan) -> bool {
     plan.seed % 3 == 2 || scenarios::base_name(&plan.scenario) == scenarios::FULL_SHUTDOWN
 }
 
-/// The cluster key for every fourth seed, because guarantees must also hold with encryption. The simulated network
-/// cannot recognize an encrypted snapshot, so plans that interrupt a snapshot run without a key.
+/// The cluster key for every fourth seed, because guarantees must also hold with encryption. The
+/// simulated network cannot recognize an encrypted snapshot, so plans that interrupt a snapshot run
+/// without a key.
 fn cluster_key(plan: &Plan) -> Option<Key> {
-    let breaks_snapshot = plan.faults().any(|(_, fault)| matches!(fault, Fault::BreakSnapshot { .. }));
+    let breaks_snapshot = plan
+        .faults()
+        .any(|(_, fault)| matches!(fault, Fault::BreakSnapshot { .. }));
     (plan.seed % 4 == 1 && !breaks_snapshot).then(|| CLUSTER_KEY.parse().ok())?
 }
 
 const CLUSTER_KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 
 fn panic_result(message: String) -> Verdict {
-    let broken = vec![Violation { at: 0, words: message }];
-    Verdict { promise: NO_PANIC, words: "no assertion of any node or of the world fails", judged: 1, broken }
+    let broken = vec![Violation {
+        at: 0,
+        words: message,
+    }];
+    Verdict {
+        promise: NO_PANIC,
+        words: "no assertion of any node or of the world fails",
+        judged: 1,
+        broken,
+    }
 }
 
 impl fmt::Display for WorldKind {

@@ -8,13 +8,16 @@ use crate::link::handshake::{DialerInfo, GoneNotice, Hello, HelloReply, Refusal,
 use crate::member::{Member, MemberState};
 
 impl Core {
-    /// Answers a hello. If a link request is accepted, the shell calls [`handle_accepted`](Self::handle_accepted) after
-    /// sending the answer.
+    /// Answers a hello. If a link request is accepted, the shell calls
+    /// [`handle_accepted`](Self::handle_accepted) after sending the answer.
     pub fn handle_hello(&mut self, hello: &Hello, version: u16) -> HelloReply {
         let me = self.me.clone();
-        let notice = hello.notice.filter(|notice| notice.incarnation == me.incarnation);
+        let notice = hello
+            .notice
+            .filter(|notice| notice.incarnation == me.incarnation);
         let decision = match (self.check_dialer(hello), notice) {
-            // Honor a notice from a node of this cluster even if the sender is itself Gone or stale.
+            // Honor a notice from a node of this cluster even if the sender is itself Gone or
+            // stale.
             (
                 Ok(()) | Err(Refusal::Gone | Refusal::StaleIncarnation { .. } | Refusal::Unready),
                 Some(GoneNotice { highest, .. }),
@@ -29,9 +32,15 @@ impl Core {
             (decision, _) => decision,
         };
         match decision {
-            Ok(()) => HelloReply::Accepted { member: me, version },
+            Ok(()) => HelloReply::Accepted {
+                member: me,
+                version,
+            },
             Err(refusal) => {
-                self.record_refusal(&format!("{} at {}", hello.member.node, hello.member.addr), &refusal);
+                self.record_refusal(
+                    &format!("{} at {}", hello.member.node, hello.member.addr),
+                    &refusal,
+                );
                 HelloReply::Refused(refusal)
             }
         }
@@ -45,11 +54,13 @@ impl Core {
         }
     }
 
-    /// Returns another incarnation with the name of `other`, at another address, that is believed to be alive.
+    /// Returns another incarnation with the name of `other`, at another address, that is believed
+    /// to be alive.
     pub(super) fn live_duplicate(&self, other: &Member) -> Option<&Member> {
         let (member, state) = self.membership.member(&other.node)?;
         let is_another = member.incarnation != other.incarnation && member.addr != other.addr;
-        (is_another && state == MemberState::Up && !self.lost_links.contains(&member.origin())).then_some(member)
+        (is_another && state == MemberState::Up && !self.lost_links.contains(&member.origin()))
+            .then_some(member)
     }
 
     fn check_dialer(&self, hello: &Hello) -> Result<(), Refusal> {
@@ -63,8 +74,11 @@ impl Core {
             is_ready: self.phase == Phase::Running && !self.has_just_dialed(dialer),
         };
         match check_hello(&self.me, &self.config, hello, &known) {
-            // A starting process has no claim to its name yet: the dialer may be the live node that holds it.
-            Err(Refusal::NameInUse { .. }) if self.phase == Phase::Starting && dialer.node == self.me.node => {
+            // A starting process has no claim to its name yet: the dialer may be the live node that
+            // holds it.
+            Err(Refusal::NameInUse { .. })
+                if self.phase == Phase::Starting && dialer.node == self.me.node =>
+            {
                 Err(Refusal::Unready)
             }
             decision => decision,

@@ -1,12 +1,13 @@
 //! Cluster time: the median of the linked nodes' wall clocks.
 //!
-//! Deadlines are absolute times, so nodes must agree on the time even if their clocks differ. Nodes read each other's
-//! clocks with pings on their links, and each corrects its own clock to the median. Small differences are ignored,
-//! because a stable clock is more useful than one that is adjusted constantly.
+//! Deadlines are absolute times, so nodes must agree on the time even if their clocks differ. Nodes
+//! read each other's clocks with pings on their links, and each corrects its own clock to the
+//! median. Small differences are ignored, because a stable clock is more useful than one that is
+//! adjusted constantly.
 //!
-//! Invariant: a single wrong clock does not change the time of a node that has compared its clock. If the clocks have
-//! no majority, because they are split evenly or a node has lost all its peers, the time continues unchanged. Nodes of
-//! version 0.1.0 are not pinged, and use their own clocks.
+//! Invariant: a single wrong clock does not change the time of a node that has compared its clock.
+//! If the clocks have no majority, because they are split evenly or a node has lost all its peers,
+//! the time continues unchanged. Nodes of version 0.1.0 are not pinged, and use their own clocks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,14 +43,27 @@ impl ClockSample {
     /// Returns `measured_ms`, or `own_ms` if their difference is within the measurement error.
     fn significant_offset(self, measured_ms: i64, own_ms: i64) -> i64 {
         let error_ms = self.round_trip.as_millis() as u64 / 2 + TOLERANCE_MS;
-        if measured_ms.abs_diff(own_ms) > error_ms { measured_ms } else { own_ms }
+        if measured_ms.abs_diff(own_ms) > error_ms {
+            measured_ms
+        } else {
+            own_ms
+        }
     }
 
-    /// Returns the reading with the shorter round trip, or the newer one if they conflict because a clock was stepped.
+    /// Returns the reading with the shorter round trip, or the newer one if they conflict because a
+    /// clock was stepped.
     fn merge(self, newer: Self) -> Self {
-        let error_ms = (self.round_trip + newer.round_trip).as_millis() as u64 / 2 + TOLERANCE_MS / 2;
+        let error_ms =
+            (self.round_trip + newer.round_trip).as_millis() as u64 / 2 + TOLERANCE_MS / 2;
         let agree = self.ahead_ms.abs_diff(newer.ahead_ms) <= error_ms;
-        if agree && self.round_trip < newer.round_trip { Self { correction: newer.correction, ..self } } else { newer }
+        if agree && self.round_trip < newer.round_trip {
+            Self {
+                correction: newer.correction,
+                ..self
+            }
+        } else {
+            newer
+        }
     }
 }
 
@@ -67,7 +81,12 @@ pub(super) struct ClockSync {
 
 impl ClockSync {
     pub(super) fn new(wall: WallMs, now: Duration) -> Self {
-        Self { correction: Correction::default(), last: (wall, now), comparing_since: None, skewed: BTreeSet::new() }
+        Self {
+            correction: Correction::default(),
+            last: (wall, now),
+            comparing_since: None,
+            skewed: BTreeSet::new(),
+        }
     }
 }
 
@@ -78,11 +97,17 @@ impl Core {
         if self.detect_clock_step(wall) {
             self.sync_clock();
         }
-        link.outbox_mut().push_control(&ping_reply(ping, wall, self.clock_sync.correction, link.version()));
+        link.outbox_mut().push_control(&ping_reply(
+            ping,
+            wall,
+            self.clock_sync.correction,
+            link.version(),
+        ));
         self.outputs.push_back(Output::Send(link.clone()));
     }
 
-    /// Handles a peer's report of its clock and correction. `wall` is this machine's wall clock time.
+    /// Handles a peer's report of its clock and correction. `wall` is this machine's wall clock
+    /// time.
     pub fn handle_pong(
         &mut self,
         now: Duration,
@@ -95,14 +120,25 @@ impl Core {
         if self.detect_clock_step(wall) {
             self.sync_clock();
         }
-        let Some(round_trip) = self.now.checked_sub(Duration::from_micros(ping)) else { return };
-        let Some(active) = self.links.get_mut(&link.peer().node).filter(|active| active.link.number() == link.number())
+        let Some(round_trip) = self.now.checked_sub(Duration::from_micros(ping)) else {
+            return;
+        };
+        let Some(active) = self
+            .links
+            .get_mut(&link.peer().node)
+            .filter(|active| active.link.number() == link.number())
         else {
             return;
         };
         let half_way = wall.0.saturating_sub(round_trip.as_millis() as u64 / 2);
-        let newer = ClockSample { ahead_ms: theirs.0.wrapping_sub(half_way) as i64, round_trip, correction };
-        let previous = active.clock.replace(active.clock.map_or(newer, |sample| sample.merge(newer)));
+        let newer = ClockSample {
+            ahead_ms: theirs.0.wrapping_sub(half_way) as i64,
+            round_trip,
+            correction,
+        };
+        let previous = active
+            .clock
+            .replace(active.clock.map_or(newer, |sample| sample.merge(newer)));
         // Correct immediately, because the peer's data follows its first pong.
         if previous.is_none() {
             self.sync_clock();
@@ -116,16 +152,21 @@ impl Core {
         }
     }
 
-    /// Detects a step of this machine's clock and adjusts all offsets that are relative to it. Returns whether there
-    /// was a step.
+    /// Detects a step of this machine's clock and adjusts all offsets that are relative to it.
+    /// Returns whether there was a step.
     pub(super) fn detect_clock_step(&mut self, wall: WallMs) -> bool {
         let (before, at) = std::mem::replace(&mut self.clock_sync.last, (wall, self.now));
         let expected = before.plus_ms(self.now.saturating_sub(at).as_millis() as u64);
         let step_ms = wall.0.wrapping_sub(expected.0) as i64;
         let is_stepped = step_ms.unsigned_abs() > TOLERANCE_MS;
         if is_stepped {
-            self.clock_sync.correction.by_ms = self.clock_sync.correction.by_ms.saturating_sub(step_ms);
-            for clock in self.links.values_mut().filter_map(|active| active.clock.as_mut()) {
+            self.clock_sync.correction.by_ms =
+                self.clock_sync.correction.by_ms.saturating_sub(step_ms);
+            for clock in self
+                .links
+                .values_mut()
+                .filter_map(|active| active.clock.as_mut())
+            {
                 clock.ahead_ms = clock.ahead_ms.saturating_sub(step_ms);
             }
         }
@@ -134,9 +175,14 @@ impl Core {
 
     /// Corrects this node's clock to the cluster's time.
     pub(super) fn sync_clock(&mut self) {
-        let samples: Vec<ClockSample> = self.links.values().filter_map(|active| active.clock).collect();
+        let samples: Vec<ClockSample> = self
+            .links
+            .values()
+            .filter_map(|active| active.clock)
+            .collect();
         let own = self.clock_sync.correction;
-        let (target_ms, has_majority) = match (samples.is_empty(), self.clock_sync.comparing_since) {
+        let (target_ms, has_majority) = match (samples.is_empty(), self.clock_sync.comparing_since)
+        {
             (true, None) => (0, true),
             (true, Some(_)) => (own.by_ms, false),
             (false, _) => cluster_time(own, &samples),
@@ -144,7 +190,8 @@ impl Core {
         if target_ms.abs_diff(own.by_ms) > TOLERANCE_MS {
             self.clock_sync.correction.by_ms = target_ms;
         }
-        self.outputs.push_back(Output::CorrectClock(self.clock_sync.correction.by_ms));
+        self.outputs
+            .push_back(Output::CorrectClock(self.clock_sync.correction.by_ms));
         if own.status != ClockStatus::Compared {
             if !self.finish_comparison(&samples) {
                 return;
@@ -155,27 +202,40 @@ impl Core {
         self.warn_of_skewed_clocks(has_majority);
     }
 
-    /// Whether enough clocks were read: those of all members that are Up, or of a majority that agrees. Members that
-    /// do not answer are awaited for [`DISCOVERY_ROUNDS`].
+    /// Whether enough clocks were read: those of all members that are Up, or of a majority that
+    /// agrees. Members that do not answer are awaited for [`DISCOVERY_ROUNDS`].
     fn finish_comparison(&mut self, samples: &[ClockSample]) -> bool {
         let is_read = |member: &Member| {
-            self.links.get(&member.node).is_some_and(|active| active.clock.is_some() || !active.supports_pings())
+            self.links
+                .get(&member.node)
+                .is_some_and(|active| active.clock.is_some() || !active.supports_pings())
         };
-        let up = || self.members().filter(|(_, state)| *state == MemberState::Up).map(|(member, _)| member);
+        let up = || {
+            self.members()
+                .filter(|(_, state)| *state == MemberState::Up)
+                .map(|(member, _)| member)
+        };
         let (read, up) = (up().filter(|member| is_read(member)).count(), up().count());
         if read == 0 {
             return false;
         }
         let since = *self.clock_sync.comparing_since.get_or_insert(self.now);
         let by_ms = self.clock_sync.correction.by_ms;
-        let agreeing = clock_offsets(samples).filter(|ahead_ms| ahead_ms.abs_diff(by_ms) <= MAX_SKEW_MS).count();
-        read == up || 2 * agreeing > up + 1 || self.now >= since + self.config.gossip_interval * DISCOVERY_ROUNDS as u32
+        let agreeing = clock_offsets(samples)
+            .filter(|ahead_ms| ahead_ms.abs_diff(by_ms) <= MAX_SKEW_MS)
+            .count();
+        read == up
+            || 2 * agreeing > up + 1
+            || self.now >= since + self.config.gossip_interval * DISCOVERY_ROUNDS as u32
     }
 
     fn warn_of_skewed_clocks(&mut self, has_majority: bool) {
         let peers = self.links.values().filter_map(|active| {
             let sample = active.clock?;
-            Some((active.link.peer(), sample.significant_offset(sample.ahead_ms, 0)))
+            Some((
+                active.link.peer(),
+                sample.significant_offset(sample.ahead_ms, 0),
+            ))
         });
         let all: Vec<_> = std::iter::once((&self.me, 0)).chain(peers).collect();
         let mut skewed = BTreeSet::new();
@@ -184,7 +244,8 @@ impl Core {
             if off_ms.unsigned_abs() > MAX_SKEW_MS {
                 skewed.insert(member.origin());
                 if !self.clock_sync.skewed.contains(&member.origin()) {
-                    self.log.warn_clock_skew(member, off_ms, has_majority.then_some(all.len()));
+                    self.log
+                        .warn_clock_skew(member, off_ms, has_majority.then_some(all.len()));
                 }
             }
         }
@@ -195,25 +256,42 @@ impl Core {
 /// The answer to a ping on a link with this protocol version.
 fn ping_reply(ping: u64, wall: WallMs, correction: Correction, version: u16) -> ControlFrame {
     if version >= PROTOCOL_WITH_CORRECTIONS {
-        return ControlFrame::Pong { ping, wall, correction: Some(correction) };
+        return ControlFrame::Pong {
+            ping,
+            wall,
+            correction: Some(correction),
+        };
     }
     // An older node takes the mean of two clocks, so it must never be sent a wrong time.
     if correction.status != ClockStatus::Compared {
         return ControlFrame::Heartbeat;
     }
-    let by_ms = if correction.by_ms.unsigned_abs() > MAX_SKEW_MS { correction.by_ms } else { 0 };
-    ControlFrame::Pong { ping, wall: WallMs(wall.0.saturating_add_signed(by_ms)), correction: None }
+    let by_ms = if correction.by_ms.unsigned_abs() > MAX_SKEW_MS {
+        correction.by_ms
+    } else {
+        0
+    };
+    ControlFrame::Pong {
+        ping,
+        wall: WallMs(wall.0.saturating_add_signed(by_ms)),
+        correction: None,
+    }
 }
 
 /// Yields each machine's clock offset from this machine's, starting with this machine's own.
 fn clock_offsets(samples: &[ClockSample]) -> impl Iterator<Item = i64> {
-    std::iter::once(0).chain(samples.iter().map(|sample| sample.significant_offset(sample.ahead_ms, 0)))
+    std::iter::once(0).chain(
+        samples
+            .iter()
+            .map(|sample| sample.significant_offset(sample.ahead_ms, 0)),
+    )
 }
 
-/// Returns how far cluster time is ahead of this machine's clock, and whether a majority of the clocks determined it.
+/// Returns how far cluster time is ahead of this machine's clock, and whether a majority of the
+/// clocks determined it.
 ///
-/// If the two middle clocks disagree, the node with the most reliable clock status determines the time. Ties go to the
-/// earliest time, because a clock that is behind expires no key early.
+/// If the two middle clocks disagree, the node with the most reliable clock status determines the
+/// time. Ties go to the earliest time, because a clock that is behind expires no key early.
 fn cluster_time(own: Correction, samples: &[ClockSample]) -> (i64, bool) {
     let mut clocks: Vec<i64> = clock_offsets(samples).collect();
     clocks.sort_unstable();
@@ -221,15 +299,21 @@ fn cluster_time(own: Correction, samples: &[ClockSample]) -> (i64, bool) {
     if low.abs_diff(high) <= MAX_SKEW_MS {
         return (i64::midpoint(low, high), true);
     }
-    let rank = |correction: Option<Correction>| match correction.map(|correction| correction.status) {
+    let rank = |correction: Option<Correction>| match correction.map(|correction| correction.status)
+    {
         Some(ClockStatus::Compared) => 0,
         // An older node relies on its clock from startup.
         Some(ClockStatus::Trusted) | None => 1,
         Some(ClockStatus::Unchecked) => 2,
     };
     let times = samples.iter().map(|sample| {
-        let time_ms = sample.ahead_ms.saturating_add(sample.correction.map_or(0, |correction| correction.by_ms));
-        (rank(sample.correction), sample.significant_offset(time_ms, own.by_ms))
+        let time_ms = sample
+            .ahead_ms
+            .saturating_add(sample.correction.map_or(0, |correction| correction.by_ms));
+        (
+            rank(sample.correction),
+            sample.significant_offset(time_ms, own.by_ms),
+        )
     });
     let (_, time_ms) = times.fold((rank(Some(own)), own.by_ms), Ord::min);
     (time_ms.clamp(low, high), false)
@@ -242,7 +326,11 @@ mod tests {
     const HOUR_MS: i64 = 3_600_000;
 
     fn sample(ahead_ms: i64, round_trip_ms: u64) -> ClockSample {
-        ClockSample { ahead_ms, round_trip: Duration::from_millis(round_trip_ms), correction: None }
+        ClockSample {
+            ahead_ms,
+            round_trip: Duration::from_millis(round_trip_ms),
+            correction: None,
+        }
     }
 
     #[test]
@@ -254,8 +342,13 @@ mod tests {
             (vec![-HOUR_MS, -HOUR_MS], -HOUR_MS),
             (vec![i64::MIN, i64::MAX], 0),
         ] {
-            let samples: Vec<ClockSample> = peers.iter().map(|ahead_ms| sample(*ahead_ms, 1)).collect();
-            assert_eq!(cluster_time(Correction::default(), &samples), (expected, true), "{peers:?}");
+            let samples: Vec<ClockSample> =
+                peers.iter().map(|ahead_ms| sample(*ahead_ms, 1)).collect();
+            assert_eq!(
+                cluster_time(Correction::default(), &samples),
+                (expected, true),
+                "{peers:?}"
+            );
         }
     }
 
@@ -279,8 +372,14 @@ mod tests {
         ] {
             let correction = peer.map(|(by_ms, status)| Correction { by_ms, status });
             let time = cluster_time(
-                Correction { by_ms: 0, status: own },
-                &[ClockSample { correction, ..sample(ahead_ms, 1) }],
+                Correction {
+                    by_ms: 0,
+                    status: own,
+                },
+                &[ClockSample {
+                    correction,
+                    ..sample(ahead_ms, 1)
+                }],
             );
             assert_eq!(time, (expected, false), "{own:?}, {ahead_ms}, {peer:?}");
         }
@@ -288,9 +387,19 @@ mod tests {
 
     #[test]
     fn an_older_peer_is_never_sent_a_wrong_time() {
-        let older =
-            |by_ms, status| ping_reply(1, WallMs(9_000), Correction { by_ms, status }, PROTOCOL_WITH_CORRECTIONS - 1);
-        let pong = |wall| ControlFrame::Pong { ping: 1, wall: WallMs(wall), correction: None };
+        let older = |by_ms, status| {
+            ping_reply(
+                1,
+                WallMs(9_000),
+                Correction { by_ms, status },
+                PROTOCOL_WITH_CORRECTIONS - 1,
+            )
+        };
+        let pong = |wall| ControlFrame::Pong {
+            ping: 1,
+            wall: WallMs(wall),
+            correction: None,
+        };
         assert_eq!(older(0, ClockStatus::Unchecked), ControlFrame::Heartbeat);
         assert_eq!(older(-1_000, ClockStatus::Compared), pong(9_000));
         assert_eq!(older(-1_001, ClockStatus::Compared), pong(7_999));
@@ -298,8 +407,17 @@ mod tests {
 
     #[test]
     fn a_pong_with_a_correction_round_trips() {
-        for status in [ClockStatus::Unchecked, ClockStatus::Trusted, ClockStatus::Compared] {
-            let pong = ping_reply(1, WallMs(2), Correction { by_ms: -3, status }, PROTOCOL_WITH_CORRECTIONS);
+        for status in [
+            ClockStatus::Unchecked,
+            ClockStatus::Trusted,
+            ClockStatus::Compared,
+        ] {
+            let pong = ping_reply(
+                1,
+                WallMs(2),
+                Correction { by_ms: -3, status },
+                PROTOCOL_WITH_CORRECTIONS,
+            );
             let mut payload = pong.payload().to_vec();
             assert_eq!(ControlFrame::parse(&payload), Ok(pong));
             assert!(ControlFrame::parse(&payload[..payload.len() - 1]).is_err());

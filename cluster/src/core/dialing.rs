@@ -1,9 +1,9 @@
 //! Outbound connections, and the redial loops that keep a link to each member.
 //!
-//! In each pair, the node with the smaller name dials. It retries with backoff until the member is Gone. If no link
-//! results, because it does not know the other node or cannot reach it, the other node dials too. Neither dials while a
-//! link exists. A *dial* is one connection attempt with its handshake. It probes a seed, establishes a link, or
-//! notifies an incarnation that it is Gone.
+//! In each pair, the node with the smaller name dials. It retries with backoff until the member is
+//! Gone. If no link results, because it does not know the other node or cannot reach it, the other
+//! node dials too. Neither dials while a link exists. A *dial* is one connection attempt with its
+//! handshake. It probes a seed, establishes a link, or notifies an incarnation that it is Gone.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -19,7 +19,8 @@ use crate::link::handshake::{GoneNotice, Hello, Intent, Refusal};
 use crate::member::Member;
 use crate::timing::{HEALTHY_LINK_AGE, NOTICE_INTERVAL};
 
-/// How long a member may be Up without a link before a warning is logged. It exceeds the default detection time.
+/// How long a member may be Up without a link before a warning is logged. It exceeds the default
+/// detection time.
 const UNLINKED_WARNING_DELAY: Duration = Duration::from_secs(6);
 
 /// How long a node waits for the other node to dial before it dials too.
@@ -98,18 +99,45 @@ impl Core {
             DialPurpose::Notice(_) => Intent::GoneNotice,
         };
         let (cluster, shared_settings) = (self.config.cluster.clone(), self.config.alike.clone());
-        let hello = Hello { cluster, shared_settings, member: self.me.clone(), intent, expected, notice };
+        let hello = Hello {
+            cluster,
+            shared_settings,
+            member: self.me.clone(),
+            intent,
+            expected,
+            notice,
+        };
         self.last_dial += 1;
         let number = self.last_dial;
-        self.dials.insert(number, PendingDial { purpose, to, identity: self.me.clone() });
-        self.outputs.push_back(Output::Dial { number, to, hello: Box::new(hello) });
+        self.dials.insert(
+            number,
+            PendingDial {
+                purpose,
+                to,
+                identity: self.me.clone(),
+            },
+        );
+        self.outputs.push_back(Output::Dial {
+            number,
+            to,
+            hello: Box::new(hello),
+        });
     }
 
-    /// Handles the outcome of a dial. Returns the link that the connection now serves, or `None` if the connection must
-    /// be closed.
-    pub fn handle_dial_result(&mut self, now: Duration, number: u64, result: DialResult) -> Option<Link> {
+    /// Handles the outcome of a dial. Returns the link that the connection now serves, or `None` if
+    /// the connection must be closed.
+    pub fn handle_dial_result(
+        &mut self,
+        now: Duration,
+        number: u64,
+        result: DialResult,
+    ) -> Option<Link> {
         self.now = self.now.max(now);
-        let PendingDial { purpose, to, identity } = self.dials.remove(&number)?;
+        let PendingDial {
+            purpose,
+            to,
+            identity,
+        } = self.dials.remove(&number)?;
         match purpose {
             DialPurpose::Probe(seed) if self.wins_name_conflict(to, &result) => {
                 self.log.warn_duplicate_name(to);
@@ -136,21 +164,34 @@ impl Core {
     }
 
     /// Handles the outcome of a dial that requested a link.
-    fn handle_link_dial(&mut self, number: u64, node: &NodeId, identity: &Member, result: DialResult) -> Option<Link> {
-        if self.dialers.get(node).is_none_or(|dialer| dialer.state != DialState::Connecting(number)) {
+    fn handle_link_dial(
+        &mut self,
+        number: u64,
+        node: &NodeId,
+        identity: &Member,
+        result: DialResult,
+    ) -> Option<Link> {
+        if self
+            .dialers
+            .get(node)
+            .is_none_or(|dialer| dialer.state != DialState::Connecting(number))
+        {
             return None;
         }
         let failed = match result {
             DialResult::Accepted(peer, _) if self.me.node > *node && self.has_link_with(&peer) => {
-                // Both nodes dialed simultaneously. Both keep the connection dialed by the smaller name.
+                // Both nodes dialed simultaneously. Both keep the connection dialed by the smaller
+                // name.
                 self.schedule_redial(node);
                 return None;
             }
             DialResult::Accepted(peer, version) if peer.node == *node => {
                 let link = self.register_link(identity, &peer, version);
                 // If the peer has a new incarnation, its dialer has been replaced by now.
-                if let Some(dialer) =
-                    self.dialers.get_mut(node).filter(|dialer| dialer.state == DialState::Connecting(number))
+                if let Some(dialer) = self
+                    .dialers
+                    .get_mut(node)
+                    .filter(|dialer| dialer.state == DialState::Connecting(number))
                 {
                     dialer.failing_since = None;
                     dialer.found_instead = None;
@@ -163,7 +204,9 @@ impl Core {
             }
             DialResult::Accepted(peer, _) => Refusal::NotYou { actual: peer.node }.to_string(),
             DialResult::Refused(refusal) => {
-                if let (Refusal::NotYou { actual }, Some(dialer)) = (&refusal, self.dialers.get_mut(node)) {
+                if let (Refusal::NotYou { actual }, Some(dialer)) =
+                    (&refusal, self.dialers.get_mut(node))
+                {
                     dialer.found_instead = Some(actual.clone());
                 }
                 self.handle_refusal(node, identity, &refusal);
@@ -176,22 +219,29 @@ impl Core {
         None
     }
 
-    /// Whether this node's own dial has just established a link. A dial from the member that arrives now was started
-    /// before the member knew of that link.
+    /// Whether this node's own dial has just established a link. A dial from the member that
+    /// arrives now was started before the member knew of that link.
     pub(super) fn has_just_dialed(&self, member: &Member) -> bool {
         self.links.get(&member.node).is_some_and(|active| {
             let dialer = self.dialers.get(&member.node);
-            let is_mine = dialer.is_some_and(|dialer| dialer.state == DialState::Linked(active.link.number()));
-            is_mine && active.link.peer() == member && self.now < active.established_at + SIMULTANEOUS_DIAL_WINDOW
+            let is_mine = dialer
+                .is_some_and(|dialer| dialer.state == DialState::Linked(active.link.number()));
+            is_mine
+                && active.link.peer() == member
+                && self.now < active.established_at + SIMULTANEOUS_DIAL_WINDOW
         })
     }
 
     pub(super) fn has_link_with(&self, peer: &Member) -> bool {
-        self.links.get(&peer.node).is_some_and(|active| active.link.peer() == peer)
+        self.links
+            .get(&peer.node)
+            .is_some_and(|active| active.link.peer() == peer)
     }
 
     fn record_dial_failure(&mut self, node: &NodeId, error: &str) {
-        let Some(dialer) = self.dialers.get_mut(node) else { return };
+        let Some(dialer) = self.dialers.get_mut(node) else {
+            return;
+        };
         let since = *dialer.failing_since.get_or_insert(dialer.attempted_at);
         let (me, member) = (&self.me.node, &dialer.member);
         debug!(node = %me, peer = %member.node, addr = %member.addr, error, "no link yet");
@@ -209,11 +259,16 @@ impl Core {
         }
     }
 
-    /// Warns if another node answered at the address of a member that has just dialed this node, and is therefore
-    /// alive.
+    /// Warns if another node answered at the address of a member that has just dialed this node,
+    /// and is therefore alive.
     pub(super) fn warn_of_shared_address(&mut self, member: &Member) {
-        let dialer = self.dialers.get_mut(&member.node).filter(|dialer| dialer.member == *member);
-        let Some(actual) = dialer.and_then(|dialer| dialer.found_instead.take()) else { return };
+        let dialer = self
+            .dialers
+            .get_mut(&member.node)
+            .filter(|dialer| dialer.member == *member);
+        let Some(actual) = dialer.and_then(|dialer| dialer.found_instead.take()) else {
+            return;
+        };
         let (peer, refusal) = (&member.node, Refusal::NotYou { actual });
         if self.should_log_refusal(&refusal, format!("{peer} refuses: {refusal}")) {
             warn!(node = %self.me.node, peer = %peer, "{peer} refused this node: {refusal}");
@@ -224,14 +279,24 @@ impl Core {
     fn handle_refusal(&mut self, peer: &dyn fmt::Display, identity: &Member, refusal: &Refusal) {
         match refusal {
             Refusal::Gone => self.request_reincarnation(identity.incarnation, identity.incarnation),
-            Refusal::StaleIncarnation { known } => self.request_reincarnation(*known, identity.incarnation),
+            Refusal::StaleIncarnation { known } => {
+                self.request_reincarnation(*known, identity.incarnation)
+            }
             Refusal::NameInUse { addr, incarnation } => {
-                let by = Member { node: identity.node.clone(), incarnation: *incarnation, addr: *addr };
-                if by.incarnation > identity.incarnation && by.addr != identity.addr && self.me == *identity {
+                let by = Member {
+                    node: identity.node.clone(),
+                    incarnation: *incarnation,
+                    addr: *addr,
+                };
+                if by.incarnation > identity.incarnation
+                    && by.addr != identity.addr
+                    && self.me == *identity
+                {
                     self.handle_superseded(by);
                 }
             }
-            // Usually a successor has taken the port of a node that died. See `warn_of_shared_address` for the rest.
+            // Usually a successor has taken the port of a node that died. See
+            // `warn_of_shared_address` for the rest.
             Refusal::NotYou { .. } => return,
             Refusal::OtherCluster { .. }
             | Refusal::OtherKey
@@ -246,8 +311,8 @@ impl Core {
         }
     }
 
-    /// Whether a sent or received refusal should be logged and has not been yet. Refusals during a graceful leave are
-    /// expected, and are not logged.
+    /// Whether a sent or received refusal should be logged and has not been yet. Refusals during a
+    /// graceful leave are expected, and are not logged.
     pub(super) fn should_log_refusal(&mut self, refusal: &Refusal, key: String) -> bool {
         let is_expected = matches!(refusal, Refusal::Unready | Refusal::Yourself);
         self.phase != Phase::Leaving && !is_expected && self.log.should_log_once(key)
@@ -262,9 +327,18 @@ impl Core {
         }
         let is_new = |member: &&Member| {
             self.should_dial(&member.node)
-                && self.dialers.get(&member.node).is_none_or(|dialer| dialer.member != **member)
+                && self
+                    .dialers
+                    .get(&member.node)
+                    .is_none_or(|dialer| dialer.member != **member)
         };
-        let new: Vec<Member> = self.membership.members().map(|(member, _)| member).filter(is_new).cloned().collect();
+        let new: Vec<Member> = self
+            .membership
+            .members()
+            .map(|(member, _)| member)
+            .filter(is_new)
+            .cloned()
+            .collect();
         for member in new {
             let node = member.node.clone();
             let dialer = Dialer {
@@ -281,15 +355,19 @@ impl Core {
         }
     }
 
-    /// Whether this node dials a member: either it has the smaller name, or its wait for the member's dial timed out.
-    /// If both always dialed, each connection would replace the other and lose the frames sent on it.
+    /// Whether this node dials a member: either it has the smaller name, or its wait for the
+    /// member's dial timed out. If both always dialed, each connection would replace the other and
+    /// lose the frames sent on it.
     fn should_dial(&self, node: &NodeId) -> bool {
-        let has_waited = || self.unlinked_since(node).is_some_and(|since| self.now >= since + REVERSE_DIAL_DELAY);
+        let has_waited = || {
+            self.unlinked_since(node)
+                .is_some_and(|since| self.now >= since + REVERSE_DIAL_DELAY)
+        };
         self.me.node < *node || !self.links.contains_key(node) && has_waited()
     }
 
-    /// Redials immediately when a member comes Up. Gossip recovers within a second after a partition, and links must
-    /// not wait for the longest backoff.
+    /// Redials immediately when a member comes Up. Gossip recovers within a second after a
+    /// partition, and links must not wait for the longest backoff.
     pub(super) fn dial_all_waiting(&mut self) {
         let is_waiting = |dialer: &Dialer| matches!(dialer.state, DialState::Waiting(_));
         let waiting = self.dialers.iter().filter(|(_, dialer)| is_waiting(dialer));
@@ -303,7 +381,10 @@ impl Core {
     }
 
     pub(super) fn dial_if_due(&mut self, node: &NodeId) {
-        if self.dialers.get(node).is_some_and(|dialer| matches!(dialer.state, DialState::Waiting(at) if self.now >= at))
+        if self
+            .dialers
+            .get(node)
+            .is_some_and(|dialer| matches!(dialer.state, DialState::Waiting(at) if self.now >= at))
         {
             self.dial_member(node);
         }
@@ -317,7 +398,9 @@ impl Core {
             self.dialers.remove(node);
             return;
         }
-        let Some(dialer) = self.dialers.get_mut(node) else { return };
+        let Some(dialer) = self.dialers.get_mut(node) else {
+            return;
+        };
         if let Some(active) = self.links.get(node) {
             // The peer has established the link.
             dialer.state = DialState::Linked(active.link.number());
@@ -326,11 +409,18 @@ impl Core {
         dialer.attempted_at = self.now;
         dialer.state = DialState::Connecting(self.last_dial + 1);
         let to = dialer.member.addr;
-        self.start_dial(to, DialPurpose::Link(node.clone()), Some(node.clone()), None);
+        self.start_dial(
+            to,
+            DialPurpose::Link(node.clone()),
+            Some(node.clone()),
+            None,
+        );
     }
 
     fn schedule_redial(&mut self, node: &NodeId) {
-        let Some(dialer) = self.dialers.get_mut(node) else { return };
+        let Some(dialer) = self.dialers.get_mut(node) else {
+            return;
+        };
         if self.now >= dialer.attempted_at + HEALTHY_LINK_AGE {
             dialer.backoff.reset();
         }
@@ -341,7 +431,11 @@ impl Core {
 
     /// Stops dialing a member that is Gone.
     pub(super) fn remove_dialer(&mut self, member: &Member) {
-        if self.dialers.get(&member.node).is_some_and(|dialer| dialer.member == *member) {
+        if self
+            .dialers
+            .get(&member.node)
+            .is_some_and(|dialer| dialer.member == *member)
+        {
             self.dialers.remove(&member.node);
         }
     }
@@ -349,20 +443,29 @@ impl Core {
     /// Schedules a redial if this node's dialer was using the link that ended.
     pub(super) fn redial_after_link_end(&mut self, link: &Link) {
         let node = &link.peer().node;
-        if self.dialers.get(node).is_some_and(|dialer| dialer.state == DialState::Linked(link.number())) {
+        if self
+            .dialers
+            .get(node)
+            .is_some_and(|dialer| dialer.state == DialState::Linked(link.number()))
+        {
             self.schedule_redial(node);
         }
     }
 
     // ---- notices
 
-    /// Notifies a live incarnation that is Gone here, or lower than another, that it must take a new one. Each
-    /// incarnation has at most one notice in progress.
+    /// Notifies a live incarnation that is Gone here, or lower than another, that it must take a
+    /// new one. Each incarnation has at most one notice in progress.
     pub(super) fn send_gone_notice(&mut self, member: Member) {
         let origin = member.origin();
         if self.notices.insert(origin) {
             let notice = GoneNotice::new(&member, self.membership.highest(&member.node));
-            self.start_dial(member.addr, DialPurpose::Notice(origin), Some(member.node), Some(notice));
+            self.start_dial(
+                member.addr,
+                DialPurpose::Notice(origin),
+                Some(member.node),
+                Some(notice),
+            );
         }
     }
 }
@@ -385,10 +488,16 @@ mod tests {
             let mut core = Core::new(Rc::new(config), now, WallMs(1), 1);
             core.start();
             core.handle_gossip_started();
-            let member = Member { node: name("b"), incarnation: Incarnation(1), addr: ([127, 0, 0, 1], 2).into() };
+            let member = Member {
+                node: name("b"),
+                incarnation: Incarnation(1),
+                addr: ([127, 0, 0, 1], 2).into(),
+            };
             core.membership.handle_contact(now, &member);
             core.process_membership_events();
-            let refusal = Refusal::NotYou { actual: name("successor") };
+            let refusal = Refusal::NotYou {
+                actual: name("successor"),
+            };
             core.handle_dial_result(now, core.last_dial, DialResult::Refused(refusal.clone()));
             if is_alive {
                 core.handle_accepted(now, &core.me.clone(), &member, PROTOCOL_MAX);

@@ -1,8 +1,9 @@
 //! Reincarnation and name conflicts.
 //!
-//! A peer that considers this node Gone, or knows a newer incarnation of it, notifies it. The node then continues under
-//! a higher incarnation, at most once per [`MIN_REINCARNATION_INTERVAL`]. A leaving node never reincarnates: peers that
-//! received its leave frame correctly report it as Gone, and a new incarnation would disappear without notice.
+//! A peer that considers this node Gone, or knows a newer incarnation of it, notifies it. The node
+//! then continues under a higher incarnation, at most once per [`MIN_REINCARNATION_INTERVAL`]. A
+//! leaving node never reincarnates: peers that received its leave frame correctly report it as
+//! Gone, and a new incarnation would disappear without notice.
 
 use std::net::SocketAddr;
 
@@ -23,8 +24,13 @@ impl Core {
         match self.phase {
             Phase::Starting => self.finish_join(),
             Phase::Running => {
-                let addrs: Vec<_> = self.membership.members().map(|(member, _)| member.addr).collect();
-                self.outputs.extend(addrs.into_iter().map(Output::GossipWith));
+                let addrs: Vec<_> = self
+                    .membership
+                    .members()
+                    .map(|(member, _)| member.addr)
+                    .collect();
+                self.outputs
+                    .extend(addrs.into_iter().map(Output::GossipWith));
             }
             Phase::Leaving => {}
         }
@@ -48,7 +54,9 @@ impl Core {
 
     /// Uses a timer, because the callers are in the middle of updating state.
     pub(super) fn schedule_reincarnation(&mut self) {
-        let at = self.reincarnated_at.map_or(self.now, |at| (at + MIN_REINCARNATION_INTERVAL).max(self.now));
+        let at = self.reincarnated_at.map_or(self.now, |at| {
+            (at + MIN_REINCARNATION_INTERVAL).max(self.now)
+        });
         self.timers.insert((at, Timer::Reincarnate));
     }
 
@@ -56,7 +64,9 @@ impl Core {
         if self.phase != Phase::Running {
             return;
         }
-        let Some(above) = self.reincarnate_above.take() else { return };
+        let Some(above) = self.reincarnate_above.take() else {
+            return;
+        };
         self.reincarnated_at = Some(self.now);
         let old = self.me.clone();
         self.take_incarnation_above(above);
@@ -68,8 +78,8 @@ impl Core {
         self.outputs.push_back(Output::StartGossip);
     }
 
-    /// Takes a new incarnation. Every link is closed, and members that were Up stay Up until gossip has had time to
-    /// rediscover them.
+    /// Takes a new incarnation. Every link is closed, and members that were Up stay Up until gossip
+    /// has had time to rediscover them.
     pub(super) fn take_incarnation_above(&mut self, above: Incarnation) {
         let linked: Vec<NodeId> = self.links.keys().cloned().collect();
         for node in linked {
@@ -80,10 +90,17 @@ impl Core {
         self.membership.handle_restart(self.now, self.me.clone());
     }
 
-    /// Whether the process at `addr` claims this node's name for itself, and this node keeps running anyway. A running
-    /// node yields to such a claim only if it is the younger of the two and has no peers.
+    /// Whether the process at `addr` claims this node's name for itself, and this node keeps
+    /// running anyway. A running node yields to such a claim only if it is the younger of the two
+    /// and has no peers.
     pub(super) fn wins_name_conflict(&self, addr: SocketAddr, result: &DialResult) -> bool {
-        let DialResult::Refused(Refusal::NameInUse { addr: holder, incarnation }) = result else { return false };
+        let DialResult::Refused(Refusal::NameInUse {
+            addr: holder,
+            incarnation,
+        }) = result
+        else {
+            return false;
+        };
         let has_claim = self.me.incarnation < *incarnation || self.members().next().is_some();
         self.phase == Phase::Running && *holder == addr && has_claim
     }
@@ -103,7 +120,11 @@ impl Core {
 
     /// Logs a pause of this process that was long enough for its peers to notice.
     pub(super) fn log_pause(&self) {
-        if let Some(pause) = self.membership.pause_before(self.now).filter(|pause| *pause > self.config.read_timeout) {
+        if let Some(pause) = self
+            .membership
+            .pause_before(self.now)
+            .filter(|pause| *pause > self.config.read_timeout)
+        {
             warn!(
                 node = %self.me.node,
                 "this process was paused for {pause:.1?} (it was stopped or swapped out, or its machine was \

@@ -28,13 +28,14 @@ pub(super) struct LeaveState {
 pub struct LeaveOutcome {
     /// The peers that acknowledged the leave, sorted. They consider this node Gone.
     pub confirmed: Vec<NodeId>,
-    /// The members that did not acknowledge it, sorted. They find out by gossip, or when the grace period ends.
+    /// The members that did not acknowledge it, sorted. They find out by gossip, or when the grace
+    /// period ends.
     pub unconfirmed: Vec<NodeId>,
 }
 
 impl Core {
-    /// Starts a graceful leave. No more events are emitted. [`leave_outcome`](Self::leave_outcome) returns the result, at the
-    /// latest after `deadline`.
+    /// Starts a graceful leave. No more events are emitted. [`leave_outcome`](Self::leave_outcome)
+    /// returns the result, at the latest after `deadline`.
     pub fn leave(&mut self, now: Duration, deadline: Duration) {
         self.now = self.now.max(now);
         self.phase = Phase::Leaving;
@@ -47,28 +48,52 @@ impl Core {
             self.outputs.push_back(Output::Send(link.clone()));
         }
         self.outputs.push_back(Output::PublishLeft);
-        self.outputs.extend(unlinked.iter().map(|member| Output::GossipWith(member.addr)));
+        self.outputs.extend(
+            unlinked
+                .iter()
+                .map(|member| Output::GossipWith(member.addr)),
+        );
         let until = self.now + deadline;
-        let rounds = if unlinked.is_empty() { 0 } else { LEAVE_GOSSIP_ROUNDS };
+        let rounds = if unlinked.is_empty() {
+            0
+        } else {
+            LEAVE_GOSSIP_ROUNDS
+        };
         let gossips_until = (self.now + self.config.gossip_interval * rounds).min(until);
-        self.timers.extend([gossips_until, until].map(|at| (at, Timer::Leave)));
-        self.leave_state = Some(LeaveState { links, unlinked, gossips_until, deadline: until });
+        self.timers
+            .extend([gossips_until, until].map(|at| (at, Timer::Leave)));
+        self.leave_state = Some(LeaveState {
+            links,
+            unlinked,
+            gossips_until,
+            deadline: until,
+        });
     }
 
     /// Returns the result of the graceful leave once it has finished.
     pub fn leave_outcome(&self) -> Option<LeaveOutcome> {
-        let LeaveState { links, unlinked, gossips_until, deadline } = self.leave_state.as_ref()?;
-        let is_notified = links.iter().all(|link| link.is_leave_acked() || link.is_closed());
+        let LeaveState {
+            links,
+            unlinked,
+            gossips_until,
+            deadline,
+        } = self.leave_state.as_ref()?;
+        let is_notified = links
+            .iter()
+            .all(|link| link.is_leave_acked() || link.is_closed());
         if self.now < *deadline && (!is_notified || self.now < *gossips_until) {
             return None;
         }
-        let (confirmed, unconfirmed): (Vec<&Link>, Vec<&Link>) = links.iter().partition(|link| link.is_leave_acked());
+        let (confirmed, unconfirmed): (Vec<&Link>, Vec<&Link>) =
+            links.iter().partition(|link| link.is_leave_acked());
         let name = |link: &Link| link.peer().node.clone();
         let mut outcome = LeaveOutcome {
             confirmed: confirmed.into_iter().map(name).collect(),
             unconfirmed: unconfirmed.into_iter().map(name).collect(),
         };
-        outcome.unconfirmed.extend(unlinked.iter().map(|member| member.node.clone()));
+        outcome
+            .unconfirmed
+            .extend(unlinked.iter().map(|member| member.node.clone()));
         outcome.unconfirmed.sort();
         info!(node = %self.me.node, confirmed = outcome.confirmed.len(), unconfirmed = outcome.unconfirmed.len(), "this node has left");
         Some(outcome)

@@ -1,8 +1,9 @@
 //! Link lifecycle: registration, heartbeats and closing.
 //!
-//! Every `heartbeat_interval`, this node pings each peer for its time, which shows each side that the other is alive. A
-//! peer of version 0.1.0 does not answer pings; it is sent a heartbeat whenever nothing else was sent for that
-//! interval. A link that receives nothing for `read_timeout` is closed.
+//! Every `heartbeat_interval`, this node pings each peer for its time, which shows each side that
+//! the other is alive. A peer of version 0.1.0 does not answer pings; it is sent a heartbeat
+//! whenever nothing else was sent for that interval. A link that receives nothing for
+//! `read_timeout` is closed.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -18,15 +19,15 @@ use crate::link::frame::ControlFrame;
 use crate::link::handshake::PROTOCOL_WITH_PINGS;
 use crate::member::Member;
 
-/// Extra time to read buffered data before a silent link is closed. After a pause of this process, its timers fire
-/// before it has read what arrived in the meantime.
+/// Extra time to read buffered data before a silent link is closed. After a pause of this process,
+/// its timers fire before it has read what arrived in the meantime.
 const READ_GRACE: Duration = Duration::from_millis(100);
 
 /// A link that falls silent within this time of being established probably loses large packets.
 const EARLY_SILENCE_WINDOW: Duration = Duration::from_secs(1);
 
-/// The minimum read timeout for a peer of version 0.1.0, which sends one heartbeat a second regardless of this node's
-/// detection time.
+/// The minimum read timeout for a peer of version 0.1.0, which sends one heartbeat a second
+/// regardless of this node's detection time.
 const LEGACY_READ_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A link that is in use.
@@ -53,16 +54,27 @@ impl Core {
         self.links.values().map(|active| &active.link)
     }
 
-    /// Handles an accepted link request after this node has answered it as `identity`. Returns the link that the
-    /// connection now serves, or `None` if the connection must be closed because this node or the peer has changed in
-    /// the meantime.
-    pub fn handle_accepted(&mut self, now: Duration, identity: &Member, peer: &Member, version: u16) -> Option<Link> {
+    /// Handles an accepted link request after this node has answered it as `identity`. Returns the
+    /// link that the connection now serves, or `None` if the connection must be closed because this
+    /// node or the peer has changed in the meantime.
+    pub fn handle_accepted(
+        &mut self,
+        now: Duration,
+        identity: &Member,
+        peer: &Member,
+        version: u16,
+    ) -> Option<Link> {
         self.now = self.now.max(now);
         self.warn_of_shared_address(peer);
         self.register_link(identity, peer, version)
     }
 
-    pub(super) fn register_link(&mut self, identity: &Member, peer: &Member, version: u16) -> Option<Link> {
+    pub(super) fn register_link(
+        &mut self,
+        identity: &Member,
+        peer: &Member,
+        version: u16,
+    ) -> Option<Link> {
         if self.phase != Phase::Running || self.me != *identity {
             return None;
         }
@@ -72,7 +84,13 @@ impl Core {
             return None;
         }
         self.last_link += 1;
-        let link = Link::new(self.last_link, peer.clone(), version, &self.config, self.now);
+        let link = Link::new(
+            self.last_link,
+            peer.clone(),
+            version,
+            &self.config,
+            self.now,
+        );
         self.lost_links.remove(&peer.origin());
         let active = ActiveLink {
             link: link.clone(),
@@ -81,31 +99,53 @@ impl Core {
             next_ping_at: self.now,
             suspected_at: None,
         };
-        if let Some(ActiveLink { link: replaced, .. }) = self.links.insert(peer.node.clone(), active) {
+        if let Some(ActiveLink { link: replaced, .. }) =
+            self.links.insert(peer.node.clone(), active)
+        {
             self.stats.links_lost += 1;
             self.stop_link(&replaced, "the peer has opened a new connection");
         }
         self.stats.links_established += 1;
-        self.log.state_change(self.now, peer, Level::Info, format_args!("linked with {}", peer.node));
-        self.emit(ClusterEvent::LinkUp { peer: peer.clone(), link: link.clone() });
+        self.log.state_change(
+            self.now,
+            peer,
+            Level::Info,
+            format_args!("linked with {}", peer.node),
+        );
+        self.emit(ClusterEvent::LinkUp {
+            peer: peer.clone(),
+            link: link.clone(),
+        });
         self.outputs.push_back(Output::GossipWith(peer.addr));
         self.check_link(&peer.node, link.number());
         Some(link)
     }
 
-    /// Sends a gossip message over the link to the node at `peer_addr`. Returns whether there is a link that supports
-    /// gossip.
-    pub fn gossip_over_link(&mut self, peer_addr: SocketAddr, message: Bytes, is_udp_blocked: bool) -> bool {
+    /// Sends a gossip message over the link to the node at `peer_addr`. Returns whether there is a
+    /// link that supports gossip.
+    pub fn gossip_over_link(
+        &mut self,
+        peer_addr: SocketAddr,
+        message: Bytes,
+        is_udp_blocked: bool,
+    ) -> bool {
         let mut links = self.links.values().filter(|active| active.supports_pings());
-        let Some(link) = links.find(|active| active.link.peer().addr == peer_addr).map(|active| active.link.clone())
+        let Some(link) = links
+            .find(|active| active.link.peer().addr == peer_addr)
+            .map(|active| active.link.clone())
         else {
             return false;
         };
         if is_udp_blocked {
-            let undecryptable = self.config.keyring.as_ref().map_or(0, |keyring| keyring.refused_datagrams());
+            let undecryptable = self
+                .config
+                .keyring
+                .as_ref()
+                .map_or(0, |keyring| keyring.refused_datagrams());
             self.log.warn_udp_blocked(link.peer(), undecryptable);
         }
-        link.outbox_mut().push_control(&ControlFrame::Gossip(message));
+        link.outbox_mut()
+            .push_control(&ControlFrame::Gossip(message));
         self.outputs.push_back(Output::Send(link));
         true
     }
@@ -115,7 +155,10 @@ impl Core {
         self.now = self.now.max(now);
         if self.is_active_link(link) {
             self.lost_links.insert(link.peer().origin());
-            let established_at = self.links.get(&link.peer().node).map_or(self.now, |active| active.established_at);
+            let established_at = self
+                .links
+                .get(&link.peer().node)
+                .map_or(self.now, |active| active.established_at);
             if self.now >= link.last_received() + self.config.read_timeout
                 && link.last_received() <= established_at + EARLY_SILENCE_WINDOW
             {
@@ -151,7 +194,9 @@ impl Core {
     }
 
     fn is_active_link(&self, link: &Link) -> bool {
-        self.links.get(&link.peer().node).is_some_and(|active| active.link.number() == link.number())
+        self.links
+            .get(&link.peer().node)
+            .is_some_and(|active| active.link.number() == link.number())
     }
 
     fn stop_link(&mut self, link: &Link, reason: &str) {
@@ -169,15 +214,30 @@ impl Core {
             format_args!("the link with {} ended: {reason}", peer.node),
         );
         self.stats.links_lost += 1;
-        self.emit(ClusterEvent::LinkDown { peer, reason: reason.to_owned(), is_graceful });
+        self.emit(ClusterEvent::LinkDown {
+            peer,
+            reason: reason.to_owned(),
+            is_graceful,
+        });
     }
 
-    /// Checks a link's read timeout, sends a ping or heartbeat if one is due, and schedules the next check.
+    /// Checks a link's read timeout, sends a ping or heartbeat if one is due, and schedules the
+    /// next check.
     pub(super) fn check_link(&mut self, node: &NodeId, number: u64) {
         let heartbeat_interval = self.config.heartbeat_interval;
-        let Some(active) = self.links.get_mut(node).filter(|active| active.link.number() == number) else { return };
+        let Some(active) = self
+            .links
+            .get_mut(node)
+            .filter(|active| active.link.number() == number)
+        else {
+            return;
+        };
         let link = active.link.clone();
-        let min_timeout = if active.supports_pings() { Duration::ZERO } else { LEGACY_READ_TIMEOUT };
+        let min_timeout = if active.supports_pings() {
+            Duration::ZERO
+        } else {
+            LEGACY_READ_TIMEOUT
+        };
         let read_timeout = self.config.read_timeout.max(min_timeout);
         let silent_at = link.last_received() + read_timeout;
         let next_check = if self.now < silent_at {
@@ -186,7 +246,11 @@ impl Core {
         } else {
             let since = *active.suspected_at.get_or_insert(self.now);
             if self.now >= since + READ_GRACE {
-                self.handle_lost(self.now, &link, &format!("the peer sent nothing for {read_timeout:?}"));
+                self.handle_lost(
+                    self.now,
+                    &link,
+                    &format!("the peer sent nothing for {read_timeout:?}"),
+                );
                 return;
             }
             since + READ_GRACE
@@ -195,7 +259,8 @@ impl Core {
             active.next_ping_at = self.now + heartbeat_interval;
             Some(ControlFrame::Ping(self.now.as_micros() as u64))
         } else {
-            let is_silent = !active.supports_pings() && self.now >= link.last_sent() + heartbeat_interval;
+            let is_silent =
+                !active.supports_pings() && self.now >= link.last_sent() + heartbeat_interval;
             is_silent.then_some(ControlFrame::Heartbeat)
         };
         let next_heartbeat = if active.supports_pings() {
@@ -208,6 +273,9 @@ impl Core {
             link.record_sent(self.now);
             self.outputs.push_back(Output::Send(link.clone()));
         }
-        self.timers.insert((next_check.min(next_heartbeat), Timer::CheckLink(node.clone(), number)));
+        self.timers.insert((
+            next_check.min(next_heartbeat),
+            Timer::CheckLink(node.clone(), number),
+        ));
     }
 }

@@ -1,8 +1,8 @@
 //! Rate-limited and deduplicated logging of membership changes.
 //!
-//! A flapping host must not fill the log. Each node's state changes are limited to [`MAX_LINES_PER_MINUTE`] lines a minute,
-//! and the next line reports how many were suppressed. A link that fails repeatedly is logged once, with the likely
-//! cause.
+//! A flapping host must not fill the log. Each node's state changes are limited to
+//! [`MAX_LINES_PER_MINUTE`] lines a minute, and the next line reports how many were suppressed. A
+//! link that fails repeatedly is logged once, with the likely cause.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -42,7 +42,8 @@ pub(super) struct MembershipLog {
 struct RateLimit {
     minute: u64,
     lines: u32,
-    /// The first warning in each minute is always logged, because it may be the last line about a node that has died.
+    /// The first warning in each minute is always logged, because it may be the last line about a
+    /// node that has died.
     has_warned: bool,
     suppressed: u32,
     /// The times of its recent link failures.
@@ -51,35 +52,50 @@ struct RateLimit {
 
 impl MembershipLog {
     pub(super) fn new(node: &NodeId) -> Self {
-        Self { node: node.clone(), logged_once: BTreeSet::new(), peers: BTreeMap::new() }
+        Self {
+            node: node.clone(),
+            logged_once: BTreeSet::new(),
+            peers: BTreeMap::new(),
+        }
     }
 
     /// Logs a node's state change, unless this minute's limit has been reached.
-    pub(super) fn state_change(&mut self, now: Duration, member: &Member, level: Level, line: fmt::Arguments<'_>) {
+    pub(super) fn state_change(
+        &mut self,
+        now: Duration,
+        member: &Member,
+        level: Level,
+        line: fmt::Arguments<'_>,
+    ) {
         let limit = self.peers.entry(member.node.clone()).or_default();
         let minute = now.as_secs() / 60;
         if limit.minute != minute {
             (limit.minute, limit.lines, limit.has_warned) = (minute, 0, false);
         }
         limit.lines += 1;
-        let is_first_warning = level == Level::Warning && !std::mem::replace(&mut limit.has_warned, true);
+        let is_first_warning =
+            level == Level::Warning && !std::mem::replace(&mut limit.has_warned, true);
         if limit.lines > MAX_LINES_PER_MINUTE && !is_first_warning {
             limit.suppressed += 1;
             return;
         }
         let more = match std::mem::take(&mut limit.suppressed) {
             0 => String::new(),
-            suppressed => format!(" ({suppressed} similar messages about {} were suppressed)", member.node),
+            suppressed => format!(
+                " ({suppressed} similar messages about {} were suppressed)",
+                member.node
+            ),
         };
-        let (node, peer, addr, incarnation) = (&self.node, &member.node, member.addr, member.incarnation);
+        let (node, peer, addr, incarnation) =
+            (&self.node, &member.node, member.addr, member.incarnation);
         match level {
             Level::Info => info!(%node, %peer, %addr, %incarnation, "{line}{more}"),
             Level::Warning => warn!(%node, %peer, %addr, %incarnation, "{line}{more}"),
         }
     }
 
-    /// Records a link that fell silent just after it was established. Warns if that happens repeatedly, because
-    /// retrying will not fix it.
+    /// Records a link that fell silent just after it was established. Warns if that happens
+    /// repeatedly, because retrying will not fix it.
     pub(super) fn record_early_silence(&mut self, now: Duration, peer: &Member) {
         let failures = &mut self.peers.entry(peer.node.clone()).or_default().failures;
         failures.push_back(now);
@@ -132,8 +148,8 @@ impl MembershipLog {
         );
     }
 
-    /// Warns once that a peer's gossip does not arrive over UDP. `unsealed` counts the datagrams that this node could
-    /// not decrypt.
+    /// Warns once that a peer's gossip does not arrive over UDP. `unsealed` counts the datagrams
+    /// that this node could not decrypt.
     pub(super) fn warn_udp_blocked(&mut self, peer: &Member, unsealed: u64) {
         if unsealed > 0 && self.should_log_once(format!("unsealed datagrams: {}", peer.node)) {
             warn!(
@@ -151,7 +167,8 @@ impl MembershipLog {
         }
     }
 
-    /// `clocks` is the number of clocks whose median is the cluster's time; `Disconnected` when they have no majority.
+    /// `clocks` is the number of clocks whose median is the cluster's time; `Disconnected` when
+    /// they have no majority.
     pub(super) fn warn_clock_skew(&self, member: &Member, ahead_ms: i64, clocks: Option<usize>) {
         let seconds = ahead_ms.unsigned_abs() as f64 / 1000.0;
         let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
@@ -195,7 +212,11 @@ mod tests {
         let node = NodeId::new("b").unwrap();
         (
             MembershipLog::new(&NodeId::new("a").unwrap()),
-            Member { node, incarnation: Incarnation(1), addr: ([10, 0, 0, 1], 1).into() },
+            Member {
+                node,
+                incarnation: Incarnation(1),
+                addr: ([10, 0, 0, 1], 1).into(),
+            },
         )
     }
 
@@ -204,13 +225,29 @@ mod tests {
         let (mut log, member) = flapping();
         let mut logged = 0;
         for second in 0..600 {
-            let before = log.peers.get(&member.node).map_or(0, |limit| limit.suppressed);
-            log.state_change(Duration::from_secs(second), &member, Level::Info, format_args!("b is up"));
+            let before = log
+                .peers
+                .get(&member.node)
+                .map_or(0, |limit| limit.suppressed);
+            log.state_change(
+                Duration::from_secs(second),
+                &member,
+                Level::Info,
+                format_args!("b is up"),
+            );
             logged += u32::from(log.peers[&member.node].suppressed <= before);
         }
         assert_eq!(logged, 10 * MAX_LINES_PER_MINUTE);
-        log.state_change(Duration::from_secs(599), &member, Level::Warning, format_args!("b is silent"));
-        assert_eq!(log.peers[&member.node].suppressed, 0, "the first warning is always logged");
+        log.state_change(
+            Duration::from_secs(599),
+            &member,
+            Level::Warning,
+            format_args!("b is silent"),
+        );
+        assert_eq!(
+            log.peers[&member.node].suppressed, 0,
+            "the first warning is always logged"
+        );
     }
 
     #[test]

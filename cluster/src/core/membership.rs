@@ -1,16 +1,17 @@
 //! The membership state machine: which nodes this node considers Up, Down and Gone.
 //!
-//! A member is alive while gossip reports it or its link delivers data. The inputs are gossip's live set, evidence from
-//! links (a handshake, data, a leave) and the time. The outputs are [`MembershipEvent`]s. The shells handle gossip,
-//! sockets and timers. Each incarnation moves from Up to Down, and from there to Up or Gone. Invariants, which tests
-//! cite by number:
+//! A member is alive while gossip reports it or its link delivers data. The inputs are gossip's
+//! live set, evidence from links (a handshake, data, a leave) and the time. The outputs are
+//! [`MembershipEvent`]s. The shells handle gossip, sockets and timers. Each incarnation moves from
+//! Up to Down, and from there to Up or Gone. Invariants, which tests cite by number:
 //! 1. a Gone incarnation never returns, for as long as the fence remembers it;
 //! 2. each name has at most one incarnation that is not Gone, and it is the highest that was seen;
 //! 3. a member is announced Gone only once, and only after it was announced Up;
-//! 4. suspicion only leads to Down; Gone requires the grace period *while this node runs*, a leave or a successor.
+//! 4. suspicion only leads to Down; Gone requires the grace period *while this node runs*, a leave
+//!    or a successor.
 //!
-//! In invariant 4, a pause of this process does not count, because the process received nothing during it. After a
-//! pause, it suspects no other node until it has been running again for a while.
+//! In invariant 4, a pause of this process does not count, because the process received nothing
+//! during it. After a pause, it suspects no other node until it has been running again for a while.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -33,7 +34,8 @@ const PAUSE_RECOVERY_FACTOR: u32 = 3;
 
 /// The members of a cluster, as one node sees them. Times are relative to an arbitrary fixed point.
 ///
-/// The `handle_*` methods take inputs, `poll_event` returns the resulting events, and the rest are getters.
+/// The `handle_*` methods take inputs, `poll_event` returns the resulting events, and the rest are
+/// getters.
 #[derive(Debug)]
 pub struct Membership {
     me: Member,
@@ -46,7 +48,8 @@ pub struct Membership {
     no_suspicion_until: Duration,
     members: BTreeMap<NodeId, MemberEntry>,
     fence: Fence,
-    /// Refused incarnations that gossip reports as alive. They have not yet learned that they are refused.
+    /// Refused incarnations that gossip reports as alive. They have not yet learned that they are
+    /// refused.
     unnotified: BTreeSet<Member>,
     superseded: bool,
     last_now: Duration,
@@ -85,7 +88,8 @@ pub struct LiveNode {
     pub member: Member,
     /// Whether it has announced a graceful leave.
     pub left: bool,
-    /// The live nodes to which it reports having no link. `None` for version 0.1.0, which does not report them.
+    /// The live nodes to which it reports having no link. `None` for version 0.1.0, which does not
+    /// report them.
     pub broken_links: Option<BTreeSet<Origin>>,
     /// Its version of headcount. `None` before 0.1.3.
     pub version: Option<String>,
@@ -124,8 +128,8 @@ impl Membership {
         self.mark_silent_down(now);
     }
 
-    /// Treats a completed handshake as proof that `member` is alive. Returns whether it is now a member, which is false
-    /// if it is Gone or has this node's name.
+    /// Treats a completed handshake as proof that `member` is alive. Returns whether it is now a
+    /// member, which is false if it is Gone or has this node's name.
     pub fn handle_contact(&mut self, now: Duration, member: &Member) -> bool {
         self.advance(now);
         let Some(entry) = self.admit(member) else {
@@ -147,7 +151,10 @@ impl Membership {
 
     /// Handles a member's graceful leave.
     pub fn handle_leave(&mut self, origin: Origin) {
-        let leaver = self.members.values().find(|entry| entry.member.origin() == origin);
+        let leaver = self
+            .members
+            .values()
+            .find(|entry| entry.member.origin() == origin);
         if let Some(member) = leaver.map(|entry| entry.member.clone()) {
             self.mark_gone(&member, GoneReason::Left);
         }
@@ -155,7 +162,10 @@ impl Membership {
 
     /// Handles a peer's report that an origin is Gone, even if this node has never seen it.
     pub fn handle_declared_gone(&mut self, origin: Origin, reason: GoneReason) {
-        let known = self.members.values().find(|entry| entry.member.origin() == origin);
+        let known = self
+            .members
+            .values()
+            .find(|entry| entry.member.origin() == origin);
         match known.map(|entry| entry.member.clone()) {
             Some(member) => self.mark_gone(&member, reason),
             None => self.fence.insert_origin(origin, None),
@@ -169,7 +179,11 @@ impl Membership {
         let expired: Vec<Member> = self
             .members
             .values()
-            .filter(|entry| entry.down_since.is_some_and(|since| now >= since + self.grace))
+            .filter(|entry| {
+                entry
+                    .down_since
+                    .is_some_and(|since| now >= since + self.grace)
+            })
             .map(|entry| entry.member.clone())
             .collect();
         for member in expired {
@@ -177,14 +191,15 @@ impl Membership {
         }
     }
 
-    /// Handles a restart of gossip under a new identity of this node. Members keep their state until gossip has had
-    /// time to rediscover them.
+    /// Handles a restart of gossip under a new identity of this node. Members keep their state
+    /// until gossip has had time to rediscover them.
     pub fn handle_restart(&mut self, now: Duration, me: Member) {
         self.advance(now);
         self.me = me;
         self.superseded = false;
         for entry in self.members.values_mut() {
-            // The new gossip instance must confirm the member, and reports nothing about members it has never seen.
+            // The new gossip instance must confirm the member, and reports nothing about members it
+            // has never seen.
             entry.in_gossip = false;
             entry.contact_until = entry.contact_until.max(now + CONTACT_WINDOW);
         }
@@ -197,24 +212,39 @@ impl Membership {
 
     /// The members that are not Gone, sorted by name.
     pub fn members(&self) -> impl Iterator<Item = (&Member, MemberState)> {
-        self.members.values().map(|entry| (&entry.member, entry.state()))
+        self.members
+            .values()
+            .map(|entry| (&entry.member, entry.state()))
     }
 
-    /// Returns the addresses to contact in this gossip round: Down members, which gossip forgets long before their
-    /// grace period ends, and seed addresses without a member. Across the cluster, each is contacted about
-    /// [`CONTACTS_PER_ROUND`] times.
+    /// Returns the addresses to contact in this gossip round: Down members, which gossip forgets
+    /// long before their grace period ends, and seed addresses without a member. Across the
+    /// cluster, each is contacted about [`CONTACTS_PER_ROUND`] times.
     pub fn addrs_to_contact<R: Rng>(&self, seeds: &[SocketAddr], rng: &mut R) -> Vec<SocketAddr> {
-        let members = || self.members.values().map(|entry| (entry.member.addr, entry.state()));
-        let up = members().filter(|(_, state)| *state == MemberState::Up).count();
-        let down = members().filter(|(_, state)| *state == MemberState::Down).map(|(addr, _)| addr);
-        let is_missing = |seed: &SocketAddr| *seed != self.me.addr && members().all(|(addr, _)| addr != *seed);
+        let members = || {
+            self.members
+                .values()
+                .map(|entry| (entry.member.addr, entry.state()))
+        };
+        let up = members()
+            .filter(|(_, state)| *state == MemberState::Up)
+            .count();
+        let down = members()
+            .filter(|(_, state)| *state == MemberState::Down)
+            .map(|(addr, _)| addr);
+        let is_missing =
+            |seed: &SocketAddr| *seed != self.me.addr && members().all(|(addr, _)| addr != *seed);
         let missing = seeds.iter().copied().filter(is_missing);
-        down.chain(missing).filter(|_| rng.random_range(0..=up) < CONTACTS_PER_ROUND).collect()
+        down.chain(missing)
+            .filter(|_| rng.random_range(0..=up) < CONTACTS_PER_ROUND)
+            .collect()
     }
 
     /// When a member entered its current state, Up or Down.
     pub fn since(&self, node: &NodeId) -> Option<Duration> {
-        self.members.get(node).map(|entry| entry.down_since.unwrap_or(entry.up_since))
+        self.members
+            .get(node)
+            .map(|entry| entry.down_since.unwrap_or(entry.up_since))
     }
 
     /// A member's version of headcount, once gossip has delivered it.
@@ -224,20 +254,28 @@ impl Membership {
 
     /// The broken links that each Up member reports.
     pub fn broken_links(&self) -> impl Iterator<Item = (&Member, Option<&BTreeSet<Origin>>)> {
-        let up = self.members.values().filter(|entry| entry.down_since.is_none());
+        let up = self
+            .members
+            .values()
+            .filter(|entry| entry.down_since.is_none());
         up.map(|entry| (&entry.member, entry.broken_links.as_ref()))
     }
 
     /// The incarnation of a node that is not Gone, and its state.
     pub fn member(&self, node: &NodeId) -> Option<(&Member, MemberState)> {
-        self.members.get(node).map(|entry| (&entry.member, entry.state()))
+        self.members
+            .get(node)
+            .map(|entry| (&entry.member, entry.state()))
     }
 
     /// The state of an incarnation; `None` when it was never seen, or forgotten.
     pub fn state(&self, member: &Member) -> Option<MemberState> {
         match self.members.get(&member.node) {
             Some(entry) if entry.member.incarnation == member.incarnation => Some(entry.state()),
-            Some(_) | None => self.fence.contains(member.origin()).then_some(MemberState::Gone),
+            Some(_) | None => self
+                .fence
+                .contains(member.origin())
+                .then_some(MemberState::Gone),
         }
     }
 
@@ -257,14 +295,17 @@ impl Membership {
         self.fence.order.iter().map(|(origin, _)| *origin)
     }
 
-    /// The incarnations that must be notified: they are Gone or stale, gossip reports them as alive, and no incarnation
-    /// of their node is Up.
+    /// The incarnations that must be notified: they are Gone or stale, gossip reports them as
+    /// alive, and no incarnation of their node is Up.
     pub fn unnotified(&self) -> impl Iterator<Item = &Member> {
         let is_up = |node: &NodeId| matches!(self.member(node), Some((_, MemberState::Up)));
-        self.unnotified.iter().filter(move |member| !is_up(&member.node))
+        self.unnotified
+            .iter()
+            .filter(move |member| !is_up(&member.node))
     }
 
-    /// Returns how long this process was paused, if the gap from the last input to `now` exceeds the pause threshold.
+    /// Returns how long this process was paused, if the gap from the last input to `now` exceeds
+    /// the pause threshold.
     pub fn pause_before(&self, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.last_now)).filter(|pause| *pause > self.pause_threshold)
     }
@@ -304,12 +345,16 @@ impl Membership {
         }
     }
 
-    /// Of two processes with this node's name, the lower incarnation yields. A sighting at this node's own address can
-    /// only be this node.
+    /// Of two processes with this node's name, the lower incarnation yields. A sighting at this
+    /// node's own address can only be this node.
     fn observe_own_name(&mut self, member: &Member) {
-        if member.incarnation > self.me.incarnation && member.addr != self.me.addr && !self.superseded {
+        if member.incarnation > self.me.incarnation
+            && member.addr != self.me.addr
+            && !self.superseded
+        {
             self.superseded = true;
-            self.events.push_back(MembershipEvent::Superseded(member.clone()));
+            self.events
+                .push_back(MembershipEvent::Superseded(member.clone()));
         }
     }
 
@@ -323,16 +368,23 @@ impl Membership {
         }
     }
 
-    /// Makes a live incarnation Up, unless it is Gone or below one that was seen (invariants 1 and 2).
+    /// Makes a live incarnation Up, unless it is Gone or below one that was seen (invariants 1 and
+    /// 2).
     fn admit(&mut self, member: &Member) -> Option<&mut MemberEntry> {
         if member.node == self.me.node || self.fence.contains(member.origin()) {
             return None;
         }
-        if self.highest(&member.node).is_some_and(|highest| highest > member.incarnation) {
+        if self
+            .highest(&member.node)
+            .is_some_and(|highest| highest > member.incarnation)
+        {
             self.fence.insert(member);
             return None;
         }
-        let older = self.members.get(&member.node).map(|entry| entry.member.clone());
+        let older = self
+            .members
+            .get(&member.node)
+            .map(|entry| entry.member.clone());
         if let Some(older) = older.filter(|older| older.incarnation != member.incarnation) {
             self.mark_gone(&older, GoneReason::Superseded);
         }
@@ -363,7 +415,8 @@ impl Membership {
         for entry in self.members.values_mut() {
             if entry.down_since.is_none() && !entry.in_gossip && now >= entry.contact_until {
                 entry.down_since = Some(now);
-                self.events.push_back(MembershipEvent::Down(entry.member.clone()));
+                self.events
+                    .push_back(MembershipEvent::Down(entry.member.clone()));
             }
         }
     }
@@ -371,7 +424,8 @@ impl Membership {
     fn mark_gone(&mut self, member: &Member, reason: GoneReason) {
         self.members.remove(&member.node);
         self.fence.insert(member);
-        self.events.push_back(MembershipEvent::Gone(member.clone(), reason));
+        self.events
+            .push_back(MembershipEvent::Gone(member.clone(), reason));
     }
 }
 
@@ -415,7 +469,9 @@ impl Fence {
 
     fn highest(&self, node: &NodeId) -> Option<Incarnation> {
         let seen = self.order.iter().filter_map(|(_, member)| member.as_ref());
-        seen.filter(|member| member.node == *node).map(|member| member.incarnation).max()
+        seen.filter(|member| member.node == *node)
+            .map(|member| member.incarnation)
+            .max()
     }
 }
 
@@ -442,7 +498,12 @@ mod tests {
     fn live(members: &[Member]) -> Vec<LiveNode> {
         members
             .iter()
-            .map(|member| LiveNode { member: member.clone(), left: false, broken_links: None, version: None })
+            .map(|member| LiveNode {
+                member: member.clone(),
+                left: false,
+                broken_links: None,
+                version: None,
+            })
             .collect()
     }
 
@@ -458,8 +519,14 @@ mod tests {
     impl Harness {
         fn new() -> Self {
             let me = member("me", 5);
-            let config = ClusterConfig { grace: GRACE, ..ClusterConfig::new(me.node.clone(), me.addr) };
-            Self { core: Membership::new(me, &config), now: Duration::ZERO }
+            let config = ClusterConfig {
+                grace: GRACE,
+                ..ClusterConfig::new(me.node.clone(), me.addr)
+            };
+            Self {
+                core: Membership::new(me, &config),
+                now: Duration::ZERO,
+            }
         }
 
         fn run(&mut self, span: Duration) -> Vec<MembershipEvent> {
@@ -536,11 +603,16 @@ mod tests {
         let mut harness = Harness::new();
         let (up, down, gone) = (member("b", 1), member("c", 2), member("d", 3));
         harness.see(&[up.clone(), down.clone(), gone.clone()]);
-        harness.core.handle_declared_gone(gone.origin(), GoneReason::GraceOver);
+        harness
+            .core
+            .handle_declared_gone(gone.origin(), GoneReason::GraceOver);
         harness.see(std::slice::from_ref(&up));
         let seeds = [member("me", 5).addr, up.addr, down.addr, gone.addr];
         let mut rng = SmallRng::seed_from_u64(1);
-        assert_eq!(harness.core.addrs_to_contact(&seeds, &mut rng), [down.addr, gone.addr]);
+        assert_eq!(
+            harness.core.addrs_to_contact(&seeds, &mut rng),
+            [down.addr, gone.addr]
+        );
     }
 
     #[test]
@@ -548,11 +620,18 @@ mod tests {
         let mut rng = SmallRng::seed_from_u64(1);
         for nodes in [3_u64, 30, 300] {
             let mut harness = Harness::new();
-            let others: Vec<Member> = (1..nodes).map(|n| member(&format!("n{n}"), 100 + n)).collect();
+            let others: Vec<Member> = (1..nodes)
+                .map(|n| member(&format!("n{n}"), 100 + n))
+                .collect();
             harness.see(&others);
             let seed = [member("seed", 1).addr];
-            let contacts: usize = (0..100 * nodes).map(|_| harness.core.addrs_to_contact(&seed, &mut rng).len()).sum();
-            assert!((150..250).contains(&contacts), "{contacts} of {nodes} nodes in a hundred rounds");
+            let contacts: usize = (0..100 * nodes)
+                .map(|_| harness.core.addrs_to_contact(&seed, &mut rng).len())
+                .sum();
+            assert!(
+                (150..250).contains(&contacts),
+                "{contacts} of {nodes} nodes in a hundred rounds"
+            );
         }
     }
 
@@ -587,24 +666,44 @@ mod tests {
         let mut harness = Harness::new();
         let (b, c) = (member("b", 1), member("c", 1));
         harness.see(std::slice::from_ref(&b));
-        harness.core.handle_declared_gone(b.origin(), GoneReason::GraceOver);
-        harness.core.handle_declared_gone(c.origin(), GoneReason::GraceOver);
+        harness
+            .core
+            .handle_declared_gone(b.origin(), GoneReason::GraceOver);
+        harness
+            .core
+            .handle_declared_gone(c.origin(), GoneReason::GraceOver);
         assert_eq!(harness.events(), [Gone(b.clone(), GoneReason::GraceOver)]);
         assert_eq!(harness.see(&[b.clone(), c.clone()]), []);
-        assert_eq!(harness.core.unnotified().collect::<Vec<_>>(), [&b, &c], "both must be notified");
+        assert_eq!(
+            harness.core.unnotified().collect::<Vec<_>>(),
+            [&b, &c],
+            "both must be notified"
+        );
     }
 
-    /// A node whose clock was set back must not be excluded until its former incarnation's grace period ends.
+    /// A node whose clock was set back must not be excluded until its former incarnation's grace
+    /// period ends.
     #[test]
     fn a_stale_incarnation_is_notified_once_the_higher_one_is_not_up() {
         let mut harness = Harness::new();
         let (low, high) = (member("b", 1), member("b", 2));
         harness.see(std::slice::from_ref(&high));
         assert_eq!(harness.see(&[low.clone(), high.clone()]), []);
-        assert_eq!(harness.core.unnotified().count(), 0, "it may be stale gossip");
-        assert_eq!(harness.see(std::slice::from_ref(&low)), [Down(high.clone())]);
+        assert_eq!(
+            harness.core.unnotified().count(),
+            0,
+            "it may be stale gossip"
+        );
+        assert_eq!(
+            harness.see(std::slice::from_ref(&low)),
+            [Down(high.clone())]
+        );
         assert_eq!(harness.core.unnotified().collect::<Vec<_>>(), [&low]);
-        assert_eq!(harness.core.highest(&low.node), Some(high.incarnation), "the incarnation to exceed");
+        assert_eq!(
+            harness.core.highest(&low.node),
+            Some(high.incarnation),
+            "the incarnation to exceed"
+        );
     }
 
     #[test]
@@ -616,15 +715,30 @@ mod tests {
         assert_eq!(harness.events(), [Gone(b.clone(), GoneReason::Left)]);
         harness.core.handle_leave(b.origin());
         assert_eq!(harness.events(), []);
-        let left = [LiveNode { member: c.clone(), left: true, broken_links: None, version: None }];
+        let left = [LiveNode {
+            member: c.clone(),
+            left: true,
+            broken_links: None,
+            version: None,
+        }];
         harness.core.handle_live(harness.now, &left);
         assert_eq!(harness.events(), [Gone(c, GoneReason::Left)]);
-        let unknown = [LiveNode { member: member("d", 1), left: true, broken_links: None, version: None }];
+        let unknown = [LiveNode {
+            member: member("d", 1),
+            left: true,
+            broken_links: None,
+            version: None,
+        }];
         harness.core.handle_live(harness.now, &unknown);
-        assert_eq!(harness.events(), [], "a node that was never Up is not announced Gone");
+        assert_eq!(
+            harness.events(),
+            [],
+            "a node that was never Up is not announced Gone"
+        );
     }
 
-    /// As when a laptop is suspended: the other nodes were paused too, and are silent until they resume.
+    /// As when a laptop is suspended: the other nodes were paused too, and are silent until they
+    /// resume.
     #[test]
     fn no_member_is_suspected_immediately_after_a_pause() {
         let mut harness = Harness::new();
@@ -658,7 +772,8 @@ mod tests {
         assert_eq!(harness.see(&[]), [Down(b)]);
     }
 
-    /// Gossip that has seen no other node reports no change, so a member that died meanwhile would stay Up forever.
+    /// Gossip that has seen no other node reports no change, so a member that died meanwhile would
+    /// stay Up forever.
     #[test]
     fn a_member_not_seen_after_a_gossip_restart_is_down_after_the_contact_window() {
         let mut harness = Harness::new();
@@ -675,7 +790,10 @@ mod tests {
         shadow.addr = member("me", 5).addr;
         assert_eq!(harness.see(&[member("me", 4), shadow]), []);
         let duplicate = member("me", 6);
-        assert_eq!(harness.see(std::slice::from_ref(&duplicate)), [Superseded(duplicate.clone())]);
+        assert_eq!(
+            harness.see(std::slice::from_ref(&duplicate)),
+            [Superseded(duplicate.clone())]
+        );
         assert_eq!(harness.see(&[duplicate]), []);
     }
 
@@ -691,19 +809,35 @@ mod tests {
         assert!(fence.contains(member("b", 1).origin()));
     }
 
-    /// The layer above keeps its own record of Gone origins, and reports one that is announced as Up.
+    /// The layer above keeps its own record of Gone origins, and reports one that is announced as
+    /// Up.
     #[test]
     fn an_incarnation_that_was_evicted_from_the_fence_is_fenced_again_when_it_is_reported() {
         let mut harness = Harness::new();
         let evicted = member("b", 1);
-        harness.core.handle_declared_gone(evicted.origin(), GoneReason::GraceOver);
+        harness
+            .core
+            .handle_declared_gone(evicted.origin(), GoneReason::GraceOver);
         for incarnation in 0..MAX_FENCED as u64 {
-            harness.core.handle_declared_gone(member("c", incarnation).origin(), GoneReason::Left);
+            harness
+                .core
+                .handle_declared_gone(member("c", incarnation).origin(), GoneReason::Left);
         }
-        assert_eq!(harness.see(std::slice::from_ref(&evicted)), [Up(evicted.clone())]);
-        harness.core.handle_declared_gone(evicted.origin(), GoneReason::Reported);
-        assert_eq!(harness.see(std::slice::from_ref(&evicted)), [Gone(evicted.clone(), GoneReason::Reported)]);
-        assert!(harness.core.unnotified().eq([&evicted]), "it is told to take a new incarnation");
+        assert_eq!(
+            harness.see(std::slice::from_ref(&evicted)),
+            [Up(evicted.clone())]
+        );
+        harness
+            .core
+            .handle_declared_gone(evicted.origin(), GoneReason::Reported);
+        assert_eq!(
+            harness.see(std::slice::from_ref(&evicted)),
+            [Gone(evicted.clone(), GoneReason::Reported)]
+        );
+        assert!(
+            harness.core.unnotified().eq([&evicted]),
+            "it is told to take a new incarnation"
+        );
     }
 
     #[derive(Debug, Clone)]

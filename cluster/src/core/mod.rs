@@ -1,19 +1,20 @@
-//! The cluster protocol core: a state machine without IO that tracks which nodes are alive, which are linked, and which
-//! must be dialed and when.
+//! The cluster protocol core: a state machine without IO that tracks which nodes are alive, which
+//! are linked, and which must be dialed and when.
 //!
-//! Its inputs are gossip, dial results, hellos, link failures and time. Its outputs are actions for the shell. After
-//! each input, the shell polls outputs until there are none, and calls the core again at [`Core::next_wake`]. The core
-//! opens no socket and reads no clock: production drives it from [`net`](crate::net), and a simulation from its own
-//! network.
+//! Its inputs are gossip, dial results, hellos, link failures and time. Its outputs are actions for
+//! the shell. After each input, the shell polls outputs until there are none, and calls the core
+//! again at [`Core::next_wake`]. The core opens no socket and reads no clock: production drives it
+//! from [`net`](crate::net), and a simulation from its own network.
 //!
-//! Times are relative to an arbitrary fixed point, the same for all inputs. Invariants: `MemberUp` is emitted before
-//! the member's `LinkUp`; a link that is not registered here is stopped; and a member's link is stopped before
-//! `MemberGone` is emitted, so that nothing more arrives from it.
+//! Times are relative to an arbitrary fixed point, the same for all inputs. Invariants: `MemberUp`
+//! is emitted before the member's `LinkUp`; a link that is not registered here is stopped; and a
+//! member's link is stopped before `MemberGone` is emitted, so that nothing more arrives from it.
 //!
 //! # Layout
 //! - [`membership`]: Up, Down and Gone
 //! - `seeds`: joining through seeds
-//! - `dialing`: outbound connections, and which node of a pair dials; `accepting`: inbound handshakes
+//! - `dialing`: outbound connections, and which node of a pair dials; `accepting`: inbound
+//!   handshakes
 //! - `links`: link registration, heartbeats and closing
 //! - `clock_sync`: cluster time
 //! - [`tcp_fallback`]: TCP fallback for gossip
@@ -83,7 +84,8 @@ pub enum Output {
         /// The hello to send.
         hello: Box<Hello>,
     },
-    /// Start or restart gossip under the current identity, then call [`Core::handle_gossip_started`].
+    /// Start or restart gossip under the current identity, then call
+    /// [`Core::handle_gossip_started`].
     StartGossip,
     /// Begin a gossip exchange with an address.
     GossipWith(SocketAddr),
@@ -91,7 +93,8 @@ pub enum Output {
     PublishLeft,
     /// Publish by gossip the live nodes to which this node has no link, replacing the previous set.
     PublishBrokenLinks(BTreeSet<Origin>),
-    /// Set the offset of cluster time from this machine's wall clock, in milliseconds, replacing the previous one.
+    /// Set the offset of cluster time from this machine's wall clock, in milliseconds, replacing
+    /// the previous one.
     CorrectClock(i64),
     /// Something was queued on a link: send it.
     Send(Link),
@@ -141,7 +144,8 @@ pub struct Core {
     rng: SmallRng,
     membership: Membership,
     links: BTreeMap<NodeId, ActiveLink>,
-    /// Incarnations whose last link was lost and not replaced, so that nothing proves they are alive.
+    /// Incarnations whose last link was lost and not replaced, so that nothing proves they are
+    /// alive.
     lost_links: BTreeSet<Origin>,
     reachability: Reachability,
     clock_sync: ClockSync,
@@ -165,12 +169,16 @@ pub struct Core {
 }
 
 impl Core {
-    /// Creates a node that has not started. `wall` and `seed` determine its incarnation, and `seed` determines all its
-    /// random choices.
+    /// Creates a node that has not started. `wall` and `seed` determine its incarnation, and `seed`
+    /// determines all its random choices.
     pub fn new(config: Rc<ClusterConfig>, now: Duration, wall: WallMs, seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let incarnation = Incarnation::draw(wall.0, rng.random());
-        let me = Member { node: config.node.clone(), incarnation, addr: config.advertise };
+        let me = Member {
+            node: config.node.clone(),
+            incarnation,
+            addr: config.advertise,
+        };
         Self {
             now,
             started_at: now,
@@ -215,11 +223,14 @@ impl Core {
         self.membership.members()
     }
 
-    /// Returns the details of the other members that are not Gone, sorted by name. `udp_blocked` holds the addresses from
-    /// which no datagrams arrive.
+    /// Returns the details of the other members that are not Gone, sorted by name. `udp_blocked`
+    /// holds the addresses from which no datagrams arrive.
     pub fn details(&self, now: Duration, udp_blocked: &BTreeSet<SocketAddr>) -> Vec<MemberDetails> {
         let details = |(member, state): (&Member, MemberState)| {
-            let active = self.links.get(&member.node).filter(|active| active.link.peer() == member);
+            let active = self
+                .links
+                .get(&member.node)
+                .filter(|active| active.link.peer() == member);
             let clock = active.and_then(|active| active.clock);
             MemberDetails {
                 member: member.clone(),
@@ -278,7 +289,11 @@ impl Core {
         self.now = self.now.max(now);
         self.log_pause();
         for active in self.links.values() {
-            self.membership.handle_received(self.now, active.link.peer(), active.link.last_received());
+            self.membership.handle_received(
+                self.now,
+                active.link.peer(),
+                active.link.last_received(),
+            );
         }
         self.membership.handle_tick(self.now);
         self.process_membership_events();
@@ -291,7 +306,10 @@ impl Core {
         for member in unnotified {
             self.send_gone_notice(member);
         }
-        for addr in self.membership.addrs_to_contact(&self.seed_addrs(), &mut self.rng) {
+        for addr in self
+            .membership
+            .addrs_to_contact(&self.seed_addrs(), &mut self.rng)
+        {
             self.outputs.push_back(Output::GossipWith(addr));
         }
     }
@@ -304,8 +322,8 @@ impl Core {
         self.process_membership_events();
     }
 
-    /// Marks an origin as Gone because a peer reported it to the layer above. The origin is never readmitted, and is
-    /// notified if it turns out to be alive.
+    /// Marks an origin as Gone because a peer reported it to the layer above. The origin is never
+    /// readmitted, and is notified if it turns out to be alive.
     pub fn declare_gone(&mut self, now: Duration, origin: Origin, reason: GoneReason) {
         self.now = self.now.max(now);
         self.membership.handle_declared_gone(origin, reason);
@@ -343,17 +361,23 @@ impl Core {
             match event {
                 MembershipEvent::Up(member) => {
                     is_any_up = true;
-                    self.log.state_change(self.now, &member, Level::Info, format_args!("{} is up", member.node));
+                    self.log.state_change(
+                        self.now,
+                        &member,
+                        Level::Info,
+                        format_args!("{} is up", member.node),
+                    );
                     self.emit(ClusterEvent::MemberUp(member));
                 }
                 MembershipEvent::Down(member) => {
                     let (node, grace) = (&member.node, self.config.grace);
                     let silent = format_args!(
-                        "{node} is not responding; its ephemeral entries are hidden until it returns, and are removed \
-                         if it does not return within {grace:?}. Restart it if its process has exited; otherwise check \
-                         its machine and network"
+                        "{node} is not responding; its ephemeral entries are hidden until it \
+                         returns, and are removed if it does not return within {grace:?}. Restart \
+                         it if its process has exited; otherwise check its machine and network"
                     );
-                    self.log.state_change(self.now, &member, Level::Warning, silent);
+                    self.log
+                        .state_change(self.now, &member, Level::Warning, silent);
                     self.emit(ClusterEvent::MemberDown(member));
                 }
                 MembershipEvent::Gone(member, reason) => self.handle_member_gone(member, reason),
@@ -372,7 +396,11 @@ impl Core {
         let description = self.log.member_gone(&member, reason);
         self.log.forget(&member.node);
         self.lost_links.remove(&member.origin());
-        if self.links.get(&member.node).is_some_and(|active| active.link.peer().incarnation == member.incarnation) {
+        if self
+            .links
+            .get(&member.node)
+            .is_some_and(|active| active.link.peer().incarnation == member.incarnation)
+        {
             self.drop_link(&member.node, description);
         }
         self.remove_dialer(&member);

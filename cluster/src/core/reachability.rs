@@ -1,9 +1,10 @@
 //! Reachability: detects broken links and excludes partly reachable nodes from being home nodes.
 //!
-//! A firewall may allow a node's UDP traffic but block TCP. The node is then alive, but no other node can exchange data
-//! with it. Each node publishes by gossip the live nodes to which it has had no link for a while. From these reports,
-//! all nodes compute the same set of excluded nodes: [`left_out`]. A broken link counts as repaired once it has stayed
-//! up for the detection time. Nodes of version 0.1.0 report nothing, and no node is excluded while one of them is Up.
+//! A firewall may allow a node's UDP traffic but block TCP. The node is then alive, but no other
+//! node can exchange data with it. Each node publishes by gossip the live nodes to which it has had
+//! no link for a while. From these reports, all nodes compute the same set of excluded nodes:
+//! [`left_out`]. A broken link counts as repaired once it has stayed up for the detection time.
+//! Nodes of version 0.1.0 report nothing, and no node is excluded while one of them is Up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,14 +27,16 @@ pub(super) struct Reachability {
     candidates: (BTreeSet<Origin>, u32),
 }
 
-/// The gossip rounds for which the set must be stable before it takes effect. By then, every node has received the
-/// others' reports.
+/// The gossip rounds for which the set must be stable before it takes effect. By then, every node
+/// has received the others' reports.
 const STABLE_ROUNDS: u32 = 3;
 
 impl Reachability {
     /// Whether a member is alive but its link has been broken for a while.
     pub(super) fn is_broken(&self, member: &Member) -> bool {
-        self.links.get(&member.origin()).is_some_and(|health| health.is_broken)
+        self.links
+            .get(&member.origin())
+            .is_some_and(|health| health.is_broken)
     }
 
     /// Whether a member is excluded from being a home node.
@@ -69,7 +72,8 @@ impl LinkHealth {
         }
     }
 
-    /// Updates the state. `received_at` is when the link last received data, or `None` if there is no link.
+    /// Updates the state. `received_at` is when the link last received data, or `None` if there is
+    /// no link.
     fn update(&mut self, received_at: Option<Duration>, now: Duration, config: &ClusterConfig) {
         if self.is_linked != received_at.is_some() {
             (self.is_linked, self.since) = (received_at.is_some(), now);
@@ -78,14 +82,17 @@ impl LinkHealth {
         // Allow longer for the first link, which can be slow when many nodes start together.
         let broken_from = self
             .received_at
-            .map_or(self.since + config.detection_time() * 2, |received_at| received_at + config.read_timeout);
+            .map_or(self.since + config.detection_time() * 2, |received_at| {
+                received_at + config.read_timeout
+            });
         // Silence on a link while gossip was also silent is no evidence of a TCP problem.
         let broken_from = broken_from.max(self.resumed_at + config.read_timeout);
         self.is_broken = if self.is_linked {
             self.is_broken && now < self.since + config.detection_time()
         } else {
             self.is_broken
-                || now >= broken_from && self.was_alive_at(broken_from.saturating_sub(config.read_timeout / 4))
+                || now >= broken_from
+                    && self.was_alive_at(broken_from.saturating_sub(config.read_timeout / 4))
         };
     }
 
@@ -93,21 +100,25 @@ impl LinkHealth {
     fn record_heartbeat(&mut self, number: u64, now: Duration, config: &ClusterConfig) {
         match self.heartbeat {
             Some((last, _)) if last == number => return,
-            Some((_, arrived_at)) if now >= arrived_at + config.read_timeout / 2 => self.resumed_at = now,
+            Some((_, arrived_at)) if now >= arrived_at + config.read_timeout / 2 => {
+                self.resumed_at = now
+            }
             Some(_) | None => {}
         }
         self.heartbeat = Some((number, now));
     }
 
-    /// Whether gossip indicates that the member was alive at time `at`. In a large cluster, a dead node stays Up for
-    /// seconds after its links have closed.
+    /// Whether gossip indicates that the member was alive at time `at`. In a large cluster, a dead
+    /// node stays Up for seconds after its links have closed.
     fn was_alive_at(&self, at: Duration) -> bool {
-        self.heartbeat.is_none_or(|(_, arrived_at)| arrived_at >= at)
+        self.heartbeat
+            .is_none_or(|(_, arrived_at)| arrived_at >= at)
     }
 }
 
 impl Core {
-    /// Whether this node is excluded from being a home node because some live nodes cannot reach it.
+    /// Whether this node is excluded from being a home node because some live nodes cannot reach
+    /// it.
     pub fn is_excluded(&self) -> bool {
         self.reachability.is_excluded(&self.me)
     }
@@ -139,16 +150,37 @@ impl Core {
         }
         let now = self.now;
         let mut before = std::mem::take(&mut self.reachability.links);
-        for (member, _) in self.membership.members().filter(|(_, state)| *state == MemberState::Up) {
-            let active = self.links.get(&member.node).filter(|active| active.link.peer() == member);
-            let mut health = before.remove(&member.origin()).unwrap_or_else(|| LinkHealth::new(now));
-            health.update(active.map(|active| active.link.last_received()), now, &self.config);
+        for (member, _) in self
+            .membership
+            .members()
+            .filter(|(_, state)| *state == MemberState::Up)
+        {
+            let active = self
+                .links
+                .get(&member.node)
+                .filter(|active| active.link.peer() == member);
+            let mut health = before
+                .remove(&member.origin())
+                .unwrap_or_else(|| LinkHealth::new(now));
+            health.update(
+                active.map(|active| active.link.last_received()),
+                now,
+                &self.config,
+            );
             self.reachability.links.insert(member.origin(), health);
         }
-        let broken = self.reachability.links.iter().filter(|(_, health)| health.is_broken);
-        let broken: BTreeSet<Origin> = broken.map(|(origin, _)| *origin).take(MAX_BROKEN_LINKS).collect();
+        let broken = self
+            .reachability
+            .links
+            .iter()
+            .filter(|(_, health)| health.is_broken);
+        let broken: BTreeSet<Origin> = broken
+            .map(|(origin, _)| *origin)
+            .take(MAX_BROKEN_LINKS)
+            .collect();
         if broken != self.reachability.published {
-            self.outputs.push_back(Output::PublishBrokenLinks(broken.clone()));
+            self.outputs
+                .push_back(Output::PublishBrokenLinks(broken.clone()));
             self.reachability.published = broken;
         }
         self.update_excluded();
@@ -165,14 +197,22 @@ impl Core {
             .chain(self.membership.broken_links())
             .map(|(member, broken)| Some((member, broken?)))
             .collect();
-        let excluded = reports.map(|reports| choose_excluded(&reports)).unwrap_or_default();
-        let origins: BTreeSet<Origin> = excluded.iter().map(|(member, _)| member.origin()).collect();
+        let excluded = reports
+            .map(|reports| choose_excluded(&reports))
+            .unwrap_or_default();
+        let origins: BTreeSet<Origin> =
+            excluded.iter().map(|(member, _)| member.origin()).collect();
         let (candidates, rounds) = &mut self.reachability.candidates;
-        *rounds = if *candidates == origins { rounds.saturating_add(1) } else { 1 };
+        *rounds = if *candidates == origins {
+            rounds.saturating_add(1)
+        } else {
+            1
+        };
         candidates.clone_from(&origins);
         if origins != self.reachability.excluded && *rounds >= STABLE_ROUNDS {
-            for (member, links) in
-                excluded.iter().filter(|(member, _)| !self.reachability.excluded.contains(&member.origin()))
+            for (member, links) in excluded
+                .iter()
+                .filter(|(member, _)| !self.reachability.excluded.contains(&member.origin()))
             {
                 self.log.warn_excluded(member, *links);
             }
@@ -182,14 +222,18 @@ impl Core {
     }
 }
 
-/// Computes the excluded nodes, each with its number of broken links, from every live node's report. While a broken
-/// link remains, the node with the most is excluded; in a tie, the one that started last. Excluding every reported node
-/// would exclude them all, because a host with blocked TCP reports all the others.
+/// Computes the excluded nodes, each with its number of broken links, from every live node's
+/// report. While a broken link remains, the node with the most is excluded; in a tie, the one that
+/// started last. Excluding every reported node would exclude them all, because a host with blocked
+/// TCP reports all the others.
 fn choose_excluded(reports: &[(&Member, &BTreeSet<Origin>)]) -> Vec<(Member, usize)> {
     if reports.iter().all(|(_, broken)| broken.is_empty()) {
         return Vec::new();
     }
-    let members: BTreeMap<Origin, &Member> = reports.iter().map(|(member, _)| (member.origin(), *member)).collect();
+    let members: BTreeMap<Origin, &Member> = reports
+        .iter()
+        .map(|(member, _)| (member.origin(), *member))
+        .collect();
     let mut links: BTreeMap<Origin, BTreeSet<Origin>> = BTreeMap::new();
     for (member, broken) in reports {
         for other in broken.iter().filter(|other| members.contains_key(other)) {
@@ -202,11 +246,20 @@ fn choose_excluded(reports: &[(&Member, &BTreeSet<Origin>)]) -> Vec<(Member, usi
         .iter()
         .filter(|(_, broken)| !broken.is_empty())
         .max_by_key(|(origin, broken)| {
-            (broken.len(), members.get(origin).map(|member| (member.incarnation, &member.node)))
+            (
+                broken.len(),
+                members
+                    .get(origin)
+                    .map(|member| (member.incarnation, &member.node)),
+            )
         })
         .map(|(worst, broken)| (*worst, broken.clone()))
     {
-        excluded.extend(members.get(&worst).map(|member| ((*member).clone(), broken.len())));
+        excluded.extend(
+            members
+                .get(&worst)
+                .map(|member| ((*member).clone(), broken.len())),
+        );
         links.remove(&worst);
         for other in broken {
             if let Some(links) = links.get_mut(&other) {
@@ -222,7 +275,8 @@ mod tests {
     use super::*;
     use crate::id::{Incarnation, NodeId};
 
-    /// Returns the excluded nodes, given the reports of nodes `n0`, `n1`, .. that started in this order.
+    /// Returns the excluded nodes, given the reports of nodes `n0`, `n1`, .. that started in this
+    /// order.
     fn excluded_indexes(reports: &[&[usize]]) -> Vec<usize> {
         let members: Vec<Member> = (0..reports.len())
             .map(|n| Member {
@@ -231,24 +285,41 @@ mod tests {
                 addr: ([10, 0, 0, 1], 1).into(),
             })
             .collect();
-        let broken: Vec<BTreeSet<Origin>> =
-            reports.iter().map(|broken| broken.iter().map(|n| members[*n].origin()).collect()).collect();
+        let broken: Vec<BTreeSet<Origin>> = reports
+            .iter()
+            .map(|broken| broken.iter().map(|n| members[*n].origin()).collect())
+            .collect();
         let reports: Vec<_> = members.iter().zip(&broken).collect();
-        choose_excluded(&reports).iter().map(|(member, _)| member.incarnation.0 as usize).collect()
+        choose_excluded(&reports)
+            .iter()
+            .map(|(member, _)| member.incarnation.0 as usize)
+            .collect()
     }
 
     #[test]
     fn the_host_with_blocked_tcp_is_excluded_and_not_the_nodes_it_reports() {
         assert_eq!(excluded_indexes(&[&[], &[], &[]]), []);
         assert_eq!(excluded_indexes(&[&[1, 2, 3], &[0], &[0], &[0]]), [0]);
-        assert_eq!(excluded_indexes(&[&[1, 2, 3], &[], &[], &[]]), [0], "only the blocked host reports it");
-        assert_eq!(excluded_indexes(&[&[], &[0], &[0], &[0]]), [0], "all other nodes report it");
+        assert_eq!(
+            excluded_indexes(&[&[1, 2, 3], &[], &[], &[]]),
+            [0],
+            "only the blocked host reports it"
+        );
+        assert_eq!(
+            excluded_indexes(&[&[], &[0], &[0], &[0]]),
+            [0],
+            "all other nodes report it"
+        );
     }
 
     #[test]
     fn the_younger_of_two_mutually_unreachable_nodes_is_excluded() {
         assert_eq!(excluded_indexes(&[&[1], &[0], &[]]), [1]);
-        assert_eq!(excluded_indexes(&[&[], &[2], &[], &[4], &[]]), [4, 2], "two pairs");
+        assert_eq!(
+            excluded_indexes(&[&[], &[2], &[], &[4], &[]]),
+            [4, 2],
+            "two pairs"
+        );
     }
 
     #[test]
@@ -266,16 +337,30 @@ mod tests {
         };
         let (on, off) = (true, false);
         assert_eq!(
-            broken_at(&[off, off, off, off, off, off, on, on, on, on, off, off, off, off, on]),
-            [off, off, off, off, off, on, on, on, on, off, off, off, off, on, on],
+            broken_at(&[
+                off, off, off, off, off, off, on, on, on, on, off, off, off, off, on
+            ]),
+            [
+                off, off, off, off, off, on, on, on, on, off, off, off, off, on, on
+            ],
         );
     }
 
     #[test]
     fn a_link_lost_during_a_pause_gets_time_to_reconnect() {
         let config = ClusterConfig::new(NodeId::new("a").unwrap(), ([127, 0, 0, 1], 1).into());
-        let mut link = LinkHealth { received_at: Some(Duration::ZERO), ..LinkHealth::new(Duration::ZERO) };
-        for (second, is_broken) in [(0, false), (6, false), (7, false), (8, false), (9, false), (10, true)] {
+        let mut link = LinkHealth {
+            received_at: Some(Duration::ZERO),
+            ..LinkHealth::new(Duration::ZERO)
+        };
+        for (second, is_broken) in [
+            (0, false),
+            (6, false),
+            (7, false),
+            (8, false),
+            (9, false),
+            (10, true),
+        ] {
             link.record_heartbeat(second, Duration::from_secs(second), &config);
             link.update(None, Duration::from_secs(second), &config);
             assert_eq!(link.is_broken, is_broken, "second {second}");
@@ -286,8 +371,15 @@ mod tests {
     fn the_link_to_a_node_without_gossip_heartbeats_does_not_count_as_broken() {
         let config = ClusterConfig::new(NodeId::new("a").unwrap(), ([127, 0, 0, 1], 1).into());
         for (last_heartbeat, is_broken) in [(1, false), (5, true)] {
-            let (received_at, heartbeat) = (Some(Duration::ZERO), Some((1, Duration::from_secs(last_heartbeat))));
-            let mut link = LinkHealth { received_at, heartbeat, ..LinkHealth::new(Duration::ZERO) };
+            let (received_at, heartbeat) = (
+                Some(Duration::ZERO),
+                Some((1, Duration::from_secs(last_heartbeat))),
+            );
+            let mut link = LinkHealth {
+                received_at,
+                heartbeat,
+                ..LinkHealth::new(Duration::ZERO)
+            };
             link.update(None, Duration::from_secs(6), &config);
             assert_eq!(link.is_broken, is_broken);
         }

@@ -1,14 +1,15 @@
 //! Joining a cluster. Seeds are probed at startup, and for as long as any of them is not a member.
 //!
-//! A probe is a handshake without a link. It distinguishes a wrong seed from a dead one before any gossip is exchanged,
-//! and checks that this node's name and incarnation are available. Names are resolved again for each probe, and only
-//! addresses that answered as nodes of this cluster are passed to gossip. Probing never stops while a seed is missing,
-//! so two groups that started separately merge as soon as one reaches a seed of the other. Each problem is logged once,
-//! and again when it is resolved. An unresponsive seed causes no warning before `join_timeout`, because nodes that
-//! start together do not answer at first.
+//! A probe is a handshake without a link. It distinguishes a wrong seed from a dead one before any
+//! gossip is exchanged, and checks that this node's name and incarnation are available. Names are
+//! resolved again for each probe, and only addresses that answered as nodes of this cluster are
+//! passed to gossip. Probing never stops while a seed is missing, so two groups that started
+//! separately merge as soon as one reaches a seed of the other. Each problem is logged once, and
+//! again when it is resolved. An unresponsive seed causes no warning before `join_timeout`, because
+//! nodes that start together do not answer at first.
 //!
-//! A seed may expand to several addresses, through DNS or a port range. Processes bind and release the ports of a range
-//! over time, so unused ports are normal and are probed indefinitely.
+//! A seed may expand to several addresses, through DNS or a port range. Processes bind and release
+//! the ports of a range over time, so unused ports are normal and are probed indefinitely.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -39,9 +40,11 @@ pub(super) struct Seeds {
     /// How many of them have no outcome yet.
     pending: usize,
     backoff: Backoff,
-    /// Whether any seed has ever accepted this node. If so, unreachable seeds are not the reason why it is alone.
+    /// Whether any seed has ever accepted this node. If so, unreachable seeds are not the reason
+    /// why it is alone.
     was_reached: bool,
-    /// The last count of connections and datagrams from nodes with different keys, settings or versions.
+    /// The last count of connections and datagrams from nodes with different keys, settings or
+    /// versions.
     mismatches: u64,
     /// Whether the `Alone` event may still be emitted.
     may_be_alone: bool,
@@ -103,12 +106,18 @@ impl Seeds {
     }
 
     fn accepted_count(&self) -> usize {
-        self.all.iter().filter(|seed| matches!(seed.outcome, Some(ProbeOutcome::Accepted(_)))).count()
+        self.all
+            .iter()
+            .filter(|seed| matches!(seed.outcome, Some(ProbeOutcome::Accepted(_))))
+            .count()
     }
 
     /// How many seeds are not this node itself.
     fn other_count(&self) -> usize {
-        self.all.iter().filter(|seed| seed.outcome != Some(ProbeOutcome::OwnAddress)).count()
+        self.all
+            .iter()
+            .filter(|seed| seed.outcome != Some(ProbeOutcome::OwnAddress))
+            .count()
     }
 
     fn refusals(&self) -> impl Iterator<Item = (&str, &Refusal)> {
@@ -131,25 +140,33 @@ impl Seeds {
             ProbeOutcome::Refused(refusal) => Some(refusal.to_string()),
             ProbeOutcome::OwnAddress if seed.is_range() => None,
             ProbeOutcome::OwnAddress => Some("it is this node itself".to_owned()),
-            ProbeOutcome::DuplicateName => Some("the process there has this node's name".to_owned()),
+            ProbeOutcome::DuplicateName => {
+                Some("the process there has this node's name".to_owned())
+            }
             ProbeOutcome::Accepted(_) => None,
         };
-        self.all.iter().filter_map(|seed| Some((seed.name.clone(), why(seed)?))).collect()
+        self.all
+            .iter()
+            .filter_map(|seed| Some((seed.name.clone(), why(seed)?)))
+            .collect()
     }
 }
 
 impl Core {
-    /// Starts joining: probes the seeds to find out whether this node may start, and under which incarnation.
-    /// [`Output::Started`] follows.
+    /// Starts joining: probes the seeds to find out whether this node may start, and under which
+    /// incarnation. [`Output::Started`] follows.
     pub fn start(&mut self) {
         self.probe_missing();
     }
 
-    /// The addresses at which seeds last accepted this node. A seed with the name of another live member is omitted,
-    /// because gossiping with it would stop the older of the two.
+    /// The addresses at which seeds last accepted this node. A seed with the name of another live
+    /// member is omitted, because gossiping with it would stop the older of the two.
     pub(super) fn seed_addrs(&self) -> Vec<SocketAddr> {
         let seeds = self.seeds.all.iter().flat_map(|seed| &seed.last_members);
-        seeds.filter(|seed| self.live_duplicate(seed).is_none()).map(|seed| seed.addr).collect()
+        seeds
+            .filter(|seed| self.live_duplicate(seed).is_none())
+            .map(|seed| seed.addr)
+            .collect()
     }
 
     /// Probes the seeds that are not members.
@@ -168,7 +185,12 @@ impl Core {
             )
             | None => true,
         };
-        let missing = self.seeds.all.iter().enumerate().filter(|(_, seed)| is_missing(seed));
+        let missing = self
+            .seeds
+            .all
+            .iter()
+            .enumerate()
+            .filter(|(_, seed)| is_missing(seed));
         let missing: Vec<usize> = missing.map(|(index, _)| index).collect();
         self.seeds.pending = missing.len();
         self.seeds.probing.clone_from(&missing);
@@ -179,29 +201,49 @@ impl Core {
             let host_port = &self.seeds.all[seed].host_port;
             match host_port.parse() {
                 Ok(addr) => self.handle_resolved(self.now, seed, Ok(vec![addr])),
-                Err(_) => self.outputs.push_back(Output::Resolve { seed, name: host_port.clone() }),
+                Err(_) => self.outputs.push_back(Output::Resolve {
+                    seed,
+                    name: host_port.clone(),
+                }),
             }
         }
     }
 
-    /// Whether fewer than `fleet_size` nodes are Up. A seed's name may resolve to more nodes by now.
+    /// Whether fewer than `fleet_size` nodes are Up. A seed's name may resolve to more nodes by
+    /// now.
     fn is_below_expected_size(&self) -> bool {
-        1 + self.members().filter(|(_, state)| *state == MemberState::Up).count() < self.config.fleet_size
+        1 + self
+            .members()
+            .filter(|(_, state)| *state == MemberState::Up)
+            .count()
+            < self.config.fleet_size
     }
 
-    /// Detects an existing cluster with different keys or settings. Its nodes keep probing their seeds, so this node
-    /// learns of it if it is one of them.
+    /// Detects an existing cluster with different keys or settings. Its nodes keep probing their
+    /// seeds, so this node learns of it if it is one of them.
     pub(super) fn detect_mismatched_nodes(&mut self) {
-        let undecryptable = self.config.keyring.as_ref().map_or(0, |keyring| keyring.refused_datagrams());
+        let undecryptable = self
+            .config
+            .keyring
+            .as_ref()
+            .map_or(0, |keyring| keyring.refused_datagrams());
         let refused = &self.stats.refused;
-        let mismatches = undecryptable + refused.no_key + refused.other_setting + refused.incompatible_version;
-        if std::mem::replace(&mut self.seeds.mismatches, mismatches) < mismatches && self.is_below_expected_size() {
+        let mismatches =
+            undecryptable + refused.no_key + refused.other_setting + refused.incompatible_version;
+        if std::mem::replace(&mut self.seeds.mismatches, mismatches) < mismatches
+            && self.is_below_expected_size()
+        {
             self.emit(ClusterEvent::Refused);
         }
     }
 
     /// Handles the result of resolving a seed's name.
-    pub fn handle_resolved(&mut self, now: Duration, seed: usize, addrs: Result<Vec<SocketAddr>, String>) {
+    pub fn handle_resolved(
+        &mut self,
+        now: Duration,
+        seed: usize,
+        addrs: Result<Vec<SocketAddr>, String>,
+    ) {
         self.now = self.now.max(now);
         let addrs = match addrs.and_then(|addrs| self.filter_reachable(addrs)) {
             Ok(addrs) => addrs,
@@ -211,15 +253,25 @@ impl Core {
             }
         };
         let spare = self.seeds.all[seed].spare_ports;
-        let addrs: Vec<SocketAddr> = addrs.into_iter().flat_map(|addr| ports::addrs(addr, spare)).collect();
+        let addrs: Vec<SocketAddr> = addrs
+            .into_iter()
+            .flat_map(|addr| ports::addrs(addr, spare))
+            .collect();
         self.seeds.all[seed].addr_outcomes.clear();
         self.seeds.all[seed].pending_addrs = addrs.len();
         for addr in addrs {
-            let linked = self.links.values().map(|active| active.link.peer()).find(|peer| peer.addr == addr).cloned();
+            let linked = self
+                .links
+                .values()
+                .map(|active| active.link.peer())
+                .find(|peer| peer.addr == addr)
+                .cloned();
             if addr == self.me.addr {
                 self.record_addr_outcome(seed, addr, ProbeOutcome::OwnAddress);
-            } else if let Some(peer) = linked.filter(|_| spare > 0 || self.is_below_expected_size()) {
-                // Skip the linked address: this seed is probed repeatedly only for its other addresses.
+            } else if let Some(peer) = linked.filter(|_| spare > 0 || self.is_below_expected_size())
+            {
+                // Skip the linked address: this seed is probed repeatedly only for its other
+                // addresses.
                 self.record_addr_outcome(seed, addr, ProbeOutcome::Accepted(vec![peer]));
             } else {
                 self.start_dial(addr, DialPurpose::Probe(seed), None, None);
@@ -231,25 +283,37 @@ impl Core {
     fn filter_reachable(&self, mut addrs: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, String> {
         let listen = self.config.listen;
         if listen.is_ipv4() && !addrs.is_empty() && !addrs.iter().any(SocketAddr::is_ipv4) {
-            return Err(format!("it has only IPv6 addresses, and this node listens on IPv4 ({listen})"));
+            return Err(format!(
+                "it has only IPv6 addresses, and this node listens on IPv4 ({listen})"
+            ));
         }
-        // An IPv4 socket cannot send datagrams to IPv6 addresses. If the name is this node's own, those addresses also
-        // belong to this node.
+        // An IPv4 socket cannot send datagrams to IPv6 addresses. If the name is this node's own,
+        // those addresses also belong to this node.
         addrs.retain(|addr| addr.is_ipv4() || !listen.is_ipv4());
         addrs.truncate(MAX_ADDRS_PER_SEED);
-        if addrs.is_empty() { Err("the name resolves to no address".to_owned()) } else { Ok(addrs) }
+        if addrs.is_empty() {
+            Err("the name resolves to no address".to_owned())
+        } else {
+            Ok(addrs)
+        }
     }
 
     /// Handles the result of probing one of a seed's addresses.
-    pub(super) fn handle_probe_result(&mut self, seed: usize, addr: SocketAddr, result: DialResult) {
+    pub(super) fn handle_probe_result(
+        &mut self,
+        seed: usize,
+        addr: SocketAddr,
+        result: DialResult,
+    ) {
         let outcome = match result {
             DialResult::Accepted(member, _) => ProbeOutcome::Accepted(vec![member]),
             DialResult::Refused(Refusal::Yourself) => ProbeOutcome::OwnAddress,
             DialResult::Refused(refusal) => ProbeOutcome::Refused(refusal),
             DialResult::Unreachable(why) => ProbeOutcome::Unreachable(why),
         };
-        let is_own_cluster =
-            |refusal: &Refusal| is_permanent(refusal) && !matches!(refusal, Refusal::OtherCluster { .. });
+        let is_own_cluster = |refusal: &Refusal| {
+            is_permanent(refusal) && !matches!(refusal, Refusal::OtherCluster { .. })
+        };
         if self.is_below_expected_size()
             && matches!(&outcome, ProbeOutcome::Refused(refusal) if is_own_cluster(refusal))
         {
@@ -268,7 +332,8 @@ impl Core {
         seed.addr_outcomes.push((addr, outcome));
         seed.pending_addrs -= 1;
         if seed.pending_addrs == 0 {
-            let outcome = combine_outcomes(std::mem::take(&mut seed.addr_outcomes), seed.is_range());
+            let outcome =
+                combine_outcomes(std::mem::take(&mut seed.addr_outcomes), seed.is_range());
             self.record_seed_outcome(index, outcome);
         }
     }
@@ -293,8 +358,8 @@ impl Core {
 
     // ---- startup
 
-    /// Starts the node after the first round, unless its name is in use, every seed refuses it, or `require_join` is
-    /// set and no seed has accepted it.
+    /// Starts the node after the first round, unless its name is in use, every seed refuses it, or
+    /// `require_join` is set and no seed has accepted it.
     fn start_or_retry(&mut self) {
         let has_timed_out = self.since_start() >= self.config.join_timeout;
         let must_wait = self.config.require_join && self.seeds.accepted_count() == 0;
@@ -307,7 +372,9 @@ impl Core {
                 self.outputs.push_back(Output::StartGossip);
                 return;
             }
-            StartDecision::Proceed if has_timed_out => Some(StartError::NobodyReached { tried: self.seeds.failures() }),
+            StartDecision::Proceed if has_timed_out => Some(StartError::NobodyReached {
+                tried: self.seeds.failures(),
+            }),
             StartDecision::FailAtTimeout(error) if has_timed_out => Some(error),
             StartDecision::Fail(error) => Some(error),
             StartDecision::Proceed | StartDecision::FailAtTimeout(_) => None,
@@ -344,29 +411,41 @@ impl Core {
                 });
             }
         }
-        let known = self.seeds.refusals().filter_map(|(_, refusal)| match refusal {
-            Refusal::StaleIncarnation { known } => Some(*known),
-            Refusal::Gone => Some(self.me.incarnation),
-            Refusal::OtherCluster { .. }
-            | Refusal::OtherKey
-            | Refusal::OtherSetting { .. }
-            | Refusal::IncompatibleVersion { .. }
-            | Refusal::NameInUse { .. }
-            | Refusal::ClusterFull
-            | Refusal::NotYou { .. }
-            | Refusal::Yourself
-            | Refusal::Unready => None,
-        });
+        let known = self
+            .seeds
+            .refusals()
+            .filter_map(|(_, refusal)| match refusal {
+                Refusal::StaleIncarnation { known } => Some(*known),
+                Refusal::Gone => Some(self.me.incarnation),
+                Refusal::OtherCluster { .. }
+                | Refusal::OtherKey
+                | Refusal::OtherSetting { .. }
+                | Refusal::IncompatibleVersion { .. }
+                | Refusal::NameInUse { .. }
+                | Refusal::ClusterFull
+                | Refusal::NotYou { .. }
+                | Refusal::Yourself
+                | Refusal::Unready => None,
+            });
         if let Some(above) = known.max() {
             return StartDecision::Reincarnate(above);
         }
-        let permanent = self.seeds.refusals().filter(|(_, refusal)| is_permanent(refusal)).count();
+        let permanent = self
+            .seeds
+            .refusals()
+            .filter(|(_, refusal)| is_permanent(refusal))
+            .count();
         if permanent == 0 || self.seeds.accepted_count() > 0 {
             return StartDecision::Proceed;
         }
-        let refusals = self.seeds.refusals().map(|(seed, refusal)| (seed.to_owned(), refusal.clone())).collect();
+        let refusals = self
+            .seeds
+            .refusals()
+            .map(|(seed, refusal)| (seed.to_owned(), refusal.clone()))
+            .collect();
         let error = StartError::Refused { refusals };
-        // One address may now belong to another cluster, while the others belong to nodes that are still starting.
+        // One address may now belong to another cluster, while the others belong to nodes that are
+        // still starting.
         if permanent == self.seeds.other_count() {
             StartDecision::Fail(error)
         } else {
@@ -374,8 +453,8 @@ impl Core {
         }
     }
 
-    /// Completes the join: adds the seeds that accepted this node as members, and reports the result of the first
-    /// round.
+    /// Completes the join: adds the seeds that accepted this node as members, and reports the
+    /// result of the first round.
     pub(super) fn finish_join(&mut self) {
         self.phase = Phase::Running;
         self.seeds.backoff = Backoff::new(MIN_PROBE_DELAY, MAX_PROBE_DELAY);
@@ -404,7 +483,10 @@ impl Core {
         for seed in std::mem::take(&mut self.seeds.probing) {
             self.apply_seed_outcome(seed);
         }
-        if self.seeds.may_be_alone && self.since_start() >= self.alone_timeout() && self.seeds.accepted_count() == 0 {
+        if self.seeds.may_be_alone
+            && self.since_start() >= self.alone_timeout()
+            && self.seeds.accepted_count() == 0
+        {
             self.report_alone();
         }
         let (node, now, timeout) = (&self.me.node, self.since_start(), self.config.join_timeout);
@@ -420,18 +502,23 @@ impl Core {
         } else {
             let wait = self.seeds.backoff.next_delay(&mut self.rng);
             let left = self.alone_timeout().saturating_sub(self.since_start());
-            if self.seeds.may_be_alone && !left.is_zero() { wait.min(left) } else { wait }
+            if self.seeds.may_be_alone && !left.is_zero() {
+                wait.min(left)
+            } else {
+                wait
+            }
         };
         self.set_timer(wait, Timer::Probe);
     }
 
-    /// Treats a seed's acceptance as a sign of life, unless the seed is already Up. A seed that is Gone here is
-    /// notified.
+    /// Treats a seed's acceptance as a sign of life, unless the seed is already Up. A seed that is
+    /// Gone here is notified.
     fn apply_seed_outcome(&mut self, seed: usize) {
         match self.seeds.all[seed].outcome.clone() {
             Some(ProbeOutcome::Accepted(members)) => {
                 for member in members {
-                    // A linked seed may have been counted without a probe, so only its link shows whether it is alive.
+                    // A linked seed may have been counted without a probe, so only its link shows
+                    // whether it is alive.
                     if self.is_up(&member.node) || self.has_link_with(&member) {
                         continue;
                     }
@@ -443,11 +530,16 @@ impl Core {
                     }
                 }
             }
-            // The seed knows another process with this name. A node without peers yields, however young that process
-            // is. If both have peers, they must learn of each other so that the older one yields.
+            // The seed knows another process with this name. A node without peers yields, however
+            // young that process is. If both have peers, they must learn of each other so that the
+            // older one yields.
             Some(ProbeOutcome::Refused(Refusal::NameInUse { addr, incarnation })) => {
                 if self.membership.members().next().is_none() {
-                    self.handle_superseded(Member { node: self.me.node.clone(), incarnation, addr });
+                    self.handle_superseded(Member {
+                        node: self.me.node.clone(),
+                        incarnation,
+                        addr,
+                    });
                 } else {
                     self.outputs.push_back(Output::GossipWith(addr));
                 }
@@ -462,19 +554,27 @@ impl Core {
         }
     }
 
-    /// How long a node that has reached no seed waits before it is alone. A node that is its own only seed waits just
-    /// long enough for any live nodes to find it.
+    /// How long a node that has reached no seed waits before it is alone. A node that is its own
+    /// only seed waits just long enough for any live nodes to find it.
     fn alone_timeout(&self) -> Duration {
         let found = self.config.gossip_interval * DISCOVERY_ROUNDS as u32;
-        if self.seeds.other_count() == 0 { self.config.join_timeout.min(found) } else { self.config.join_timeout }
+        if self.seeds.other_count() == 0 {
+            self.config.join_timeout.min(found)
+        } else {
+            self.config.join_timeout
+        }
     }
 
-    /// Reports that this node continues alone. Nothing is logged if other nodes have found it, or if a seed was reached
-    /// and has since gone. A node that is waiting for `fleet_size` nodes logs that instead.
+    /// Reports that this node continues alone. Nothing is logged if other nodes have found it, or
+    /// if a seed was reached and has since gone. A node that is waiting for `fleet_size` nodes logs
+    /// that instead.
     fn report_alone(&mut self) {
         self.seeds.may_be_alone = false;
         let tried = self.seeds.failures();
-        if self.membership.members().next().is_none() && !self.seeds.was_reached && !self.is_below_expected_size() {
+        if self.membership.members().next().is_none()
+            && !self.seeds.was_reached
+            && !self.is_below_expected_size()
+        {
             self.log_alone(&tried);
         }
         self.emit(ClusterEvent::Alone { tried });
@@ -489,7 +589,12 @@ impl Core {
                  a restart, even if other nodes are running; set the same `seeds` on every node, including the first"
             );
         } else if self.seeds.other_count() == 0 {
-            let list: Vec<&str> = self.seeds.all.iter().map(|seed| seed.name.as_str()).collect();
+            let list: Vec<&str> = self
+                .seeds
+                .all
+                .iter()
+                .map(|seed| seed.name.as_str())
+                .collect();
             if self.seeds.all.iter().any(Seed::is_range) {
                 info!(%node, "no other node is running at {}: this node is the first, and others will find it \
                     there", list.join(", "));
@@ -502,7 +607,10 @@ impl Core {
                 list.join(", ")
             );
         } else {
-            let list: Vec<String> = tried.iter().map(|(seed, why)| format!("{seed}: {why}")).collect();
+            let list: Vec<String> = tried
+                .iter()
+                .map(|(seed, why)| format!("{seed}: {why}"))
+                .collect();
             warn!(
                 %node,
                 "no seed was reached within {:?}; this node continues alone, keeps retrying, and will merge with the \
@@ -563,7 +671,9 @@ impl Seed {
 
     /// Warns about a seed that has been unreachable for too long to be merely starting.
     fn warn_if_unreachable(&mut self, node: &NodeId, now: Duration, timeout: Duration) {
-        let (Some(ProbeOutcome::Unreachable(why)), Some(since)) = (&self.outcome, self.unreachable_since) else {
+        let (Some(ProbeOutcome::Unreachable(why)), Some(since)) =
+            (&self.outcome, self.unreachable_since)
+        else {
             return;
         };
         if now >= since + timeout && !std::mem::replace(&mut self.is_reported_missing, true) {
@@ -589,11 +699,12 @@ fn is_permanent(refusal: &Refusal) -> bool {
     )
 }
 
-/// Combines the outcomes of a seed's addresses. The precedence is accepted, refused, unreachable, this node, because a
-/// name may resolve to several nodes of which this one started first. An unreachable loopback address ranks below this
-/// node, because it cannot belong to another host.
+/// Combines the outcomes of a seed's addresses. The precedence is accepted, refused, unreachable,
+/// this node, because a name may resolve to several nodes of which this one started first. An
+/// unreachable loopback address ranks below this node, because it cannot belong to another host.
 ///
-/// If this node has one port of a range, the other ports may be unused or belong to another cluster.
+/// If this node has one port of a range, the other ports may be unused or belong to another
+/// cluster.
 fn combine_outcomes(outcomes: Vec<(SocketAddr, ProbeOutcome)>, is_range: bool) -> ProbeOutcome {
     let mut accepted = Vec::new();
     let mut rest = Vec::new();
@@ -615,7 +726,10 @@ fn combine_outcomes(outcomes: Vec<(SocketAddr, ProbeOutcome)>, is_range: bool) -
         ProbeOutcome::OwnAddress => 3,
         ProbeOutcome::Unreachable(_) | ProbeOutcome::DuplicateName => 4,
     };
-    let best = rest.into_iter().min_by_key(rank).map(|(_, outcome)| outcome);
+    let best = rest
+        .into_iter()
+        .min_by_key(rank)
+        .map(|(_, outcome)| outcome);
     best.unwrap_or_else(|| ProbeOutcome::Unreachable("the name resolves to no address".to_owned()))
 }
 
@@ -631,15 +745,26 @@ mod tests {
     #[test]
     fn a_paused_seed_stays_down_while_its_link_has_not_timed_out() {
         let name = |name| NodeId::new(name).unwrap();
-        let seed = Member { node: name("b"), incarnation: Incarnation(1), addr: ([127, 0, 0, 1], 2).into() };
+        let seed = Member {
+            node: name("b"),
+            incarnation: Incarnation(1),
+            addr: ([127, 0, 0, 1], 2).into(),
+        };
         let mut config = ClusterConfig::new(name("a"), ([127, 0, 0, 1], 1).into());
         config.seeds = vec![seed.addr.to_string()];
         config.fleet_size = 2;
         let mut core = Core::new(Rc::new(config), Duration::ZERO, WallMs(0), 1);
         core.start();
-        core.handle_dial_result(Duration::ZERO, core.last_dial, DialResult::Accepted(seed.clone(), PROTOCOL_MAX));
+        core.handle_dial_result(
+            Duration::ZERO,
+            core.last_dial,
+            DialResult::Accepted(seed.clone(), PROTOCOL_MAX),
+        );
         core.handle_gossip_started();
-        assert!(core.handle_accepted(Duration::ZERO, &core.me.clone(), &seed, PROTOCOL_MAX).is_some());
+        assert!(
+            core.handle_accepted(Duration::ZERO, &core.me.clone(), &seed, PROTOCOL_MAX)
+                .is_some()
+        );
         for ms in (200..=3_400).step_by(200) {
             core.handle_round(Duration::from_millis(ms), WallMs(ms));
         }

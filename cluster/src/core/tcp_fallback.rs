@@ -1,19 +1,20 @@
 //! TCP fallback for gossip.
 //!
-//! A firewall may drop a node's UDP traffic but allow TCP. Such a node would be alive to the nodes that are linked with
-//! it, and unknown to all others. So if the previous gossip request to an address was not answered, the next one is
-//! also sent over the link to that node, if there is one. A request that arrives over a link is answered over that
-//! link.
+//! A firewall may drop a node's UDP traffic but allow TCP. Such a node would be alive to the nodes
+//! that are linked with it, and unknown to all others. So if the previous gossip request to an
+//! address was not answered, the next one is also sent over the link to that node, if there is one.
+//! A request that arrives over a link is answered over that link.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The number of replies received only over the link after which UDP counts as blocked and not just lossy. Missing
-/// replies are not counted, because a paused process replies on neither path.
+/// The number of replies received only over the link after which UDP counts as blocked and not just
+/// lossy. Missing replies are not counted, because a paused process replies on neither path.
 const UDP_BLOCKED_AFTER_REPLIES: u32 = 10;
 
-/// The minimum time between two counted replies. A process that resumes after a pause sends many at once.
+/// The minimum time between two counted replies. A process that resumes after a pause sends many at
+/// once.
 const MIN_REPLY_SPACING: Duration = Duration::from_millis(150);
 
 /// The most addresses that are tracked. The table is cleared when full.
@@ -54,13 +55,24 @@ impl TcpFallback {
             self.unanswered.insert(to, LinkReplies::default());
             return GossipRoute::Datagram;
         };
-        if link.count < UDP_BLOCKED_AFTER_REPLIES { GossipRoute::WithLink } else { GossipRoute::UdpBlocked }
+        if link.count < UDP_BLOCKED_AFTER_REPLIES {
+            GossipRoute::WithLink
+        } else {
+            GossipRoute::UdpBlocked
+        }
     }
 
     /// Records that gossip arrived over the link to the node at `from`.
     pub fn record_link_message(&mut self, from: SocketAddr, now: Duration) {
-        if let Some(link) = self.unanswered.get_mut(&from).filter(|link| now >= link.counts_from) {
-            *link = LinkReplies { count: link.count.saturating_add(1), counts_from: now + MIN_REPLY_SPACING };
+        if let Some(link) = self
+            .unanswered
+            .get_mut(&from)
+            .filter(|link| now >= link.counts_from)
+        {
+            *link = LinkReplies {
+                count: link.count.saturating_add(1),
+                counts_from: now + MIN_REPLY_SPACING,
+            };
         }
     }
 
@@ -78,8 +90,16 @@ mod tests {
     fn gossip_also_uses_the_link_while_udp_requests_are_unanswered() {
         let (mut fallback, addr) = (TcpFallback::default(), ([10, 0, 0, 1], 1).into());
         assert_eq!(
-            [fallback.route_request(addr), fallback.route_request(addr), fallback.route_request(addr)],
-            [GossipRoute::Datagram, GossipRoute::WithLink, GossipRoute::WithLink]
+            [
+                fallback.route_request(addr),
+                fallback.route_request(addr),
+                fallback.route_request(addr)
+            ],
+            [
+                GossipRoute::Datagram,
+                GossipRoute::WithLink,
+                GossipRoute::WithLink
+            ]
         );
         fallback.record_datagram(addr);
         assert_eq!(fallback.route_request(addr), GossipRoute::Datagram);
@@ -88,9 +108,10 @@ mod tests {
             Some(GossipRoute::WithLink),
             "the process may be paused"
         );
-        for (spacing, expected) in
-            [(Duration::from_millis(1), GossipRoute::WithLink), (MIN_REPLY_SPACING, GossipRoute::UdpBlocked)]
-        {
+        for (spacing, expected) in [
+            (Duration::from_millis(1), GossipRoute::WithLink),
+            (MIN_REPLY_SPACING, GossipRoute::UdpBlocked),
+        ] {
             (0..20).for_each(|reply| fallback.record_link_message(addr, spacing * reply));
             assert_eq!(fallback.route_request(addr), expected);
         }

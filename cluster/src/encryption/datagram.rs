@@ -1,7 +1,7 @@
 //! Datagram encryption. A datagram consists of a marker byte, a fresh nonce and the ciphertext.
 //!
-//! A nonce has 24 random bytes, so that it does not repeat. A replayed datagram decrypts successfully, but only gives
-//! gossip information that it already has.
+//! A nonce has 24 random bytes, so that it does not repeat. A replayed datagram decrypts
+//! successfully, but only gives gossip information that it already has.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,7 +20,8 @@ const MARKER: u8 = 0xe5;
 
 const NONCE_BYTES: usize = 24;
 
-/// The encryption overhead: marker, nonce and tag. Even with it, the largest datagram is within UDP's limit.
+/// The encryption overhead: marker, nonce and tag. Even with it, the largest datagram is within
+/// UDP's limit.
 const OVERHEAD_BYTES: usize = 1 + NONCE_BYTES + 16;
 const _: () = assert!(MAX_DATAGRAM_BYTES + OVERHEAD_BYTES <= 65_507);
 
@@ -51,13 +52,20 @@ impl Datagrams for EncryptedDatagrams {
         .boxed()
     }
 
-    fn recv_from<'a>(&'a self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
+    fn recv_from<'a>(
+        &'a self,
+        buffer: &'a mut [u8],
+    ) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
         async move {
             let mut ciphertext = vec![0; MAX_DATAGRAM_BYTES + OVERHEAD_BYTES + 1];
             loop {
                 let (length, from) = self.inner.recv_from(&mut ciphertext).await?;
-                let plaintext = self.crypto.decrypt(ciphertext.get(..length).unwrap_or_default());
-                if let Some(plaintext) = plaintext.filter(|plaintext| plaintext.len() <= buffer.len()) {
+                let plaintext = self
+                    .crypto
+                    .decrypt(ciphertext.get(..length).unwrap_or_default());
+                if let Some(plaintext) =
+                    plaintext.filter(|plaintext| plaintext.len() <= buffer.len())
+                {
                     buffer[..plaintext.len()].copy_from_slice(&plaintext);
                     return Ok((plaintext.len(), from));
                 }
@@ -73,20 +81,30 @@ impl Crypto {
     pub(super) fn encrypt(&self, bytes: &[u8]) -> Result<Vec<u8>, chacha20poly1305::aead::Error> {
         let nonce: [u8; NONCE_BYTES] = rand::random();
         let keys = self.keyring.keys();
-        let payload = Payload { msg: bytes, aad: self.cluster.as_bytes() };
-        let ciphertext = XChaCha20Poly1305::new(keys[0].bytes().into()).encrypt(&XNonce::from(nonce), payload)?;
+        let payload = Payload {
+            msg: bytes,
+            aad: self.cluster.as_bytes(),
+        };
+        let ciphertext = XChaCha20Poly1305::new(keys[0].bytes().into())
+            .encrypt(&XNonce::from(nonce), payload)?;
         Ok([&[MARKER][..], &nonce, &ciphertext].concat())
     }
 
-    /// Decrypts a datagram with any of the keys. A plaintext datagram is returned unchanged if the key mode allows it.
+    /// Decrypts a datagram with any of the keys. A plaintext datagram is returned unchanged if the
+    /// key mode allows it.
     pub(super) fn decrypt(&self, datagram: &[u8]) -> Option<Vec<u8>> {
         let Some(rest) = datagram.strip_prefix(&[MARKER]) else {
             return (self.keyring.mode() != KeyMode::Require).then(|| datagram.to_vec());
         };
         let (nonce, ciphertext) = rest.split_first_chunk::<NONCE_BYTES>()?;
-        let payload = || Payload { msg: ciphertext, aad: self.cluster.as_bytes() };
+        let payload = || Payload {
+            msg: ciphertext,
+            aad: self.cluster.as_bytes(),
+        };
         let decrypt = |key: &super::ClusterKey| {
-            XChaCha20Poly1305::new(key.bytes().into()).decrypt(&XNonce::from(*nonce), payload()).ok()
+            XChaCha20Poly1305::new(key.bytes().into())
+                .decrypt(&XNonce::from(*nonce), payload())
+                .ok()
         };
         self.keyring.keys().iter().find_map(decrypt)
     }

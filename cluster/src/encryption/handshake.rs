@@ -1,7 +1,8 @@
 //! The Noise handshake: two messages in which both sides prove that they have a cluster key.
 //!
-//! The messages use the link handshake's framing with their own version number, so that a side without a key can report
-//! why it refuses. Unauthenticated text is never shown to an operator: the error messages come from this file.
+//! The messages use the link handshake's framing with their own version number, so that a side
+//! without a key can report why it refuses. Unauthenticated text is never shown to an operator: the
+//! error messages come from this file.
 
 use std::io::{self, ErrorKind};
 
@@ -10,7 +11,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{ClusterKey, Crypto, KeyMode};
 use crate::link::client::{self, ClientHelloReply, ClientRefusal};
-use crate::link::handshake::{HelloReply, PREFIX_BYTES, Refusal, Versions, decode_prefix, encode, frame};
+use crate::link::handshake::{
+    HelloReply, PREFIX_BYTES, Refusal, Versions, decode_prefix, encode, frame,
+};
 use crate::network::Stream;
 
 /// The version range that marks an encrypted connection. Nodes and clients use other ranges.
@@ -45,16 +48,26 @@ fn refusal_error(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io
 
 /// Creates the refusal for a process whose key settings differ.
 pub fn key_mismatch(theirs: &str, ours: &str) -> Refusal {
-    Refusal::OtherSetting { setting: "keys".into(), theirs: theirs.into(), ours: ours.into() }
+    Refusal::OtherSetting {
+        setting: "keys".into(),
+        theirs: theirs.into(),
+        ours: ours.into(),
+    }
 }
 
 /// Proves to an acceptor that this process has the key.
 pub(super) async fn dial(mut stream: Box<dyn Stream>, crypto: Crypto) -> io::Result<Established> {
     let key = crypto.keyring.keys()[0].clone();
-    let mut state = builder(&crypto, &key)?.build_initiator().map_err(noise_error)?;
+    let mut state = builder(&crypto, &key)?
+        .build_initiator()
+        .map_err(noise_error)?;
     let mut message = [0; MESSAGE_BYTES];
-    state.write_message(&[], &mut message).map_err(noise_error)?;
-    stream.write_all(&frame(ENCRYPTED_VERSIONS, &message)).await?;
+    state
+        .write_message(&[], &mut message)
+        .map_err(noise_error)?;
+    stream
+        .write_all(&frame(ENCRYPTED_VERSIONS, &message))
+        .await?;
     stream.flush().await?;
     let mut prefix = [0; PREFIX_BYTES];
     stream.read_exact(&mut prefix).await?;
@@ -67,37 +80,60 @@ pub(super) async fn dial(mut stream: Box<dyn Stream>, crypto: Crypto) -> io::Res
     }
     stream.read_exact(&mut message).await?;
     state.read_message(&message, &mut []).map_err(noise_error)?;
-    Ok(Established { stream, head: Vec::new(), cipher: Some(state.into_transport_mode().map_err(noise_error)?) })
+    Ok(Established {
+        stream,
+        head: Vec::new(),
+        cipher: Some(state.into_transport_mode().map_err(noise_error)?),
+    })
 }
 
-/// Verifies that the dialer has a key. A plaintext connection is accepted if the key mode allows it.
+/// Verifies that the dialer has a key. A plaintext connection is accepted if the key mode allows
+/// it.
 pub(super) async fn accept(mut stream: Box<dyn Stream>, crypto: Crypto) -> io::Result<Established> {
     let mut prefix = [0; PREFIX_BYTES];
     stream.read_exact(&mut prefix).await?;
     let (versions, length) = decode_prefix(&prefix).map_err(io::Error::other)?;
     if !is_encrypted(versions) {
         if crypto.keyring.mode() != KeyMode::Require {
-            return Ok(Established { stream, head: prefix.to_vec(), cipher: None });
+            return Ok(Established {
+                stream,
+                head: prefix.to_vec(),
+                cipher: None,
+            });
         }
-        // Read the request first: closing with unread data would reset the connection and lose the reply.
+        // Read the request first: closing with unread data would reset the connection and lose the
+        // reply.
         stream.read_exact(&mut vec![0; length]).await?;
         send_reply(&mut stream, &missing_key_reply(versions)).await?;
         return Err(refusal_error("it has no cluster key"));
     }
     if length != MESSAGE_BYTES {
-        return Err(io::Error::other("the first message of an encrypted connection has an invalid length"));
+        return Err(io::Error::other(
+            "the first message of an encrypted connection has an invalid length",
+        ));
     }
     let mut message = [0; MESSAGE_BYTES];
     stream.read_exact(&mut message).await?;
-    let Some(mut state) = crypto.keyring.keys().iter().find_map(|key| read_first(&crypto, key, &message)) else {
+    let Some(mut state) = crypto
+        .keyring
+        .keys()
+        .iter()
+        .find_map(|key| read_first(&crypto, key, &message))
+    else {
         send_reply(&mut stream, &frame(ENCRYPTED_VERSIONS, &[])).await?;
         return Err(refusal_error(
             "it encrypts with a key that this node does not have, or it belongs to another cluster",
         ));
     };
-    state.write_message(&[], &mut message).map_err(noise_error)?;
+    state
+        .write_message(&[], &mut message)
+        .map_err(noise_error)?;
     send_reply(&mut stream, &frame(ENCRYPTED_VERSIONS, &message)).await?;
-    Ok(Established { stream, head: Vec::new(), cipher: Some(state.into_transport_mode().map_err(noise_error)?) })
+    Ok(Established {
+        stream,
+        head: Vec::new(),
+        cipher: Some(state.into_transport_mode().map_err(noise_error)?),
+    })
 }
 
 async fn send_reply(stream: &mut Box<dyn Stream>, bytes: &[u8]) -> io::Result<()> {
@@ -123,5 +159,8 @@ fn missing_key_reply(versions: Versions) -> Vec<u8> {
     if client::VERSIONS.common(versions).is_some() {
         return client::encode(&ClientHelloReply::Refused(ClientRefusal::NeedsKey));
     }
-    encode(&HelloReply::Refused(key_mismatch("set", "not set, or not used yet (`key_mode`)")))
+    encode(&HelloReply::Refused(key_mismatch(
+        "set",
+        "not set, or not used yet (`key_mode`)",
+    )))
 }

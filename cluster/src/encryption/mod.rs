@@ -1,13 +1,15 @@
 //! Authentication and encryption with the cluster key.
 //!
-//! `EncryptedNetwork` wraps the network. Datagrams are encrypted individually (`datagram`). Streams are encrypted after a
-//! handshake in which both sides prove that they have a key (`handshake`, `stream`). Traffic that fails to decrypt is
-//! dropped and counted before anything parses it. The cryptography comes from the crates `snow` and `chacha20poly1305`.
-//! Streams use Noise `NNpsk0`, with the cluster key as the pre-shared key. Each connection has its own session keys, so
-//! a key that leaks later does not decrypt recorded connections. The cluster name is authenticated in all traffic.
+//! `EncryptedNetwork` wraps the network. Datagrams are encrypted individually (`datagram`). Streams
+//! are encrypted after a handshake in which both sides prove that they have a key (`handshake`,
+//! `stream`). Traffic that fails to decrypt is dropped and counted before anything parses it. The
+//! cryptography comes from the crates `snow` and `chacha20poly1305`. Streams use Noise `NNpsk0`,
+//! with the cluster key as the pre-shared key. Each connection has its own session keys, so a key
+//! that leaks later does not decrypt recorded connections. The cluster name is authenticated in all
+//! traffic.
 //!
-//! Invariant: with [`KeyMode::Require`], no data from another process reaches the rest of the node until that process
-//! has proven that it has a key.
+//! Invariant: with [`KeyMode::Require`], no data from another process reaches the rest of the node
+//! until that process has proven that it has a key.
 
 mod datagram;
 mod handshake;
@@ -43,13 +45,21 @@ struct Crypto {
 
 impl EncryptedNetwork {
     pub(crate) fn new(inner: Arc<dyn Network>, keyring: Arc<Keyring>, cluster: &str) -> Self {
-        Self { inner, crypto: Crypto { keyring, cluster: cluster.into() } }
+        Self {
+            inner,
+            crypto: Crypto {
+                keyring,
+                cluster: cluster.into(),
+            },
+        }
     }
 }
 
 impl fmt::Debug for EncryptedNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sealed").field("inner", &self.inner).finish_non_exhaustive()
+        f.debug_struct("Sealed")
+            .field("inner", &self.inner)
+            .finish_non_exhaustive()
     }
 }
 
@@ -57,7 +67,10 @@ impl Network for EncryptedNetwork {
     fn bind_tcp(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         async move {
             let inner = self.inner.bind_tcp(addr).await?;
-            Ok(Box::new(EncryptedListener { inner, crypto: self.crypto.clone() }) as Box<dyn Listener>)
+            Ok(Box::new(EncryptedListener {
+                inner,
+                crypto: self.crypto.clone(),
+            }) as Box<dyn Listener>)
         }
         .boxed()
     }
@@ -77,7 +90,10 @@ impl Network for EncryptedNetwork {
                 return Ok(stream);
             }
             // The Noise handshake runs on first use, within the caller's handshake timeout.
-            Ok(Box::new(EncryptedStream::new(handshake::dial(stream, self.crypto.clone()))) as Box<dyn Stream>)
+            Ok(Box::new(EncryptedStream::new(handshake::dial(
+                stream,
+                self.crypto.clone(),
+            ))) as Box<dyn Stream>)
         }
         .boxed()
     }

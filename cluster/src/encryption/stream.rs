@@ -1,8 +1,8 @@
 //! An encrypted byte stream.
 //!
-//! Data is sent in frames of at most 64 KiB: a two-byte length, then ciphertext under the connection's session keys.
-//! The cipher numbers the frames, so one that was altered, replayed, dropped or reordered fails to decrypt and ends the
-//! connection.
+//! Data is sent in frames of at most 64 KiB: a two-byte length, then ciphertext under the
+//! connection's session keys. The cipher numbers the frames, so one that was altered, replayed,
+//! dropped or reordered fails to decrypt and ends the connection.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -52,21 +52,38 @@ struct Open {
 
 impl EncryptedStream {
     /// A connection on which the first read or write waits for the handshake.
-    pub(super) fn new(handshake: impl Future<Output = io::Result<Established>> + Send + 'static) -> Self {
-        Self { state: StreamState::Handshaking(handshake.boxed()) }
+    pub(super) fn new(
+        handshake: impl Future<Output = io::Result<Established>> + Send + 'static,
+    ) -> Self {
+        Self {
+            state: StreamState::Handshaking(handshake.boxed()),
+        }
     }
 
     fn poll_open(&mut self, context: &mut Context<'_>) -> Poll<io::Result<&mut Open>> {
         if let StreamState::Handshaking(handshake) = &mut self.state {
             let established = ready!(handshake.poll_unpin(context));
             self.state = StreamState::Failed;
-            let Established { stream, head, cipher } = established?;
-            let (plaintext, ciphertext, unsent) = (BytesMut::from(&head[..]), BytesMut::new(), BytesMut::new());
-            self.state = StreamState::Open(Box::new(Open { stream, cipher, plaintext, ciphertext, unsent }));
+            let Established {
+                stream,
+                head,
+                cipher,
+            } = established?;
+            let (plaintext, ciphertext, unsent) =
+                (BytesMut::from(&head[..]), BytesMut::new(), BytesMut::new());
+            self.state = StreamState::Open(Box::new(Open {
+                stream,
+                cipher,
+                plaintext,
+                ciphertext,
+                unsent,
+            }));
         }
         Poll::Ready(match &mut self.state {
             StreamState::Open(open) => Ok(open),
-            StreamState::Handshaking(_) | StreamState::Failed => Err(ErrorKind::NotConnected.into()),
+            StreamState::Handshaking(_) | StreamState::Failed => {
+                Err(ErrorKind::NotConnected.into())
+            }
         })
     }
 }
@@ -74,15 +91,22 @@ impl EncryptedStream {
 impl Open {
     /// Decrypts all complete frames.
     fn decrypt_frames(&mut self) -> io::Result<()> {
-        let Some(cipher) = &mut self.cipher else { return Ok(()) };
+        let Some(cipher) = &mut self.cipher else {
+            return Ok(());
+        };
         while let Some((length, rest)) = self.ciphertext.split_first_chunk::<LENGTH_BYTES>() {
             let length = usize::from(u16::from_le_bytes(*length));
-            let Some(frame) = rest.get(..length) else { break };
+            let Some(frame) = rest.get(..length) else {
+                break;
+            };
             let begin = self.plaintext.len();
             self.plaintext.resize(begin + length, 0);
             let decrypted = cipher.read_message(frame, &mut self.plaintext[begin..]);
             let decrypted = decrypted.map_err(|_| {
-                io::Error::new(ErrorKind::InvalidData, "an encrypted frame was modified or is out of sequence")
+                io::Error::new(
+                    ErrorKind::InvalidData,
+                    "an encrypted frame was modified or is out of sequence",
+                )
             })?;
             self.plaintext.truncate(begin + decrypted);
             self.ciphertext.advance(LENGTH_BYTES + length);
@@ -91,14 +115,19 @@ impl Open {
     }
 
     fn encrypt(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let Some(cipher) = &mut self.cipher else { return Ok(0) };
+        let Some(cipher) = &mut self.cipher else {
+            return Ok(0);
+        };
         let taken = &bytes[..bytes.len().min(WRITE_BYTES)];
         for part in taken.chunks(FRAME_BYTES - TAG_BYTES) {
             let length = part.len() + TAG_BYTES;
-            self.unsent.extend_from_slice(&(length as u16).to_le_bytes());
+            self.unsent
+                .extend_from_slice(&(length as u16).to_le_bytes());
             let begin = self.unsent.len();
             self.unsent.resize(begin + length, 0);
-            cipher.write_message(part, &mut self.unsent[begin..]).map_err(io::Error::other)?;
+            cipher
+                .write_message(part, &mut self.unsent[begin..])
+                .map_err(io::Error::other)?;
         }
         Ok(taken.len())
     }
@@ -134,10 +163,18 @@ impl AsyncRead for EncryptedStream {
                 return Pin::new(&mut open.stream).poll_read(context, buffer);
             }
             open.ciphertext.reserve(READ_BYTES);
-            let read = tokio_util::io::poll_read_buf(Pin::new(&mut open.stream), context, &mut open.ciphertext);
+            let read = tokio_util::io::poll_read_buf(
+                Pin::new(&mut open.stream),
+                context,
+                &mut open.ciphertext,
+            );
             if ready!(read)? == 0 {
                 let is_clean_eof = open.ciphertext.is_empty();
-                return Poll::Ready(if is_clean_eof { Ok(()) } else { Err(ErrorKind::UnexpectedEof.into()) });
+                return Poll::Ready(if is_clean_eof {
+                    Ok(())
+                } else {
+                    Err(ErrorKind::UnexpectedEof.into())
+                });
             }
             open.decrypt_frames()?;
         }
@@ -145,7 +182,11 @@ impl AsyncRead for EncryptedStream {
 }
 
 impl AsyncWrite for EncryptedStream {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let open = ready!(self.poll_open(context))?;
         if open.cipher.is_none() {
             return Pin::new(&mut open.stream).poll_write(context, bytes);

@@ -7,12 +7,18 @@ use crate::keyring::{KeyError, MAX_KEYS};
 
 fn crypto(keys: &[&ClusterKey], mode: KeyMode, cluster: &str) -> Crypto {
     let keys = keys.iter().map(|key| (*key).clone()).collect();
-    Crypto { keyring: Keyring::new(keys, mode).unwrap(), cluster: cluster.into() }
+    Crypto {
+        keyring: Keyring::new(keys, mode).unwrap(),
+        cluster: cluster.into(),
+    }
 }
 
 fn key(byte: u8) -> ClusterKey {
     use base64::Engine;
-    base64::engine::general_purpose::STANDARD.encode([byte; 32]).parse().unwrap()
+    base64::engine::general_purpose::STANDARD
+        .encode([byte; 32])
+        .parse()
+        .unwrap()
 }
 
 fn dialer(stream: DuplexStream, crypto: &Crypto) -> EncryptedStream {
@@ -40,17 +46,25 @@ async fn round_trip(ours: &Crypto, theirs: &Crypto) -> [Result<Vec<u8>, String>;
             }
             io::Result::Ok(())
         };
-        exchanged.await.map(|()| received).map_err(|error| error.to_string())
+        exchanged
+            .await
+            .map(|()| received)
+            .map_err(|error| error.to_string())
     };
-    let (dialled, accepted) =
-        tokio::join!(exchange(dialer(here, ours), true), exchange(acceptor(there, theirs), false));
+    let (dialled, accepted) = tokio::join!(
+        exchange(dialer(here, ours), true),
+        exchange(acceptor(there, theirs), false)
+    );
     [dialled, accepted]
 }
 
 #[test]
 fn each_key_has_a_stable_and_distinct_fingerprint() {
     let [one, other] = [ClusterKey::generate(), ClusterKey::generate()];
-    assert_eq!(one.fingerprint(), one.to_base64().parse::<ClusterKey>().unwrap().fingerprint());
+    assert_eq!(
+        one.fingerprint(),
+        one.to_base64().parse::<ClusterKey>().unwrap().fingerprint()
+    );
     assert_ne!(one.fingerprint(), other.fingerprint());
     assert_eq!(one.fingerprint().len(), 8);
 }
@@ -62,8 +76,14 @@ fn a_key_is_32_bytes_in_base64_and_is_not_shown() {
     assert_ne!(generated, ClusterKey::generate());
     assert_eq!(format!("{generated:?}"), "Key(..)");
     assert_eq!("not a key!".parse::<ClusterKey>(), Err(KeyError::NotBase64));
-    assert_eq!("c2hvcnQ=".parse::<ClusterKey>(), Err(KeyError::Length { bytes: 5 }));
-    assert_eq!(Keyring::new(vec![], KeyMode::Require).unwrap_err(), KeyError::Count { count: 0 });
+    assert_eq!(
+        "c2hvcnQ=".parse::<ClusterKey>(),
+        Err(KeyError::Length { bytes: 5 })
+    );
+    assert_eq!(
+        Keyring::new(vec![], KeyMode::Require).unwrap_err(),
+        KeyError::Count { count: 0 }
+    );
     assert!(Keyring::new(vec![generated; MAX_KEYS + 1], KeyMode::Require).is_err());
 }
 
@@ -71,7 +91,11 @@ fn a_key_is_32_bytes_in_base64_and_is_not_shown() {
 async fn the_acceptor_can_use_any_of_its_keys() {
     let (old, new) = (key(1), key(2));
     for theirs in [&[&old][..], &[&new, &old], &[&old, &new]] {
-        let sent = round_trip(&crypto(&[&old], KeyMode::Require, "a"), &crypto(theirs, KeyMode::Require, "a")).await;
+        let sent = round_trip(
+            &crypto(&[&old], KeyMode::Require, "a"),
+            &crypto(theirs, KeyMode::Require, "a"),
+        )
+        .await;
         assert_eq!(sent, [Ok(b"there".to_vec()), Ok(b"hello".to_vec())]);
     }
 }
@@ -79,17 +103,32 @@ async fn the_acceptor_can_use_any_of_its_keys() {
 #[tokio::test]
 async fn another_key_or_cluster_is_refused_with_an_explanation_on_both_sides() {
     let ours = crypto(&[&key(1)], KeyMode::Require, "a");
-    for theirs in [crypto(&[&key(2)], KeyMode::Require, "a"), crypto(&[&key(1)], KeyMode::Require, "b")] {
+    for theirs in [
+        crypto(&[&key(2)], KeyMode::Require, "a"),
+        crypto(&[&key(1)], KeyMode::Require, "b"),
+    ] {
         let [dialled, accepted] = round_trip(&ours, &theirs).await;
-        assert!(dialled.unwrap_err().contains("compare `keys` and `cluster` on both sides"));
-        assert!(accepted.unwrap_err().contains("encrypts with a key that this node does not have"));
+        assert!(
+            dialled
+                .unwrap_err()
+                .contains("compare `keys` and `cluster` on both sides")
+        );
+        assert!(
+            accepted
+                .unwrap_err()
+                .contains("encrypts with a key that this node does not have")
+        );
     }
 }
 
 #[tokio::test]
 async fn a_plaintext_connection_is_refused_only_in_require_mode() {
     let hello = plaintext_hello();
-    for (mode, is_accepted) in [(KeyMode::Accept, true), (KeyMode::Send, true), (KeyMode::Require, false)] {
+    for (mode, is_accepted) in [
+        (KeyMode::Accept, true),
+        (KeyMode::Send, true),
+        (KeyMode::Require, false),
+    ] {
         let (mut here, there) = duplex(1 << 16);
         here.write_all(&hello).await.unwrap();
         let mut stream = acceptor(there, &crypto(&[&key(1)], mode, "a"));
@@ -105,8 +144,10 @@ async fn a_plaintext_connection_is_refused_only_in_require_mode() {
             assert_eq!(read.unwrap_err().kind(), io::ErrorKind::PermissionDenied);
             let mut reply = vec![0; 512];
             let length = here.read(&mut reply).await.unwrap();
-            let body =
-                crate::link::handshake::decode_reply(&reply[crate::link::handshake::PREFIX_BYTES..length]).unwrap();
+            let body = crate::link::handshake::decode_reply(
+                &reply[crate::link::handshake::PREFIX_BYTES..length],
+            )
+            .unwrap();
             assert!(format!("{body:?}").contains("keys"), "{body:?}");
         }
     }
@@ -116,7 +157,8 @@ fn plaintext_hello() -> Vec<u8> {
     crate::link::handshake::frame(crate::link::handshake::Versions::OURS, b"a node's hello")
 }
 
-/// The second message of a recorded handshake belongs to that handshake only, so replaying the first gains nothing.
+/// The second message of a recorded handshake belongs to that handshake only, so replaying the
+/// first gains nothing.
 #[tokio::test]
 async fn a_replayed_connection_delivers_no_data() {
     let seal = crypto(&[&key(1)], KeyMode::Require, "a");
@@ -154,8 +196,14 @@ async fn a_replayed_connection_delivers_no_data() {
     let (mut again, there) = duplex(1 << 16);
     again.write_all(&recorded).await.unwrap();
     let mut received = [0; 6];
-    let error = acceptor(there, &seal).read_exact(&mut received).await.unwrap_err();
-    assert_eq!((error.kind(), received), (io::ErrorKind::InvalidData, [0; 6]));
+    let error = acceptor(there, &seal)
+        .read_exact(&mut received)
+        .await
+        .unwrap_err();
+    assert_eq!(
+        (error.kind(), received),
+        (io::ErrorKind::InvalidData, [0; 6])
+    );
 }
 
 #[test]
@@ -163,12 +211,28 @@ fn datagrams_decrypt_only_with_the_right_key_and_cluster_name() {
     let (old, new) = (key(1), key(2));
     let ours = crypto(&[&new, &old], KeyMode::Require, "a");
     let ciphertext = ours.encrypt(b"gossip").unwrap();
-    assert_ne!(ciphertext, ours.encrypt(b"gossip").unwrap(), "nonces are not reused");
-    assert_eq!(crypto(&[&old, &new], KeyMode::Require, "a").decrypt(&ciphertext), Some(b"gossip".to_vec()));
-    assert_eq!(crypto(&[&old], KeyMode::Require, "a").decrypt(&ciphertext), None);
-    assert_eq!(crypto(&[&new], KeyMode::Require, "b").decrypt(&ciphertext), None);
+    assert_ne!(
+        ciphertext,
+        ours.encrypt(b"gossip").unwrap(),
+        "nonces are not reused"
+    );
+    assert_eq!(
+        crypto(&[&old, &new], KeyMode::Require, "a").decrypt(&ciphertext),
+        Some(b"gossip".to_vec())
+    );
+    assert_eq!(
+        crypto(&[&old], KeyMode::Require, "a").decrypt(&ciphertext),
+        None
+    );
+    assert_eq!(
+        crypto(&[&new], KeyMode::Require, "b").decrypt(&ciphertext),
+        None
+    );
     assert_eq!(ours.decrypt(b"gossip"), None);
-    assert_eq!(crypto(&[&old], KeyMode::Send, "a").decrypt(b"gossip"), Some(b"gossip".to_vec()));
+    assert_eq!(
+        crypto(&[&old], KeyMode::Send, "a").decrypt(b"gossip"),
+        Some(b"gossip".to_vec())
+    );
 }
 
 /// Both sides of a connection after the handshake, and the bytes that the first side has written.
@@ -198,7 +262,11 @@ fn write_encrypted(parts: &[Vec<u8>], crypto: &Crypto) -> (Vec<u8>, EncryptedStr
     block_on(work)
 }
 
-fn read_encrypted(bytes: &[u8], mut stream: EncryptedStream, mut wire: DuplexStream) -> (Vec<u8>, bool) {
+fn read_encrypted(
+    bytes: &[u8],
+    mut stream: EncryptedStream,
+    mut wire: DuplexStream,
+) -> (Vec<u8>, bool) {
     let work = async {
         wire.write_all(bytes).await.unwrap();
         drop(wire);
@@ -221,8 +289,8 @@ proptest! {
         prop_assert_eq!(read_encrypted(&frames, stream, wire), (parts.concat(), true));
     }
 
-    /// If a frame is altered, truncated, replayed, dropped or reordered, the data before it is read and the connection
-    /// then ends.
+    /// If a frame is altered, truncated, replayed, dropped or reordered, the data before it is read
+    /// and the connection then ends.
     #[test]
     fn tampered_frames_end_the_connection(
         count in 2_usize..6, which in any::<prop::sample::Index>(), at in any::<prop::sample::Index>(), kind in 0..5,

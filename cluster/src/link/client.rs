@@ -1,9 +1,10 @@
 //! The client handshake.
 //!
-//! A client is a process that is not a member: it does not gossip, has no replica and is never dialed. Clients use
-//! their own protocol versions, from 101, in which the body of the first message begins with the dialer's role. A node
-//! that supports none of them refuses the client based on the version range alone, and reports its own range. The layer
-//! above defines everything that follows the handshake.
+//! A client is a process that is not a member: it does not gossip, has no replica and is never
+//! dialed. Clients use their own protocol versions, from 101, in which the body of the first
+//! message begins with the dialer's role. A node that supports none of them refuses the client
+//! based on the version range alone, and reports its own range. The layer above defines everything
+//! that follows the handshake.
 
 use serde::{Deserialize, Serialize};
 
@@ -43,12 +44,16 @@ pub enum ClientHelloReply {
     Refused(ClientRefusal),
 }
 
-/// Why a client was refused. The `Display` text is for the client's user, and refers to the node as "it".
+/// Why a client was refused. The `Display` text is for the client's user, and refers to the node as
+/// "it".
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientRefusal {
     /// The node belongs to another cluster.
-    #[error("it belongs to the cluster {theirs:?}, and not to {ours:?}; check the address and the cluster's name")]
+    #[error(
+        "it belongs to the cluster {theirs:?}, and not to {ours:?}; check the address and the \
+         cluster's name"
+    )]
     OtherCluster {
         /// The node's cluster.
         theirs: String,
@@ -65,7 +70,10 @@ pub enum ClientRefusal {
     #[error("it is starting or leaving, and is not accepting clients at the moment")]
     Unready,
     /// The client has no cluster key.
-    #[error("it requires the cluster key, and this client has none; give the client the same `keys` as the nodes")]
+    #[error(
+        "it requires the cluster key, and this client has none; give the client the same `keys` \
+         as the nodes"
+    )]
     NeedsKey,
 }
 
@@ -97,13 +105,26 @@ mod tests {
 
     #[test]
     fn the_wire_format_is_stable() {
-        let bytes = encode(&Role::Client { cluster: "demo".into() });
+        let bytes = encode(&Role::Client {
+            cluster: "demo".into(),
+        });
         assert_eq!(bytes, *b"\x89hdcnt\r\n\x65\0\x65\0\x07\0\x01\x00\x04demo");
         let (prefix, body) = bytes.split_first_chunk::<PREFIX_BYTES>().unwrap();
         assert_eq!(decode_prefix(prefix), Ok((VERSIONS, body.len())));
-        assert_eq!(decode_role(body), Ok(Role::Client { cluster: "demo".into() }));
+        assert_eq!(
+            decode_role(body),
+            Ok(Role::Client {
+                cluster: "demo".into()
+            })
+        );
         for (refusal, number) in [
-            (ClientRefusal::OtherCluster { theirs: String::new(), ours: String::new() }, 0),
+            (
+                ClientRefusal::OtherCluster {
+                    theirs: String::new(),
+                    ours: String::new(),
+                },
+                0,
+            ),
             (ClientRefusal::TooMany { limit: 1 }, 1),
             (ClientRefusal::Unready, 2),
             (ClientRefusal::NeedsKey, 3),

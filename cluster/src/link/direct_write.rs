@@ -1,10 +1,13 @@
-//! Direct writes. While a link is idle, any thread may write to its socket without waking the node's thread.
+//! Direct writes. While a link is idle, any thread may write to its socket without waking the
+//! node's thread.
 //!
-//! The link's task lends out the writer when it has written everything, and takes it back together with any bytes that
-//! the socket did not accept. Invariant: a thread takes frames from the layer above only while it holds the open line
-//! or has [shut](super::Link::disable_direct_writes) it. Frames therefore reach the socket in the order in which they were taken.
+//! The link's task lends out the writer when it has written everything, and takes it back together
+//! with any bytes that the socket did not accept. Invariant: a thread takes frames from the layer
+//! above only while it holds the open line or has [shut](super::Link::disable_direct_writes) it.
+//! Frames therefore reach the socket in the order in which they were taken.
 //!
-//! The writer also stays here while the link's task waits for the socket, so that [`DirectWriter::keep_alive`] can always use it.
+//! The writer also stays here while the link's task waits for the socket, so that
+//! [`DirectWriter::keep_alive`] can always use it.
 
 use std::future::poll_fn;
 use std::ops::RangeInclusive;
@@ -24,8 +27,8 @@ use crate::clock::WallMs;
 /// How long direct writes are suspended after a burst.
 const BURST_PAUSE_MS: u64 = 5;
 
-/// How long direct writes may continue without the node's thread running. If that thread hangs, the node must stop
-/// sending so that its peers detect the failure.
+/// How long direct writes may continue without the node's thread running. If that thread hangs, the
+/// node must stop sending so that its peers detect the failure.
 const MAX_LOAN_MS: u64 = 500;
 
 pub(crate) type SocketWriter = Pin<Box<dyn AsyncWrite + Send>>;
@@ -58,7 +61,9 @@ struct LoanState {
 impl LoanState {
     /// Writes and flushes all pending bytes.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Some(writer) = &mut self.writer else { return Poll::Ready(Ok(())) };
+        let Some(writer) = &mut self.writer else {
+            return Poll::Ready(Ok(()));
+        };
         let mut write = |bytes: &[u8]| match ready!(writer.as_mut().poll_write(context, bytes)) {
             Ok(0) => Poll::Ready(Err(io::Error::from(io::ErrorKind::WriteZero))),
             written => Poll::Ready(written),
@@ -94,11 +99,12 @@ pub(crate) struct Leftover {
 }
 
 impl DirectWriter {
-    /// Writes the frames that `take` returns on the stream class, without blocking. Does not call `take` if the link is
-    /// busy.
+    /// Writes the frames that `take` returns on the stream class, without blocking. Does not call
+    /// `take` if the link is busy.
     ///
-    /// A second call within one clock tick, with nothing received from the peer in between, also counts as busy. It
-    /// indicates a burst, which the node's thread can batch into far fewer system calls.
+    /// A second call within one clock tick, with nothing received from the peer in between, also
+    /// counts as busy. It indicates a burst, which the node's thread can batch into far fewer
+    /// system calls.
     pub fn write(&self, now: WallMs, take: impl FnOnce() -> Vec<Bytes>) {
         if self.tried_at.swap(now.0, Ordering::Relaxed) == now.0 {
             self.burst_at.store(now.0, Ordering::Relaxed);
@@ -106,8 +112,19 @@ impl DirectWriter {
         if self.burst_at.load(Ordering::Relaxed).abs_diff(now.0) < BURST_PAUSE_MS {
             return;
         }
-        let Some(mut inner) = self.inner.try_lock() else { return };
-        let LoanState { writer: Some(writer), is_open: true, used_since, leftover, .. } = &mut *inner else { return };
+        let Some(mut inner) = self.inner.try_lock() else {
+            return;
+        };
+        let LoanState {
+            writer: Some(writer),
+            is_open: true,
+            used_since,
+            leftover,
+            ..
+        } = &mut *inner
+        else {
+            return;
+        };
         if used_since.get_or_insert(now).0.abs_diff(now.0) > MAX_LOAN_MS {
             return;
         }
@@ -125,37 +142,49 @@ impl DirectWriter {
         if let Poll::Ready(Ok(written)) = writer.as_mut().poll_write(context, &leftover.unsent) {
             leftover.unsent.drain(..written);
         }
-        if !leftover.unsent.is_empty() || !matches!(writer.as_mut().poll_flush(context), Poll::Ready(Ok(()))) {
+        if !leftover.unsent.is_empty()
+            || !matches!(writer.as_mut().poll_flush(context), Poll::Ready(Ok(())))
+        {
             inner.is_open = false;
             self.changed.notify_one();
         }
     }
 
-    /// Shows the peer that this process is alive although the link's task does not run. Call it at a fixed interval from
-    /// another thread: it writes while the number of calls since the task last ran is within `overdue`.
+    /// Shows the peer that this process is alive although the link's task does not run. Call it at
+    /// a fixed interval from another thread: it writes while the number of calls since the task
+    /// last ran is within `overdue`.
     pub fn keep_alive(&self, overdue: &RangeInclusive<u32>) {
         let mut inner = self.inner.lock();
         inner.missed_checks = inner.missed_checks.saturating_add(1);
         if inner.writer.is_none() || !overdue.contains(&inner.missed_checks) {
             return;
         }
-        // Pending bytes serve as well as a heartbeat, which must not be written into the middle of a frame.
+        // Pending bytes serve as well as a heartbeat, which must not be written into the middle of
+        // a frame.
         if inner.leftover.unsent.is_empty() && inner.large.is_empty() {
             let heartbeat = ControlFrame::Heartbeat.payload();
-            inner.leftover.unsent.extend(header(Class::Control, heartbeat.len()));
+            inner
+                .leftover
+                .unsent
+                .extend(header(Class::Control, heartbeat.len()));
             inner.leftover.unsent.extend_from_slice(&heartbeat);
         }
-        if !matches!(inner.poll_drain(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(()))) {
+        if !matches!(
+            inner.poll_drain(&mut Context::from_waker(Waker::noop())),
+            Poll::Ready(Ok(()))
+        ) {
             inner.is_open = false;
         }
-        // The task finishes the write or reports its error, and registers its waker with the socket again.
+        // The task finishes the write or reports its error, and registers its waker with the socket
+        // again.
         match inner.task.take() {
             Some(task) => task.wake(),
             None => self.changed.notify_one(),
         }
     }
 
-    /// Writes and flushes `bytes` and then `large`, leaving `bytes` empty. Dropping the future drops the writer.
+    /// Writes and flushes `bytes` and then `large`, leaving `bytes` empty. Dropping the future
+    /// drops the writer.
     pub(crate) async fn write_all(
         &self,
         writer: SocketWriter,
@@ -163,8 +192,16 @@ impl DirectWriter {
         large: Bytes,
     ) -> io::Result<SocketWriter> {
         let lent = LoanGuard(&self.inner);
-        let pending = Leftover { unsent: std::mem::take(bytes), ..Leftover::default() };
-        *lent.0.lock() = LoanState { writer: Some(writer), leftover: pending, large, ..LoanState::default() };
+        let pending = Leftover {
+            unsent: std::mem::take(bytes),
+            ..Leftover::default()
+        };
+        *lent.0.lock() = LoanState {
+            writer: Some(writer),
+            leftover: pending,
+            large,
+            ..LoanState::default()
+        };
         let drained = poll_fn(|context| {
             let mut inner = lent.0.lock();
             let drained = inner.poll_drain(context);
@@ -173,7 +210,9 @@ impl DirectWriter {
             // Under the same lock, so that no heartbeat is begun in between.
             drained.map_ok(|()| std::mem::take(&mut *inner))
         });
-        let LoanState { writer, leftover, .. } = drained.await?;
+        let LoanState {
+            writer, leftover, ..
+        } = drained.await?;
         *bytes = leftover.unsent;
         Ok(writer.expect("only its lender takes the writer"))
     }
@@ -181,14 +220,23 @@ impl DirectWriter {
     /// Lends the writer out until the link's task is woken. Dropping the future drops the writer.
     pub(crate) async fn lend(&self, writer: SocketWriter) -> (SocketWriter, Leftover) {
         let lent = LoanGuard(&self.inner);
-        *lent.0.lock() = LoanState { writer: Some(writer), is_open: true, ..LoanState::default() };
+        *lent.0.lock() = LoanState {
+            writer: Some(writer),
+            is_open: true,
+            ..LoanState::default()
+        };
         self.changed.notified().await;
-        let LoanState { writer, leftover, .. } = std::mem::take(&mut *lent.0.lock());
-        (writer.expect("only the task that lent the writer takes it back"), leftover)
+        let LoanState {
+            writer, leftover, ..
+        } = std::mem::take(&mut *lent.0.lock());
+        (
+            writer.expect("only the task that lent the writer takes it back"),
+            leftover,
+        )
     }
 
-    /// Disables direct writes, waiting for one that is in progress. The link's task enables them again when it has
-    /// written everything.
+    /// Disables direct writes, waiting for one that is in progress. The link's task enables them
+    /// again when it has written everything.
     pub(super) fn disable(&self) {
         self.inner.lock().is_open = false;
         self.changed.notify_one();
@@ -224,14 +272,23 @@ mod tests {
         assert!(!try_write(&direct, 1));
         let mut lent = Box::pin(direct.lend(Box::pin(near)));
         assert!((&mut lent).now_or_never().is_none());
-        assert_eq!([2, 2, 3].map(|at| try_write(&direct, at)), [true, false, true]);
+        assert_eq!(
+            [2, 2, 3].map(|at| try_write(&direct, at)),
+            [true, false, true]
+        );
         direct.record_received();
         assert!(try_write(&direct, 3));
         assert!(!try_write(&direct, 1000), "the loan has expired");
         direct.disable();
         assert!(!try_write(&direct, 4));
         drop(lent);
-        assert_eq!(far.read_to_end(&mut Vec::new()).now_or_never().unwrap().unwrap(), 3 * 15);
+        assert_eq!(
+            far.read_to_end(&mut Vec::new())
+                .now_or_never()
+                .unwrap()
+                .unwrap(),
+            3 * 15
+        );
     }
 
     /// Everything that can be read without waiting.
@@ -255,7 +312,10 @@ mod tests {
         direct.disable();
         for is_due in [false, true, true, false, false] {
             direct.keep_alive(&(2..=3));
-            assert_eq!(received(&mut far), if is_due { heartbeat() } else { Vec::new() });
+            assert_eq!(
+                received(&mut far),
+                if is_due { heartbeat() } else { Vec::new() }
+            );
         }
     }
 
@@ -264,9 +324,18 @@ mod tests {
         let direct = DirectWriter::default();
         let (near, mut far) = duplex(8);
         let mut bytes = b"0123456789".to_vec();
-        let mut writing = Box::pin(direct.write_all(Box::pin(near), &mut bytes, Bytes::from_static(b"abcdefghij")));
+        let mut writing = Box::pin(direct.write_all(
+            Box::pin(near),
+            &mut bytes,
+            Bytes::from_static(b"abcdefghij"),
+        ));
         assert!((&mut writing).now_or_never().is_none());
-        for expected in [b"01234567".to_vec(), b"89abcdef".to_vec(), b"ghij".to_vec(), heartbeat()] {
+        for expected in [
+            b"01234567".to_vec(),
+            b"89abcdef".to_vec(),
+            b"ghij".to_vec(),
+            heartbeat(),
+        ] {
             assert_eq!(received(&mut far), expected);
             direct.keep_alive(&(1..=3));
         }

@@ -1,9 +1,10 @@
 //! Link framing.
 //!
-//! A frame is a little-endian `u32` with the length of the rest, one class byte, and the payload. The length is checked
-//! before any memory is allocated for it. The decoder is pure. Invariants: it yields the same frames however the input
-//! is chunked, and yields none after the first error, because the frame boundaries are then lost. Payloads share the
-//! read buffer, so code that retains one must copy it or it keeps the whole buffer alive.
+//! A frame is a little-endian `u32` with the length of the rest, one class byte, and the payload.
+//! The length is checked before any memory is allocated for it. The decoder is pure. Invariants: it
+//! yields the same frames however the input is chunked, and yields none after the first error,
+//! because the frame boundaries are then lost. Payloads share the read buffer, so code that retains
+//! one must copy it or it keeps the whole buffer alive.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -38,8 +39,8 @@ pub enum ControlFrame {
     Leave,
     /// The sender acknowledges a leave.
     LeaveAck,
-    /// A heartbeat that also requests the peer's time. It carries a number chosen by the sender. Requires
-    /// [`PROTOCOL_WITH_PINGS`](super::handshake::PROTOCOL_WITH_PINGS) or later.
+    /// A heartbeat that also requests the peer's time. It carries a number chosen by the sender.
+    /// Requires [`PROTOCOL_WITH_PINGS`](super::handshake::PROTOCOL_WITH_PINGS) or later.
     Ping(u64),
     /// The reply to a ping.
     Pong {
@@ -65,14 +66,25 @@ impl ControlFrame {
             Self::LeaveAck => Bytes::from_static(&[3]),
             Self::Ping(number) => [&[4], &number.to_le_bytes()[..]].concat().into(),
             Self::Gossip(message) => [&[6], &message[..]].concat().into(),
-            Self::Pong { ping, wall, correction: None } => {
-                [&[5], &ping.to_le_bytes()[..], &wall.0.to_le_bytes()].concat().into()
-            }
-            Self::Pong { ping, wall, correction: Some(Correction { by_ms, status }) } => {
-                [&[7, *status as u8], &by_ms.to_le_bytes()[..], &ping.to_le_bytes(), &wall.0.to_le_bytes()]
-                    .concat()
-                    .into()
-            }
+            Self::Pong {
+                ping,
+                wall,
+                correction: None,
+            } => [&[5], &ping.to_le_bytes()[..], &wall.0.to_le_bytes()]
+                .concat()
+                .into(),
+            Self::Pong {
+                ping,
+                wall,
+                correction: Some(Correction { by_ms, status }),
+            } => [
+                &[7, *status as u8],
+                &by_ms.to_le_bytes()[..],
+                &ping.to_le_bytes(),
+                &wall.0.to_le_bytes(),
+            ]
+            .concat()
+            .into(),
         }
     }
 
@@ -85,30 +97,53 @@ impl ControlFrame {
             [1] => Ok(Self::Heartbeat),
             [2] => Ok(Self::Leave),
             [3] => Ok(Self::LeaveAck),
-            [4, number @ ..] if let Ok(number) = number.try_into() => Ok(Self::Ping(u64::from_le_bytes(number))),
+            [4, number @ ..] if let Ok(number) = number.try_into() => {
+                Ok(Self::Ping(u64::from_le_bytes(number)))
+            }
             [5, numbers @ ..] if let Some((ping, wall)) = parse_u64_pair(numbers) => {
-                Ok(Self::Pong { ping, wall: WallMs(wall), correction: None })
+                Ok(Self::Pong {
+                    ping,
+                    wall: WallMs(wall),
+                    correction: None,
+                })
             }
             [6, message @ ..] => Ok(Self::Gossip(Bytes::copy_from_slice(message))),
             [7, fields @ ..] if let Some(pong) = parse_corrected_pong(fields) => Ok(pong),
-            other => Err(FrameError::UnknownControl { first_byte: other.first().copied(), bytes: other.len() }),
+            other => Err(FrameError::UnknownControl {
+                first_byte: other.first().copied(),
+                bytes: other.len(),
+            }),
         }
     }
 }
 
 fn parse_corrected_pong(fields: &[u8]) -> Option<ControlFrame> {
     let (status, numbers) = fields.split_first()?;
-    let known = [ClockStatus::Unchecked, ClockStatus::Trusted, ClockStatus::Compared];
+    let known = [
+        ClockStatus::Unchecked,
+        ClockStatus::Trusted,
+        ClockStatus::Compared,
+    ];
     let status = known.into_iter().find(|known| *known as u8 == *status)?;
     let (by_ms, numbers) = numbers.split_first_chunk()?;
     let (ping, wall) = parse_u64_pair(numbers)?;
-    let correction = Some(Correction { by_ms: i64::from_le_bytes(*by_ms), status });
-    Some(ControlFrame::Pong { ping, wall: WallMs(wall), correction })
+    let correction = Some(Correction {
+        by_ms: i64::from_le_bytes(*by_ms),
+        status,
+    });
+    Some(ControlFrame::Pong {
+        ping,
+        wall: WallMs(wall),
+        correction,
+    })
 }
 
 fn parse_u64_pair(numbers: &[u8]) -> Option<(u64, u64)> {
     let (one, other) = numbers.split_first_chunk()?;
-    Some((u64::from_le_bytes(*one), u64::from_le_bytes(other.try_into().ok()?)))
+    Some((
+        u64::from_le_bytes(*one),
+        u64::from_le_bytes(other.try_into().ok()?),
+    ))
 }
 
 /// The header of a frame with a payload of `payload_bytes`.
@@ -116,7 +151,8 @@ fn parse_u64_pair(numbers: &[u8]) -> Option<(u64, u64)> {
 /// # Panics
 /// When the payload exceeds 4 GiB: the link refuses it long before.
 pub fn header(class: Class, payload_bytes: usize) -> [u8; HEADER_BYTES] {
-    let length = u32::try_from(payload_bytes + CLASS_BYTES).expect("the link bounds payloads to 16 MiB");
+    let length =
+        u32::try_from(payload_bytes + CLASS_BYTES).expect("the link bounds payloads to 16 MiB");
     let [a, b, c, d] = length.to_le_bytes();
     [a, b, c, d, class_byte(class)]
 }
@@ -141,10 +177,15 @@ impl FrameDecoder {
 
     /// A decoder that refuses frames (class byte and payload) over `max_frame_bytes`.
     pub fn new(max_frame_bytes: usize) -> Self {
-        Self { buffer: BytesMut::new(), max_frame_bytes, failed: None }
+        Self {
+            buffer: BytesMut::new(),
+            max_frame_bytes,
+            failed: None,
+        }
     }
 
-    /// Returns the buffer to read into, with spare capacity. The capacity does not depend on any announced length.
+    /// Returns the buffer to read into, with spare capacity. The capacity does not depend on any
+    /// announced length.
     pub fn read_buffer(&mut self) -> &mut BytesMut {
         if self.buffer.capacity() - self.buffer.len() < Self::READ_BYTES / 4 {
             self.buffer.reserve(Self::READ_BYTES);
@@ -159,7 +200,9 @@ impl FrameDecoder {
     pub fn next_frame(&mut self) -> Result<Option<(Class, Bytes)>, FrameError> {
         match &self.failed {
             Some(error) => Err(error.clone()),
-            None => self.split_frame().inspect_err(|error| self.failed = Some(error.clone())),
+            None => self
+                .split_frame()
+                .inspect_err(|error| self.failed = Some(error.clone())),
         }
     }
 
@@ -172,7 +215,10 @@ impl FrameDecoder {
             return Err(FrameError::Empty);
         }
         if length > self.max_frame_bytes {
-            return Err(FrameError::TooLong { bytes: length, max_bytes: self.max_frame_bytes });
+            return Err(FrameError::TooLong {
+                bytes: length,
+                max_bytes: self.max_frame_bytes,
+            });
         }
         let Some(&class) = rest.first() else {
             return Ok(None);
@@ -182,7 +228,10 @@ impl FrameDecoder {
             return Ok(None);
         }
         self.buffer.advance(HEADER_BYTES);
-        Ok(Some((class, self.buffer.split_to(length - CLASS_BYTES).freeze())))
+        Ok(Some((
+            class,
+            self.buffer.split_to(length - CLASS_BYTES).freeze(),
+        )))
     }
 }
 
@@ -225,7 +274,9 @@ pub enum FrameError {
         byte: u8,
     },
     /// An unknown control frame.
-    #[error("the peer sent an unknown control frame of {bytes} bytes beginning with {first_byte:?}")]
+    #[error(
+        "the peer sent an unknown control frame of {bytes} bytes beginning with {first_byte:?}"
+    )]
     UnknownControl {
         /// Its first byte.
         first_byte: Option<u8>,
@@ -266,7 +317,9 @@ mod tests {
     #[test]
     fn an_announced_length_allocates_nothing() {
         let mut decoder = FrameDecoder::new(16 << 20);
-        decoder.read_buffer().extend_from_slice(&header(Class::Bulk, 15 << 20));
+        decoder
+            .read_buffer()
+            .extend_from_slice(&header(Class::Bulk, 15 << 20));
         assert_eq!(decoder.next_frame(), Ok(None));
         assert!(decoder.read_buffer().capacity() < 1 << 20);
     }
@@ -274,29 +327,45 @@ mod tests {
     #[test]
     fn an_http_request_is_an_error_and_stays_one() {
         let mut decoder = FrameDecoder::new(4 << 20);
-        decoder.read_buffer().extend_from_slice(b"GET / HTTP/1.1\r\n\r\n");
+        decoder
+            .read_buffer()
+            .extend_from_slice(b"GET / HTTP/1.1\r\n\r\n");
         let error = decoder.next_frame().unwrap_err();
         assert!(matches!(error, FrameError::TooLong { .. }));
-        decoder.read_buffer().extend_from_slice(&header(Class::Stream, 0));
+        decoder
+            .read_buffer()
+            .extend_from_slice(&header(Class::Stream, 0));
         assert_eq!(decoder.next_frame(), Err(error));
     }
 
     #[test]
     fn empty_frames_unknown_classes_and_unknown_control_frames_have_specific_errors() {
-        let table: [(&[u8], FrameError); 2] =
-            [(&[0, 0, 0, 0], FrameError::Empty), (&[1, 0, 0, 0, 9], FrameError::UnknownClass { byte: 9 })];
+        let table: [(&[u8], FrameError); 2] = [
+            (&[0, 0, 0, 0], FrameError::Empty),
+            (&[1, 0, 0, 0, 9], FrameError::UnknownClass { byte: 9 }),
+        ];
         for (bytes, expected) in table {
             let mut decoder = FrameDecoder::new(100);
             decoder.read_buffer().extend_from_slice(bytes);
             assert_eq!(decoder.next_frame(), Err(expected));
         }
-        assert!(matches!(ControlFrame::parse(&[]), Err(FrameError::UnknownControl { .. })));
-        assert!(matches!(ControlFrame::parse(&[9]), Err(FrameError::UnknownControl { .. })));
+        assert!(matches!(
+            ControlFrame::parse(&[]),
+            Err(FrameError::UnknownControl { .. })
+        ));
+        assert!(matches!(
+            ControlFrame::parse(&[9]),
+            Err(FrameError::UnknownControl { .. })
+        ));
     }
 
     #[test]
     fn control_frames_round_trip() {
-        for frame in [ControlFrame::Heartbeat, ControlFrame::Leave, ControlFrame::LeaveAck] {
+        for frame in [
+            ControlFrame::Heartbeat,
+            ControlFrame::Leave,
+            ControlFrame::LeaveAck,
+        ] {
             assert_eq!(ControlFrame::parse(&frame.payload()), Ok(frame));
         }
     }

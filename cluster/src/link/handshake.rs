@@ -1,9 +1,10 @@
 //! The link handshake: its two messages, and the decision to accept or refuse a node.
 //!
-//! The dialer sends a [`Hello`], and the acceptor replies with an [`HelloReply`]. Both begin with a magic number, the range
-//! of protocol versions and a length. No later version may change this prefix, only the body after it. The decision is
-//! pure: [`check_hello`] compares the hello with this node's state. Invariants: a node never accepts a node of another
-//! cluster, a second process joining under the name of a live node, or an incarnation that it considers Gone; and every
+//! The dialer sends a [`Hello`], and the acceptor replies with an [`HelloReply`]. Both begin with a
+//! magic number, the range of protocol versions and a length. No later version may change this
+//! prefix, only the body after it. The decision is pure: [`check_hello`] compares the hello with
+//! this node's state. Invariants: a node never accepts a node of another cluster, a second process
+//! joining under the name of a live node, or an incarnation that it considers Gone; and every
 //! refusal gives the operator its reason.
 
 use std::collections::BTreeMap;
@@ -14,7 +15,9 @@ use serde::{Deserialize, Serialize};
 use crate::codec;
 use crate::config::ClusterConfig;
 use crate::id::{Incarnation, NodeId};
-use crate::limits::{MAX_CLUSTER_NAME_BYTES, MAX_HANDSHAKE_BYTES, MAX_INCARNATIONS, MAX_SHARED_SETTINGS};
+use crate::limits::{
+    MAX_CLUSTER_NAME_BYTES, MAX_HANDSHAKE_BYTES, MAX_INCARNATIONS, MAX_SHARED_SETTINGS,
+};
 use crate::member::Member;
 
 /// The oldest link protocol version that this build supports. Clients have their own
@@ -27,7 +30,8 @@ pub const PROTOCOL_MAX: u16 = 6;
 /// The first link protocol version in which nodes answer [pings](super::frame::ControlFrame::Ping).
 pub const PROTOCOL_WITH_PINGS: u16 = 2;
 
-/// The first link protocol version in which a pong includes the sender's [clock correction](crate::clock::Correction).
+/// The first link protocol version in which a pong includes the sender's
+/// [clock correction](crate::clock::Correction).
 pub const PROTOCOL_WITH_CORRECTIONS: u16 = 6;
 
 /// What every handshake message begins with.
@@ -47,7 +51,10 @@ pub struct Versions {
 
 impl Versions {
     /// The versions that this build supports between nodes.
-    pub const OURS: Self = Self { min: PROTOCOL_MIN, max: PROTOCOL_MAX };
+    pub const OURS: Self = Self {
+        min: PROTOCOL_MIN,
+        max: PROTOCOL_MAX,
+    };
 
     /// The newest version in both ranges.
     pub fn common(self, other: Self) -> Option<u16> {
@@ -84,8 +91,8 @@ pub struct Hello {
     pub notice: Option<GoneNotice>,
 }
 
-/// A notice that the sender no longer accepts an incarnation, because it is Gone or a higher one of the same node was
-/// seen.
+/// A notice that the sender no longer accepts an incarnation, because it is Gone or a higher one of
+/// the same node was seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GoneNotice {
     /// The incarnation.
@@ -98,7 +105,10 @@ impl GoneNotice {
     /// Creates a notice for `member`. `highest` is the highest known incarnation of its node.
     pub fn new(member: &Member, highest: Option<Incarnation>) -> Self {
         let incarnation = member.incarnation;
-        Self { incarnation, highest: highest.map_or(incarnation, |highest| highest.max(incarnation)) }
+        Self {
+            incarnation,
+            highest: highest.map_or(incarnation, |highest| highest.max(incarnation)),
+        }
     }
 }
 
@@ -117,12 +127,15 @@ pub enum HelloReply {
 }
 
 /// Why a node was refused. Its `Display` is for the operator of the refused node.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error,
+)]
 #[non_exhaustive]
 pub enum Refusal {
     /// The acceptor belongs to another cluster.
     #[error(
-        "it belongs to the cluster {theirs:?}, and this node to {ours:?}; check the seed list and the `cluster` setting of both nodes"
+        "it belongs to the cluster {theirs:?}, and this node to {ours:?}; check the seed list and \
+         the `cluster` setting of both nodes"
     )]
     OtherCluster {
         /// The acceptor's cluster.
@@ -132,8 +145,8 @@ pub enum Refusal {
     },
     /// The two nodes differ in a setting that must be equal on all nodes.
     #[error(
-        "its `{setting}` is {theirs}, and this node's is {ours}; this setting must be the same on all nodes: correct it where it is \
-         wrong, and restart those nodes"
+        "its `{setting}` is {theirs}, and this node's is {ours}; this setting must be the same on \
+         all nodes: correct it where it is wrong, and restart those nodes"
     )]
     OtherSetting {
         /// The setting's name.
@@ -145,8 +158,8 @@ pub enum Refusal {
     },
     /// No protocol version in common.
     #[error(
-        "it supports link protocol versions {min} to {max}, and this node supports {PROTOCOL_MIN} to {PROTOCOL_MAX}; \
-         upgrade the older of the two"
+        "it supports link protocol versions {min} to {max}, and this node supports {PROTOCOL_MIN} \
+         to {PROTOCOL_MAX}; upgrade the older of the two"
     )]
     IncompatibleVersion {
         /// The acceptor's oldest version.
@@ -156,9 +169,9 @@ pub enum Refusal {
     },
     /// Another live process has the dialer's name.
     #[error(
-        "a live node at {addr} (incarnation {incarnation}) already has this node's name; give this node another \
-         `name`, or stop the other process. A starting node keeps retrying for `join_timeout`, because the other may \
-         have just crashed"
+        "a live node at {addr} (incarnation {incarnation}) already has this node's name; give \
+         this node another `name`, or stop the other process. A starting node keeps retrying for \
+         `join_timeout`, because the other may have just crashed"
     )]
     NameInUse {
         /// Where the other process is.
@@ -168,8 +181,8 @@ pub enum Refusal {
     },
     /// A higher incarnation of the dialer is known.
     #[error(
-        "it knows a newer incarnation of this node ({known}), probably because the clock of this machine was set back; \
-         this node switches to a higher incarnation automatically"
+        "it knows a newer incarnation of this node ({known}), probably because the clock of this \
+         machine was set back; this node switches to a higher incarnation automatically"
     )]
     StaleIncarnation {
         /// The highest known incarnation.
@@ -177,20 +190,21 @@ pub enum Refusal {
     },
     /// The acceptor considers the dialer's incarnation Gone.
     #[error(
-        "it considers this node Gone, because this node did not respond within the grace period or left gracefully; \
-         unless this node is leaving, it rejoins automatically with a new incarnation"
+        "it considers this node Gone, because this node did not respond within the grace period \
+         or left gracefully; unless this node is leaving, it rejoins automatically with a new \
+         incarnation"
     )]
     Gone,
     /// Too many incarnations are known.
     #[error(
-        "the cluster is full: gossip is limited to {MAX_INCARNATIONS} incarnations; stop other nodes first (each still \
-         counts for 30 seconds after it stops)"
+        "the cluster is full: gossip is limited to {MAX_INCARNATIONS} incarnations; stop other \
+         nodes first (each still counts for 30 seconds after it stops)"
     )]
     ClusterFull,
     /// The dialer expected another node at this address.
     #[error(
-        "the node at that address is {actual:?}, and this node expected another one there; two nodes probably advertise the same \
-         address, so check `advertise` on both"
+        "the node at that address is {actual:?}, and this node expected another one there; two \
+         nodes probably advertise the same address, so check `advertise` on both"
     )]
     NotYou {
         /// The node that is actually at this address.
@@ -200,12 +214,15 @@ pub enum Refusal {
     #[error("that address is this node itself")]
     Yourself,
     /// The acceptor is starting or leaving, or has just established a link to the dialer.
-    #[error("it is starting or leaving, or has just established a link with this node; this node will retry")]
+    #[error(
+        "it is starting or leaving, or has just established a link with this node; this node will \
+         retry"
+    )]
     Unready,
     /// The acceptor does not have the dialer's first key. The dialer creates this refusal locally.
     #[error(
-        "it does not have the key that this process encrypts with, or it belongs to another cluster; compare `keys` \
-         and `cluster` on both sides"
+        "it does not have the key that this process encrypts with, or it belongs to another \
+         cluster; compare `keys` and `cluster` on both sides"
     )]
     OtherKey,
 }
@@ -217,7 +234,8 @@ pub struct DialerInfo {
     pub highest: Option<Incarnation>,
     /// Whether the dialer's incarnation is fenced as Gone.
     pub is_gone: bool,
-    /// Another incarnation with the dialer's name, at another address, that is believed to be alive.
+    /// Another incarnation with the dialer's name, at another address, that is believed to be
+    /// alive.
     pub live_duplicate: Option<Member>,
     /// Whether the dialer may be added: its name is that of a member, or the cluster is not full.
     pub has_capacity: bool,
@@ -229,25 +247,39 @@ pub struct DialerInfo {
 ///
 /// # Errors
 /// The [`Refusal`] to answer with.
-pub fn check_hello(me: &Member, config: &ClusterConfig, hello: &Hello, known: &DialerInfo) -> Result<(), Refusal> {
+pub fn check_hello(
+    me: &Member,
+    config: &ClusterConfig,
+    hello: &Hello,
+    known: &DialerInfo,
+) -> Result<(), Refusal> {
     let dialer = &hello.member;
     if hello.cluster != config.cluster {
-        return Err(Refusal::OtherCluster { theirs: config.cluster.clone(), ours: hello.cluster.clone() });
+        return Err(Refusal::OtherCluster {
+            theirs: config.cluster.clone(),
+            ours: hello.cluster.clone(),
+        });
     }
     check_settings(&config.alike, &hello.shared_settings)?;
     if let Some(expected) = &hello.expected
         && *expected != me.node
     {
-        return Err(Refusal::NotYou { actual: me.node.clone() });
+        return Err(Refusal::NotYou {
+            actual: me.node.clone(),
+        });
     }
     if dialer.node == me.node {
         return Err(refuse_own_name(me, dialer));
     }
     if let Some(duplicate) = &known.live_duplicate {
-        // Once both have joined, gossip notifies the older one that it was superseded. Refusing the newer one's links
-        // would leave both partly connected, so only its attempt to join is refused.
+        // Once both have joined, gossip notifies the older one that it was superseded. Refusing the
+        // newer one's links would leave both partly connected, so only its attempt to join is
+        // refused.
         if hello.intent == Intent::Join || duplicate.incarnation > dialer.incarnation {
-            return Err(Refusal::NameInUse { addr: duplicate.addr, incarnation: duplicate.incarnation });
+            return Err(Refusal::NameInUse {
+                addr: duplicate.addr,
+                incarnation: duplicate.incarnation,
+            });
         }
     }
     match known.highest {
@@ -268,11 +300,21 @@ pub fn check_hello(me: &Member, config: &ClusterConfig, hello: &Hello, known: &D
     Ok(())
 }
 
-fn check_settings(theirs: &BTreeMap<String, String>, ours: &BTreeMap<String, String>) -> Result<(), Refusal> {
+fn check_settings(
+    theirs: &BTreeMap<String, String>,
+    ours: &BTreeMap<String, String>,
+) -> Result<(), Refusal> {
     let value = |settings: &BTreeMap<String, String>, setting| {
-        settings.get(setting).map_or("not known there", String::as_str).to_owned()
+        settings
+            .get(setting)
+            .map_or("not known there", String::as_str)
+            .to_owned()
     };
-    match theirs.keys().chain(ours.keys()).find(|setting| theirs.get(*setting) != ours.get(*setting)) {
+    match theirs
+        .keys()
+        .chain(ours.keys())
+        .find(|setting| theirs.get(*setting) != ours.get(*setting))
+    {
         Some(setting) => Err(Refusal::OtherSetting {
             setting: setting.clone(),
             theirs: value(theirs, setting),
@@ -286,7 +328,10 @@ fn refuse_own_name(me: &Member, dialer: &Member) -> Refusal {
     if me == dialer {
         return Refusal::Yourself;
     }
-    Refusal::NameInUse { addr: me.addr, incarnation: me.incarnation }
+    Refusal::NameInUse {
+        addr: me.addr,
+        incarnation: me.incarnation,
+    }
 }
 
 /// Writes a handshake message of a node.
@@ -301,8 +346,8 @@ pub fn encode_as<T: Serialize>(versions: Versions, message: &T) -> Vec<u8> {
 
 /// Writes the body of a handshake message behind its prefix.
 pub fn frame(versions: Versions, body: &[u8]) -> Vec<u8> {
-    let length =
-        u16::try_from(body.len()).expect("names and settings are capped, so that a handshake stays far under 64 KiB");
+    let length = u16::try_from(body.len())
+        .expect("names and settings are capped, so that a handshake stays far under 64 KiB");
     let mut bytes = Vec::with_capacity(PREFIX_BYTES + body.len());
     bytes.extend(MAGIC);
     bytes.extend(versions.min.to_le_bytes());
@@ -317,11 +362,29 @@ pub fn frame(versions: Versions, body: &[u8]) -> Vec<u8> {
 /// # Errors
 /// [`HandshakeError::BadMagic`] or [`HandshakeError::TooLong`].
 pub fn decode_prefix(prefix: &[u8; PREFIX_BYTES]) -> Result<(Versions, usize), HandshakeError> {
-    let [m0, m1, m2, m3, m4, m5, m6, m7, min0, min1, max0, max1, len0, len1] = *prefix;
+    let [
+        m0,
+        m1,
+        m2,
+        m3,
+        m4,
+        m5,
+        m6,
+        m7,
+        min0,
+        min1,
+        max0,
+        max1,
+        len0,
+        len1,
+    ] = *prefix;
     if [m0, m1, m2, m3, m4, m5, m6, m7] != MAGIC {
         return Err(HandshakeError::BadMagic);
     }
-    let versions = Versions { min: u16::from_le_bytes([min0, min1]), max: u16::from_le_bytes([max0, max1]) };
+    let versions = Versions {
+        min: u16::from_le_bytes([min0, min1]),
+        max: u16::from_le_bytes([max0, max1]),
+    };
     let length = usize::from(u16::from_le_bytes([len0, len1]));
     if PREFIX_BYTES + length > MAX_HANDSHAKE_BYTES {
         return Err(HandshakeError::TooLong { bytes: length });
@@ -334,12 +397,17 @@ pub fn decode_prefix(prefix: &[u8; PREFIX_BYTES]) -> Result<(Versions, usize), H
 /// # Errors
 /// [`HandshakeError::Malformed`].
 pub fn decode_hello(body: &[u8]) -> Result<Hello, HandshakeError> {
-    let hello: Hello = codec::decode(body).map_err(|error| HandshakeError::Malformed(error.to_string()))?;
+    let hello: Hello =
+        codec::decode(body).map_err(|error| HandshakeError::Malformed(error.to_string()))?;
     if hello.cluster.is_empty() || hello.cluster.len() > MAX_CLUSTER_NAME_BYTES {
-        return Err(HandshakeError::Malformed("the cluster name has an invalid length".to_owned()));
+        return Err(HandshakeError::Malformed(
+            "the cluster name has an invalid length".to_owned(),
+        ));
     }
     if hello.shared_settings.len() > MAX_SHARED_SETTINGS {
-        return Err(HandshakeError::Malformed("it has too many settings".to_owned()));
+        return Err(HandshakeError::Malformed(
+            "it has too many settings".to_owned(),
+        ));
     }
     if hello.member.addr.port() == 0 || hello.member.addr.ip().is_unspecified() {
         return Err(HandshakeError::Malformed(format!(
@@ -366,7 +434,10 @@ pub enum HandshakeError {
     #[error("the other side does not speak headcount's link protocol")]
     BadMagic,
     /// A body over the limit.
-    #[error("the other side announced a handshake of {bytes} bytes, and at most {MAX_HANDSHAKE_BYTES} are allowed")]
+    #[error(
+        "the other side announced a handshake of {bytes} bytes, and at most {MAX_HANDSHAKE_BYTES} \
+         are allowed"
+    )]
     TooLong {
         /// The announced length of the body.
         bytes: usize,
@@ -393,11 +464,24 @@ mod tests {
 
     fn hello(member: Member, intent: Intent) -> Hello {
         let shared_settings = BTreeMap::from([("rhythm".into(), "slow".into())]);
-        Hello { cluster: "demo".into(), shared_settings, member, intent, expected: None, notice: None }
+        Hello {
+            cluster: "demo".into(),
+            shared_settings,
+            member,
+            intent,
+            expected: None,
+            notice: None,
+        }
     }
 
     fn nothing_known() -> DialerInfo {
-        DialerInfo { highest: None, is_gone: false, live_duplicate: None, has_capacity: true, is_ready: true }
+        DialerInfo {
+            highest: None,
+            is_gone: false,
+            live_duplicate: None,
+            has_capacity: true,
+            is_ready: true,
+        }
     }
 
     fn decide(hello: &Hello, change: impl FnOnce(&mut DialerInfo)) -> Result<(), Refusal> {
@@ -412,8 +496,14 @@ mod tests {
 
     #[test]
     fn a_new_node_of_the_same_cluster_is_accepted() {
-        assert_eq!(decide(&hello(member("b", 1, 2), Intent::Join), |_| ()), Ok(()));
-        assert_eq!(decide(&hello(member("b", 1, 2), Intent::Link), |_| ()), Ok(()));
+        assert_eq!(
+            decide(&hello(member("b", 1, 2), Intent::Join), |_| ()),
+            Ok(())
+        );
+        assert_eq!(
+            decide(&hello(member("b", 1, 2), Intent::Link), |_| ()),
+            Ok(())
+        );
     }
 
     #[test]
@@ -422,7 +512,10 @@ mod tests {
         other.cluster = "prod".into();
         assert_eq!(
             decide(&other, |known| known.is_gone = true),
-            Err(Refusal::OtherCluster { theirs: "demo".into(), ours: "prod".into() })
+            Err(Refusal::OtherCluster {
+                theirs: "demo".into(),
+                ours: "prod".into()
+            })
         );
     }
 
@@ -432,7 +525,11 @@ mod tests {
         other.shared_settings.insert("rhythm".into(), "fast".into());
         let refused = |ours: &str| {
             let (setting, theirs) = ("rhythm".into(), "slow".into());
-            Err(Refusal::OtherSetting { setting, theirs, ours: ours.into() })
+            Err(Refusal::OtherSetting {
+                setting,
+                theirs,
+                ours: ours.into(),
+            })
         };
         assert_eq!(decide(&other, |_| ()), refused("fast"));
         other.shared_settings.clear();
@@ -441,8 +538,14 @@ mod tests {
 
     #[test]
     fn a_self_dial_and_a_dialer_with_the_acceptors_name_get_different_refusals() {
-        assert_eq!(decide(&hello(member("me", 5, 1), Intent::Join), |_| ()), Err(Refusal::Yourself));
-        assert!(matches!(decide(&hello(member("me", 6, 2), Intent::Join), |_| ()), Err(Refusal::NameInUse { .. })));
+        assert_eq!(
+            decide(&hello(member("me", 5, 1), Intent::Join), |_| ()),
+            Err(Refusal::Yourself)
+        );
+        assert!(matches!(
+            decide(&hello(member("me", 6, 2), Intent::Join), |_| ()),
+            Err(Refusal::NameInUse { .. })
+        ));
     }
 
     #[test]
@@ -452,10 +555,22 @@ mod tests {
             known.live_duplicate = Some(older.clone());
             known.highest = Some(older.incarnation);
         };
-        let refused = Err(Refusal::NameInUse { addr: older.addr, incarnation: older.incarnation });
-        assert_eq!(decide(&hello(member("b", 4, 8), Intent::Join), duplicate), refused);
-        assert_eq!(decide(&hello(member("b", 4, 8), Intent::Link), duplicate), Ok(()));
-        assert_eq!(decide(&hello(member("b", 2, 8), Intent::Link), duplicate), refused);
+        let refused = Err(Refusal::NameInUse {
+            addr: older.addr,
+            incarnation: older.incarnation,
+        });
+        assert_eq!(
+            decide(&hello(member("b", 4, 8), Intent::Join), duplicate),
+            refused
+        );
+        assert_eq!(
+            decide(&hello(member("b", 4, 8), Intent::Link), duplicate),
+            Ok(())
+        );
+        assert_eq!(
+            decide(&hello(member("b", 2, 8), Intent::Link), duplicate),
+            refused
+        );
     }
 
     #[test]
@@ -463,7 +578,12 @@ mod tests {
         let stale = decide(&hello(member("b", 3, 7), Intent::Link), |known| {
             known.highest = Some(Incarnation(4));
         });
-        assert_eq!(stale, Err(Refusal::StaleIncarnation { known: Incarnation(4) }));
+        assert_eq!(
+            stale,
+            Err(Refusal::StaleIncarnation {
+                known: Incarnation(4)
+            })
+        );
         let gone = decide(&hello(member("b", 3, 7), Intent::Join), |known| {
             known.highest = Some(Incarnation(3));
             known.is_gone = true;
@@ -474,14 +594,20 @@ mod tests {
     #[test]
     fn a_full_cluster_refuses_new_nodes() {
         let newcomer = hello(member("b", 3, 7), Intent::Join);
-        assert_eq!(decide(&newcomer, |known| known.has_capacity = false), Err(Refusal::ClusterFull));
+        assert_eq!(
+            decide(&newcomer, |known| known.has_capacity = false),
+            Err(Refusal::ClusterFull)
+        );
     }
 
     #[test]
     fn an_acceptor_that_is_not_the_expected_node_refuses() {
         let mut dialled = hello(member("b", 3, 7), Intent::Link);
         dialled.expected = Some(NodeId::new("c").unwrap());
-        assert!(matches!(decide(&dialled, |_| ()), Err(Refusal::NotYou { .. })));
+        assert!(matches!(
+            decide(&dialled, |_| ()),
+            Err(Refusal::NotYou { .. })
+        ));
     }
 
     #[test]
@@ -503,7 +629,10 @@ mod tests {
             member: member(&"n".repeat(32), u64::MAX, 65_535),
             intent: Intent::Link,
             expected: Some(NodeId::new("m".repeat(32)).unwrap()),
-            notice: Some(GoneNotice { incarnation: Incarnation(u64::MAX), highest: Incarnation(u64::MAX) }),
+            notice: Some(GoneNotice {
+                incarnation: Incarnation(u64::MAX),
+                highest: Incarnation(u64::MAX),
+            }),
         };
         let bytes = encode(&longest);
         assert!(bytes.len() < MAX_HANDSHAKE_BYTES / 2);
@@ -514,7 +643,10 @@ mod tests {
 
     #[test]
     fn other_protocols_are_detected_from_their_first_bytes() {
-        for garbage in [&b"GET / HTTP/1.1\r\n"[..], &b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\0\0\0\0"[..]] {
+        for garbage in [
+            &b"GET / HTTP/1.1\r\n"[..],
+            &b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\0\0\0\0"[..],
+        ] {
             let prefix = garbage.first_chunk::<PREFIX_BYTES>().unwrap();
             assert_eq!(decode_prefix(prefix), Err(HandshakeError::BadMagic));
         }
@@ -525,7 +657,10 @@ mod tests {
         for addr in ["0.0.0.0:7946", "10.0.0.1:0"] {
             let mut unreachable = hello(member("b", 1, 2), Intent::Join);
             unreachable.member.addr = addr.parse().unwrap();
-            assert!(matches!(decode_hello(&codec::encode(&unreachable)), Err(HandshakeError::Malformed(_))));
+            assert!(matches!(
+                decode_hello(&codec::encode(&unreachable)),
+                Err(HandshakeError::Malformed(_))
+            ));
         }
     }
 

@@ -1,9 +1,10 @@
 //! Links: the handles through which the layer above sends on established connections.
 //!
-//! A [`Link`] only queues frames; the session that owns the socket drains the queue. It is cheap to clone and confined
-//! to one thread. Order is preserved within a class. Invariant: a stopped link accepts and delivers nothing, so a stale
-//! handle cannot send to the wrong incarnation. The decision logic is pure: [`frame`], [`handshake`], [`client`],
-//! [`outbox`]. Other threads write to an idle link through its [`DirectWriter`].
+//! A [`Link`] only queues frames; the session that owns the socket drains the queue. It is cheap to
+//! clone and confined to one thread. Order is preserved within a class. Invariant: a stopped link
+//! accepts and delivers nothing, so a stale handle cannot send to the wrong incarnation. The
+//! decision logic is pure: [`frame`], [`handshake`], [`client`], [`outbox`]. Other threads write to
+//! an idle link through its [`DirectWriter`].
 
 pub mod client;
 pub mod direct_write;
@@ -48,7 +49,13 @@ struct LinkInner {
 }
 
 impl Link {
-    pub(crate) fn new(number: u64, peer: Member, version: u16, config: &ClusterConfig, now: Duration) -> Self {
+    pub(crate) fn new(
+        number: u64,
+        peer: Member,
+        version: u16,
+        config: &ClusterConfig,
+        now: Duration,
+    ) -> Self {
         Self {
             inner: Rc::new(LinkInner {
                 number,
@@ -70,7 +77,8 @@ impl Link {
         }
     }
 
-    /// Queues a frame on the `Stream` or `Bulk` class. It never blocks, and never splits or copies the payload.
+    /// Queues a frame on the `Stream` or `Bulk` class. It never blocks, and never splits or copies
+    /// the payload.
     ///
     /// # Errors
     /// [`LinkSendError`] returns the payload; nothing was queued. After [`LinkSendError::Full`], a
@@ -80,7 +88,10 @@ impl Link {
             return Err(LinkSendError::Reserved(payload));
         }
         if payload.len() > self.inner.max_payload_bytes {
-            return Err(LinkSendError::TooLong { max_bytes: self.inner.max_payload_bytes, payload });
+            return Err(LinkSendError::TooLong {
+                max_bytes: self.inner.max_payload_bytes,
+                payload,
+            });
         }
         let pushed = self.inner.outbox.borrow_mut().push(class, payload);
         match pushed {
@@ -98,7 +109,8 @@ impl Link {
         &self.inner.direct_writer
     }
 
-    /// Disables direct writes until everything that this task queues before its next yield has been written.
+    /// Disables direct writes until everything that this task queues before its next yield has been
+    /// written.
     pub fn disable_direct_writes(&self) {
         self.inner.direct_writer.disable();
     }
@@ -108,21 +120,23 @@ impl Link {
         self.inner.outbox.borrow().queued_bytes(class)
     }
 
-    /// Closes the link, for example because the peer sent a message that the layer above cannot decode. A
-    /// [`ClusterEvent::LinkDown`](crate::ClusterEvent::LinkDown) with the reason follows, and the link is
-    /// re-established after a delay.
+    /// Closes the link, for example because the peer sent a message that the layer above cannot
+    /// decode. A [`ClusterEvent::LinkDown`](crate::ClusterEvent::LinkDown) with the reason follows,
+    /// and the link is re-established after a delay.
     pub fn close(&self, reason: impl Into<String>) {
         self.stop(reason);
     }
 
     /// Whether a class can accept another frame. If not, a
-    /// [`ClusterEvent::LinkWritable`](crate::ClusterEvent::LinkWritable) signals when to check again.
+    /// [`ClusterEvent::LinkWritable`](crate::ClusterEvent::LinkWritable) signals when to check
+    /// again.
     pub fn has_capacity(&self, class: Class) -> bool {
         self.inner.outbox.borrow_mut().has_capacity(class)
     }
 
-    /// Whether the stream queue is below its low watermark, so that a low-priority frame may be queued. If not, a
-    /// [`ClusterEvent::LinkWritable`](crate::ClusterEvent::LinkWritable) signals when to check again.
+    /// Whether the stream queue is below its low watermark, so that a low-priority frame may be
+    /// queued. If not, a [`ClusterEvent::LinkWritable`](crate::ClusterEvent::LinkWritable) signals
+    /// when to check again.
     pub fn is_below_low_watermark(&self) -> bool {
         self.inner.outbox.borrow_mut().is_below_low_watermark()
     }
@@ -181,7 +195,10 @@ impl Link {
     pub(crate) fn stop(&self, reason: impl Into<String>) {
         self.disable_direct_writes();
         self.inner.outbox.borrow_mut().close();
-        self.inner.stop_reason.borrow_mut().get_or_insert_with(|| reason.into());
+        self.inner
+            .stop_reason
+            .borrow_mut()
+            .get_or_insert_with(|| reason.into());
         self.inner.stopped.notify_waiters();
     }
 
@@ -244,9 +261,10 @@ impl LinkSendError {
     /// The payload that was not queued.
     pub fn into_payload(self) -> Bytes {
         match self {
-            Self::Full(payload) | Self::Closed(payload) | Self::Reserved(payload) | Self::TooLong { payload, .. } => {
-                payload
-            }
+            Self::Full(payload)
+            | Self::Closed(payload)
+            | Self::Reserved(payload)
+            | Self::TooLong { payload, .. } => payload,
         }
     }
 }

@@ -1,13 +1,15 @@
 //! The outbox: three bounded priority queues of frames for one peer.
 //!
-//! Control frames are sent first, then stream, then bulk. After a megabyte of stream frames one bulk frame is sent, so
-//! that a busy cluster does not starve a peer that is catching up. Invariants: a class accepts a frame only while it
-//! holds less than its capacity, so the last frame may exceed the capacity and any valid frame can be sent; a class
-//! that refused a frame reports exactly once that it has drained below half its capacity; a leave frame follows
+//! Control frames are sent first, then stream, then bulk. After a megabyte of stream frames one
+//! bulk frame is sent, so that a busy cluster does not starve a peer that is catching up.
+//! Invariants: a class accepts a frame only while it holds less than its capacity, so the last
+//! frame may exceed the capacity and any valid frame can be sent; a class that refused a frame
+//! reports exactly once that it has drained below half its capacity; a leave frame follows
 //! everything that was queued before it.
 //!
-//! A queue of a few megabytes keeps a fast link busy, but on a slow link it delays every later frame. Low-priority
-//! frames are therefore queued only while the stream is [below its low watermark](Outbox::is_below_low_watermark).
+//! A queue of a few megabytes keeps a fast link busy, but on a slow link it delays every later
+//! frame. Low-priority frames are therefore queued only while the stream is
+//! [below its low watermark](Outbox::is_below_low_watermark).
 
 use std::collections::VecDeque;
 
@@ -64,10 +66,13 @@ impl Outbox {
         if self.state != OutboxState::Open {
             return Err((PushError::Closed, payload));
         }
-        self.queue_mut(class).push(payload).map_err(|payload| (PushError::Full, payload))
+        self.queue_mut(class)
+            .push(payload)
+            .map_err(|payload| (PushError::Full, payload))
     }
 
-    /// Queues a control frame. It is dropped if the queue is full or closed, because heartbeats must not accumulate.
+    /// Queues a control frame. It is dropped if the queue is full or closed, because heartbeats
+    /// must not accumulate.
     pub fn push_control(&mut self, frame: &ControlFrame) {
         if matches!(self.state, OutboxState::Open | OutboxState::Leaving) {
             let _ = self.control.push(frame.payload());
@@ -79,10 +84,12 @@ impl Outbox {
         if let Some(payload) = self.control.pop() {
             return Some((Class::Control, payload));
         }
-        let is_streams_turn =
-            self.stream_turn_bytes < Knob::StreamTurnBytes.cap(STREAM_TURN_BYTES) || self.bulk.frames.is_empty();
+        let is_streams_turn = self.stream_turn_bytes < Knob::StreamTurnBytes.cap(STREAM_TURN_BYTES)
+            || self.bulk.frames.is_empty();
         if is_streams_turn && let Some(payload) = self.stream.pop() {
-            self.stream_turn_bytes = self.stream_turn_bytes.saturating_add(payload.len() + HEADER_BYTES);
+            self.stream_turn_bytes = self
+                .stream_turn_bytes
+                .saturating_add(payload.len() + HEADER_BYTES);
             return Some((Class::Stream, payload));
         }
         if let Some(payload) = self.bulk.pop() {
@@ -134,8 +141,9 @@ impl Outbox {
             && self.bulk.frames.is_empty()
     }
 
-    /// Whether, since the last call, a class that refused a frame has drained below half its capacity, or the stream
-    /// queue has drained below half its low watermark while a sender was waiting for it.
+    /// Whether, since the last call, a class that refused a frame has drained below half its
+    /// capacity, or the stream queue has drained below half its low watermark while a sender was
+    /// waiting for it.
     pub fn take_writable(&mut self) -> bool {
         if self.state != OutboxState::Open {
             return false;
@@ -147,8 +155,8 @@ impl Outbox {
         stream || bulk || drained
     }
 
-    /// Whether the stream queue is below its low watermark, so that a low-priority frame may be queued. If not,
-    /// [`take_writable`](Self::take_writable) signals when to check again.
+    /// Whether the stream queue is below its low watermark, so that a low-priority frame may be
+    /// queued. If not, [`take_writable`](Self::take_writable) signals when to check again.
     pub fn is_below_low_watermark(&mut self) -> bool {
         let is_below = self.stream.bytes < low_watermark();
         self.awaits_low_watermark |= !is_below;
@@ -187,8 +195,8 @@ impl Outbox {
     }
 }
 
-/// Senders queue a small batch without asking for room while the stream queue is below this level, so it shrinks with
-/// the queue.
+/// Senders queue a small batch without asking for room while the stream queue is below this level,
+/// so it shrinks with the queue.
 fn low_watermark() -> usize {
     Knob::StreamQueueBytes.cap(2 * LOW_WATERMARK_BYTES) / 2
 }
@@ -202,7 +210,12 @@ struct FrameQueue {
 
 impl FrameQueue {
     fn new(capacity: usize) -> Self {
-        Self { frames: VecDeque::new(), bytes: 0, capacity, refused: false }
+        Self {
+            frames: VecDeque::new(),
+            bytes: 0,
+            capacity,
+            refused: false,
+        }
     }
 
     fn push(&mut self, payload: Bytes) -> Result<(), Bytes> {
@@ -232,7 +245,13 @@ impl FrameQueue {
 
 impl std::fmt::Debug for FrameQueue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} frames, {} of {} bytes", self.frames.len(), self.bytes, self.capacity)
+        write!(
+            f,
+            "{} frames, {} of {} bytes",
+            self.frames.len(),
+            self.bytes,
+            self.capacity
+        )
     }
 }
 
@@ -265,7 +284,9 @@ mod tests {
         outbox.push(Class::Bulk, payload(1)).unwrap();
         outbox.push(Class::Stream, payload(2)).unwrap();
         outbox.push_control(&ControlFrame::Heartbeat);
-        let order: Vec<Class> = std::iter::from_fn(|| outbox.pop()).map(|(class, _)| class).collect();
+        let order: Vec<Class> = std::iter::from_fn(|| outbox.pop())
+            .map(|(class, _)| class)
+            .collect();
         assert_eq!(order, [Class::Control, Class::Stream, Class::Bulk]);
     }
 
@@ -276,18 +297,24 @@ mod tests {
         for _ in 0..40 {
             outbox.push(Class::Stream, payload(100 << 10)).unwrap();
         }
-        let position = std::iter::from_fn(|| outbox.pop()).position(|(class, _)| class == Class::Bulk);
+        let position =
+            std::iter::from_fn(|| outbox.pop()).position(|(class, _)| class == Class::Bulk);
         assert_eq!(position, Some(11));
     }
 
     #[test]
     fn a_frame_is_accepted_below_the_capacity_and_refused_at_it() {
         let mut outbox = outbox();
-        outbox.push(Class::Stream, payload(1_000 - HEADER_BYTES - 1)).unwrap();
+        outbox
+            .push(Class::Stream, payload(1_000 - HEADER_BYTES - 1))
+            .unwrap();
         assert!(outbox.has_capacity(Class::Stream));
         outbox.push(Class::Stream, payload(5_000)).unwrap();
         assert!(!outbox.has_capacity(Class::Stream));
-        assert!(matches!(outbox.push(Class::Stream, payload(1)), Err((PushError::Full, _))));
+        assert!(matches!(
+            outbox.push(Class::Stream, payload(1)),
+            Err((PushError::Full, _))
+        ));
         assert!(outbox.has_capacity(Class::Bulk));
     }
 
@@ -309,7 +336,9 @@ mod tests {
         let mut outbox = Outbox::new(1_000, 4 * LOW_WATERMARK_BYTES, 1_000);
         assert!(outbox.is_below_low_watermark());
         for _ in 0..4 {
-            outbox.push(Class::Stream, payload(LOW_WATERMARK_BYTES / 4)).unwrap();
+            outbox
+                .push(Class::Stream, payload(LOW_WATERMARK_BYTES / 4))
+                .unwrap();
         }
         assert!(!outbox.is_below_low_watermark());
         for expected in [false, false, true, false] {
@@ -323,10 +352,16 @@ mod tests {
         let mut outbox = outbox();
         outbox.push(Class::Bulk, payload(1)).unwrap();
         outbox.begin_leave();
-        assert!(matches!(outbox.push(Class::Stream, payload(1)), Err((PushError::Closed, _))));
+        assert!(matches!(
+            outbox.push(Class::Stream, payload(1)),
+            Err((PushError::Closed, _))
+        ));
         assert_eq!(outbox.pop().map(|(class, _)| class), Some(Class::Bulk));
         assert!(!outbox.is_finished());
-        assert_eq!(outbox.pop(), Some((Class::Control, ControlFrame::Leave.payload())));
+        assert_eq!(
+            outbox.pop(),
+            Some((Class::Control, ControlFrame::Leave.payload()))
+        );
         assert_eq!(outbox.pop(), None);
         assert!(outbox.is_finished());
     }

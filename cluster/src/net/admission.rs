@@ -1,8 +1,8 @@
 //! Client admission control.
 //!
-//! The listener passes a client's first message to this module. An accepted connection goes to the layer above, which
-//! asks for clients once it can serve them. Invariant: a client counts against [`MAX_CLIENTS`] for as long as its
-//! [`ClientSlot`] exists, and never against a limit for nodes.
+//! The listener passes a client's first message to this module. An accepted connection goes to the
+//! layer above, which asks for clients once it can serve them. Invariant: a client counts against
+//! [`MAX_CLIENTS`] for as long as its [`ClientSlot`] exists, and never against a limit for nodes.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -31,7 +31,9 @@ pub struct Client {
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("addr", &self.addr).finish_non_exhaustive()
+        f.debug_struct("Client")
+            .field("addr", &self.addr)
+            .finish_non_exhaustive()
     }
 }
 
@@ -80,14 +82,26 @@ impl Admission {
     pub(crate) fn try_reserve(&self, ours: &str, role: &Role) -> Result<ClientSlot, ClientRefusal> {
         let (Role::Client { cluster: theirs } | Role::Operator { cluster: theirs }) = role;
         if ours != theirs {
-            return Err(ClientRefusal::OtherCluster { theirs: ours.to_owned(), ours: theirs.to_owned() });
+            return Err(ClientRefusal::OtherCluster {
+                theirs: ours.to_owned(),
+                ours: theirs.to_owned(),
+            });
         }
         let is_early = self.only_operators.get() && matches!(role, Role::Client { .. });
-        if is_early || self.sender.borrow().as_ref().is_none_or(UnboundedSender::is_closed) {
+        if is_early
+            || self
+                .sender
+                .borrow()
+                .as_ref()
+                .is_none_or(UnboundedSender::is_closed)
+        {
             return Err(ClientRefusal::Unready);
         }
         match Arc::clone(&self.slots).try_acquire_owned() {
-            Ok(permit) => Ok(ClientSlot { _permit: permit, garbage: Arc::clone(&self.garbage) }),
+            Ok(permit) => Ok(ClientSlot {
+                _permit: permit,
+                garbage: Arc::clone(&self.garbage),
+            }),
             Err(_) => Err(ClientRefusal::TooMany { limit: MAX_CLIENTS }),
         }
     }

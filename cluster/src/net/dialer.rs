@@ -12,7 +12,8 @@ use super::hub::Hub;
 use super::{Network, Stream, session};
 use crate::core::DialResult;
 use crate::link::handshake::{
-    HandshakeError, Hello, HelloReply, PREFIX_BYTES, Refusal, Versions, decode_prefix, decode_reply, encode,
+    HandshakeError, Hello, HelloReply, PREFIX_BYTES, Refusal, Versions, decode_prefix,
+    decode_reply, encode,
 };
 
 /// The reason why a dial produced no valid handshake answer.
@@ -33,7 +34,9 @@ pub(crate) enum DialError {
 impl DialError {
     /// Extracts the refusal if the handshake failed because the keys differ.
     fn refusal(&self) -> Option<Refusal> {
-        let Self::Handshake(error) = self else { return None };
+        let Self::Handshake(error) = self else {
+            return None;
+        };
         error.get_ref()?.downcast_ref().cloned()
     }
 }
@@ -53,11 +56,17 @@ pub(crate) async fn resolve(hub: Rc<Hub>, seed: usize, name: String) {
 pub(crate) async fn dial(hub: Rc<Hub>, number: u64, to: SocketAddr, hello: Box<Hello>) {
     hub.events.drained().await;
     let (stream, result) = match handshake(&hub, to, &hello).await {
-        Ok((stream, HelloReply::Accepted { member, version })) => (Some(stream), DialResult::Accepted(member, version)),
-        Ok((_, HelloReply::Refused(refusal))) => (None, DialResult::Refused(refusal)),
-        Err(error) => {
-            (None, error.refusal().map_or_else(|| DialResult::Unreachable(error.to_string()), DialResult::Refused))
+        Ok((stream, HelloReply::Accepted { member, version })) => {
+            (Some(stream), DialResult::Accepted(member, version))
         }
+        Ok((_, HelloReply::Refused(refusal))) => (None, DialResult::Refused(refusal)),
+        Err(error) => (
+            None,
+            error.refusal().map_or_else(
+                || DialResult::Unreachable(error.to_string()),
+                DialResult::Refused,
+            ),
+        ),
     };
     let link = hub.drive(|core, now| core.handle_dial_result(now, number, result));
     if let (Some(stream), Some(link)) = (stream, link) {
@@ -65,18 +74,30 @@ pub(crate) async fn dial(hub: Rc<Hub>, number: u64, to: SocketAddr, hello: Box<H
     }
 }
 
-async fn handshake(hub: &Hub, to: SocketAddr, hello: &Hello) -> Result<(Box<dyn Stream>, HelloReply), DialError> {
-    let (stream, versions, body) =
-        connect_and_exchange(&*hub.world.network, to, hub.config.connect_timeout, &encode(hello)).await?;
+async fn handshake(
+    hub: &Hub,
+    to: SocketAddr,
+    hello: &Hello,
+) -> Result<(Box<dyn Stream>, HelloReply), DialError> {
+    let (stream, versions, body) = connect_and_exchange(
+        &*hub.world.network,
+        to,
+        hub.config.connect_timeout,
+        &encode(hello),
+    )
+    .await?;
     let reply = match Versions::OURS.common(versions) {
         Some(_) => decode_reply(&body)?,
-        None => HelloReply::Refused(Refusal::IncompatibleVersion { min: versions.min, max: versions.max }),
+        None => HelloReply::Refused(Refusal::IncompatibleVersion {
+            min: versions.min,
+            max: versions.max,
+        }),
     };
     Ok((stream, reply))
 }
 
-/// Connects to `addr` and exchanges the handshake, each within `limit`. Returns the stream, and the versions and body
-/// of the answer.
+/// Connects to `addr` and exchanges the handshake, each within `limit`. Returns the stream, and the
+/// versions and body of the answer.
 pub(super) async fn connect_and_exchange(
     network: &dyn Network,
     addr: SocketAddr,
@@ -84,19 +105,33 @@ pub(super) async fn connect_and_exchange(
     hello: &[u8],
 ) -> Result<(Box<dyn Stream>, Versions, Vec<u8>), DialError> {
     let connecting = timeout(limit, network.connect(addr)).await;
-    let mut stream = connecting.map_err(|_| DialError::ConnectTimeout(limit))?.map_err(DialError::Connect)?;
+    let mut stream = connecting
+        .map_err(|_| DialError::ConnectTimeout(limit))?
+        .map_err(DialError::Connect)?;
     let exchanged = timeout(limit, exchange(&mut stream, hello)).await;
     let (versions, body) = exchanged.map_err(|_| DialError::HandshakeTimeout(limit))??;
     Ok((stream, versions, body))
 }
 
-async fn exchange(stream: &mut Box<dyn Stream>, hello: &[u8]) -> Result<(Versions, Vec<u8>), DialError> {
-    stream.write_all(hello).await.map_err(DialError::Handshake)?;
+async fn exchange(
+    stream: &mut Box<dyn Stream>,
+    hello: &[u8],
+) -> Result<(Versions, Vec<u8>), DialError> {
+    stream
+        .write_all(hello)
+        .await
+        .map_err(DialError::Handshake)?;
     stream.flush().await.map_err(DialError::Handshake)?;
     let mut prefix = [0; PREFIX_BYTES];
-    stream.read_exact(&mut prefix).await.map_err(DialError::Handshake)?;
+    stream
+        .read_exact(&mut prefix)
+        .await
+        .map_err(DialError::Handshake)?;
     let (versions, length) = decode_prefix(&prefix)?;
     let mut body = vec![0; length];
-    stream.read_exact(&mut body).await.map_err(DialError::Handshake)?;
+    stream
+        .read_exact(&mut body)
+        .await
+        .map_err(DialError::Handshake)?;
     Ok((versions, body))
 }

@@ -1,9 +1,10 @@
 //! The event queue: one bounded channel that delivers events to the layer above in a total order.
 //!
-//! Link readers wait while the channel is full, which applies TCP backpressure to the sender. The tasks that maintain
-//! the cluster must not wait for the layer above, so their events go into a backlog in front of the channel. Invariant:
-//! no event overtakes the backlog, so events are delivered in the order in which they occurred. The backlog stays short
-//! because the tasks that could fill it wait for [`EventSender::drained`] first.
+//! Link readers wait while the channel is full, which applies TCP backpressure to the sender. The
+//! tasks that maintain the cluster must not wait for the layer above, so their events go into a
+//! backlog in front of the channel. Invariant: no event overtakes the backlog, so events are
+//! delivered in the order in which they occurred. The backlog stays short because the tasks that
+//! could fill it wait for [`EventSender::drained`] first.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -113,7 +114,8 @@ impl EventSender {
         }
     }
 
-    /// Discards the backlog and all later events, so that a graceful leave can finish without a consumer.
+    /// Discards the backlog and all later events, so that a graceful leave can finish without a
+    /// consumer.
     pub(crate) fn mute(&self) {
         self.is_muted.set(true);
         self.backlog.borrow_mut().clear();
@@ -133,7 +135,11 @@ mod tests {
     use crate::link::Class;
 
     fn frame(n: usize) -> ClusterEvent {
-        ClusterEvent::Frame { from: Origin(0), class: Class::Stream, payload: Bytes::from(n.to_string()) }
+        ClusterEvent::Frame {
+            from: Origin(0),
+            class: Class::Stream,
+            payload: Bytes::from(n.to_string()),
+        }
     }
 
     #[tokio::test]

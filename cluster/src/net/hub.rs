@@ -1,8 +1,8 @@
 //! The state that a node's tasks share: the core, and the code that executes its outputs.
 //!
-//! Everything here is synchronous and runs on one thread. A task with an input for the core [drives](Hub::drive) it,
-//! and all resulting outputs are dispatched before the next input. Inputs are therefore never interleaved, and events
-//! have the order of the calls.
+//! Everything here is synchronous and runs on one thread. A task with an input for the core
+//! [drives](Hub::drive) it, and all resulting outputs are dispatched before the next input. Inputs
+//! are therefore never interleaved, and events have the order of the calls.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -67,7 +67,12 @@ impl Hub {
         to_links: mpsc::Sender<FallbackMessage>,
     ) -> Self {
         let config = Rc::new(config);
-        let core = Core::new(Rc::clone(&config), Duration::ZERO, world.clock.now(), world.rng_seed);
+        let core = Core::new(
+            Rc::clone(&config),
+            Duration::ZERO,
+            world.clock.now(),
+            world.rng_seed,
+        );
         Self {
             events,
             wake: Notify::new(),
@@ -100,7 +105,10 @@ impl Hub {
         while let Some(output) = self.next_output() {
             self.execute(output);
         }
-        if self.read(Core::next_wake).is_some_and(|at| at < self.sleeps_until.get()) {
+        if self
+            .read(Core::next_wake)
+            .is_some_and(|at| at < self.sleeps_until.get())
+        {
             self.wake.notify_one();
         }
         self.progressed.notify_waiters();
@@ -113,8 +121,12 @@ impl Hub {
 
     fn execute(self: &Rc<Self>, output: Output) {
         match output {
-            Output::Resolve { seed, name } => self.spawn(dialer::resolve(Rc::clone(self), seed, name)),
-            Output::Dial { number, to, hello } => self.spawn(dialer::dial(Rc::clone(self), number, to, hello)),
+            Output::Resolve { seed, name } => {
+                self.spawn(dialer::resolve(Rc::clone(self), seed, name))
+            }
+            Output::Dial { number, to, hello } => {
+                self.spawn(dialer::dial(Rc::clone(self), number, to, hello))
+            }
             Output::GossipWith(addr) => self.gossip_with(addr),
             Output::StartGossip => {
                 self.is_gossip_requested.set(true);
@@ -153,7 +165,9 @@ impl Hub {
 
     /// Returns the time of the core's next timer.
     pub(crate) fn next_wake(&self) -> Instant {
-        let at = self.read(Core::next_wake).unwrap_or_else(|| self.now() + IDLE_SLEEP);
+        let at = self
+            .read(Core::next_wake)
+            .unwrap_or_else(|| self.now() + IDLE_SLEEP);
         self.sleeps_until.set(at);
         self.started_at + at
     }
@@ -175,8 +189,17 @@ impl Hub {
             oversized_datagrams: datagrams.oversized.load(Ordering::Relaxed),
             unsent_datagrams: datagrams.unsent.load(Ordering::Relaxed),
             garbage_datagrams: datagrams.garbage.load(Ordering::Relaxed),
-            keys: self.config.keyring.as_ref().map(|keyring| keyring.fingerprints()).unwrap_or_default(),
-            unsealed_datagrams: self.config.keyring.as_ref().map_or(0, |keyring| keyring.refused_datagrams()),
+            keys: self
+                .config
+                .keyring
+                .as_ref()
+                .map(|keyring| keyring.fingerprints())
+                .unwrap_or_default(),
+            unsealed_datagrams: self
+                .config
+                .keyring
+                .as_ref()
+                .map_or(0, |keyring| keyring.refused_datagrams()),
             ..core.stats.clone()
         }
     }

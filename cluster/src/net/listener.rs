@@ -1,8 +1,9 @@
-//! The acceptor's side of the handshake. An inbound connection must identify itself within a time and size limit, and
-//! is then accepted or refused.
+//! The acceptor's side of the handshake. An inbound connection must identify itself within a time
+//! and size limit, and is then accepted or refused.
 //!
-//! Anything can connect to the port: peers, clients, port scanners, browsers. Input that is not a hello costs a short
-//! read and a counter increment. It gets no reply and is logged only at debug level, so that it cannot fill the disk.
+//! Anything can connect to the port: peers, clients, port scanners, browsers. Input that is not a
+//! hello costs a short read and a counter increment. It gets no reply and is logged only at debug
+//! level, so that it cannot fill the disk.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -23,12 +24,13 @@ use crate::encryption::{is_encrypted, key_mismatch};
 use crate::limits::{CLIENT_FRAME_BYTES, MAX_PENDING_HANDSHAKES, MAX_PENDING_PER_ADDRESS};
 use crate::link::client::{self, ClientHelloReply, decode_role};
 use crate::link::handshake::{
-    Hello, HelloReply, Intent, PREFIX_BYTES, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, Versions, decode_hello,
-    decode_prefix, encode,
+    Hello, HelloReply, Intent, PREFIX_BYTES, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, Versions,
+    decode_hello, decode_prefix, encode,
 };
 use crate::member::Member;
 
-/// The delay after a failed accept. Accept fails when file descriptors run out, and an immediate retry would fail too.
+/// The delay after a failed accept. Accept fails when file descriptors run out, and an immediate
+/// retry would fail too.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Accepts connections. Never returns.
@@ -49,7 +51,13 @@ pub(crate) async fn run(hub: Rc<Hub>, listener: Box<dyn Listener>) {
 
 fn spawn_connection(hub: &Rc<Hub>, stream: Box<dyn Stream>, from: SocketAddr) {
     let (number, evicted) = hub.pending.begin(from.ip());
-    hub.spawn(serve_connection(Rc::clone(hub), stream, from, number, evicted));
+    hub.spawn(serve_connection(
+        Rc::clone(hub),
+        stream,
+        from,
+        number,
+        evicted,
+    ));
 }
 
 /// Performs the handshake, then runs a node's link or passes a client to the layer above.
@@ -62,7 +70,11 @@ async fn serve_connection(
 ) {
     let handshaking = async {
         hub.events.drained().await;
-        timeout(hub.config.connect_timeout, handshake(&hub, &mut stream, from)).await
+        timeout(
+            hub.config.connect_timeout,
+            handshake(&hub, &mut stream, from),
+        )
+        .await
     };
     let outcome = tokio::select! {
         biased;
@@ -79,14 +91,20 @@ async fn serve_connection(
                 let _ = timeout(hub.config.connect_timeout, stream.shutdown()).await;
             }
             Intent::Link => {
-                if let Some(link) = hub.drive(|core, now| core.handle_accepted(now, &identity, &hello.member, version))
+                if let Some(link) = hub
+                    .drive(|core, now| core.handle_accepted(now, &identity, &hello.member, version))
                 {
                     session::run(&hub, stream, &link).await;
                 }
             }
         },
         Ok(Ok(HandshakeOutcome::Client(slot))) => {
-            hub.admission.admit(Client { stream, addr: from, max_frame_bytes: CLIENT_FRAME_BYTES, slot });
+            hub.admission.admit(Client {
+                stream,
+                addr: from,
+                max_frame_bytes: CLIENT_FRAME_BYTES,
+                slot,
+            });
         }
         Ok(Ok(HandshakeOutcome::Refused)) => {}
         Ok(Err(reason)) => {
@@ -100,7 +118,8 @@ async fn serve_connection(
     }
 }
 
-/// The connections with an unfinished handshake, by number, oldest first. Dropping a connection's sender evicts it.
+/// The connections with an unfinished handshake, by number, oldest first. Dropping a connection's
+/// sender evicts it.
 #[derive(Debug, Default)]
 pub(crate) struct PendingHandshakes {
     connections: RefCell<BTreeMap<u64, (IpAddr, oneshot::Sender<()>)>>,
@@ -108,13 +127,20 @@ pub(crate) struct PendingHandshakes {
 }
 
 impl PendingHandshakes {
-    /// Registers a new connection. If its address is at the per-address limit, evicts that address's oldest connection.
-    /// Otherwise, if the total is at the limit, evicts the oldest of all.
+    /// Registers a new connection. If its address is at the per-address limit, evicts that
+    /// address's oldest connection. Otherwise, if the total is at the limit, evicts the oldest of
+    /// all.
     fn begin(&self, from: IpAddr) -> (u64, oneshot::Receiver<()>) {
         let mut connections = self.connections.borrow_mut();
-        let from_address =
-            || connections.iter().filter(|(_, (address, _))| *address == from).map(|(number, _)| *number);
-        let too_many = from_address().nth(MAX_PENDING_PER_ADDRESS - 1).and_then(|_| from_address().next());
+        let from_address = || {
+            connections
+                .iter()
+                .filter(|(_, (address, _))| *address == from)
+                .map(|(number, _)| *number)
+        };
+        let too_many = from_address()
+            .nth(MAX_PENDING_PER_ADDRESS - 1)
+            .and_then(|_| from_address().next());
         if let Some(oldest) = too_many {
             connections.remove(&oldest);
         } else if connections.len() >= MAX_PENDING_HANDSHAKES {
@@ -134,7 +160,8 @@ impl PendingHandshakes {
 
 /// The outcome of a handshake.
 enum HandshakeOutcome {
-    /// A node was accepted. Holds this node's identity at that time, the hello and the negotiated protocol version.
+    /// A node was accepted. Holds this node's identity at that time, the hello and the negotiated
+    /// protocol version.
     Node(Member, Box<Hello>, u16),
     /// A client was accepted.
     Client(ClientSlot),
@@ -142,7 +169,11 @@ enum HandshakeOutcome {
     Refused,
 }
 
-async fn handshake(hub: &Rc<Hub>, stream: &mut Box<dyn Stream>, from: SocketAddr) -> Result<HandshakeOutcome, String> {
+async fn handshake(
+    hub: &Rc<Hub>,
+    stream: &mut Box<dyn Stream>,
+    from: SocketAddr,
+) -> Result<HandshakeOutcome, String> {
     let mut prefix = [0; PREFIX_BYTES];
     let describe = |error: std::io::Error| error.to_string();
     match stream.read_exact(&mut prefix).await {
@@ -167,15 +198,27 @@ async fn handshake(hub: &Rc<Hub>, stream: &mut Box<dyn Stream>, from: SocketAddr
         let refusal = if is_encrypted(versions) {
             key_mismatch("not set", "set")
         } else {
-            Refusal::IncompatibleVersion { min: PROTOCOL_MIN, max: PROTOCOL_MAX }
+            Refusal::IncompatibleVersion {
+                min: PROTOCOL_MIN,
+                max: PROTOCOL_MAX,
+            }
         };
         hub.drive(|core, _| core.record_refusal(&from.to_string(), &refusal));
         return refuse(stream, &HelloReply::Refused(refusal)).await;
     };
     let hello = decode_hello(&body).map_err(|error| error.to_string())?;
     match hub.drive(|core, _| core.handle_hello(&hello, version)) {
-        HelloReply::Accepted { member: me, version } => {
-            stream.write_all(&encode(&HelloReply::Accepted { member: me.clone(), version })).await.map_err(describe)?;
+        HelloReply::Accepted {
+            member: me,
+            version,
+        } => {
+            stream
+                .write_all(&encode(&HelloReply::Accepted {
+                    member: me.clone(),
+                    version,
+                }))
+                .await
+                .map_err(describe)?;
             stream.flush().await.map_err(describe)?;
             Ok(HandshakeOutcome::Node(me, Box::new(hello), version))
         }
@@ -193,27 +236,48 @@ async fn client_handshake(
     let (reply, outcome) = match hub.admission.try_reserve(&hub.config.cluster, &role) {
         Ok(slot) => {
             let node = hub.config.node.clone();
-            (ClientHelloReply::Accepted { node, max_frame_bytes: CLIENT_FRAME_BYTES }, HandshakeOutcome::Client(slot))
+            (
+                ClientHelloReply::Accepted {
+                    node,
+                    max_frame_bytes: CLIENT_FRAME_BYTES,
+                },
+                HandshakeOutcome::Client(slot),
+            )
         }
         Err(refusal) => {
             hub.update_stats(|stats| stats.refused_clients += 1);
             // A console retries as an operator and is then accepted, so this refusal is not logged.
-            let will_retry = refusal == client::ClientRefusal::Unready && hub.admission.only_operators.get();
-            if !will_retry && hub.should_log_once(format!("refused a client at {}: {refusal:?}", from.ip())) {
+            let will_retry =
+                refusal == client::ClientRefusal::Unready && hub.admission.only_operators.get();
+            if !will_retry
+                && hub.should_log_once(format!("refused a client at {}: {refusal:?}", from.ip()))
+            {
                 info!(node = %hub.config.node, addr = %from, "refused a client at {} with the reason: \
                     \"{refusal}\"", from.ip());
             }
-            (ClientHelloReply::Refused(refusal), HandshakeOutcome::Refused)
+            (
+                ClientHelloReply::Refused(refusal),
+                HandshakeOutcome::Refused,
+            )
         }
     };
     let describe = |error: std::io::Error| error.to_string();
-    stream.write_all(&client::encode(&reply)).await.map_err(describe)?;
+    stream
+        .write_all(&client::encode(&reply))
+        .await
+        .map_err(describe)?;
     stream.flush().await.map_err(describe)?;
     Ok(outcome)
 }
 
-async fn refuse(stream: &mut Box<dyn Stream>, reply: &HelloReply) -> Result<HandshakeOutcome, String> {
-    stream.write_all(&encode(reply)).await.map_err(|error| error.to_string())?;
+async fn refuse(
+    stream: &mut Box<dyn Stream>,
+    reply: &HelloReply,
+) -> Result<HandshakeOutcome, String> {
+    stream
+        .write_all(&encode(reply))
+        .await
+        .map_err(|error| error.to_string())?;
     stream.shutdown().await.map_err(|error| error.to_string())?;
     Ok(HandshakeOutcome::Refused)
 }

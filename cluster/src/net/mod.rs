@@ -1,6 +1,7 @@
 //! Network tasks: the listener, the dialer, link sessions and clients.
 //!
-//! The cores make the decisions; the tasks only perform IO through a [`Network`] and supply the time.
+//! The cores make the decisions; the tasks only perform IO through a [`Network`] and supply the
+//! time.
 
 pub(crate) mod admission;
 pub(crate) mod client;
@@ -35,12 +36,23 @@ impl World {
     #[must_use]
     pub fn encrypted(self, keyring: Option<&Arc<Keyring>>, cluster: &str) -> Self {
         let Some(keyring) = keyring else { return self };
-        Self { network: Arc::new(EncryptedNetwork::new(self.network, Arc::clone(keyring), cluster)), ..self }
+        Self {
+            network: Arc::new(EncryptedNetwork::new(
+                self.network,
+                Arc::clone(keyring),
+                cluster,
+            )),
+            ..self
+        }
     }
 
     /// Returns the operating system's network and clock, with a random seed.
     #[allow(clippy::disallowed_methods)] // the production source of randomness
     pub fn real() -> Self {
-        Self { network: Arc::new(TokioNetwork), clock: Arc::new(SystemClock), rng_seed: rand::random() }
+        Self {
+            network: Arc::new(TokioNetwork),
+            clock: Arc::new(SystemClock),
+            rng_seed: rand::random(),
+        }
     }
 }

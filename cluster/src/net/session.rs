@@ -1,9 +1,10 @@
-//! A link's IO tasks, which move bytes from the outbox to the socket and from the socket to the layer above.
+//! A link's IO tasks, which move bytes from the outbox to the socket and from the socket to the
+//! layer above.
 //!
-//! The reader and the writer are separate tasks, so that neither starves the other. The writer batches queued frames
-//! into one write. The reader decodes all frames of each read and waits when the layer above falls behind, which
-//! applies TCP backpressure to the peer. The session makes no decisions: frames and leaves go to the hub, and the hub
-//! stops a link through its handle.
+//! The reader and the writer are separate tasks, so that neither starves the other. The writer
+//! batches queued frames into one write. The reader decodes all frames of each read and waits when
+//! the layer above falls behind, which applies TCP backpressure to the peer. The session makes no
+//! decisions: frames and leaves go to the hub, and the hub stops a link through its handle.
 
 use std::io;
 use std::pin::pin;
@@ -34,8 +35,8 @@ const LEAVE_ACK_TIMEOUT: Duration = Duration::from_secs(1);
 
 enum SessionEnd {
     PeerLeft,
-    /// The connection was lost or stopped. The hub is notified in every case, because the layer above can also stop a
-    /// link.
+    /// The connection was lost or stopped. The hub is notified in every case, because the layer
+    /// above can also stop a link.
     Lost(String),
 }
 
@@ -101,24 +102,44 @@ async fn read(hub: &Rc<Hub>, link: &Link, mut reader: ReadHalf<Box<dyn Stream>>)
 }
 
 /// Delivers the received frames. Returns whether the peer sent a leave frame.
-async fn deliver(hub: &Rc<Hub>, link: &Link, decoder: &mut FrameDecoder) -> Result<bool, FrameError> {
+async fn deliver(
+    hub: &Rc<Hub>,
+    link: &Link,
+    decoder: &mut FrameDecoder,
+) -> Result<bool, FrameError> {
     let from = link.peer().origin();
     while let Some((class, payload)) = decoder.next_frame()? {
         hub.update_stats(|stats| stats.frames_in += 1);
         match class {
-            Class::Stream | Class::Bulk => hub.events.send(ClusterEvent::Frame { from, class, payload }).await,
+            Class::Stream | Class::Bulk => {
+                hub.events
+                    .send(ClusterEvent::Frame {
+                        from,
+                        class,
+                        payload,
+                    })
+                    .await
+            }
             Class::Control => match ControlFrame::parse(&payload)? {
                 ControlFrame::Heartbeat => {}
                 ControlFrame::Ping(number) => {
-                    hub.drive(|core, now| core.handle_ping(now, link, number, hub.world.clock.now()));
+                    hub.drive(|core, now| {
+                        core.handle_ping(now, link, number, hub.world.clock.now())
+                    });
                 }
                 ControlFrame::Gossip(message) => {
                     if let Some(gossip) = hub.gossip() {
                         gossip.deliver_from_link(link.peer().addr, message);
                     }
                 }
-                ControlFrame::Pong { ping, wall, correction } => {
-                    hub.drive(|core, now| core.handle_pong(now, link, ping, (wall, correction), hub.world.clock.now()));
+                ControlFrame::Pong {
+                    ping,
+                    wall,
+                    correction,
+                } => {
+                    hub.drive(|core, now| {
+                        core.handle_pong(now, link, ping, (wall, correction), hub.world.clock.now())
+                    });
                 }
                 ControlFrame::Leave => return Ok(true),
                 ControlFrame::LeaveAck => {
@@ -146,19 +167,30 @@ async fn write(hub: Rc<Hub>, link: Link, mut writer: SocketWriter) -> io::Result
                 stats.frames_out_by_callers += leftover.frames;
                 stats.bytes_out += leftover.bytes;
             });
-            writer = link.direct_writer().write_all(writer, &mut leftover.unsent, Bytes::new()).await?;
+            writer = link
+                .direct_writer()
+                .write_all(writer, &mut leftover.unsent, Bytes::new())
+                .await?;
             continue;
         }
         let bytes = batch.len() as u64;
-        writer =
-            link.direct_writer().write_all(writer, &mut batch.bytes, batch.large.take().unwrap_or_default()).await?;
+        writer = link
+            .direct_writer()
+            .write_all(
+                writer,
+                &mut batch.bytes,
+                batch.large.take().unwrap_or_default(),
+            )
+            .await?;
         link.record_sent(hub.now());
         hub.update_stats(|stats| {
             stats.frames_out += batch.frames;
             stats.bytes_out += bytes;
         });
         if link.outbox_mut().take_writable() {
-            hub.events.emit(ClusterEvent::LinkWritable { peer: link.peer().origin() });
+            hub.events.emit(ClusterEvent::LinkWritable {
+                peer: link.peer().origin(),
+            });
         }
     }
 }

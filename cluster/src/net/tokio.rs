@@ -1,6 +1,7 @@
 //! The production network, built on tokio's sockets.
 //!
-//! TCP streams use `TCP_NODELAY`. Links batch queued frames themselves, so the kernel must not add a delay.
+//! TCP streams use `TCP_NODELAY`. Links batch queued frames themselves, so the kernel must not add
+//! a delay.
 
 use std::io;
 use std::net::SocketAddr;
@@ -57,8 +58,8 @@ impl Network for TokioNetwork {
     }
 }
 
-/// macOS refuses a datagram that is larger than the socket's send buffer, which has 9,216 bytes by default. Gossip
-/// exceeds that in a large cluster.
+/// macOS refuses a datagram that is larger than the socket's send buffer, which has 9,216 bytes by
+/// default. Gossip exceeds that in a large cluster.
 fn allow_large_datagrams(socket: &SockRef<'_>) -> io::Result<()> {
     if socket.send_buffer_size()? < MIN_SEND_BUFFER_BYTES {
         socket.set_send_buffer_size(MIN_SEND_BUFFER_BYTES)?;
@@ -83,8 +84,8 @@ impl Listener for TcpListener {
 
 /// A TCP stream that another thread can write to while the stream's runtime is blocked.
 ///
-/// Once the socket has been full, tokio attempts no write until its runtime has polled for readiness. A thread without a
-/// runtime therefore asks the socket itself.
+/// Once the socket has been full, tokio attempts no write until its runtime has polled for
+/// readiness. A thread without a runtime therefore asks the socket itself.
 struct Connection(TcpStream);
 
 impl AsyncRead for Connection {
@@ -98,7 +99,11 @@ impl AsyncRead for Connection {
 }
 
 impl AsyncWrite for Connection {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.0).poll_write(context, bytes);
         if written.is_ready() || Handle::try_current().is_ok() {
             return written;
@@ -127,7 +132,10 @@ impl Datagrams for UdpSocket {
         async move { Self::send_to(self, bytes, to).await.map(drop) }.boxed()
     }
 
-    fn recv_from<'a>(&'a self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
+    fn recv_from<'a>(
+        &'a self,
+        buffer: &'a mut [u8],
+    ) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
         Self::recv_from(self, buffer).boxed()
     }
 }
@@ -143,11 +151,19 @@ mod tests {
     #[test]
     fn a_socket_that_was_full_is_written_although_its_runtime_does_not_run() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
-        let mut near = runtime.block_on(TokioNetwork.connect(listener.local_addr().unwrap())).unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_io()
+            .build()
+            .unwrap();
+        let mut near = runtime
+            .block_on(TokioNetwork.connect(listener.local_addr().unwrap()))
+            .unwrap();
         let (mut far, _) = listener.accept().unwrap();
         let chunk = vec![0; 1 << 16];
-        let sent = (0..10_000).map_while(|_| near.write(&chunk).now_or_never()).map(Result::unwrap).sum();
+        let sent = (0..10_000)
+            .map_while(|_| near.write(&chunk).now_or_never())
+            .map(Result::unwrap)
+            .sum();
         far.read_exact(&mut vec![0; sent]).unwrap();
         assert_eq!(near.write(b"x").now_or_never().unwrap().unwrap(), 1);
     }

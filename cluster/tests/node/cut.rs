@@ -1,8 +1,9 @@
-//! A network that can be cut off and healed, as a partition or a stopped process looks to its peers.
+//! A network that can be cut off and healed, as a partition or a stopped process looks to its
+//! peers.
 //!
-//! While it is cut, datagrams are dropped, connects and name lookups fail, and connections are silent in both
-//! directions. They stay silent after the heal, because the lost bytes are not resent: links must detect that
-//! themselves.
+//! While it is cut, datagrams are dropped, connects and name lookups fail, and connections are
+//! silent in both directions. They stay silent after the heal, because the lost bytes are not
+//! resent: links must detect that themselves.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -47,7 +48,10 @@ pub(crate) const DUAL_STACK_NAME: &str = "both.invalid";
 pub(crate) const IPV6_ONLY_NAME: &str = "other.invalid";
 
 /// An address from the range reserved for documentation.
-const UNREACHABLE_V6: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)), 1);
+const UNREACHABLE_V6: SocketAddr = SocketAddr::new(
+    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)),
+    1,
+);
 
 /// An address from the range reserved for documentation.
 const UNREACHABLE_V4: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 1);
@@ -90,7 +94,9 @@ impl Network for CutNetwork {
             if host_port.starts_with(IPV6_ONLY_NAME) {
                 return Ok(vec![UNREACHABLE_V6]);
             }
-            let local_name = host_port.replace(MULTI_HOST_NAME, "localhost").replace(DUAL_STACK_NAME, "localhost");
+            let local_name = host_port
+                .replace(MULTI_HOST_NAME, "localhost")
+                .replace(DUAL_STACK_NAME, "localhost");
             let mut addrs = TokioNetwork.resolve(&local_name).await?;
             if host_port.starts_with(MULTI_HOST_NAME) {
                 addrs.push(UNREACHABLE_V4);
@@ -131,10 +137,20 @@ impl Datagrams for CutDatagrams {
     }
 
     fn send_to<'a>(&'a self, bytes: &'a [u8], to: SocketAddr) -> BoxFuture<'a, io::Result<()>> {
-        async move { if self.1.is_cut() { Ok(()) } else { self.0.send_to(bytes, to).await } }.boxed()
+        async move {
+            if self.1.is_cut() {
+                Ok(())
+            } else {
+                self.0.send_to(bytes, to).await
+            }
+        }
+        .boxed()
     }
 
-    fn recv_from<'a>(&'a self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
+    fn recv_from<'a>(
+        &'a self,
+        buffer: &'a mut [u8],
+    ) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
         async move {
             loop {
                 let received = self.0.recv_from(buffer).await?;
@@ -156,7 +172,11 @@ struct CutStream {
 impl CutStream {
     fn boxed(inner: Box<dyn Stream>, switch: &Switch) -> Box<dyn Stream> {
         let cuts_at_start = switch.cuts.load(Ordering::SeqCst);
-        Box::new(Self { inner, switch: switch.clone(), cuts_at_start })
+        Box::new(Self {
+            inner,
+            switch: switch.clone(),
+            cuts_at_start,
+        })
     }
 
     fn is_dead(&self) -> bool {
@@ -165,7 +185,11 @@ impl CutStream {
 }
 
 impl AsyncRead for CutStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         if self.is_dead() {
             return Poll::Pending;
         }
@@ -174,7 +198,11 @@ impl AsyncRead for CutStream {
 }
 
 impl AsyncWrite for CutStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         if self.is_dead() {
             return Poll::Ready(Ok(bytes.len()));
         }

@@ -1,6 +1,7 @@
 //! A test node on loopback sockets, with helpers that wait for its events.
 //!
-//! The helpers never sleep for a fixed time. They wait for a condition, with a deadline that only a failure reaches.
+//! The helpers never sleep for a fixed time. They wait for a condition, with a deadline that only a
+//! failure reaches.
 
 // Each test file is a separate binary that uses only part of this module.
 #![allow(dead_code)]
@@ -16,7 +17,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cut::{CutNetwork, Switch};
-use headcount_cluster::{Class, Cluster, ClusterConfig, ClusterEvent, Link, Member, NodeId, StartError, World};
+use headcount_cluster::{
+    Class, Cluster, ClusterConfig, ClusterEvent, Link, Member, NodeId, StartError, World,
+};
 use ports::free_port;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
@@ -27,14 +30,22 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Runs a test as a node runs: on one thread, inside a `LocalSet`.
 pub(crate) fn run(test: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
     let local = LocalSet::new();
-    runtime.block_on(local.run_until(async { timeout(DEADLINE * 2, test).await.expect("the test hangs") }));
+    runtime.block_on(
+        local.run_until(async { timeout(DEADLINE * 2, test).await.expect("the test hangs") }),
+    );
 }
 
 /// A configuration with shorter intervals than in production.
 pub(crate) fn config(name: &str, seeds: &[SocketAddr]) -> ClusterConfig {
-    let mut config = ClusterConfig::new(NodeId::new(name).unwrap(), SocketAddr::from(([127, 0, 0, 1], 0)));
+    let mut config = ClusterConfig::new(
+        NodeId::new(name).unwrap(),
+        SocketAddr::from(([127, 0, 0, 1], 0)),
+    );
     config.seeds = seeds.iter().map(ToString::to_string).collect();
     config.gossip_interval = Duration::from_millis(100);
     config.heartbeat_interval = Duration::from_millis(200);
@@ -73,7 +84,10 @@ impl Node {
     }
 
     pub(crate) async fn start_with_switch(switch: &Switch, config: ClusterConfig) -> Self {
-        let world = World { network: Arc::new(CutNetwork(switch.clone())), ..World::real() };
+        let world = World {
+            network: Arc::new(CutNetwork(switch.clone())),
+            ..World::real()
+        };
         let (cluster, events) = Cluster::start(config, world).await.unwrap();
         Self { cluster, events }
     }
@@ -85,11 +99,18 @@ impl Node {
     /// The next event, other than `ClockCompared`, which has no fixed place in the order.
     pub(crate) async fn next_event(&mut self) -> ClusterEvent {
         let what = format!("event of {:?}", self.cluster.me());
-        self.until(&what, |event| (!matches!(event, ClusterEvent::ClockCompared)).then_some(event)).await
+        self.until(&what, |event| {
+            (!matches!(event, ClusterEvent::ClockCompared)).then_some(event)
+        })
+        .await
     }
 
     /// Consumes events until `pick` returns a value.
-    pub(crate) async fn until<T>(&mut self, what: &str, mut pick: impl FnMut(ClusterEvent) -> Option<T>) -> T {
+    pub(crate) async fn until<T>(
+        &mut self,
+        what: &str,
+        mut pick: impl FnMut(ClusterEvent) -> Option<T>,
+    ) -> T {
         let search = async {
             loop {
                 if let Some(found) = pick(self.events.recv().await.expect("the node runs")) {
@@ -97,7 +118,9 @@ impl Node {
                 }
             }
         };
-        timeout(DEADLINE, search).await.unwrap_or_else(|_| panic!("no {what} within {DEADLINE:?}"))
+        timeout(DEADLINE, search)
+            .await
+            .unwrap_or_else(|_| panic!("no {what} within {DEADLINE:?}"))
     }
 
     /// Consumes events until a link to the named node is up.
@@ -139,5 +162,8 @@ pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) 
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    assert!(timeout(DEADLINE, wait).await.is_ok(), "not within {DEADLINE:?}: {what}");
+    assert!(
+        timeout(DEADLINE, wait).await.is_ok(),
+        "not within {DEADLINE:?}: {what}"
+    );
 }

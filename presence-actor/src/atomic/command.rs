@@ -103,11 +103,19 @@ impl AtomicReply {
 
     /// The value, if it is one.
     pub fn value(&self) -> Option<&Blob> {
-        if let Self::Value(value) = self { Some(value) } else { None }
+        if let Self::Value(value) = self {
+            Some(value)
+        } else {
+            None
+        }
     }
 
     pub(crate) fn into_value(self) -> Option<Bytes> {
-        if let Self::Value(value) = self { Some(value.to_bytes()) } else { None }
+        if let Self::Value(value) = self {
+            Some(value.to_bytes())
+        } else {
+            None
+        }
     }
 
     pub(crate) fn into_flag(self) -> bool {
@@ -115,7 +123,11 @@ impl AtomicReply {
     }
 
     pub(crate) fn into_number(self) -> i64 {
-        if let Self::Number(number) = self { number } else { 0 }
+        if let Self::Number(number) = self {
+            number
+        } else {
+            0
+        }
     }
 }
 
@@ -162,12 +174,19 @@ impl Rejection {
         match self {
             Self::NotHome | Self::Cancelled => Error::TryAgain(TryAgain::NoAnswer),
             Self::TryAgain(why) => Error::TryAgain(why),
-            Self::WrongType { found, needed } => Error::WrongType { key: key.to_bytes(), found, needed },
+            Self::WrongType { found, needed } => Error::WrongType {
+                key: key.to_bytes(),
+                found,
+                needed,
+            },
             Self::NotAnInteger => Error::NotAnInteger,
             Self::HashValueNotAnInteger => Error::HashValueNotAnInteger,
             Self::Overflow => Error::Overflow,
             Self::OutOfMemory { used, limit } => Error::OutOfMemory { used, limit },
-            Self::Other(reason) => Error::RefusedByHome { home: home.to_owned(), reason },
+            Self::Other(reason) => Error::RefusedByHome {
+                home: home.to_owned(),
+                reason,
+            },
         }
     }
 }

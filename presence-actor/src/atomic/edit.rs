@@ -1,7 +1,8 @@
 //! Read-modify-write commands that the Redis protocol server sends to a key's home node.
 //!
-//! Each produces operations and an [`Answer`](super::Answer) that all releases understand, so only the home node must
-//! support it. Variants are numbered on the wire in declaration order: append only, and never reorder.
+//! Each produces operations and an [`Answer`](super::Answer) that all releases understand, so only
+//! the home node must support it. Variants are numbered on the wire in declaration order: append
+//! only, and never reorder.
 
 #![allow(missing_docs)] // the names of fields and variants say it
 
@@ -14,14 +15,24 @@ use crate::integer::parse_integer;
 /// A write that depends on what its key holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Edit {
-    /// Sets the string. Returns the previous string if `get` is set, and otherwise whether it wrote.
-    Set { value: Blob, condition: WriteCondition, expiry: SetExpiry, get: bool },
+    /// Sets the string. Returns the previous string if `get` is set, and otherwise whether it
+    /// wrote.
+    Set {
+        value: Blob,
+        condition: WriteCondition,
+        expiry: SetExpiry,
+        get: bool,
+    },
     /// Removes the string and returns it.
     GetDel,
     /// Overwrites the string from an offset, or appends to it. Returns the new length.
     Splice { offset: Option<u64>, bytes: Blob },
     /// Sets or removes a field. Returns its previous value.
-    SetField { field: Blob, value: Option<Blob>, condition: WriteCondition },
+    SetField {
+        field: Blob,
+        value: Option<Blob>,
+        condition: WriteCondition,
+    },
     /// Removes and returns a random member, which the home node chooses with this seed.
     PopMember { seed: u64 },
 }
@@ -63,9 +74,15 @@ impl Edit {
     /// The fields and values that it names.
     pub(crate) fn values(&self) -> impl Iterator<Item = &Blob> {
         let values = match self {
-            Self::Set { value, condition, .. } => [Some(value), condition.expected(), None],
+            Self::Set {
+                value, condition, ..
+            } => [Some(value), condition.expected(), None],
             Self::Splice { bytes, .. } => [Some(bytes), None, None],
-            Self::SetField { field, value, condition } => [Some(field), value.as_ref(), condition.expected()],
+            Self::SetField {
+                field,
+                value,
+                condition,
+            } => [Some(field), value.as_ref(), condition.expected()],
             Self::GetDel | Self::PopMember { .. } => [None; 3],
         };
         values.into_iter().flatten()
@@ -73,27 +90,49 @@ impl Edit {
 }
 
 impl WriteCondition {
-    pub const ALWAYS: Self = Self { if_missing: true, replace: ReplacePolicy::Always };
-    pub const IF_MISSING: Self = Self { if_missing: true, replace: ReplacePolicy::Never };
-    pub const IF_PRESENT: Self = Self { if_missing: false, replace: ReplacePolicy::Always };
+    pub const ALWAYS: Self = Self {
+        if_missing: true,
+        replace: ReplacePolicy::Always,
+    };
+    pub const IF_MISSING: Self = Self {
+        if_missing: true,
+        replace: ReplacePolicy::Never,
+    };
+    pub const IF_PRESENT: Self = Self {
+        if_missing: false,
+        replace: ReplacePolicy::Always,
+    };
 
     pub fn if_equal(expected: &[u8]) -> Self {
-        Self { if_missing: false, replace: ReplacePolicy::IfEqual(expected.into()) }
+        Self {
+            if_missing: false,
+            replace: ReplacePolicy::IfEqual(expected.into()),
+        }
     }
 
     /// Whether the condition holds for this previous value.
     pub fn allows(&self, previous: Option<&[u8]>) -> bool {
-        let Some(previous) = previous else { return self.if_missing };
+        let Some(previous) = previous else {
+            return self.if_missing;
+        };
         match &self.replace {
             ReplacePolicy::Never => false,
             ReplacePolicy::Always => true,
             ReplacePolicy::IfEqual(expected) => expected.equals(previous),
-            ReplacePolicy::IfBelow(bound) => parse_integer(previous).is_ok_and(|number| number < *bound),
-            ReplacePolicy::IfAbove(bound) => parse_integer(previous).is_ok_and(|number| number > *bound),
+            ReplacePolicy::IfBelow(bound) => {
+                parse_integer(previous).is_ok_and(|number| number < *bound)
+            }
+            ReplacePolicy::IfAbove(bound) => {
+                parse_integer(previous).is_ok_and(|number| number > *bound)
+            }
         }
     }
 
     pub(crate) fn expected(&self) -> Option<&Blob> {
-        if let ReplacePolicy::IfEqual(expected) = &self.replace { Some(expected) } else { None }
+        if let ReplacePolicy::IfEqual(expected) = &self.replace {
+            Some(expected)
+        } else {
+            None
+        }
     }
 }

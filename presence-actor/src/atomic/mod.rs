@@ -1,6 +1,7 @@
 //! Records of atomic commands: the results of calls, and the elements that were popped.
 //!
-//! This module only stores records. The core decides which node may reply and how duplicate replies are resolved.
+//! This module only stores records. The core decides which node may reply and how duplicate replies
+//! are resolved.
 
 mod command;
 mod dedup;

@@ -1,7 +1,7 @@
 //! Recent pops and their outcomes.
 //!
-//! A home node pops an element once, but a second home node that was unaware of the first may have popped it for
-//! another caller. Only the callers know which of them received the element.
+//! A home node pops an element once, but a second home node that was unaware of the first may have
+//! popped it for another caller. Only the callers know which of them received the element.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -26,7 +26,8 @@ pub(crate) struct PopRecord {
 }
 
 impl PopRecord {
-    /// Whether the element was removed without a call: by `LTRIM` or `LREM`, or by a pop that needed no confirmation.
+    /// Whether the element was removed without a call: by `LTRIM` or `LREM`, or by a pop that
+    /// needed no confirmation.
     fn is_without_call(&self) -> bool {
         self.call.1 == 0
     }
@@ -44,19 +45,21 @@ pub(crate) enum PopOutcome {
 /// The most recent pops that this node knows of, by element.
 #[derive(Debug, Default)]
 pub(crate) struct RecentPops {
-    /// A hash map, because every node looks it up three times for each pop and never iterates over it.
+    /// A hash map, because every node looks it up three times for each pop and never iterates over
+    /// it.
     pops: HashMap<ElementKey, SmallVec<[PopRecord; 1]>, FixedState>,
     /// The elements that were popped for a call, oldest first.
     insertion_order: VecDeque<ElementKey>,
-    /// The other elements. They have their own limit, so that one long `LTRIM` does not evict the pops of all queues.
+    /// The other elements. They have their own limit, so that one long `LTRIM` does not evict the
+    /// pops of all queues.
     without_call: VecDeque<ElementKey>,
     /// The latest timestamp of an element whose record was evicted.
     evicted_through: Option<Hlc>,
 }
 
 impl RecentPops {
-    /// Records a pop or its outcome, and returns whether there was room. Evicts the oldest elements, except those for
-    /// which the predicate returns true.
+    /// Records a pop or its outcome, and returns whether there was room. Evicts the oldest
+    /// elements, except those for which the predicate returns true.
     pub(crate) fn record(
         &mut self,
         element: ElementKey,
@@ -65,7 +68,12 @@ impl RecentPops {
     ) -> bool {
         let pops = self.pops.entry(element).or_default();
         if pops.is_empty() {
-            if pop.is_without_call() { &mut self.without_call } else { &mut self.insertion_order }.push_back(element);
+            if pop.is_without_call() {
+                &mut self.without_call
+            } else {
+                &mut self.insertion_order
+            }
+            .push_back(element);
         }
         let is_recorded = if let Some(known) = pops.iter_mut().find(|known| known.dot == pop.dot) {
             known.outcome = known.outcome.or(pop.outcome);
@@ -88,7 +96,9 @@ impl RecentPops {
         // Try two evictions for each insertion, to catch up on elements that were kept temporarily.
         for _ in 0..2 {
             let is_full = self.insertion_order.len() > Knob::PopRecords.cap(MAX_POPPED_ELEMENTS);
-            let Some(oldest) = self.insertion_order.pop_front_if(|_| is_full) else { break };
+            let Some(oldest) = self.insertion_order.pop_front_if(|_| is_full) else {
+                break;
+            };
             if is_pinned(oldest) {
                 self.insertion_order.push_back(oldest);
             } else {
@@ -115,7 +125,8 @@ impl RecentPops {
     /// The callers of these pops leave the element to others.
     pub(crate) fn decline(&mut self, element: ElementKey, own: &[PopRecord]) {
         let pops = self.pops.get_mut(&element).into_iter().flatten();
-        pops.filter(|pop| own.contains(pop)).for_each(|pop| pop.outcome = Some(PopOutcome::Declined));
+        pops.filter(|pop| own.contains(pop))
+            .for_each(|pop| pop.outcome = Some(PopOutcome::Declined));
     }
 }
 
@@ -128,14 +139,29 @@ mod tests {
         let mut recent = RecentPops::default();
         let by = Origin(1);
         let mut note = |n: usize, is_pinned: bool| {
-            let element = ElementKey { position: n as i64, stamp: Hlc::default(), origin: by, seq: n as u64, index: 0 };
-            let pop = PopRecord { dot: Dot { origin: by, seq: n as u64 }, call: (by, n as u64 + 1), outcome: None };
+            let element = ElementKey {
+                position: n as i64,
+                stamp: Hlc::default(),
+                origin: by,
+                seq: n as u64,
+                index: 0,
+            };
+            let pop = PopRecord {
+                dot: Dot {
+                    origin: by,
+                    seq: n as u64,
+                },
+                call: (by, n as u64 + 1),
+                outcome: None,
+            };
             recent.record(element, pop, |_| is_pinned);
             recent.pops.len()
         };
         let peak = (0..MAX_POPPED_ELEMENTS + 100).map(|n| note(n, true)).last();
         assert_eq!(peak, Some(MAX_POPPED_ELEMENTS + 100));
-        let after = (0..100).map(|n| note(MAX_POPPED_ELEMENTS + 100 + n, false)).last();
+        let after = (0..100)
+            .map(|n| note(MAX_POPPED_ELEMENTS + 100 + n, false))
+            .last();
         assert_eq!(after, Some(MAX_POPPED_ELEMENTS));
     }
 }

@@ -12,8 +12,8 @@ use super::peer::startup_quorum::QuorumShortfall;
 pub enum StateEvent {
     /// This node has loaded all data that the cluster had when it joined.
     Ready(ReadyBy),
-    /// A peer reports that this origin is Gone, or it has not been a member for the grace period. The
-    /// membership layer must not readmit it.
+    /// A peer reports that this origin is Gone, or it has not been a member for the grace period.
+    /// The membership layer must not readmit it.
     DeclareGone(Origin, GoneReason),
     /// This node has no peer to compare its clock with, and trusts it from now on.
     ClockTrusted,
@@ -51,8 +51,8 @@ pub enum StateEvent {
         /// The peer.
         peer: NodeId,
     },
-    /// A peer older than 0.1.2 was not sent a message, and its subscribers are notified of the gap. Reported once
-    /// for each link.
+    /// A peer older than 0.1.2 was not sent a message, and its subscribers are notified of the gap.
+    /// Reported once for each link.
     MessageTooLong {
         /// The peer.
         peer: NodeId,
@@ -80,8 +80,8 @@ pub enum StateEvent {
         /// The nodes without a link.
         peers: Vec<NodeId>,
     },
-    /// The background comparison has found an entry that a peer lacks or stores differently. This node merges a
-    /// snapshot of that peer.
+    /// The background comparison has found an entry that a peer lacks or stores differently. This
+    /// node merges a snapshot of that peer.
     ReplicasDiffer {
         /// The peer.
         peer: NodeId,
@@ -90,7 +90,8 @@ pub enum StateEvent {
     },
     /// The comparison has scanned all entries since the last difference, and found none.
     ReplicasAgree,
-    /// A peer's snapshot exceeds `snapshot_bytes`, so this node cannot catch up. Reported once, until one fits.
+    /// A peer's snapshot exceeds `snapshot_bytes`, so this node cannot catch up. Reported once,
+    /// until one fits.
     SnapshotTooLarge {
         /// The limit, in bytes.
         limit: usize,
@@ -100,7 +101,8 @@ pub enum StateEvent {
         /// How many.
         count: usize,
     },
-    /// A peer has acknowledged operations that this node never wrote: two processes share an incarnation.
+    /// A peer has acknowledged operations that this node never wrote: two processes share an
+    /// incarnation.
     IdentityReused {
         /// The peer that reported it.
         peer: Origin,

@@ -1,5 +1,5 @@
-//! Membership changes and their effect on ephemeral entries, which are hidden while their node is Down and dropped once
-//! it is Gone.
+//! Membership changes and their effect on ephemeral entries, which are hidden while their node is
+//! Down and dropped once it is Gone.
 
 use headcount_cluster::{ClusterEvent, GoneReason, Member, Origin, WallMs};
 
@@ -16,9 +16,13 @@ impl State {
         match event {
             ClusterEvent::MemberUp(member) => self.handle_member_up(member, now),
             ClusterEvent::MemberDown(member) => self.handle_member_down(member, now),
-            ClusterEvent::MemberGone(member, reason) => self.handle_member_gone(member, *reason, now),
+            ClusterEvent::MemberGone(member, reason) => {
+                self.handle_member_gone(member, *reason, now)
+            }
             ClusterEvent::LinkUp { peer, link } => self.handle_link_up(peer, link.version()),
-            ClusterEvent::LinkDown { peer, is_graceful, .. } => {
+            ClusterEvent::LinkDown {
+                peer, is_graceful, ..
+            } => {
                 if !is_graceful {
                     self.record_broken_link(peer.origin());
                 }
@@ -33,15 +37,21 @@ impl State {
             ClusterEvent::ClockCompared => self.handle_clock_compared(now),
             ClusterEvent::Refused => self.handle_refused(),
             ClusterEvent::Alone { tried } => self.handle_alone(tried.clone()),
-            ClusterEvent::Frame { .. } | ClusterEvent::LinkWritable { .. } | ClusterEvent::Superseded { .. } => {}
+            ClusterEvent::Frame { .. }
+            | ClusterEvent::LinkWritable { .. }
+            | ClusterEvent::Superseded { .. } => {}
         }
     }
 
     /// Marks a new or returning member Up.
     pub fn handle_member_up(&mut self, member: &Member, now: WallMs) {
         if self.origins.is_gone(member.origin()) {
-            // The membership layer may never have learned that this origin is Gone, or may have forgotten it.
-            self.events.push_back(StateEvent::DeclareGone(member.origin(), GoneReason::Reported));
+            // The membership layer may never have learned that this origin is Gone, or may have
+            // forgotten it.
+            self.events.push_back(StateEvent::DeclareGone(
+                member.origin(),
+                GoneReason::Reported,
+            ));
             return;
         }
         let ix = self.replica.add_peer(member);
@@ -60,7 +70,8 @@ impl State {
     /// Marks a member Down and hides its ephemeral entries.
     pub fn handle_member_down(&mut self, member: &Member, now: WallMs) {
         if let Some(peer) = self.peers.get_mut(member.origin()) {
-            // Keep its subscriptions: they are resent only on a new link, and the current link may survive.
+            // Keep its subscriptions: they are resent only on a new link, and the current link may
+            // survive.
             peer.up = false;
         }
         self.direct.record_loss(member.origin());
@@ -68,7 +79,13 @@ impl State {
             && self.origins.status(ix) == OriginStatus::Up
         {
             self.suspicions += 1;
-            self.replica.change_status(ix, OriginStatus::Hidden { since: self.uptime.uptime() }, now);
+            self.replica.change_status(
+                ix,
+                OriginStatus::Hidden {
+                    since: self.uptime.uptime(),
+                },
+                now,
+            );
         }
         self.atomic_member_changed();
         self.update_readiness();
@@ -87,7 +104,8 @@ impl State {
         }
     }
 
-    /// Permanently drops an origin's ephemeral entries. Returns `false` if it is this node or was already Gone.
+    /// Permanently drops an origin's ephemeral entries. Returns `false` if it is this node or was
+    /// already Gone.
     pub(crate) fn mark_gone(&mut self, origin: Origin, reason: GoneReason, now: WallMs) -> bool {
         if origin == self.origin() || self.origins.is_gone(origin) {
             return false;
@@ -95,7 +113,9 @@ impl State {
         let ix = self.replica.intern(origin);
         if reason == GoneReason::GraceOver {
             let node = self.peers.get(&origin).map(|peer| peer.member.node.clone());
-            self.atomic.timed_out.extend(node.map(|node| (node, self.uptime.uptime())));
+            self.atomic
+                .timed_out
+                .extend(node.map(|node| (node, self.uptime.uptime())));
             if !self.is_gc_held_for(origin) {
                 self.hold_gc(origin, TOMBSTONE_RETENTION);
             }
@@ -138,9 +158,16 @@ impl State {
 
     /// Notifies peers that these origins are Gone.
     pub(crate) fn broadcast_gone(&mut self, origins: &[Origin], reason: GoneReason) {
-        let gone = origins.iter().map(|origin| (*origin, self.gc_hold_ms(*origin))).collect();
+        let gone = origins
+            .iter()
+            .map(|origin| (*origin, self.gc_hold_ms(*origin)))
+            .collect();
         // A node of version 0.1.0 would not understand the frame.
-        let reason = if reason == GoneReason::WrittenOff { GoneReason::Left } else { reason };
+        let reason = if reason == GoneReason::WrittenOff {
+            GoneReason::Left
+        } else {
+            reason
+        };
         self.broadcast(&Frame::Gone { gone, reason });
     }
 

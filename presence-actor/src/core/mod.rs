@@ -1,8 +1,9 @@
 //! The core state machine: one node's state and the rules that change it.
 //!
-//! The core has no I/O, clock or task. Its inputs are commands, frames, link events, membership changes and time. Its
-//! outputs are frames ([`State::poll_stream`], [`State::poll_bulk`]) and events ([`State::poll_event`]). After every
-//! input, the shell polls for outputs until there are none.
+//! The core has no I/O, clock or task. Its inputs are commands, frames, link events, membership
+//! changes and time. Its outputs are frames ([`State::poll_stream`], [`State::poll_bulk`]) and
+//! events ([`State::poll_event`]). After every input, the shell polls for outputs until there are
+//! none.
 //!
 //! - `replica/`: the data and its commands. A [`Replica`] cannot access any other part
 //! - `topics/`: pub/sub, and direct messages to single nodes
@@ -100,7 +101,8 @@ pub struct State {
     rng: SmallRng,
     stats: Stats,
     notices: Notices,
-    /// Counts only messages published on this node, so that the numbers of several nodes can be summed.
+    /// Counts only messages published on this node, so that the numbers of several nodes can be
+    /// summed.
     hot_topics: HotNames,
 }
 
@@ -119,13 +121,19 @@ impl State {
         Self::with_origin(Origin(0), None, limits, WallMs(0), seed)
     }
 
-    /// Creates a cluster node. `seed` seeds the hashing of names and the choice of peers for anti-entropy. Keep it
-    /// secret if names come from untrusted input.
+    /// Creates a cluster node. `seed` seeds the hashing of names and the choice of peers for
+    /// anti-entropy. Keep it secret if names come from untrusted input.
     pub fn clustered(me: &Member, limits: Limits, now: WallMs, seed: u64) -> Self {
         Self::with_origin(me.origin(), Some(me.node.clone()), limits, now, seed)
     }
 
-    fn with_origin(origin: Origin, node: Option<NodeId>, limits: Limits, now: WallMs, seed: u64) -> Self {
+    fn with_origin(
+        origin: Origin,
+        node: Option<NodeId>,
+        limits: Limits,
+        now: WallMs,
+        seed: u64,
+    ) -> Self {
         Self {
             replica: Replica::new(origin, node, limits, now, seed),
             suspicions: 0,
@@ -158,8 +166,8 @@ impl State {
         }
     }
 
-    /// How many times a member has been marked Down. While this is unchanged, every node that was Up is still Up or is
-    /// Gone.
+    /// How many times a member has been marked Down. While this is unchanged, every node that was
+    /// Up is still Up or is Gone.
     pub fn suspicions(&self) -> u64 {
         self.suspicions
     }
@@ -175,11 +183,16 @@ impl State {
         std::mem::take(&mut self.has_output) | self.sole_recipient.take().is_some()
     }
 
-    /// Takes the peer for which the last input queued a frame, if it is the only such peer and nothing else is queued
-    /// for it. The caller must send the frame.
+    /// Takes the peer for which the last input queued a frame, if it is the only such peer and
+    /// nothing else is queued for it. The caller must send the frame.
     pub(crate) fn take_sole_recipient(&mut self) -> Option<Origin> {
-        self.sole_recipient
-            .take_if(|to| !self.has_output && self.peers.get(to).is_some_and(|peer| peer.outbox.len() == 1))
+        self.sole_recipient.take_if(|to| {
+            !self.has_output
+                && self
+                    .peers
+                    .get(to)
+                    .is_some_and(|peer| peer.outbox.len() == 1)
+        })
     }
 
     fn mark_peers_after_write(&mut self) {
@@ -194,13 +207,14 @@ impl State {
         self.describe_key(key, self.home_of(key), limit, now)
     }
 
-    /// The keys that this node recently wrote most and the topics that it published to most, each with its approximate
-    /// rate per second.
+    /// The keys that this node recently wrote most and the topics that it published to most, each
+    /// with its approximate rate per second.
     pub fn hottest(&self, limit: usize) -> [Vec<(Bytes, f64)>; 2] {
         [&self.hot_keys, &self.hot_topics].map(|hot| hot.top(limit, self.limits.gossip_interval))
     }
 
-    /// Whether a snapshot is being loaded. Its entries become visible before the version vector covers them.
+    /// Whether a snapshot is being loaded. Its entries become visible before the version vector
+    /// covers them.
     pub fn is_loading(&self) -> bool {
         self.snapshot_loader.is_active()
     }
@@ -223,7 +237,8 @@ impl State {
         }
     }
 
-    /// Closes the node: all further commands fail and subscriptions end. Entries are left unchanged.
+    /// Closes the node: all further commands fail and subscriptions end. Entries are left
+    /// unchanged.
     pub fn close(&mut self) {
         self.replica.closed = true;
         self.request_acks();
@@ -232,7 +247,8 @@ impl State {
         self.replica.keyspace.watches.close();
     }
 
-    /// Takes data that is expensive to drop. The caller should drop it where that blocks nothing else.
+    /// Takes data that is expensive to drop. The caller should drop it where that blocks nothing
+    /// else.
     pub fn take_deferred_drop(&mut self) -> Option<impl Send + use<>> {
         self.snapshot_loader.take_deferred_drop()
     }
@@ -240,13 +256,16 @@ impl State {
     /// Does one bounded slice of background work. Returns whether more remains.
     pub fn work(&mut self, now: WallMs) -> bool {
         self.work_on_backlog(now);
-        self.replica.purge_gone_entries(self.batch_sizes.slice_entries);
+        self.replica
+            .purge_gone_entries(self.batch_sizes.slice_entries);
         self.merge_slice(now);
         self.replica.notify_watchers(None, now);
         self.handle_time(now);
         self.drive_atomic(now);
         let due = self.keyspace.deadlines.is_due(now) || self.has_atomic_work(now);
-        due || self.has_backlog() || !self.pending_purge.is_empty() || self.snapshot_loader.is_merging()
+        due || self.has_backlog()
+            || !self.pending_purge.is_empty()
+            || self.snapshot_loader.is_merging()
     }
 
     /// Returns the node's metrics.
@@ -270,8 +289,17 @@ impl State {
             subscriptions: self.topics.count(),
             open_calls: self.open_calls(),
             watches: self.keyspace.watches.count(),
-            oplog_bytes: self.origins.iter().map(|(_, state)| state.log.bytes()).sum(),
-            queued_bytes: self.peers.values().map(|peer| peer.outbox.message_bytes()).max().unwrap_or(0),
+            oplog_bytes: self
+                .origins
+                .iter()
+                .map(|(_, state)| state.log.bytes())
+                .sum(),
+            queued_bytes: self
+                .peers
+                .values()
+                .map(|peer| peer.outbox.message_bytes())
+                .max()
+                .unwrap_or(0),
             unconfirmed_ops: self.unacked_ops(),
             disk_behind_seconds: self.disk_lag().as_secs(),
             disks_absent: self.absent_persistent_nodes().len(),

@@ -1,8 +1,8 @@
 //! Operator notifications about crossed thresholds, checked once per gossip round.
 //!
-//! Each condition is reported only when it changes, so the log shows when it began and ended. This module enforces
-//! nothing: commands are rejected where they are validated, and [`atomic`](crate::core::atomic) decides when a home node
-//! may serve.
+//! Each condition is reported only when it changes, so the log shows when it began and ended. This
+//! module enforces nothing: commands are rejected where they are validated, and
+//! [`atomic`](crate::core::atomic) decides when a home node may serve.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +15,12 @@ use super::{QuorumShortfall, State, StateEvent};
 const LOW_MEMORY_START_PERCENT: usize = 80;
 const LOW_MEMORY_END_PERCENT: usize = 70;
 
-/// Gossip rounds after which a joining node reports which nodes it is waiting for. One second at the default interval.
+/// Gossip rounds after which a joining node reports which nodes it is waiting for. One second at
+/// the default interval.
 const JOINING_ROUNDS: u64 = 5;
 
-/// Gossip rounds after which a joining node reports missing links or a missing startup quorum. Five seconds at the
-/// default interval.
+/// Gossip rounds after which a joining node reports missing links or a missing startup quorum. Five
+/// seconds at the default interval.
 const UNLINKED_ROUNDS: u64 = 25;
 
 /// Minimum interval between warnings that the same peer's clock is ahead.
@@ -81,62 +82,95 @@ impl State {
 
     fn report_persistent_nodes(&mut self) {
         let absent = self.absent_persistent_nodes();
-        let is_long = self.persistent_absence() >= self.limits.gossip_interval * UNLINKED_ROUNDS as u32;
-        if absent != self.notices.absent_persistent_nodes && (absent.is_empty() || is_long && self.readiness.is_ready())
+        let is_long =
+            self.persistent_absence() >= self.limits.gossip_interval * UNLINKED_ROUNDS as u32;
+        if absent != self.notices.absent_persistent_nodes
+            && (absent.is_empty() || is_long && self.readiness.is_ready())
         {
             self.notices.absent_persistent_nodes.clone_from(&absent);
-            self.events.push_back(StateEvent::PersistentNodesAbsent(absent));
+            self.events
+                .push_back(StateEvent::PersistentNodesAbsent(absent));
         }
     }
 
     fn report_shortfall(&mut self) {
-        let shortfall = self.quorum_shortfall().filter(|_| self.uptime.round() >= UNLINKED_ROUNDS);
+        let shortfall = self
+            .quorum_shortfall()
+            .filter(|_| self.uptime.round() >= UNLINKED_ROUNDS);
         if std::mem::replace(&mut self.notices.shortfall, shortfall) != shortfall {
-            self.events.extend(shortfall.map(StateEvent::AwaitingStartupQuorum));
+            self.events
+                .extend(shortfall.map(StateEvent::AwaitingStartupQuorum));
         }
     }
 
     fn report_memory(&mut self) {
-        let (used, limit) = (self.keyspace.ledger.bytes_with_indexes(), self.limits.max_memory_bytes);
+        let (used, limit) = (
+            self.keyspace.ledger.bytes_with_indexes(),
+            self.limits.max_memory_bytes,
+        );
         let is_over = |per_cent: usize| used / 100 >= limit / 100 * per_cent / 100;
         let memory = match self.notices.memory {
             _ if used > limit => MemoryPressure::Full,
             MemoryPressure::Normal if is_over(LOW_MEMORY_START_PERCENT) => MemoryPressure::High,
-            MemoryPressure::High | MemoryPressure::Full if is_over(LOW_MEMORY_END_PERCENT) => MemoryPressure::High,
-            MemoryPressure::Normal | MemoryPressure::High | MemoryPressure::Full => MemoryPressure::Normal,
+            MemoryPressure::High | MemoryPressure::Full if is_over(LOW_MEMORY_END_PERCENT) => {
+                MemoryPressure::High
+            }
+            MemoryPressure::Normal | MemoryPressure::High | MemoryPressure::Full => {
+                MemoryPressure::Normal
+            }
         };
         if std::mem::replace(&mut self.notices.memory, memory) != memory {
-            self.events.push_back(StateEvent::Memory { memory, used, limit });
+            self.events.push_back(StateEvent::Memory {
+                memory,
+                used,
+                limit,
+            });
         }
     }
 
     fn report_majority(&mut self) {
         let is_lost = self.check_majority().is_err();
         if std::mem::replace(&mut self.notices.lacks_majority, is_lost) != is_lost {
-            let Quorum { total, voters_only, .. } = self.quorum(|_, peer| peer.up);
+            let Quorum {
+                total, voters_only, ..
+            } = self.quorum(|_, peer| peer.up);
             let (absent, behind) = self.missing_voters();
-            self.events.push_back(StateEvent::Majority { is_lost, total, voters_only, absent, behind });
+            self.events.push_back(StateEvent::Majority {
+                is_lost,
+                total,
+                voters_only,
+                absent,
+                behind,
+            });
         }
     }
 
     fn report_joining(&mut self) {
-        if self.uptime.round() < JOINING_ROUNDS || self.notices.joining || self.readiness.is_ready() {
+        if self.uptime.round() < JOINING_ROUNDS || self.notices.joining || self.readiness.is_ready()
+        {
             return;
         }
         let waiting_for: Vec<NodeId> = self.uncontacted_nodes().cloned().collect();
         if !waiting_for.is_empty() {
             self.notices.joining = true;
-            self.events.push_back(StateEvent::StillJoining { waiting_for });
+            self.events
+                .push_back(StateEvent::StillJoining { waiting_for });
         }
     }
 
-    /// Only one of two nodes opens their link and reports failures. Without this notice, the other would stay unready
-    /// and log nothing.
+    /// Only one of two nodes opens their link and reports failures. Without this notice, the other
+    /// would stay unready and log nothing.
     fn report_unlinked(&mut self) {
-        if self.uptime.round() < UNLINKED_ROUNDS || self.notices.unlinked || self.readiness.is_ready() {
+        if self.uptime.round() < UNLINKED_ROUNDS
+            || self.notices.unlinked
+            || self.readiness.is_ready()
+        {
             return;
         }
-        let unlinked = self.peers.values().filter(|peer| peer.up && !peer.is_established());
+        let unlinked = self
+            .peers
+            .values()
+            .filter(|peer| peer.up && !peer.is_established());
         let peers: Vec<NodeId> = unlinked.map(|peer| peer.member.node.clone()).collect();
         if !peers.is_empty() {
             self.notices.unlinked = true;

@@ -8,7 +8,10 @@ use crate::error::Result;
 impl State {
     /// How many peers an [`Ack`] currently requires.
     pub(crate) fn peers_needed(&self, ack: Ack) -> Result<usize> {
-        ack.peers_needed(|| self.peers.values().filter(|peer| peer.up).count(), self.peers.len())
+        ack.peers_needed(
+            || self.peers.values().filter(|peer| peer.up).count(),
+            self.peers.len(),
+        )
     }
 
     /// How many peers are known to have an operation.
@@ -18,19 +21,26 @@ impl State {
 
     /// How many peers have applied this node's operations up to `seq`.
     pub(crate) fn count_peers_acked(&self, seq: u64) -> usize {
-        self.peers.values().filter(|peer| peer.applied >= seq).count()
+        self.peers
+            .values()
+            .filter(|peer| peer.applied >= seq)
+            .count()
     }
 
     /// Whether every ready peer in reach has applied this node's operations up to `seq`.
     pub(crate) fn is_replicated(&self, seq: u64) -> bool {
-        self.reachable_peers().all(|peer| !peer.ready || peer.applied >= seq)
+        self.reachable_peers()
+            .all(|peer| !peer.ready || peer.applied >= seq)
     }
 
-    /// How many local operations the slowest reachable peer has not acknowledged. If no peer is reachable, the slowest
-    /// of all peers is used.
+    /// How many local operations the slowest reachable peer has not acknowledged. If no peer is
+    /// reachable, the slowest of all peers is used.
     pub fn unacked_ops(&self) -> u64 {
         let any_reachable = self.reachable_peers().next().is_some();
-        let counted = self.peers.values().filter(|peer| self.is_reachable(peer) || !any_reachable);
+        let counted = self
+            .peers
+            .values()
+            .filter(|peer| self.is_reachable(peer) || !any_reachable);
         let acked = counted.map(|peer| peer.applied).min();
         acked.map_or(0, |seq| self.last_seq().saturating_sub(seq))
     }
@@ -40,9 +50,11 @@ impl State {
         self.last_seq() - self.max_acked
     }
 
-    /// Whether every live peer has acknowledged all operations, all queued frames have been passed to the links, and
-    /// the outcomes of this node's atomic commands are known.
+    /// Whether every live peer has acknowledged all operations, all queued frames have been passed
+    /// to the links, and the outcomes of this node's atomic commands are known.
     pub fn is_flushed(&self) -> bool {
-        self.unacked_ops() == 0 && self.is_atomic_drained() && self.peers.values().all(|peer| peer.outbox.is_empty())
+        self.unacked_ops() == 0
+            && self.is_atomic_drained()
+            && self.peers.values().all(|peer| peer.outbox.is_empty())
     }
 }

@@ -1,8 +1,8 @@
 //! Timers: gossip rounds, key expiry and clock skew detection.
 //!
-//! Expiry removes keys on all nodes, so a starting node does not trust its clock until it has compared it with its
-//! peers' clocks. Until then it removes no key whose deadline another origin set, and it does not become ready if it
-//! has a peer.
+//! Expiry removes keys on all nodes, so a starting node does not trust its clock until it has
+//! compared it with its peers' clocks. Until then it removes no key whose deadline another origin
+//! set, and it does not become ready if it has a peer.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use crate::store::authors::OriginStatus;
 use crate::store::key_state::KeyState;
 use crate::uptime::Uptime;
 
-/// How long a node that serves alone from its file waits for a peer, or for time synchronisation after a boot, before
-/// it removes expired keys by its own clock.
+/// How long a node that serves alone from its file waits for a peer, or for time synchronisation
+/// after a boot, before it removes expired keys by its own clock.
 const CLOCK_CHECK_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Whether this node may act on its clock.
@@ -30,8 +30,9 @@ pub(super) enum ClockCheck {
 }
 
 impl State {
-    /// Makes this node wait for [`ClockCompared`](headcount_cluster::ClusterEvent::ClockCompared) before it acts on
-    /// its clock. A shell that runs a cluster core calls this before any other input.
+    /// Makes this node wait for [`ClockCompared`](headcount_cluster::ClusterEvent::ClockCompared)
+    /// before it acts on its clock. A shell that runs a cluster core calls this before any other
+    /// input.
     pub fn await_clock_check(&mut self) {
         self.clock_check = ClockCheck::Pending { ready_since: None };
     }
@@ -48,16 +49,22 @@ impl State {
         self.clock_check != ClockCheck::Done && self.peers.values().any(|peer| peer.up)
     }
 
-    /// A node that serves alone has only its own clock. It waits only while it may have keys from a file to lose.
+    /// A node that serves alone has only its own clock. It waits only while it may have keys from a
+    /// file to lose.
     fn trust_clock_if_alone(&mut self) {
-        let ClockCheck::Pending { ready_since } = self.clock_check else { return };
+        let ClockCheck::Pending { ready_since } = self.clock_check else {
+            return;
+        };
         if !self.readiness.is_ready() || self.awaits_clocks() {
             return;
         }
         let since = ready_since.unwrap_or(self.uptime.uptime());
-        if self.journal.is_some() && (self.disk.awaits_files || self.uptime.uptime().since(since) < CLOCK_CHECK_TIMEOUT)
+        if self.journal.is_some()
+            && (self.disk.awaits_files || self.uptime.uptime().since(since) < CLOCK_CHECK_TIMEOUT)
         {
-            self.clock_check = ClockCheck::Pending { ready_since: Some(since) };
+            self.clock_check = ClockCheck::Pending {
+                ready_since: Some(since),
+            };
         } else {
             self.end_clock_check();
             self.events.push_back(StateEvent::ClockTrusted);
@@ -94,7 +101,9 @@ impl State {
     pub fn handle_time(&mut self, now: WallMs) {
         self.replica.notify_expired(now);
         for _ in 0..self.batch_sizes.slice_entries {
-            let Some(key) = self.replica.keyspace.deadlines.pop_due(now) else { break };
+            let Some(key) = self.replica.keyspace.deadlines.pop_due(now) else {
+                break;
+            };
             self.remove_or_wait(key, now);
         }
     }
@@ -102,7 +111,12 @@ impl State {
     /// Removes deadlines whose data is gone, where this node is the key's home.
     pub(crate) fn remove_orphans(&mut self, now: WallMs) {
         for key in std::mem::take(&mut self.replica.keyspace.orphans) {
-            if !self.keyspace.keys.get(&key).is_some_and(KeyState::is_orphan) {
+            if !self
+                .keyspace
+                .keys
+                .get(&key)
+                .is_some_and(KeyState::is_orphan)
+            {
                 continue;
             }
             if self.is_home(&key) && !self.disk.awaits_files {
@@ -115,8 +129,12 @@ impl State {
 
     /// Removes an expired key, or leaves it to the responsible node.
     fn remove_or_wait(&mut self, key: Blob, now: WallMs) {
-        let Some(key_state) = self.keyspace.keys.get(&key) else { return };
-        let Some(deadline) = key_state.deadline(&self.origins) else { return };
+        let Some(key_state) = self.keyspace.keys.get(&key) else {
+            return;
+        };
+        let Some(deadline) = key_state.deadline(&self.origins) else {
+            return;
+        };
         if deadline.at > now {
             self.replica.keyspace.deadlines.set(&key, Some(deadline.at));
         } else if self.should_remove_expired(&key, deadline.set_by) {
@@ -126,8 +144,8 @@ impl State {
         }
     }
 
-    /// Whether this node is responsible for removing an expired key. The origin that set the deadline is responsible
-    /// or, if it is Gone, the key's home node.
+    /// Whether this node is responsible for removing an expired key. The origin that set the
+    /// deadline is responsible or, if it is Gone, the key's home node.
     fn should_remove_expired(&self, key: &[u8], set_by: OriginIx) -> bool {
         if set_by == self.me || self.origins.status(set_by) != OriginStatus::Gone {
             return set_by == self.me;
@@ -139,13 +157,16 @@ impl State {
         self.is_home(key) && !self.disk.awaits_files
     }
 
-    /// Advances the logical clock to a timestamp. A warning about clock skew names the timestamp's author, not a peer
-    /// that relayed it, and is issued only while that process is a member.
+    /// Advances the logical clock to a timestamp. A warning about clock skew names the timestamp's
+    /// author, not a peer that relayed it, and is issued only while that process is a member.
     pub(crate) fn observe_stamp(&mut self, stamp: Hlc, author: Origin, now: WallMs) {
         if let Err(ahead) = self.replica.clock.observe(stamp, now) {
             self.stats.clocks_ahead += 1;
             if self.peers.contains_key(&author) && self.notices.should_warn_of_clock(author, now) {
-                self.events.push_back(StateEvent::ClockAhead { peer: author, ahead_ms: ahead.ahead_ms });
+                self.events.push_back(StateEvent::ClockAhead {
+                    peer: author,
+                    ahead_ms: ahead.ahead_ms,
+                });
             }
         }
     }

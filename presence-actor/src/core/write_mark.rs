@@ -1,7 +1,8 @@
 //! Write acknowledgements for Redis' `WAIT`: how many peers have all writes of this node's callers.
 //!
-//! Peers acknowledge this node's own operations immediately, but those of third nodes only with their next version
-//! vector. So a fence first makes this node's stream depend on what live home nodes wrote for its callers.
+//! Peers acknowledge this node's own operations immediately, but those of third nodes only with
+//! their next version vector. So a fence first makes this node's stream depend on what live home
+//! nodes wrote for its callers.
 
 use super::State;
 use super::peer::Peer;
@@ -18,18 +19,26 @@ impl State {
             self.replica.fence();
         }
         self.request_acks();
-        // Besides this node's origin, this leaves its former origins and departed home nodes, which no fence covers.
-        let dots = self.wire_vector().into_iter().filter(|(origin, _)| !self.peers.contains_key(origin));
+        // Besides this node's origin, this leaves its former origins and departed home nodes, which
+        // no fence covers.
+        let dots = self
+            .wire_vector()
+            .into_iter()
+            .filter(|(origin, _)| !self.peers.contains_key(origin));
         WriteMark(dots.map(|(origin, seq)| Dot { origin, seq }).collect())
     }
 
     /// How many peers are Up, linked, and known to have applied the marked writes.
     pub fn count_replicas(&self, WriteMark(dots): &WriteMark) -> usize {
         // An origin is forgotten only when all peers have its operations.
-        let has = |peer: &Peer, dot: Dot| dot.seq == 0 || peer.has(dot) || self.origins.find(dot.origin).is_none();
+        let has = |peer: &Peer, dot: Dot| {
+            dot.seq == 0 || peer.has(dot) || self.origins.find(dot.origin).is_none()
+        };
         self.peers
             .values()
-            .filter(|peer| peer.up && peer.is_established() && dots.iter().all(|dot| has(peer, *dot)))
+            .filter(|peer| {
+                peer.up && peer.is_established() && dots.iter().all(|dot| has(peer, *dot))
+            })
             .count()
     }
 }

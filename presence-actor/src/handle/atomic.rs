@@ -1,6 +1,7 @@
 //! The caller's side of atomic commands: waiting for a key's home node.
 //!
-//! A caller may drop its future at any time, so each wait has a drop guard that ensures no popped element is lost.
+//! A caller may drop its future at any time, so each wait has a drop guard that ensures no popped
+//! element is lost.
 
 use std::time::Duration;
 
@@ -23,18 +24,32 @@ impl ClusterPresence {
             return Err(Error::HomedOwned);
         }
         let shared = &*self.scope.shared;
-        let pop_source =
-            if let AtomicCommand::Pop { end, key, .. } = &command { Some((*end, key.clone())) } else { None };
+        let pop_source = if let AtomicCommand::Pop { end, key, .. } = &command {
+            Some((*end, key.clone()))
+        } else {
+            None
+        };
         let registered = self.write(|state, _, now| {
             let wanted = state.peers_needed(self.ack_policy.ack)?;
-            Ok((state.call(command, now)?, wanted, state.limits().home_wait, state.take_sole_recipient()))
+            Ok((
+                state.call(command, now)?,
+                wanted,
+                state.limits().home_wait,
+                state.take_sole_recipient(),
+            ))
         });
         let (started, wanted, wait, home) = registered?;
         home.inspect(|home| shared.send(*home));
         let Executed { reply, dot } = match started {
             CallStart::Executed(executed) => executed,
             CallStart::Pending { number, outcome } => {
-                let mut call = CallGuard { shared, number, pop_source: pop_source.clone(), outcome, has_ended: false };
+                let mut call = CallGuard {
+                    shared,
+                    number,
+                    pop_source: pop_source.clone(),
+                    outcome,
+                    has_ended: false,
+                };
                 match tokio::time::timeout(wait, &mut call.outcome).await {
                     Ok(outcome) => {
                         call.has_ended = true;
@@ -51,7 +66,10 @@ impl ClusterPresence {
         let element = pop_source.and_then(|(end, key)| Some((end, key, reply.value()?.clone())));
         let mut unconfirmed = UnconfirmedPopGuard { shared, element };
         let confirmed = |state: &State| dot.map_or(wanted, |dot| state.count_peers_with(dot));
-        match shared.wait_for_peers(self.ack_policy.timeout, wanted, confirmed).await {
+        match shared
+            .wait_for_peers(self.ack_policy.timeout, wanted, confirmed)
+            .await
+        {
             Ok(()) => {
                 unconfirmed.element = None;
                 Ok(reply)
@@ -64,7 +82,13 @@ impl ClusterPresence {
     }
 
     pub(super) async fn pop(&self, end: End, key: &[u8]) -> Result<Option<Bytes>> {
-        self.execute_atomic(AtomicCommand::Pop { end, key: key.into(), wait: None }).await.map(AtomicReply::into_value)
+        self.execute_atomic(AtomicCommand::Pop {
+            end,
+            key: key.into(),
+            wait: None,
+        })
+        .await
+        .map(AtomicReply::into_value)
     }
 
     pub(super) async fn blocking_pop(
@@ -75,7 +99,12 @@ impl ClusterPresence {
     ) -> Result<Option<(Bytes, Bytes)>> {
         let (number, outcome) = registered?;
         let shared = &*self.scope.shared;
-        let mut wait = BlockedPopGuard { shared, number, end, outcome };
+        let mut wait = BlockedPopGuard {
+            shared,
+            number,
+            end,
+            outcome,
+        };
         let popped = if timeout.is_zero() {
             (&mut wait.outcome).await
         } else if let Ok(popped) = tokio::time::timeout(timeout, &mut wait.outcome).await {
@@ -86,7 +115,9 @@ impl ClusterPresence {
                 state.time_out_blocking_pop(number);
                 state.limits().home_wait
             });
-            tokio::time::timeout(home_wait, &mut wait.outcome).await.unwrap_or(Ok(Ok(None)))
+            tokio::time::timeout(home_wait, &mut wait.outcome)
+                .await
+                .unwrap_or(Ok(Ok(None)))
         };
         let popped = popped.unwrap_or(Err(Error::Closed))?;
         Ok(popped.map(|(key, value)| (key.to_bytes(), value.to_bytes())))
@@ -101,13 +132,19 @@ impl ClusterPresence {
         seconds: Option<i64>,
     ) -> Result<i64> {
         let field = field.map(Blob::from);
-        self.execute_atomic(AtomicCommand::Increment { key: key.into(), field, by, seconds })
-            .await
-            .map(AtomicReply::into_number)
+        self.execute_atomic(AtomicCommand::Increment {
+            key: key.into(),
+            field,
+            by,
+            seconds,
+        })
+        .await
+        .map(AtomicReply::into_number)
     }
 }
 
-/// The guard of a pending atomic command. Dropping it cancels the call and requeues any element popped for it.
+/// The guard of a pending atomic command. Dropping it cancels the call and requeues any element
+/// popped for it.
 struct CallGuard<'a> {
     shared: &'a Shared,
     number: u64,
@@ -125,8 +162,13 @@ impl Drop for CallGuard<'_> {
         self.shared.write(|state, _| {
             state.cancel_call(self.number);
             self.outcome.close();
-            if let (Some((end, key)), Ok(Some(Ok(Executed { reply: AtomicReply::Value(value), .. })))) =
-                (self.pop_source.take(), self.outcome.try_recv())
+            if let (
+                Some((end, key)),
+                Ok(Some(Ok(Executed {
+                    reply: AtomicReply::Value(value),
+                    ..
+                }))),
+            ) = (self.pop_source.take(), self.outcome.try_recv())
             {
                 state.requeue_at_end(end, key, value);
             }
@@ -134,7 +176,8 @@ impl Drop for CallGuard<'_> {
     }
 }
 
-/// The guard of a blocked pop. Dropping it removes the pop from the wait queues and requeues any element popped for it.
+/// The guard of a blocked pop. Dropping it removes the pop from the wait queues and requeues any
+/// element popped for it.
 struct BlockedPopGuard<'a> {
     shared: &'a Shared,
     number: u64,
@@ -163,7 +206,8 @@ struct UnconfirmedPopGuard<'a> {
 impl Drop for UnconfirmedPopGuard<'_> {
     fn drop(&mut self) {
         if let Some((end, key, value)) = self.element.take() {
-            self.shared.write(|state, _| state.requeue_at_end(end, key, value));
+            self.shared
+                .write(|state, _| state.requeue_at_end(end, key, value));
         }
     }
 }

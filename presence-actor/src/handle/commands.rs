@@ -1,4 +1,5 @@
-//! The [`Presence`] implementation for handles: routes each command to the replica, pub/sub or the key's home node.
+//! The [`Presence`] implementation for handles: routes each command to the replica, pub/sub or the
+//! key's home node.
 
 use std::time::Duration;
 
@@ -22,23 +23,34 @@ use crate::values::Values;
 impl<T: HasHandle> Presence for T {
     async fn subscribe(&self, topic: impl Arg) -> Result<Subscription> {
         let topic = Bytes::copy_from_slice(&topic.arg_bytes());
-        self.handle().subscribe_to(SubscriptionKind::Topic, &topic).await
+        self.handle()
+            .subscribe_to(SubscriptionKind::Topic, &topic)
+            .await
     }
 
     async fn psubscribe(&self, pattern: impl Arg) -> Result<Subscription> {
         let pattern = Bytes::copy_from_slice(&pattern.arg_bytes());
-        self.handle().subscribe_to(SubscriptionKind::Pattern, &pattern).await
+        self.handle()
+            .subscribe_to(SubscriptionKind::Pattern, &pattern)
+            .await
     }
 
     async fn unsubscribe(&self, topic: impl Arg) -> Result<usize> {
         let handle_id = self.handle().scope.handle_id;
-        self.handle().write(|state, _, _| state.unsubscribe_family(&topic.arg_bytes(), handle_id))
+        self.handle()
+            .write(|state, _, _| state.unsubscribe_family(&topic.arg_bytes(), handle_id))
     }
 
     async fn publish(&self, topic: impl Arg, message: impl Arg) -> Result<usize> {
-        let (topic, message, shared) = (topic.arg_bytes(), message.arg_bytes(), &self.handle().scope.shared);
+        let (topic, message, shared) = (
+            topic.arg_bytes(),
+            message.arg_bytes(),
+            &self.handle().scope.shared,
+        );
         if message.len() < MIN_SHARED_BYTES {
-            return shared.write_topics_and_send(|state| state.publish(&topic, &message)).0;
+            return shared
+                .write_topics_and_send(|state| state.publish(&topic, &message))
+                .0;
         }
         // Copying a large message takes too long to do under the lock.
         shared.read(|state, _| state.check_publish(&topic, &message))?;
@@ -47,7 +59,8 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn channels(&self, pattern: Option<&str>) -> Result<Vec<Bytes>> {
-        self.handle().read(|state, _| state.channels(pattern.map(str::as_bytes)))
+        self.handle()
+            .read(|state, _| state.channels(pattern.map(str::as_bytes)))
     }
 
     async fn exists(&self, keys: impl Args) -> Result<usize> {
@@ -55,65 +68,87 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn set(&self, key: impl Arg, value: impl Arg) -> Result<()> {
-        let written = self
-            .handle()
-            .begin_write(|replica, owner, now| replica.set(owner, &key.arg_bytes(), &value.arg_bytes(), None, now));
+        let written = self.handle().begin_write(|replica, owner, now| {
+            replica.set(owner, &key.arg_bytes(), &value.arg_bytes(), None, now)
+        });
         self.handle().confirm(written).await
     }
 
     async fn setex(&self, key: impl Arg, value: impl Arg, seconds: i64) -> Result<()> {
         let written = self.handle().begin_write(|replica, owner, now| {
-            replica.set(owner, &key.arg_bytes(), &value.arg_bytes(), Some(seconds), now)
+            replica.set(
+                owner,
+                &key.arg_bytes(),
+                &value.arg_bytes(),
+                Some(seconds),
+                now,
+            )
         });
         self.handle().confirm(written).await
     }
 
     async fn expire(&self, key: impl Arg, seconds: i64) -> Result<bool> {
-        let written = self.handle().begin_write(|replica, _, now| replica.expire(&key.arg_bytes(), seconds, now));
+        let written = self
+            .handle()
+            .begin_write(|replica, _, now| replica.expire(&key.arg_bytes(), seconds, now));
         self.handle().confirm(written).await
     }
 
     async fn persist(&self, key: impl Arg) -> Result<bool> {
-        let written = self.handle().begin_write(|replica, _, now| replica.persist(&key.arg_bytes(), now));
+        let written = self
+            .handle()
+            .begin_write(|replica, _, now| replica.persist(&key.arg_bytes(), now));
         self.handle().confirm(written).await
     }
 
     async fn ttl(&self, key: impl Arg) -> Result<Ttl> {
-        self.handle().read(|state, now| state.ttl(&key.arg_bytes(), now))
+        self.handle()
+            .read(|state, now| state.ttl(&key.arg_bytes(), now))
     }
 
     async fn get(&self, key: impl Arg) -> Result<Option<Bytes>> {
-        self.handle().read(|state, now| state.get(&key.arg_bytes(), now))
+        self.handle()
+            .read(|state, now| state.get(&key.arg_bytes(), now))
     }
 
     async fn del(&self, keys: impl Args) -> Result<usize> {
-        let written = keys.with(|keys| self.handle().begin_write(|replica, _, now| replica.del(keys, now)));
+        let written = keys.with(|keys| {
+            self.handle()
+                .begin_write(|replica, _, now| replica.del(keys, now))
+        });
         self.handle().confirm(written).await
     }
 
     async fn sadd(&self, key: impl Arg, members: impl Args) -> Result<usize> {
         let written = members.with(|members| {
-            self.handle().begin_write(|replica, owner, now| replica.sadd(owner, &key.arg_bytes(), members, now))
+            self.handle().begin_write(|replica, owner, now| {
+                replica.sadd(owner, &key.arg_bytes(), members, now)
+            })
         });
         self.handle().confirm(written).await
     }
 
     async fn smembers(&self, key: impl Arg) -> Result<Values> {
-        self.handle().read(|state, now| state.smembers(&key.arg_bytes(), now))
+        self.handle()
+            .read(|state, now| state.smembers(&key.arg_bytes(), now))
     }
 
     async fn sismember(&self, key: impl Arg, member: impl Arg) -> Result<bool> {
-        self.handle().read(|state, now| state.sismember(&key.arg_bytes(), &member.arg_bytes(), now))
+        self.handle()
+            .read(|state, now| state.sismember(&key.arg_bytes(), &member.arg_bytes(), now))
     }
 
     async fn srem(&self, key: impl Arg, members: impl Args) -> Result<usize> {
-        let written = members
-            .with(|members| self.handle().begin_write(|replica, _, now| replica.srem(&key.arg_bytes(), members, now)));
+        let written = members.with(|members| {
+            self.handle()
+                .begin_write(|replica, _, now| replica.srem(&key.arg_bytes(), members, now))
+        });
         self.handle().confirm(written).await
     }
 
     async fn scard(&self, key: impl Arg) -> Result<usize> {
-        self.handle().read(|state, now| state.scard(&key.arg_bytes(), now))
+        self.handle()
+            .read(|state, now| state.scard(&key.arg_bytes(), now))
     }
 
     async fn sinter(&self, keys: impl Args) -> Result<Vec<Bytes>> {
@@ -122,81 +157,131 @@ impl<T: HasHandle> Presence for T {
 
     async fn hset(&self, key: impl Arg, field: impl Arg, value: impl Arg) -> Result<bool> {
         let written = self.handle().begin_write(|replica, owner, now| {
-            replica.hset(owner, &key.arg_bytes(), &[&field.arg_bytes(), &value.arg_bytes()], now)
+            replica.hset(
+                owner,
+                &key.arg_bytes(),
+                &[&field.arg_bytes(), &value.arg_bytes()],
+                now,
+            )
         });
         Ok(self.handle().confirm(written).await? > 0)
     }
 
-    async fn hset_multiple(&self, key: impl Arg, pairs: &[(impl Arg + Sync, impl Arg + Sync)]) -> Result<usize> {
-        let pairs = pairs.iter().flat_map(|(field, value)| [field.arg_bytes(), value.arg_bytes()]);
+    async fn hset_multiple(
+        &self,
+        key: impl Arg,
+        pairs: &[(impl Arg + Sync, impl Arg + Sync)],
+    ) -> Result<usize> {
+        let pairs = pairs
+            .iter()
+            .flat_map(|(field, value)| [field.arg_bytes(), value.arg_bytes()]);
         let written = with_slices(pairs, |pairs| {
-            self.handle().begin_write(|replica, owner, now| replica.hset(owner, &key.arg_bytes(), pairs, now))
+            self.handle().begin_write(|replica, owner, now| {
+                replica.hset(owner, &key.arg_bytes(), pairs, now)
+            })
         });
         self.handle().confirm(written).await
     }
 
     async fn hincrby(&self, key: impl Arg, field: impl Arg, by: i64) -> Result<i64> {
         if self.handle().is_atomic {
-            return self.handle().increment_atomic(&key.arg_bytes(), Some(&field.arg_bytes()), by, None).await;
+            return self
+                .handle()
+                .increment_atomic(&key.arg_bytes(), Some(&field.arg_bytes()), by, None)
+                .await;
         }
-        let written = self
-            .handle()
-            .begin_write(|replica, owner, now| replica.hincrby(owner, &key.arg_bytes(), &field.arg_bytes(), by, now));
+        let written = self.handle().begin_write(|replica, owner, now| {
+            replica.hincrby(owner, &key.arg_bytes(), &field.arg_bytes(), by, now)
+        });
         self.handle().confirm(written).await
     }
 
-    async fn hincrbyex(&self, key: impl Arg, field: impl Arg, by: i64, seconds: i64) -> Result<i64> {
+    async fn hincrbyex(
+        &self,
+        key: impl Arg,
+        field: impl Arg,
+        by: i64,
+        seconds: i64,
+    ) -> Result<i64> {
         if self.handle().is_atomic {
-            return self.handle().increment_atomic(&key.arg_bytes(), Some(&field.arg_bytes()), by, Some(seconds)).await;
+            return self
+                .handle()
+                .increment_atomic(
+                    &key.arg_bytes(),
+                    Some(&field.arg_bytes()),
+                    by,
+                    Some(seconds),
+                )
+                .await;
         }
         let written = self.handle().begin_write(|replica, owner, now| {
-            replica.hincrbyex(owner, &key.arg_bytes(), &field.arg_bytes(), by, seconds, now)
+            replica.hincrbyex(
+                owner,
+                &key.arg_bytes(),
+                &field.arg_bytes(),
+                by,
+                seconds,
+                now,
+            )
         });
         self.handle().confirm(written).await
     }
 
     async fn hget(&self, key: impl Arg, field: impl Arg) -> Result<Option<Bytes>> {
-        self.handle().read(|state, now| state.hget(&key.arg_bytes(), &field.arg_bytes(), now))
+        self.handle()
+            .read(|state, now| state.hget(&key.arg_bytes(), &field.arg_bytes(), now))
     }
 
     async fn hgetall(&self, key: impl Arg) -> Result<Vec<(Bytes, Bytes)>> {
-        self.handle().read(|state, now| state.hgetall(&key.arg_bytes(), now))
+        self.handle()
+            .read(|state, now| state.hgetall(&key.arg_bytes(), now))
     }
 
     async fn hexists(&self, key: impl Arg, field: impl Arg) -> Result<bool> {
-        self.handle().read(|state, now| state.hexists(&key.arg_bytes(), &field.arg_bytes(), now))
+        self.handle()
+            .read(|state, now| state.hexists(&key.arg_bytes(), &field.arg_bytes(), now))
     }
 
     async fn hdel(&self, key: impl Arg, fields: impl Args) -> Result<usize> {
-        let written = fields
-            .with(|fields| self.handle().begin_write(|replica, _, now| replica.hdel(&key.arg_bytes(), fields, now)));
+        let written = fields.with(|fields| {
+            self.handle()
+                .begin_write(|replica, _, now| replica.hdel(&key.arg_bytes(), fields, now))
+        });
         self.handle().confirm(written).await
     }
 
     async fn hlen(&self, key: impl Arg) -> Result<usize> {
-        self.handle().read(|state, now| state.hlen(&key.arg_bytes(), now))
+        self.handle()
+            .read(|state, now| state.hlen(&key.arg_bytes(), now))
     }
 
     async fn incrby(&self, key: impl Arg, by: i64) -> Result<i64> {
         if self.handle().is_atomic {
-            return self.handle().increment_atomic(&key.arg_bytes(), None, by, None).await;
+            return self
+                .handle()
+                .increment_atomic(&key.arg_bytes(), None, by, None)
+                .await;
         }
-        let written = self.handle().begin_write(|replica, owner, now| replica.incrby(owner, &key.arg_bytes(), by, now));
+        let written = self
+            .handle()
+            .begin_write(|replica, owner, now| replica.incrby(owner, &key.arg_bytes(), by, now));
         self.handle().confirm(written).await
     }
 
     async fn rpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
         let written = values.with(|values| {
-            self.handle()
-                .begin_write(|replica, owner, now| replica.push(owner, End::Right, &key.arg_bytes(), values, now))
+            self.handle().begin_write(|replica, owner, now| {
+                replica.push(owner, End::Right, &key.arg_bytes(), values, now)
+            })
         });
         self.handle().confirm(written).await
     }
 
     async fn lpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
         let written = values.with(|values| {
-            self.handle()
-                .begin_write(|replica, owner, now| replica.push(owner, End::Left, &key.arg_bytes(), values, now))
+            self.handle().begin_write(|replica, owner, now| {
+                replica.push(owner, End::Left, &key.arg_bytes(), values, now)
+            })
         });
         self.handle().confirm(written).await
     }
@@ -210,46 +295,88 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn brpop(&self, keys: impl Args, timeout: Duration) -> Result<Option<(Bytes, Bytes)>> {
-        let started =
-            keys.with(|keys| self.handle().write(|state, _, now| state.begin_blocking_pop(End::Right, keys, now)));
-        self.handle().blocking_pop(End::Right, started, timeout).await
+        let started = keys.with(|keys| {
+            self.handle()
+                .write(|state, _, now| state.begin_blocking_pop(End::Right, keys, now))
+        });
+        self.handle()
+            .blocking_pop(End::Right, started, timeout)
+            .await
     }
 
     async fn blpop(&self, keys: impl Args, timeout: Duration) -> Result<Option<(Bytes, Bytes)>> {
-        let started =
-            keys.with(|keys| self.handle().write(|state, _, now| state.begin_blocking_pop(End::Left, keys, now)));
-        self.handle().blocking_pop(End::Left, started, timeout).await
+        let started = keys.with(|keys| {
+            self.handle()
+                .write(|state, _, now| state.begin_blocking_pop(End::Left, keys, now))
+        });
+        self.handle()
+            .blocking_pop(End::Left, started, timeout)
+            .await
     }
 
     async fn llen(&self, key: impl Arg) -> Result<usize> {
-        self.handle().read(|state, now| state.llen(&key.arg_bytes(), now))
+        self.handle()
+            .read(|state, now| state.llen(&key.arg_bytes(), now))
     }
 
     async fn lrange(&self, key: impl Arg, start: i64, stop: i64) -> Result<Vec<Bytes>> {
-        self.handle().read(|state, now| state.lrange(&key.arg_bytes(), start, stop, now))
+        self.handle()
+            .read(|state, now| state.lrange(&key.arg_bytes(), start, stop, now))
     }
 
     async fn set_nx(&self, key: impl Arg, value: impl Arg) -> Result<bool> {
-        let command =
-            AtomicCommand::SetNx { key: key.arg_bytes().into(), value: value.arg_bytes().into(), seconds: None };
-        self.handle().execute_atomic(command).await.map(AtomicReply::into_flag)
+        let command = AtomicCommand::SetNx {
+            key: key.arg_bytes().into(),
+            value: value.arg_bytes().into(),
+            seconds: None,
+        };
+        self.handle()
+            .execute_atomic(command)
+            .await
+            .map(AtomicReply::into_flag)
     }
 
     async fn set_nx_ex(&self, key: impl Arg, value: impl Arg, seconds: i64) -> Result<bool> {
         let seconds = Some(seconds);
-        let command = AtomicCommand::SetNx { key: key.arg_bytes().into(), value: value.arg_bytes().into(), seconds };
-        self.handle().execute_atomic(command).await.map(AtomicReply::into_flag)
+        let command = AtomicCommand::SetNx {
+            key: key.arg_bytes().into(),
+            value: value.arg_bytes().into(),
+            seconds,
+        };
+        self.handle()
+            .execute_atomic(command)
+            .await
+            .map(AtomicReply::into_flag)
     }
 
     async fn getset(&self, key: impl Arg, value: impl Arg) -> Result<Option<Bytes>> {
-        let command = AtomicCommand::Getset { key: key.arg_bytes().into(), value: value.arg_bytes().into() };
-        self.handle().execute_atomic(command).await.map(AtomicReply::into_value)
+        let command = AtomicCommand::Getset {
+            key: key.arg_bytes().into(),
+            value: value.arg_bytes().into(),
+        };
+        self.handle()
+            .execute_atomic(command)
+            .await
+            .map(AtomicReply::into_value)
     }
 
-    async fn compare_and_set(&self, key: impl Arg, expected: Option<&[u8]>, new: Option<&[u8]>) -> Result<bool> {
+    async fn compare_and_set(
+        &self,
+        key: impl Arg,
+        expected: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> Result<bool> {
         let (expected, new) = (expected.map(Blob::from), new.map(Blob::from));
-        let command = AtomicCommand::CompareAndSet { key: key.arg_bytes().into(), expected, new, seconds: None };
-        self.handle().execute_atomic(command).await.map(AtomicReply::into_flag)
+        let command = AtomicCommand::CompareAndSet {
+            key: key.arg_bytes().into(),
+            expected,
+            new,
+            seconds: None,
+        };
+        self.handle()
+            .execute_atomic(command)
+            .await
+            .map(AtomicReply::into_flag)
     }
 
     async fn compare_and_set_ex(
@@ -260,19 +387,32 @@ impl<T: HasHandle> Presence for T {
         seconds: i64,
     ) -> Result<bool> {
         let (expected, new) = (expected.map(Blob::from), Some(new.arg_bytes().into()));
-        let command =
-            AtomicCommand::CompareAndSet { key: key.arg_bytes().into(), expected, new, seconds: Some(seconds) };
-        self.handle().execute_atomic(command).await.map(AtomicReply::into_flag)
+        let command = AtomicCommand::CompareAndSet {
+            key: key.arg_bytes().into(),
+            expected,
+            new,
+            seconds: Some(seconds),
+        };
+        self.handle()
+            .execute_atomic(command)
+            .await
+            .map(AtomicReply::into_flag)
     }
 
     fn acknowledged(&self, ack: Ack, timeout: Duration) -> Self {
         let handle = self.handle();
         let ack_policy = AckPolicy { ack, timeout };
-        self.with_handle(ClusterPresence { ack_policy, ..handle.clone() })
+        self.with_handle(ClusterPresence {
+            ack_policy,
+            ..handle.clone()
+        })
     }
 
     fn homed(&self) -> Self {
-        self.with_handle(ClusterPresence { is_atomic: true, ..self.handle().clone() })
+        self.with_handle(ClusterPresence {
+            is_atomic: true,
+            ..self.handle().clone()
+        })
     }
 
     fn owned(&self) -> Self {
@@ -280,6 +420,9 @@ impl<T: HasHandle> Presence for T {
     }
 
     fn session(&self) -> Self {
-        self.with_handle(self.handle().with_new_scope(|state| state.replica.open_session()))
+        self.with_handle(
+            self.handle()
+                .with_new_scope(|state| state.replica.open_session()),
+        )
     }
 }

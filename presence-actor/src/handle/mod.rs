@@ -1,6 +1,7 @@
 //! Handles. Each one determines the owner and the acknowledgement level of its writes.
 //!
-//! `shared` has the state lock, `commands` the public methods, and `homed` the waits for atomic commands.
+//! `shared` has the state lock, `commands` the public methods, and `homed` the waits for atomic
+//! commands.
 
 mod atomic;
 mod commands;
@@ -30,14 +31,19 @@ struct HandleScope {
 impl HandleScope {
     fn new(shared: &Arc<Shared>, owner: impl FnOnce(&mut State) -> Owner) -> Arc<Self> {
         let (owner, handle_id) = shared.write(|state, _| (owner(state), state.open_family()));
-        Arc::new(Self { owner, handle_id, shared: Arc::clone(shared) })
+        Arc::new(Self {
+            owner,
+            handle_id,
+            shared: Arc::clone(shared),
+        })
     }
 }
 
 impl Drop for HandleScope {
     fn drop(&mut self) {
         if self.owner != Owner::SHARED && self.owner != Owner::NODE {
-            self.shared.write(|state, now| state.end_session(self.owner, now));
+            self.shared
+                .write(|state, now| state.end_session(self.owner, now));
         }
     }
 }
@@ -45,7 +51,8 @@ impl Drop for HandleScope {
 /// A handle to a node's data and topics. Its methods are those of [`Presence`](crate::Presence),
 /// [`Watching`](crate::Watching) and [`Tracking`](crate::Tracking).
 ///
-/// Clones are cheap, and any thread may use them. A node's first handle comes from its `presence()`.
+/// Clones are cheap, and any thread may use them. A node's first handle comes from its
+/// `presence()`.
 #[derive(Clone)]
 pub struct ClusterPresence {
     scope: Arc<HandleScope>,
@@ -56,7 +63,9 @@ pub struct ClusterPresence {
 
 impl fmt::Debug for ClusterPresence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClusterPresence").field("owner", &self.scope.owner).finish_non_exhaustive()
+        f.debug_struct("ClusterPresence")
+            .field("owner", &self.scope.owner)
+            .finish_non_exhaustive()
     }
 }
 
@@ -64,7 +73,11 @@ impl ClusterPresence {
     /// A handle whose entries are shared.
     #[doc(hidden)]
     pub fn new(shared: &Arc<Shared>) -> Self {
-        Self { scope: HandleScope::new(shared, |_| Owner::SHARED), ack_policy: AckPolicy::default(), is_atomic: false }
+        Self {
+            scope: HandleScope::new(shared, |_| Owner::SHARED),
+            ack_policy: AckPolicy::default(),
+            is_atomic: false,
+        }
     }
 
     /// The shared state that this handle accesses.
@@ -108,7 +121,9 @@ impl ClusterPresence {
     }
 
     pub(crate) fn write<R>(&self, write: impl FnOnce(&mut State, Owner, WallMs) -> R) -> R {
-        self.scope.shared.write(|state, now| write(state, self.scope.owner, now))
+        self.scope
+            .shared
+            .write(|state, now| write(state, self.scope.owner, now))
     }
 
     /// Writes, and notes how many peers must confirm the write.
@@ -122,7 +137,11 @@ impl ClusterPresence {
             if wanted > 0 {
                 state.request_acks();
             }
-            Ok(PendingWrite { value, wanted, seq: state.last_seq() })
+            Ok(PendingWrite {
+                value,
+                wanted,
+                seq: state.last_seq(),
+            })
         })
     }
 
@@ -139,25 +158,39 @@ impl ClusterPresence {
     /// Waits until `wanted` peers have applied this node's operations up to `seq`.
     async fn wait_for_acks(&self, wanted: usize, seq: u64) -> Result<()> {
         let confirmed = |state: &State| state.count_peers_acked(seq);
-        let reached = self.scope.shared.wait_for_peers(self.ack_policy.timeout, wanted, confirmed).await;
+        let reached = self
+            .scope
+            .shared
+            .wait_for_peers(self.ack_policy.timeout, wanted, confirmed)
+            .await;
         reached.map_err(|confirmed| Error::NotConfirmed { confirmed, wanted })
     }
 
     fn with_new_scope(&self, owner: impl FnOnce(&mut State) -> Owner) -> Self {
-        Self { scope: HandleScope::new(&self.scope.shared, owner), ..self.clone() }
+        Self {
+            scope: HandleScope::new(&self.scope.shared, owner),
+            ..self.clone()
+        }
     }
 
     async fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
         let handle_id = self.scope.handle_id;
-        let (id, mailbox, version) = self.write(|state, owner, _| state.subscribe(kind, name, handle_id, owner))?;
-        let (shared, topic): (Weak<Shared>, Box<[u8]>) = (Arc::downgrade(&self.scope.shared), name.into());
+        let (id, mailbox, version) =
+            self.write(|state, owner, _| state.subscribe(kind, name, handle_id, owner))?;
+        let (shared, topic): (Weak<Shared>, Box<[u8]>) =
+            (Arc::downgrade(&self.scope.shared), name.into());
         let subscription = Subscription::new(mailbox, move || {
             if let Some(shared) = shared.upgrade() {
                 shared.write(|state, _| state.unsubscribe(kind, &topic, id));
             }
         });
         let wait = self.read(|state, _| state.limits().subscribe_wait);
-        if !self.scope.shared.wait_until(wait, |state| state.acked_interest_version() >= version).await {
+        if !self
+            .scope
+            .shared
+            .wait_until(wait, |state| state.acked_interest_version() >= version)
+            .await
+        {
             tracing::debug!(version, "not every peer confirmed a subscription in time");
         }
         Ok(subscription)

@@ -1,9 +1,10 @@
 //! Shared access to the state from any thread.
 //!
-//! One read-write lock protects the core. A command holds it for a few hundred nanoseconds, whereas a mailbox round
-//! trip from another thread would cost thirty microseconds. The actor takes the same lock to apply peers' frames, one
-//! batch at a time. A write that must be replicated wakes the actor if it is idle. Data for a single peer is written by
-//! the calling thread itself if the link is idle.
+//! One read-write lock protects the core. A command holds it for a few hundred nanoseconds, whereas
+//! a mailbox round trip from another thread would cost thirty microseconds. The actor takes the
+//! same lock to apply peers' frames, one batch at a time. A write that must be replicated wakes the
+//! actor if it is idle. Data for a single peer is written by the calling thread itself if the link
+//! is idle.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use crate::core::State;
 const LOCK_ATTEMPTS: u32 = 4;
 /// Spin-loop iterations between two attempts: a microsecond or two.
 const SPINS_PER_ATTEMPT: u32 = 64;
-/// How long a direct write waits for the lock before it leaves the data to the actor. It holds the line meanwhile, which
-/// must stay available for heartbeats during a long command.
+/// How long a direct write waits for the lock before it leaves the data to the actor. It holds the
+/// line meanwhile, which must stay available for heartbeats during a long command.
 const SEND_LOCK_WAIT: Duration = Duration::from_millis(5);
 
 /// The state, with the lock, clock and signals needed to use it from any thread.
@@ -35,7 +36,8 @@ pub struct Shared {
     /// Whether the actor has a pending wake-up.
     awake: AtomicBool,
     wake: Notify,
-    /// Direct writers for the links that the state knows. Lock order: a line before the state, never after.
+    /// Direct writers for the links that the state knows. Lock order: a line before the state,
+    /// never after.
     pub(crate) direct_writers: Mutex<BTreeMap<Origin, Arc<DirectWriter>>>,
     /// Changes whenever peers may have confirmed something.
     progress: watch::Sender<()>,
@@ -82,30 +84,40 @@ impl Shared {
     /// Reads. The closure runs under the lock: it should be short.
     pub fn read<R>(&self, read: impl FnOnce(&State, WallMs) -> R) -> R {
         let state = self.state.read();
-        // Reading the clock costs as much as the rest of a read, and is unnecessary if no key expires.
-        let now = if state.needs_time() { self.clock.now() } else { WallMs(0) };
+        // Reading the clock costs as much as the rest of a read, and is unnecessary if no key
+        // expires.
+        let now = if state.needs_time() {
+            self.clock.now()
+        } else {
+            WallMs(0)
+        };
         read(&state, now)
     }
 
-    /// Writes. The closure runs under the lock: it should be short. Wakes the actor when there is something to send.
+    /// Writes. The closure runs under the lock: it should be short. Wakes the actor when there is
+    /// something to send.
     pub fn write<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
         self.write_with_unlock(write, |state| drop(state))
     }
 
-    /// Like [`write`](Self::write), but the calling thread also sends any resulting data that is for a single peer.
+    /// Like [`write`](Self::write), but the calling thread also sends any resulting data that is
+    /// for a single peer.
     pub fn write_and_send<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
-        let (result, to) = self.write(|state, now| (write(state, now), state.take_sole_recipient()));
+        let (result, to) =
+            self.write(|state, now| (write(state, now), state.take_sole_recipient()));
         to.inspect(|to| self.send(*to));
         result
     }
 
-    /// Performs one step of a longer write, then unlocks fairly so that waiting threads run before the next step.
+    /// Performs one step of a longer write, then unlocks fairly so that waiting threads run before
+    /// the next step.
     pub fn write_fair<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
         self.write_with_unlock(write, |state| RwLockWriteGuard::unlock_fair(state))
     }
 
-    /// Takes the write lock, spinning briefly first, because a write is shorter than parking and waking a thread.
-    /// Meanwhile the holder keeps writing with a warm cache, which up to doubles the throughput of two threads.
+    /// Takes the write lock, spinning briefly first, because a write is shorter than parking and
+    /// waking a thread. Meanwhile the holder keeps writing with a warm cache, which up to doubles
+    /// the throughput of two threads.
     fn lock(&self) -> RwLockWriteGuard<'_, State> {
         for _ in 0..LOCK_ATTEMPTS {
             if let Some(state) = self.state.try_write() {
@@ -132,7 +144,8 @@ impl Shared {
         result
     }
 
-    /// Runs a pub/sub change. It skips the clock and the processing of atomic commands, neither of which is involved.
+    /// Runs a pub/sub change. It skips the clock and the processing of atomic commands, neither of
+    /// which is involved.
     pub fn write_topics<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = self.lock();
         let result = change(&mut state);
@@ -140,10 +153,21 @@ impl Shared {
         result
     }
 
-    /// Like [`write_topics`](Self::write_topics), for a call or a message. The caller must hold no lock when it drops the
-    /// [`SendGuard`].
-    pub fn write_topics_and_send<R>(&self, change: impl FnOnce(&mut State) -> R) -> (R, SendGuard<'_>) {
-        self.write_topics(|state| (change(state), SendGuard { shared: self, to: state.take_sole_recipient() }))
+    /// Like [`write_topics`](Self::write_topics), for a call or a message. The caller must hold no
+    /// lock when it drops the [`SendGuard`].
+    pub fn write_topics_and_send<R>(
+        &self,
+        change: impl FnOnce(&mut State) -> R,
+    ) -> (R, SendGuard<'_>) {
+        self.write_topics(|state| {
+            (
+                change(state),
+                SendGuard {
+                    shared: self,
+                    to: state.take_sole_recipient(),
+                },
+            )
+        })
     }
 
     /// Writes a peer's queued data to its link, or leaves that to the actor.
@@ -151,7 +175,9 @@ impl Shared {
         let (writer, mut has_more) = (self.direct_writers.lock().get(&to).cloned(), true);
         if let Some(writer) = writer {
             writer.write(self.now(), || {
-                let Some(mut state) = self.state.try_write_for(SEND_LOCK_WAIT) else { return Vec::new() };
+                let Some(mut state) = self.state.try_write_for(SEND_LOCK_WAIT) else {
+                    return Vec::new();
+                };
                 let frames = state.poll_direct_write(to);
                 has_more = state.has_output_for(to);
                 frames
@@ -200,7 +226,8 @@ impl Shared {
         }
     }
 
-    /// Waits for at most `timeout` until a condition that depends on peers holds. Returns whether it does.
+    /// Waits for at most `timeout` until a condition that depends on peers holds. Returns whether
+    /// it does.
     pub async fn wait_until(&self, timeout: Duration, condition: impl Fn(&State) -> bool) -> bool {
         if self.read(|state, _| condition(state)) {
             return true;
@@ -217,11 +244,13 @@ impl Shared {
         self.read(|state, _| condition(state))
     }
 
-    /// Waits for at most `subscribe_wait` until every reachable, ready peer has applied this node's writes so far.
+    /// Waits for at most `subscribe_wait` until every reachable, ready peer has applied this node's
+    /// writes so far.
     pub async fn wait_for_replication(&self) {
         let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
         self.write_topics(State::request_acks);
-        self.wait_until(wait, |state| state.is_replicated(seq)).await;
+        self.wait_until(wait, |state| state.is_replicated(seq))
+            .await;
     }
 
     /// Waits until enough peers have confirmed, or fails with the number that confirmed in time.
@@ -231,9 +260,14 @@ impl Shared {
         wanted: usize,
         confirmed: impl Fn(&State) -> usize,
     ) -> Result<(), usize> {
-        self.wait_until(timeout, |state| confirmed(state) >= wanted).await;
+        self.wait_until(timeout, |state| confirmed(state) >= wanted)
+            .await;
         let confirmed = self.read(|state, _| confirmed(state));
-        if confirmed >= wanted { Ok(()) } else { Err(confirmed) }
+        if confirmed >= wanted {
+            Ok(())
+        } else {
+            Err(confirmed)
+        }
     }
 }
 

@@ -1,12 +1,14 @@
 //! Final sequence numbers of forgotten origins.
 //!
-//! They filter late arrivals: an entry, operation or version vector of such an origin is compared with the number at
-//! which the origin was forgotten, so it is not mistaken for new data. This costs no traffic, because a node mentions a
-//! forgotten origin only to peers that mention it first.
+//! They filter late arrivals: an entry, operation or version vector of such an origin is compared
+//! with the number at which the origin was forgotten, so it is not mistaken for new data. This
+//! costs no traffic, because a node mentions a forgotten origin only to peers that mention it
+//! first.
 //!
-//! The table is bounded: beyond the limit, the oldest record that no peer mentions is dropped. A peer can only mention
-//! that origin later if it was absent while that many other origins ended. A record that a peer mentions is kept
-//! regardless of the limit, because the peer is waiting to learn that this node has forgotten the origin.
+//! The table is bounded: beyond the limit, the oldest record that no peer mentions is dropped. A
+//! peer can only mention that origin later if it was absent while that many other origins ended. A
+//! record that a peer mentions is kept regardless of the limit, because the peer is waiting to
+//! learn that this node has forgotten the origin.
 
 use foldhash::fast::RandomState;
 use headcount_cluster::Origin;
@@ -54,7 +56,10 @@ impl ForgottenOrigins {
 
     /// The origins with at least one applied operation, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Origin, u64)> {
-        self.applied.iter().map(|(origin, applied)| (*origin, *applied)).filter(|(_, applied)| *applied > 0)
+        self.applied
+            .iter()
+            .map(|(origin, applied)| (*origin, *applied))
+            .filter(|(_, applied)| *applied > 0)
     }
 }
 
@@ -69,13 +74,28 @@ mod tests {
         let many = MAX_FORGOTTEN_ORIGINS as u64;
         (0..many).for_each(|n| forgotten.record(Origin(n), n + 1));
         forgotten.record(Origin(0), 0);
-        assert_eq!(forgotten.get(Origin(0)), Some(1), "a recorded number never decreases");
+        assert_eq!(
+            forgotten.get(Origin(0)),
+            Some(1),
+            "a recorded number never decreases"
+        );
         forgotten.shrink(MAX_FORGOTTEN_ORIGINS, |_| false);
-        assert_eq!(forgotten.iter().count(), MAX_FORGOTTEN_ORIGINS, "nothing is evicted at the limit");
+        assert_eq!(
+            forgotten.iter().count(),
+            MAX_FORGOTTEN_ORIGINS,
+            "nothing is evicted at the limit"
+        );
         forgotten.record(Origin(many), 7);
         forgotten.shrink(MAX_FORGOTTEN_ORIGINS, |origin| origin <= Origin(1));
-        assert_eq!(forgotten.get(Origin(0)), Some(1), "a mentioned origin is kept");
-        assert_eq!((forgotten.get(Origin(1)), forgotten.get(Origin(2))), (Some(2), None));
+        assert_eq!(
+            forgotten.get(Origin(0)),
+            Some(1),
+            "a mentioned origin is kept"
+        );
+        assert_eq!(
+            (forgotten.get(Origin(1)), forgotten.get(Origin(2))),
+            (Some(2), None)
+        );
         assert_eq!(forgotten.iter().count(), MAX_FORGOTTEN_ORIGINS);
         assert_eq!(forgotten.remove(Origin(many)), Some(7));
     }

@@ -1,14 +1,15 @@
 //! Origins and their streams.
 //!
-//! Each origin's writes form a stream of operations, numbered from 1 without gaps and applied in that order on every
-//! node. One number, [`OriginState::applied`], therefore describes what this node has from an origin, and together
-//! these numbers form the version vector. Delivery is causal: an operation that observed another origin's entry is
-//! buffered until that entry's dot is covered ([`inbox`]), so that a removal cannot overtake what it removes.
+//! Each origin's writes form a stream of operations, numbered from 1 without gaps and applied in
+//! that order on every node. One number, [`OriginState::applied`], therefore describes what this
+//! node has from an origin, and together these numbers form the version vector. Delivery is causal:
+//! an operation that observed another origin's entry is buffered until that entry's dot is covered
+//! ([`inbox`]), so that a removal cannot overtake what it removes.
 //!
-//! An origin that is Gone and has no data left on any node is *forgotten*: its index is reused, and only its sequence
-//! number is retained for a while ([`forgotten`]). With persistence, entries outlive thousands of origins, so an origin
-//! is forgotten even though it still has entries. It is then *dormant*: it keeps its index, but appears in no version
-//! vector.
+//! An origin that is Gone and has no data left on any node is *forgotten*: its index is reused, and
+//! only its sequence number is retained for a while ([`forgotten`]). With persistence, entries
+//! outlive thousands of origins, so an origin is forgotten even though it still has entries. It is
+//! then *dormant*: it keeps its index, but appears in no version vector.
 
 mod forgotten;
 pub(crate) mod op_buffer;
@@ -33,7 +34,8 @@ pub(crate) struct OriginState {
     pub(crate) origin: Origin,
     /// Sequence number of the last applied operation.
     pub(crate) applied: u64,
-    /// Whether the membership layer has reported it. If not, no other component will ever declare it Gone.
+    /// Whether the membership layer has reported it. If not, no other component will ever declare
+    /// it Gone.
     pub(crate) is_member: bool,
     pub(crate) log: Oplog,
     pub(crate) buffer: OpBuffer,
@@ -76,7 +78,13 @@ impl Origins {
             None => (OriginStatus::Hidden { since: now }, 0),
         };
         let (log, buffer) = (Oplog::default(), OpBuffer::default());
-        let state = OriginState { origin, applied, is_member: false, log, buffer };
+        let state = OriginState {
+            origin,
+            applied,
+            is_member: false,
+            log,
+            buffer,
+        };
         let ix = if let Some(ix) = self.dormant.remove(&origin).or_else(|| self.free.pop()) {
             *self.get_mut(ix) = state;
             ix
@@ -108,11 +116,18 @@ impl Origins {
         self.authors.mark_purged(ix);
     }
 
-    /// Takes an origin that is Gone out of the vector. It is dormant until it is [released](Self::release).
+    /// Takes an origin that is Gone out of the vector. It is dormant until it is
+    /// [released](Self::release).
     pub(crate) fn forget(&mut self, ix: OriginIx) {
         self.mark_purged(ix);
-        let OriginState { origin, applied, .. } = *self.get(ix);
-        debug_assert_eq!(self.status(ix), OriginStatus::Gone, "{origin} must be Gone before it is forgotten");
+        let OriginState {
+            origin, applied, ..
+        } = *self.get(ix);
+        debug_assert_eq!(
+            self.status(ix),
+            OriginStatus::Gone,
+            "{origin} must be Gone before it is forgotten"
+        );
         self.by_origin.remove(&origin);
         self.gone.remove(&origin);
         self.written.remove(&origin);
@@ -122,18 +137,25 @@ impl Origins {
 
     /// Frees the indices of dormant origins that are no longer referenced.
     pub(crate) fn release(&mut self, is_referenced: impl Fn(OriginIx) -> bool) {
-        let released: BTreeMap<Origin, OriginIx> = self.dormant.extract_if(.., |_, ix| !is_referenced(*ix)).collect();
+        let released: BTreeMap<Origin, OriginIx> = self
+            .dormant
+            .extract_if(.., |_, ix| !is_referenced(*ix))
+            .collect();
         if !released.is_empty() {
             self.free.extend(released.values());
             // Their last entries were only just removed.
-            self.forgotten.refresh(|origin| released.contains_key(&origin));
+            self.forgotten
+                .refresh(|origin| released.contains_key(&origin));
         }
     }
 
-    /// Drops the oldest records beyond `cap`, except those of origins that are dormant or still mentioned.
+    /// Drops the oldest records beyond `cap`, except those of origins that are dormant or still
+    /// mentioned.
     pub(crate) fn shrink_forgotten(&mut self, cap: usize, is_mentioned: impl Fn(Origin) -> bool) {
         let cap = cap + self.dormant.len();
-        self.forgotten.shrink(cap, |origin| self.dormant.contains_key(&origin) || is_mentioned(origin));
+        self.forgotten.shrink(cap, |origin| {
+            self.dormant.contains_key(&origin) || is_mentioned(origin)
+        });
     }
 
     pub(crate) fn is_dormant(&self, ix: OriginIx) -> bool {
@@ -146,7 +168,8 @@ impl Origins {
 
     /// The index by which entries name an origin, dormant or not.
     pub(crate) fn find_author(&self, origin: Origin) -> Option<OriginIx> {
-        self.find(origin).or_else(|| self.dormant.get(&origin).copied())
+        self.find(origin)
+            .or_else(|| self.dormant.get(&origin).copied())
     }
 
     /// Drops the logs of all origins but one.
@@ -198,12 +221,17 @@ impl Origins {
 
     /// Those that are Gone and not forgotten.
     pub(crate) fn gone(&self) -> impl Iterator<Item = (Origin, &OriginState)> {
-        self.gone.iter().map(|origin| (*origin, self.get(self.by_origin[origin])))
+        self.gone
+            .iter()
+            .map(|origin| (*origin, self.get(self.by_origin[origin])))
     }
 
     /// The origins with at least one applied operation, ordered by their wire identifiers.
     pub(crate) fn written(&self) -> impl Iterator<Item = (OriginIx, &OriginState)> {
-        self.written.iter().map(|origin| self.by_origin[origin]).map(|ix| (ix, self.get(ix)))
+        self.written
+            .iter()
+            .map(|origin| self.by_origin[origin])
+            .map(|ix| (ix, self.get(ix)))
     }
 
     /// An origin's operations are applied up to `seq`.

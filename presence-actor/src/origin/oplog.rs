@@ -1,8 +1,9 @@
 //! The operation log: one origin's recent operations, encoded, for eager push and for repair.
 //!
-//! Operations are encoded once, when they are written, into segments; a peer is sent a copy of a run of bytes.
-//! Whole segments are pruned from the front. Invariant: the log holds exactly the operations `first()..=last()`,
-//! where `last()` is the origin's applied sequence number, or nothing.
+//! Operations are encoded once, when they are written, into segments; a peer is sent a copy of a
+//! run of bytes. Whole segments are pruned from the front. Invariant: the log holds exactly the
+//! operations `first()..=last()`, where `last()` is the origin's applied sequence number, or
+//! nothing.
 
 use std::collections::VecDeque;
 
@@ -30,7 +31,9 @@ impl LogSegment {
     }
 
     fn start_of(&self, index: usize) -> usize {
-        index.checked_sub(1).map_or(0, |before| self.ends[before] as usize)
+        index
+            .checked_sub(1)
+            .map_or(0, |before| self.ends[before] as usize)
     }
 }
 
@@ -53,16 +56,19 @@ pub(crate) struct Oplog {
 }
 
 impl Oplog {
-    /// Appends operation `seq`, which `write` encodes, in a gossip round. A gap empties the log first: it holds one run
-    /// only.
+    /// Appends operation `seq`, which `write` encodes, in a gossip round. A gap empties the log
+    /// first: it holds one run only.
     pub(crate) fn append(&mut self, seq: u64, round: u64, write: impl FnOnce(&mut Vec<u8>)) {
-        if self.segments.back().is_some_and(|last| last.last() + 1 != seq) {
-            self.clear();
-        }
-        let has_room = self
+        if self
             .segments
             .back()
-            .is_some_and(|last| !last.closed && last.bytes.len() < Knob::LogSegmentBytes.cap(SEGMENT_BYTES));
+            .is_some_and(|last| last.last() + 1 != seq)
+        {
+            self.clear();
+        }
+        let has_room = self.segments.back().is_some_and(|last| {
+            !last.closed && last.bytes.len() < Knob::LogSegmentBytes.cap(SEGMENT_BYTES)
+        });
         if !has_room {
             self.segments.push_back(LogSegment {
                 first: seq,
@@ -72,7 +78,10 @@ impl Oplog {
                 closed: false,
             });
         }
-        let segment = self.segments.back_mut().expect("a segment was just added if there was none");
+        let segment = self
+            .segments
+            .back_mut()
+            .expect("a segment was just added if there was none");
         segment.round = round;
         let before = segment.bytes.len();
         write(&mut segment.bytes);
@@ -80,7 +89,8 @@ impl Oplog {
         self.bytes += segment.bytes.len() - before;
     }
 
-    /// Closes the last segment, so that the current contents can be pruned regardless of later appends.
+    /// Closes the last segment, so that the current contents can be pruned regardless of later
+    /// appends.
     pub(crate) fn close_segment(&mut self) {
         if let Some(segment) = self.segments.back_mut() {
             segment.closed = true;
@@ -108,12 +118,15 @@ impl Oplog {
         seq > applied || self.first().is_some_and(|first| first <= seq)
     }
 
-    /// The contiguous operations from `seq` up to at most `until` that fit in `max_bytes`, but at least one.
+    /// The contiguous operations from `seq` up to at most `until` that fit in `max_bytes`, but at
+    /// least one.
     pub(crate) fn run(&self, seq: u64, until: u64, max_bytes: usize) -> Option<OpRun<'_>> {
         if seq > until {
             return None;
         }
-        let after = self.segments.partition_point(|segment| segment.first <= seq);
+        let after = self
+            .segments
+            .partition_point(|segment| segment.first <= seq);
         let segment = self.segments.get(after.checked_sub(1)?)?;
         let index = (seq - segment.first) as usize;
         if index >= segment.ends.len() {
@@ -122,13 +135,24 @@ impl Oplog {
         let start = segment.start_of(index);
         let max_count = (until - seq + 1).min((segment.ends.len() - index) as u64) as usize;
         let ends = &segment.ends[index..index + max_count];
-        let fitting = ends.partition_point(|end| *end as usize - start <= max_bytes).max(1);
-        Some(OpRun { first: seq, count: fitting as u64, bytes: &segment.bytes[start..ends[fitting - 1] as usize] })
+        let fitting = ends
+            .partition_point(|end| *end as usize - start <= max_bytes)
+            .max(1);
+        Some(OpRun {
+            first: seq,
+            count: fitting as u64,
+            bytes: &segment.bytes[start..ends[fitting - 1] as usize],
+        })
     }
 
-    /// Prunes whole segments whose operations all have numbers up to `seq` and came before a gossip round.
+    /// Prunes whole segments whose operations all have numbers up to `seq` and came before a gossip
+    /// round.
     pub(crate) fn prune_through(&mut self, seq: u64, before_round: u64) {
-        while self.segments.front().is_some_and(|segment| segment.last() <= seq && segment.round < before_round) {
+        while self
+            .segments
+            .front()
+            .is_some_and(|segment| segment.last() <= seq && segment.round < before_round)
+        {
             self.prune_oldest();
         }
     }
@@ -148,7 +172,9 @@ mod tests {
     fn log(from: u64, to: u64, size: usize) -> Oplog {
         let mut log = Oplog::default();
         for seq in from..=to {
-            log.append(seq, seq / 50, |bytes| bytes.extend(std::iter::repeat_n(seq as u8, size)));
+            log.append(seq, seq / 50, |bytes| {
+                bytes.extend(std::iter::repeat_n(seq as u8, size))
+            });
         }
         log
     }
@@ -160,7 +186,11 @@ mod tests {
         assert_eq!((run.first, run.count, run.bytes.len()), (3, 2, 200));
         let run = log.run(3, 3, 10_000).unwrap();
         assert_eq!((run.count, run.bytes), (1, &[3_u8; 100][..]));
-        assert_eq!(log.run(3, 10, 1).unwrap().count, 1, "a run has at least one operation, however large");
+        assert_eq!(
+            log.run(3, 10, 1).unwrap().count,
+            1,
+            "a run has at least one operation, however large"
+        );
         assert_eq!(log.run(11, 10, 100), None);
         assert_eq!(log.run(11, 20, 100), None);
     }
@@ -170,14 +200,21 @@ mod tests {
         let mut log = log(1, 200, 1000);
         let bytes = log.bytes();
         log.prune_through(100, 1);
-        assert_eq!(log.first(), Some(1), "the first segment has operations of round 1");
+        assert_eq!(
+            log.first(),
+            Some(1),
+            "the first segment has operations of round 1"
+        );
         log.prune_through(100, 2);
         let first = log.first().unwrap();
         assert!(first > 1 && first <= 101);
         assert!(log.bytes() < bytes);
         assert!(!log.covers(first - 1, 200));
         assert!(log.covers(first, 200));
-        assert!(log.covers(201, 200), "nothing is missing beyond what was applied");
+        assert!(
+            log.covers(201, 200),
+            "nothing is missing beyond what was applied"
+        );
         log.prune_through(200, u64::MAX);
         assert_eq!((log.bytes(), log.first()), (0, None));
     }

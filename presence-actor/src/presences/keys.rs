@@ -17,7 +17,8 @@ pub(crate) fn session_field(reference: PresenceRef, key: &[u8]) -> Bytes {
     [reference.to_string().as_bytes(), key].concat().into()
 }
 
-/// Splits a field into its session identifier and key. `None` if the field was not written by tracking.
+/// Splits a field into its session identifier and key. `None` if the field was not written by
+/// tracking.
 pub(crate) fn parse_field(field: &[u8]) -> Option<(PresenceRef, &[u8])> {
     let (digits, key) = field.split_at_checked(PresenceRef::DIGITS)?;
     Some((PresenceRef::parse(digits)?, key))
@@ -33,8 +34,16 @@ mod tests {
     fn topics_and_keys_may_contain_any_bytes_without_colliding() {
         assert_ne!(topic_key(b"a:b"), topic_key(b"a"));
         let reference = PresenceRef::new(Origin(u64::MAX), 7);
-        for key in [&b""[..], b":", b"\xff\0", b"0123456789abcdef0123456789abcdef"] {
-            assert_eq!(parse_field(&session_field(reference, key)), Some((reference, key)));
+        for key in [
+            &b""[..],
+            b":",
+            b"\xff\0",
+            b"0123456789abcdef0123456789abcdef",
+        ] {
+            assert_eq!(
+                parse_field(&session_field(reference, key)),
+                Some((reference, key))
+            );
         }
         for strange in [&b""[..], b"alice", b"zzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzzalice"] {
             assert_eq!(parse_field(strange), None, "{strange:?}");

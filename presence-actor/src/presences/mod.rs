@@ -1,8 +1,9 @@
 //! Storage format of tracked sessions.
 //!
-//! A topic is a hash whose key is `headcount:presence:` followed by the topic's name, which may contain any bytes. Each
-//! tracked session is one field: the 32 digits of its [`PresenceRef`], followed by the key it is tracked under. The
-//! value is its metadata. Keys with this prefix are reserved.
+//! A topic is a hash whose key is `headcount:presence:` followed by the topic's name, which may
+//! contain any bytes. Each tracked session is one field: the 32 digits of its [`PresenceRef`],
+//! followed by the key it is tracked under. The value is its metadata. Keys with this prefix are
+//! reserved.
 
 pub(crate) mod keys;
 mod present;

@@ -6,8 +6,8 @@ use std::fmt;
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin};
 
-/// The identifier of a tracked session: unique in the cluster, and stable while the session is tracked. Identifiers
-/// sort by node, then by age.
+/// The identifier of a tracked session: unique in the cluster, and stable while the session is
+/// tracked. Identifiers sort by node, then by age.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PresenceRef(u128);
 
@@ -21,7 +21,9 @@ impl PresenceRef {
     }
 
     pub(crate) fn parse(digits: &[u8]) -> Option<Self> {
-        let text = std::str::from_utf8(digits).ok().filter(|text| text.len() == Self::DIGITS)?;
+        let text = std::str::from_utf8(digits)
+            .ok()
+            .filter(|text| text.len() == Self::DIGITS)?;
         u128::from_str_radix(text, 16).ok().map(Self)
     }
 }
@@ -51,7 +53,8 @@ pub struct Present {
     pub meta: Bytes,
 }
 
-/// Sessions by the key they are tracked under: at least one for each key, in the order of their references.
+/// Sessions by the key they are tracked under: at least one for each key, in the order of their
+/// references.
 pub type Presences = BTreeMap<Bytes, Vec<Present>>;
 
 /// The changes to a topic since the previous diff.
@@ -61,13 +64,15 @@ pub type Presences = BTreeMap<Bytes, Vec<Present>>;
 /// | who is in a room, once each | [`arrived`](Self::arrived) and [`gone`](Self::gone) |
 /// | each device or connection, and its meta | [`joins`](Self::joins) and [`leaves`](Self::leaves) |
 ///
-/// A player may have several sessions under one key. A player who reconnects to another node may join there before the
-/// old session is detected as dead. That produces two joins and one leave, but the player never left the room, so
-/// `arrived` and `gone` do not report the reconnect. Applying those two fields diff by diff always yields the keys of
+/// A player may have several sessions under one key. A player who reconnects to another node may
+/// join there before the old session is detected as dead. That produces two joins and one leave,
+/// but the player never left the room, so `arrived` and `gone` do not report the reconnect.
+/// Applying those two fields diff by diff always yields the keys of
 /// [`presences`](crate::Tracking::presences).
 ///
 /// A session that joined and left between two diffs is not reported. One whose metadata was
-/// [updated](crate::Tracked::update) appears in `leaves` with the old metadata and in `joins` with the new.
+/// [updated](crate::Tracked::update) appears in `leaves` with the old metadata and in `joins` with
+/// the new.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Diff {
@@ -82,7 +87,8 @@ pub struct Diff {
 }
 
 impl Diff {
-    /// Whether no session joined, left or changed its metadata. If so, `arrived` and `gone` are empty too.
+    /// Whether no session joined, left or changed its metadata. If so, `arrived` and `gone` are
+    /// empty too.
     pub fn is_empty(&self) -> bool {
         self.joins.is_empty() && self.leaves.is_empty()
     }

@@ -1,7 +1,8 @@
 //! A raw copy of a topic's entries, from which its session list is built outside the lock.
 //!
-//! Building the list takes several times as long as copying the entries: references are parsed, sessions are sorted by
-//! key, and each needs three allocations. Doing that under the lock would block writers.
+//! Building the list takes several times as long as copying the entries: references are parsed,
+//! sessions are sorted by key, and each needs three allocations. Doing that under the lock would
+//! block writers.
 
 use std::collections::BTreeMap;
 
@@ -40,14 +41,27 @@ struct CopiedSession<'a> {
 impl TopicCopy {
     /// Creates an empty copy with capacity for this many entries.
     pub(crate) fn with_capacity(entries: usize) -> Self {
-        Self { entries: Vec::with_capacity(entries), ..Self::default() }
+        Self {
+            entries: Vec::with_capacity(entries),
+            ..Self::default()
+        }
     }
 
     /// Copies an entry. `name` is called once for each distinct author, to look up its node name.
-    pub(crate) fn add(&mut self, field: &[u8], meta: &[u8], author: OriginIx, name: impl FnOnce() -> Option<NodeId>) {
+    pub(crate) fn add(
+        &mut self,
+        field: &[u8],
+        meta: &[u8],
+        author: OriginIx,
+        name: impl FnOnce() -> Option<NodeId>,
+    ) {
         self.bytes.extend_from_slice(field);
         self.bytes.extend_from_slice(meta);
-        self.entries.push(CopiedEntry { field_bytes: field.len(), meta_bytes: meta.len(), author });
+        self.entries.push(CopiedEntry {
+            field_bytes: field.len(),
+            meta_bytes: meta.len(),
+            author,
+        });
         self.nodes.entry(author).or_insert_with(name);
     }
 
@@ -57,7 +71,12 @@ impl TopicCopy {
         sessions.sort_unstable_by_key(|session| (session.key, session.reference));
         let by_key = sessions.chunk_by(|one, next| one.key == next.key);
         by_key
-            .map(|all| (Bytes::copy_from_slice(all[0].key), all.iter().map(CopiedSession::to_present).collect()))
+            .map(|all| {
+                (
+                    Bytes::copy_from_slice(all[0].key),
+                    all.iter().map(CopiedSession::to_present).collect(),
+                )
+            })
             .collect()
     }
 
@@ -70,7 +89,12 @@ impl TopicCopy {
             let (meta, after) = after.split_at(entry.meta_bytes);
             rest = after;
             if let Some((reference, key)) = parse_field(field) {
-                sessions.push(CopiedSession { key, reference, node: self.nodes[&entry.author].as_ref(), meta });
+                sessions.push(CopiedSession {
+                    key,
+                    reference,
+                    node: self.nodes[&entry.author].as_ref(),
+                    meta,
+                });
             }
         }
         sessions
@@ -79,6 +103,10 @@ impl TopicCopy {
 
 impl CopiedSession<'_> {
     fn to_present(&self) -> Present {
-        Present { reference: self.reference, node: self.node.cloned(), meta: Bytes::copy_from_slice(self.meta) }
+        Present {
+            reference: self.reference,
+            node: self.node.cloned(),
+            meta: Bytes::copy_from_slice(self.meta),
+        }
     }
 }

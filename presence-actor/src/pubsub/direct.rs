@@ -1,11 +1,12 @@
 //! Direct topics: messages addressed to individual nodes.
 //!
-//! They carry requests between nodes. Their names are reserved: user commands reject them, patterns never match them,
-//! and `channels` does not list them. Their messages use the same per-peer queues as all others, so they arrive in
-//! order and after the sender's earlier writes. This module tracks which peers receive each topic, and buffers incoming
-//! messages until the shell collects them.
+//! They carry requests between nodes. Their names are reserved: user commands reject them, patterns
+//! never match them, and `channels` does not list them. Their messages use the same per-peer queues
+//! as all others, so they arrive in order and after the sender's earlier writes. This module tracks
+//! which peers receive each topic, and buffers incoming messages until the shell collects them.
 //!
-//! Invariant: a message that was queued for a peer is either sent, or the shell is notified that the peer was lost.
+//! Invariant: a message that was queued for a peer is either sent, or the shell is notified that
+//! the peer was lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,8 +55,8 @@ pub enum SendOutcome {
     },
 }
 
-/// The number of peer losses so far, used as a logical clock. A loss affects only messages that were queued for that
-/// peer before it.
+/// The number of peer losses so far, used as a logical clock. A loss affects only messages that
+/// were queued for that peer before it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LossCount(pub u64);
 
@@ -73,8 +74,8 @@ pub enum DirectEvent {
         /// The message.
         payload: Bytes,
     },
-    /// The link to a peer closed, or the peer is Down or Gone. Messages queued for it may or may not have arrived, and
-    /// its replies may never come.
+    /// The link to a peer closed, or the peer is Down or Gone. Messages queued for it may or may
+    /// not have arrived, and its replies may never come.
     Lost {
         /// The peer.
         peer: Origin,
@@ -90,8 +91,8 @@ pub enum DirectEvent {
 pub(crate) struct DirectTopics {
     /// The topics that this node receives.
     local_topics: BTreeSet<Blob>,
-    /// The topics that peers last reported receiving. Kept after a link closes, so that an unreachable peer is reported
-    /// as missing.
+    /// The topics that peers last reported receiving. Kept after a link closes, so that an
+    /// unreachable peer is reported as missing.
     peer_topics: BTreeMap<Blob, BTreeMap<NodeId, Origin>>,
     /// Peers to which something was sent since they were last lost.
     addressed: BTreeSet<Origin>,
@@ -115,10 +116,14 @@ impl DirectTopics {
         self.local_topics.iter()
     }
 
-    /// Records whether a peer receives a topic. Between two incarnations of a node, the most recent report wins.
+    /// Records whether a peer receives a topic. Between two incarnations of a node, the most recent
+    /// report wins.
     pub(crate) fn set_receiver(&mut self, peer: &Member, topic: &[u8], receives: bool) {
         if receives {
-            self.peer_topics.entry(topic.into()).or_default().insert(peer.node.clone(), peer.origin());
+            self.peer_topics
+                .entry(topic.into())
+                .or_default()
+                .insert(peer.node.clone(), peer.origin());
         } else if let Some(peers) = self.peer_topics.get_mut(topic) {
             peers.retain(|_, origin| *origin != peer.origin());
             if peers.is_empty() {
@@ -137,7 +142,11 @@ impl DirectTopics {
 
     /// The peers that receive a topic.
     pub(crate) fn receivers(&self, topic: &[u8]) -> impl Iterator<Item = (&NodeId, Origin)> {
-        self.peer_topics.get(topic).into_iter().flatten().map(|(node, origin)| (node, *origin))
+        self.peer_topics
+            .get(topic)
+            .into_iter()
+            .flatten()
+            .map(|(node, origin)| (node, *origin))
     }
 
     /// The peer with this name, when it receives a topic.
@@ -155,7 +164,10 @@ impl DirectTopics {
     pub(crate) fn record_loss(&mut self, peer: Origin) {
         if self.addressed.remove(&peer) {
             self.losses.0 += 1;
-            self.events.push(DirectEvent::Lost { peer, losses: self.losses });
+            self.events.push(DirectEvent::Lost {
+                peer,
+                losses: self.losses,
+            });
         }
     }
 
@@ -167,9 +179,21 @@ impl DirectTopics {
     }
 
     /// Buffers a message received in a frame.
-    pub(crate) fn push_message(&mut self, node: NodeId, from: Origin, frame: &Bytes, topic: &[u8], payload: &[u8]) {
+    pub(crate) fn push_message(
+        &mut self,
+        node: NodeId,
+        from: Origin,
+        frame: &Bytes,
+        topic: &[u8],
+        payload: &[u8],
+    ) {
         let [topic, payload] = [topic, payload].map(|part| message::share_or_copy(frame, part));
-        self.events.push(DirectEvent::Message { node, from, topic, payload });
+        self.events.push(DirectEvent::Message {
+            node,
+            from,
+            topic,
+            payload,
+        });
     }
 
     /// Drains the events received since the last call.

@@ -1,8 +1,9 @@
 //! Redis glob matching: `*`, `?`, `[a-c]`, `[^a]`, `\x`.
 //!
-//! The matcher is iterative: after a mismatch it backtracks only to the latest `*`, which consumes one more byte. That
-//! suffices because the latest `*` can consume anything that an earlier one could. The cost of a pattern such as
-//! `a*a*a*a*b` is therefore at most pattern length times text length, not exponential.
+//! The matcher is iterative: after a mismatch it backtracks only to the latest `*`, which consumes
+//! one more byte. That suffices because the latest `*` can consume anything that an earlier one
+//! could. The cost of a pattern such as `a*a*a*a*b` is therefore at most pattern length times text
+//! length, not exponential.
 //!
 //! As in Redis, an empty string matches only the empty pattern, and not `*`.
 
@@ -24,7 +25,9 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
             t += 1;
             continue;
         }
-        let Some((after_star, taken)) = retry else { return false };
+        let Some((after_star, taken)) = retry else {
+            return false;
+        };
         retry = Some((after_star, taken + 1));
         (p, t) = (after_star, taken + 1);
     }
@@ -33,7 +36,9 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 
 /// The part of a pattern before its first wildcard or escape. Every matching string begins with it.
 pub(crate) fn literal_prefix(pattern: &[u8]) -> &[u8] {
-    let end = pattern.iter().position(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\'));
+    let end = pattern
+        .iter()
+        .position(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\'));
     &pattern[..end.unwrap_or(pattern.len())]
 }
 
@@ -48,7 +53,8 @@ fn matches_one(pattern: &[u8], byte: u8) -> Option<usize> {
     }
 }
 
-/// Matches a class. As in Redis one that is not closed ends with the pattern, and a range may be given backwards.
+/// Matches a class. As in Redis one that is not closed ends with the pattern, and a range may be
+/// given backwards.
 fn matches_class(pattern: &[u8], byte: u8) -> Option<usize> {
     let negated = pattern.get(1) == Some(&b'^');
     let mut at = if negated { 2 } else { 1 };
@@ -110,7 +116,11 @@ mod tests {
             ("*a*b", "aab", true),
             (r"a\", "a\\", true),
         ] {
-            assert_eq!(matches(pattern.as_bytes(), text.as_bytes()), expected, "{pattern:?} on {text:?}");
+            assert_eq!(
+                matches(pattern.as_bytes(), text.as_bytes()),
+                expected,
+                "{pattern:?} on {text:?}"
+            );
         }
     }
 

@@ -8,7 +8,9 @@ use super::topic_map::TopicMap;
 use crate::blob::Blob;
 
 /// Whether a subscription is to a topic or a pattern. The discriminant is part of the wire format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
 pub enum SubscriptionKind {
     /// One topic, by its name.
     Topic,
@@ -26,13 +28,23 @@ pub(crate) struct PeerInterest {
 impl PeerInterest {
     /// Creates an empty table that hashes names with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { peers: TopicMap::new(seed) }
+        Self {
+            peers: TopicMap::new(seed),
+        }
     }
 
     /// Records a peer's subscriber count.
-    pub(crate) fn set(&mut self, peer: Origin, kind: SubscriptionKind, name: &[u8], subscribers: u32) {
+    pub(crate) fn set(
+        &mut self,
+        peer: Origin,
+        kind: SubscriptionKind,
+        name: &[u8],
+        subscribers: u32,
+    ) {
         if subscribers > 0 {
-            self.peers.get_or_insert_with(kind, name, BTreeMap::new).insert(peer, subscribers);
+            self.peers
+                .get_or_insert_with(kind, name, BTreeMap::new)
+                .insert(peer, subscribers);
         } else if let Some(peers) = self.peers.get_mut(kind, name) {
             peers.remove(&peer);
             if peers.is_empty() {
@@ -51,7 +63,11 @@ impl PeerInterest {
 
     /// The peers subscribed to a topic, each with its number of matching subscriptions.
     pub(crate) fn subscribed_peers(&self, topic: &[u8]) -> BTreeMap<Origin, u32> {
-        let mut subscribed = self.peers.get(SubscriptionKind::Topic, topic).cloned().unwrap_or_default();
+        let mut subscribed = self
+            .peers
+            .get(SubscriptionKind::Topic, topic)
+            .cloned()
+            .unwrap_or_default();
         for (peer, subscribers) in self.peers.matching(topic).flatten() {
             *subscribed.entry(*peer).or_default() += subscribers;
         }
@@ -60,7 +76,12 @@ impl PeerInterest {
 
     /// How many subscribers all peers have to exactly this topic.
     pub(crate) fn subscribers(&self, topic: &[u8]) -> usize {
-        self.peers.get(SubscriptionKind::Topic, topic).into_iter().flatten().map(|(_, count)| *count as usize).sum()
+        self.peers
+            .get(SubscriptionKind::Topic, topic)
+            .into_iter()
+            .flatten()
+            .map(|(_, count)| *count as usize)
+            .sum()
     }
 
     /// Topics and patterns that a peer is subscribed to.

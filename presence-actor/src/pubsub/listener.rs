@@ -1,15 +1,18 @@
 //! Listeners: subscribers that receive messages by callback, without a queue for each subscription.
 //!
-//! Redis protocol connections subscribe this way, which keeps their messages in order across topics.
+//! Redis protocol connections subscribe this way, which keeps their messages in order across
+//! topics.
 
 use std::fmt::Debug;
 
 use bytes::Bytes;
 
-/// The topic prefix of shard channels. No pattern matches such a topic, and `channels` does not list it.
+/// The topic prefix of shard channels. No pattern matches such a topic, and `channels` does not
+/// list it.
 pub const SHARD_PREFIX: &[u8] = b"\0shard:";
 
-/// A callback subscriber. It is called under the state lock, so it must not block or access the state.
+/// A callback subscriber. It is called under the state lock, so it must not block or access the
+/// state.
 pub trait Listener: Debug + Send + Sync {
     /// Receives a message.
     fn on_message(&self, message: &mut ListenerMessage<'_>);

@@ -1,7 +1,7 @@
 //! The bounded queue between the state and a subscriber or watcher.
 //!
-//! It is limited in both events and bytes. If the receiver is slow, the oldest events are dropped and counted, so that
-//! it never blocks the writer, the node or another receiver.
+//! It is limited in both events and bytes. If the receiver is slow, the oldest events are dropped
+//! and counted, so that it never blocks the writer, the node or another receiver.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, Waker};
@@ -52,11 +52,21 @@ pub struct Mailbox<E> {
 impl<E: MailboxEvent> Mailbox<E> {
     /// A queue of at most `capacity` events.
     pub fn new(capacity: usize) -> Self {
-        let queue = Queue { events: VecDeque::new(), bytes: 0, missed: 0, closed: false, waker: None };
-        Self { queue: Mutex::new(queue), capacity: capacity.max(1) }
+        let queue = Queue {
+            events: VecDeque::new(),
+            bytes: 0,
+            missed: 0,
+            closed: false,
+            waker: None,
+        };
+        Self {
+            queue: Mutex::new(queue),
+            capacity: capacity.max(1),
+        }
     }
 
-    /// Adds an event, and returns how many older ones were dropped. An empty queue accepts an event of any size.
+    /// Adds an event, and returns how many older ones were dropped. An empty queue accepts an event
+    /// of any size.
     pub fn push(&self, event: E) -> usize {
         let mut queue = self.queue.lock();
         let bytes = event.bytes();
@@ -90,7 +100,8 @@ impl<E: MailboxEvent> Mailbox<E> {
         }
     }
 
-    /// Drops the queued events and `count` later ones, which leaves one gap. Returns how many were dropped.
+    /// Drops the queued events and `count` later ones, which leaves one gap. Returns how many were
+    /// dropped.
     pub(crate) fn skip(&self, count: usize) -> usize {
         let mut queue = self.queue.lock();
         let dropped = queue.events.len() + count;
@@ -141,7 +152,11 @@ impl<E: MailboxEvent> Mailbox<E> {
         if queue.closed {
             return Poll::Ready(None);
         }
-        if queue.waker.as_ref().is_none_or(|waker| !waker.will_wake(context.waker())) {
+        if queue
+            .waker
+            .as_ref()
+            .is_none_or(|waker| !waker.will_wake(context.waker()))
+        {
             queue.waker = Some(context.waker().clone());
         }
         Poll::Pending
@@ -157,7 +172,11 @@ mod tests {
     use crate::pubsub::Event;
 
     fn message(n: u8) -> Event {
-        Event::Message { topic: Bytes::new(), pattern: None, payload: Bytes::copy_from_slice(&[n]) }
+        Event::Message {
+            topic: Bytes::new(),
+            pattern: None,
+            payload: Bytes::copy_from_slice(&[n]),
+        }
     }
 
     #[test]
@@ -171,12 +190,19 @@ mod tests {
         while let Poll::Ready(Some(event)) = mailbox.poll_next(&mut context) {
             events.push(event);
         }
-        assert_eq!(events, [Event::Gap { missed: Some(1) }, message(2), message(3)]);
+        assert_eq!(
+            events,
+            [Event::Gap { missed: Some(1) }, message(2), message(3)]
+        );
     }
 
     #[test]
     fn a_queue_is_bounded_in_bytes_and_takes_one_event_of_any_size() {
-        let of = |bytes| Event::Message { topic: Bytes::new(), pattern: None, payload: Bytes::from(vec![0; bytes]) };
+        let of = |bytes| Event::Message {
+            topic: Bytes::new(),
+            pattern: None,
+            payload: Bytes::from(vec![0; bytes]),
+        };
         let mailbox = Mailbox::new(100);
         let third = of(MAX_MAILBOX_BYTES / 3);
         assert_eq!([(); 4].map(|()| mailbox.push(third.clone())), [0, 0, 0, 1]);

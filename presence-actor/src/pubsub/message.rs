@@ -38,10 +38,14 @@ pub(crate) fn topic_of(mut message: &[u8]) -> &[u8] {
     }
 }
 
-/// Returns an owned slice of `whole`. A large slice shares its memory. A small one is copied, because it would
-/// otherwise keep all of `whole` alive, which may be a link's read buffer.
+/// Returns an owned slice of `whole`. A large slice shares its memory. A small one is copied,
+/// because it would otherwise keep all of `whole` alive, which may be a link's read buffer.
 pub(crate) fn share_or_copy(whole: &Bytes, part: &[u8]) -> Bytes {
-    if part.len() < MIN_SHARED_BYTES { Bytes::copy_from_slice(part) } else { whole.slice_ref(part) }
+    if part.len() < MIN_SHARED_BYTES {
+        Bytes::copy_from_slice(part)
+    } else {
+        whole.slice_ref(part)
+    }
 }
 
 #[cfg(test)]
@@ -54,7 +58,13 @@ mod tests {
             let payload = vec![7; length];
             let (start, end) = payload.split_at(length / 3);
             let mut expected = Vec::new();
-            codec::append(&Message { topic: Raw(b"t"), payload: Raw(&payload) }, &mut expected);
+            codec::append(
+                &Message {
+                    topic: Raw(b"t"),
+                    payload: Raw(&payload),
+                },
+                &mut expected,
+            );
             assert_eq!(encode(b"t", &[start, end]), expected);
         }
     }

@@ -1,8 +1,9 @@
 //! Pub/sub: subscriptions and message routing.
 //!
-//! Every peer knows a node's *interest*: its subscriber count for each topic and pattern. A publisher sends a message
-//! once to each interested node, which fans it out to its local subscribers. Interest updates and messages are ordered
-//! on a link, so a peer that receives a node's message has already seen that node's earlier subscriptions.
+//! Every peer knows a node's *interest*: its subscriber count for each topic and pattern. A
+//! publisher sends a message once to each interested node, which fans it out to its local
+//! subscribers. Interest updates and messages are ordered on a link, so a peer that receives a
+//! node's message has already seen that node's earlier subscriptions.
 
 pub mod direct;
 pub(crate) mod glob;

@@ -1,9 +1,10 @@
 //! Pattern index: a map keyed by glob pattern that finds the patterns matching a topic.
 //!
-//! A matching topic must begin with the pattern's literal prefix, the part before its first wildcard. Patterns are
-//! grouped by that prefix, and a topic is tested only against the groups whose prefix it begins with. Finding them
-//! takes one lookup for each distinct prefix length, regardless of the number of patterns. Patterns that begin with a
-//! wildcard share the empty prefix and are tested against every topic.
+//! A matching topic must begin with the pattern's literal prefix, the part before its first
+//! wildcard. Patterns are grouped by that prefix, and a topic is tested only against the groups
+//! whose prefix it begins with. Finding them takes one lookup for each distinct prefix length,
+//! regardless of the number of patterns. Patterns that begin with a wildcard share the empty prefix
+//! and are tested against every topic.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,10 @@ pub(crate) struct PatternMap<V> {
 impl<V> PatternMap<V> {
     /// Creates an empty map that hashes with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { seed, by_length: BTreeMap::new() }
+        Self {
+            seed,
+            by_length: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -36,20 +40,36 @@ impl<V> PatternMap<V> {
 
     pub(crate) fn get_mut(&mut self, pattern: &[u8]) -> Option<&mut V> {
         let prefix = glob::literal_prefix(pattern);
-        self.by_length.get_mut(&prefix.len())?.get_mut(prefix)?.get_mut(pattern)
+        self.by_length
+            .get_mut(&prefix.len())?
+            .get_mut(prefix)?
+            .get_mut(pattern)
     }
 
     /// Returns the value for a pattern, inserting the result of `make` if there is none.
-    pub(crate) fn get_or_insert_with(&mut self, pattern: &[u8], make: impl FnOnce() -> V) -> &mut V {
+    pub(crate) fn get_or_insert_with(
+        &mut self,
+        pattern: &[u8],
+        make: impl FnOnce() -> V,
+    ) -> &mut V {
         let (prefix, seed) = (glob::literal_prefix(pattern), self.seed);
-        let prefixes = self.by_length.entry(prefix.len()).or_insert_with(|| SegmentedMap::new(seed));
-        prefixes.get_or_insert_with(prefix, || SegmentedMap::new(seed)).get_or_insert_with(pattern, make)
+        let prefixes = self
+            .by_length
+            .entry(prefix.len())
+            .or_insert_with(|| SegmentedMap::new(seed));
+        prefixes
+            .get_or_insert_with(prefix, || SegmentedMap::new(seed))
+            .get_or_insert_with(pattern, make)
     }
 
     pub(crate) fn remove(&mut self, pattern: &[u8]) {
         let prefix = glob::literal_prefix(pattern);
-        let Some(prefixes) = self.by_length.get_mut(&prefix.len()) else { return };
-        let Some(group) = prefixes.get_mut(prefix) else { return };
+        let Some(prefixes) = self.by_length.get_mut(&prefix.len()) else {
+            return;
+        };
+        let Some(group) = prefixes.get_mut(prefix) else {
+            return;
+        };
         group.remove(pattern);
         if group.is_empty() {
             prefixes.remove(prefix);
@@ -70,16 +90,23 @@ impl<V> PatternMap<V> {
         });
     }
 
-    /// All patterns and their values, in an order determined by the seed and the history of changes.
+    /// All patterns and their values, in an order determined by the seed and the history of
+    /// changes.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Blob, &V)> {
-        self.by_length.values().flat_map(SegmentedMap::values).flat_map(SegmentedMap::iter)
+        self.by_length
+            .values()
+            .flat_map(SegmentedMap::values)
+            .flat_map(SegmentedMap::iter)
     }
 
     /// The values of the patterns that match a topic.
     pub(crate) fn matching<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = &'a V> {
         let lengths = self.by_length.range(..=topic.len());
         let group = lengths.filter_map(|(length, prefixes)| prefixes.get(&topic[..*length]));
-        group.flat_map(SegmentedMap::iter).filter(|(pattern, _)| glob::matches(pattern, topic)).map(|(_, value)| value)
+        group
+            .flat_map(SegmentedMap::iter)
+            .filter(|(pattern, _)| glob::matches(pattern, topic))
+            .map(|(_, value)| value)
     }
 }
 

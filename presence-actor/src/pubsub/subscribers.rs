@@ -1,9 +1,9 @@
 //! Local subscribers for an external pub/sub backend, such as Redis.
 //!
-//! Its [`Subscription`]s behave like those of a node: they are bounded, report gaps, and end when dropped, on
-//! [`unsubscribe`](Subscribers::unsubscribe) or with their session. The result of [`subscribe`](Subscribers::subscribe)
-//! tells the backend when a name gains its first subscriber, and the closure passed to [`new`](Subscribers::new) is
-//! called when a name loses its last.
+//! Its [`Subscription`]s behave like those of a node: they are bounded, report gaps, and end when
+//! dropped, on [`unsubscribe`](Subscribers::unsubscribe) or with their session. The result of
+//! [`subscribe`](Subscribers::subscribe) tells the backend when a name gains its first subscriber,
+//! and the closure passed to [`new`](Subscribers::new) is called when a name loses its last.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -30,19 +30,24 @@ pub struct Subscribers {
 }
 
 impl Subscribers {
-    /// Creates an empty registry that hashes names with `seed`. `on_unsubscribed` is called under a lock with each name
-    /// that loses its last subscriber, and must not call back into the registry.
+    /// Creates an empty registry that hashes names with `seed`. `on_unsubscribed` is called under a
+    /// lock with each name that loses its last subscriber, and must not call back into the
+    /// registry.
     pub fn new(
         limits: Limits,
         seed: u64,
         on_unsubscribed: impl Fn(SubscriptionKind, &[u8]) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        Arc::new(Self { topics: Mutex::new(Topics::new(seed)), limits, on_unsubscribed: Box::new(on_unsubscribed) })
+        Arc::new(Self {
+            topics: Mutex::new(Topics::new(seed)),
+            limits,
+            on_unsubscribed: Box::new(on_unsubscribed),
+        })
     }
 
-    /// Adds a subscriber to a name, for a handle (`handle_id`) and its session (zero for none). `on_added` receives
-    /// whether this is the name's first subscriber. It runs under the same lock, so that the backend sees changes in
-    /// order.
+    /// Adds a subscriber to a name, for a handle (`handle_id`) and its session (zero for none).
+    /// `on_added` receives whether this is the name's first subscriber. It runs under the same
+    /// lock, so that the backend sees changes in order.
     ///
     /// # Errors
     /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::TooMany`](crate::Error::TooMany).
@@ -59,13 +64,21 @@ impl Subscribers {
         self.limits.check_subscriptions(topics.count())?;
         let mailbox = Arc::new(Mailbox::new(self.limits.subscriber_queue));
         let is_first = topics.subscribers(kind, name) == 0;
-        let id = topics.add(kind, name, HandleId(handle_id), owner_of(session), Arc::clone(&mailbox));
+        let id = topics.add(
+            kind,
+            name,
+            HandleId(handle_id),
+            owner_of(session),
+            Arc::clone(&mailbox),
+        );
         let result = on_added(is_first);
         drop(topics);
         let (registry, name): (Weak<Self>, Box<[u8]>) = (Arc::downgrade(self), name.into());
         let subscription = Subscription::new(mailbox, move || {
             if let Some(registry) = registry.upgrade() {
-                registry.change(kind, &name, |topics| usize::from(topics.remove(kind, &name, id)));
+                registry.change(kind, &name, |topics| {
+                    usize::from(topics.remove(kind, &name, id))
+                });
             }
         });
         Ok((subscription, result))
@@ -95,7 +108,11 @@ impl Subscribers {
 
     /// Every name with a subscriber.
     pub fn names(&self) -> Vec<(SubscriptionKind, Bytes)> {
-        self.topics.lock().names().map(|(kind, name, _)| (kind, Blob::to_bytes(name))).collect()
+        self.topics
+            .lock()
+            .names()
+            .map(|(kind, name, _)| (kind, Blob::to_bytes(name)))
+            .collect()
     }
 
     /// Hands an event to all subscribers of exactly this topic or pattern.
@@ -103,7 +120,12 @@ impl Subscribers {
         self.topics.lock().deliver_to(kind, name, event);
     }
 
-    fn change(&self, kind: SubscriptionKind, name: &[u8], change: impl FnOnce(&mut Topics) -> usize) -> usize {
+    fn change(
+        &self,
+        kind: SubscriptionKind,
+        name: &[u8],
+        change: impl FnOnce(&mut Topics) -> usize,
+    ) -> usize {
         let mut topics = self.topics.lock();
         let ended = change(&mut topics);
         if ended > 0 && topics.subscribers(kind, name) == 0 {
@@ -115,7 +137,9 @@ impl Subscribers {
 
 impl fmt::Debug for Subscribers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Subscribers").field("topics", &self.topics).finish_non_exhaustive()
+        f.debug_struct("Subscribers")
+            .field("topics", &self.topics)
+            .finish_non_exhaustive()
     }
 }
 
@@ -131,19 +155,27 @@ mod tests {
     use super::*;
 
     fn message(payload: &'static str) -> Event {
-        Event::Message { topic: "t".into(), pattern: None, payload: payload.into() }
+        Event::Message {
+            topic: "t".into(),
+            pattern: None,
+            payload: payload.into(),
+        }
     }
 
     #[test]
     fn the_backend_is_notified_of_the_first_and_last_subscriber() {
         let abandoned = Arc::new(Mutex::new(Vec::new()));
         let recorded = Arc::clone(&abandoned);
-        let registry =
-            Subscribers::new(Limits::default(), 0, move |kind, name| recorded.lock().push((kind, name.to_vec())));
-        let (mut first, is_first) =
-            registry.subscribe(SubscriptionKind::Topic, b"t", 1, 0, |is_first| is_first).unwrap();
+        let registry = Subscribers::new(Limits::default(), 0, move |kind, name| {
+            recorded.lock().push((kind, name.to_vec()))
+        });
+        let (mut first, is_first) = registry
+            .subscribe(SubscriptionKind::Topic, b"t", 1, 0, |is_first| is_first)
+            .unwrap();
         assert!(is_first);
-        let (second, is_first) = registry.subscribe(SubscriptionKind::Topic, b"t", 2, 0, |is_first| is_first).unwrap();
+        let (second, is_first) = registry
+            .subscribe(SubscriptionKind::Topic, b"t", 2, 0, |is_first| is_first)
+            .unwrap();
         assert!(!is_first);
         registry.deliver(SubscriptionKind::Topic, b"t", &message("m"));
         registry.deliver(SubscriptionKind::Pattern, b"t", &message("not for a topic"));
@@ -152,30 +184,53 @@ mod tests {
         drop(second);
         assert_eq!(abandoned.lock().len(), 0);
         assert_eq!(registry.unsubscribe(b"t", 1), 1);
-        assert_eq!(*abandoned.lock(), [(SubscriptionKind::Topic, b"t".to_vec())]);
-        assert_eq!(first.next().now_or_never(), Some(None), "the subscription has ended");
+        assert_eq!(
+            *abandoned.lock(),
+            [(SubscriptionKind::Topic, b"t".to_vec())]
+        );
+        assert_eq!(
+            first.next().now_or_never(),
+            Some(None),
+            "the subscription has ended"
+        );
         drop(first);
-        assert_eq!(abandoned.lock().len(), 1, "the backend is notified only once");
+        assert_eq!(
+            abandoned.lock().len(),
+            1,
+            "the backend is notified only once"
+        );
     }
 
     #[test]
     fn queued_messages_are_delivered_after_unsubscribe() {
         let registry = Subscribers::new(Limits::default(), 0, |_, _| {});
-        let (mut subscription, ()) = registry.subscribe(SubscriptionKind::Topic, b"t", 1, 0, |_| ()).unwrap();
+        let (mut subscription, ()) = registry
+            .subscribe(SubscriptionKind::Topic, b"t", 1, 0, |_| ())
+            .unwrap();
         registry.deliver(SubscriptionKind::Topic, b"t", &message("before"));
         assert_eq!(registry.unsubscribe(b"t", 1), 1);
         registry.deliver(SubscriptionKind::Topic, b"t", &message("after"));
-        assert_eq!(subscription.recv().now_or_never(), Some(Some(message("before"))));
+        assert_eq!(
+            subscription.recv().now_or_never(),
+            Some(Some(message("before")))
+        );
         assert_eq!(subscription.recv().now_or_never(), Some(None));
     }
 
     #[test]
     fn ending_a_session_ends_only_its_subscriptions() {
         let registry = Subscribers::new(Limits::default(), 0, |_, _| {});
-        let (_shared, ()) = registry.subscribe(SubscriptionKind::Topic, b"t", 1, 0, |_| ()).unwrap();
-        let (mut of_session, ()) = registry.subscribe(SubscriptionKind::Pattern, b"t*", 2, 7, |_| ()).unwrap();
+        let (_shared, ()) = registry
+            .subscribe(SubscriptionKind::Topic, b"t", 1, 0, |_| ())
+            .unwrap();
+        let (mut of_session, ()) = registry
+            .subscribe(SubscriptionKind::Pattern, b"t*", 2, 7, |_| ())
+            .unwrap();
         registry.end_session(7);
         assert_eq!(of_session.next().now_or_never(), Some(None));
-        assert_eq!(registry.names(), [(SubscriptionKind::Topic, Bytes::from("t"))]);
+        assert_eq!(
+            registry.names(),
+            [(SubscriptionKind::Topic, Bytes::from("t"))]
+        );
     }
 }

@@ -23,17 +23,20 @@ pub enum Event {
         /// The message.
         payload: Bytes,
     },
-    /// Messages were missed at this point, because the subscriber was too slow, or another node or the backend was
-    /// temporarily unreachable.
+    /// Messages were missed at this point, because the subscriber was too slow, or another node or
+    /// the backend was temporarily unreachable.
     Gap {
-        /// The number of missed messages. `Disconnected` if it is unknown, in which case it may be zero.
+        /// The number of missed messages. `Disconnected` if it is unknown, in which case it may be
+        /// zero.
         missed: Option<u64>,
     },
 }
 
 impl MailboxEvent for Event {
     fn gap(missed: u64) -> Self {
-        Self::Gap { missed: Some(missed) }
+        Self::Gap {
+            missed: Some(missed),
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -44,8 +47,9 @@ impl MailboxEvent for Event {
     }
 }
 
-/// A stream of [`Event`]s. It ends on [`unsubscribe`](crate::Presence::unsubscribe), or when its session or node ends;
-/// events that are already queued are still delivered. Dropping it unsubscribes.
+/// A stream of [`Event`]s. It ends on [`unsubscribe`](crate::Presence::unsubscribe), or when its
+/// session or node ends; events that are already queued are still delivered. Dropping it
+/// unsubscribes.
 pub struct Subscription {
     mailbox: Arc<Mailbox<Event>>,
     on_drop: Option<Box<dyn FnOnce() + Send + Sync>>,
@@ -53,12 +57,18 @@ pub struct Subscription {
 
 impl Subscription {
     /// Creates the receiver for `mailbox`. `on_drop` unregisters the subscription.
-    pub(crate) fn new(mailbox: Arc<Mailbox<Event>>, on_drop: impl FnOnce() + Send + Sync + 'static) -> Self {
-        Self { mailbox, on_drop: Some(Box::new(on_drop)) }
+    pub(crate) fn new(
+        mailbox: Arc<Mailbox<Event>>,
+        on_drop: impl FnOnce() + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            mailbox,
+            on_drop: Some(Box::new(on_drop)),
+        }
     }
 
-    /// Receives the next event, or `Disconnected` once the subscription has ended. Cancel safe: dropping the future loses no
-    /// event.
+    /// Receives the next event, or `Disconnected` once the subscription has ended. Cancel safe:
+    /// dropping the future loses no event.
     pub async fn recv(&mut self) -> Option<Event> {
         self.next().await
     }

@@ -16,7 +16,10 @@ pub(crate) struct TopicMap<V> {
 impl<V> TopicMap<V> {
     /// Creates an empty map that hashes names with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { topics: SegmentedMap::new(seed), patterns: PatternMap::new(seed) }
+        Self {
+            topics: SegmentedMap::new(seed),
+            patterns: PatternMap::new(seed),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -65,12 +68,21 @@ impl<V> TopicMap<V> {
 
     /// All names and their values.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (SubscriptionKind, &Blob, &V)> {
-        let topics = self.topics.iter().map(|(name, value)| (SubscriptionKind::Topic, name, value));
-        topics.chain(self.patterns.iter().map(|(name, value)| (SubscriptionKind::Pattern, name, value)))
+        let topics = self
+            .topics
+            .iter()
+            .map(|(name, value)| (SubscriptionKind::Topic, name, value));
+        topics.chain(
+            self.patterns
+                .iter()
+                .map(|(name, value)| (SubscriptionKind::Pattern, name, value)),
+        )
     }
 
     /// The values of the patterns that match a topic.
     pub(crate) fn matching<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = &'a V> {
-        self.patterns.matching(topic).filter(|_| !topic.starts_with(SHARD_PREFIX))
+        self.patterns
+            .matching(topic)
+            .filter(|_| !topic.starts_with(SHARD_PREFIX))
     }
 }

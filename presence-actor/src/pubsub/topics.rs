@@ -39,7 +39,11 @@ struct SubscriberGroup {
 
 impl SubscriberGroup {
     fn new(name: &[u8]) -> Self {
-        Self { name: Bytes::copy_from_slice(name), subscribers: Vec::new(), listeners: BTreeMap::new() }
+        Self {
+            name: Bytes::copy_from_slice(name),
+            subscribers: Vec::new(),
+            listeners: BTreeMap::new(),
+        }
     }
 
     fn len(&self) -> u32 {
@@ -101,29 +105,49 @@ impl Topics {
 
     /// All names with subscribers, with their number.
     pub(crate) fn names(&self) -> impl Iterator<Item = (SubscriptionKind, &Blob, u32)> {
-        self.groups.iter().map(|(kind, name, group)| (kind, name, group.len()))
+        self.groups
+            .iter()
+            .map(|(kind, name, group)| (kind, name, group.len()))
     }
 
-    /// Notifies a topic's subscribers that `count` messages were missed. Without a topic, notifies all subscribers that
-    /// messages may have been missed.
+    /// Notifies a topic's subscribers that `count` messages were missed. Without a topic, notifies
+    /// all subscribers that messages may have been missed.
     pub(crate) fn notify_missed(&self, topic: Option<&[u8]>, count: u64) {
         let Some(topic) = topic else {
-            let listeners = self.groups.iter().flat_map(|(_, _, group)| group.listeners.values());
+            let listeners = self
+                .groups
+                .iter()
+                .flat_map(|(_, _, group)| group.listeners.values());
             listeners.for_each(|listener| listener.on_gap());
             return self.notify_gap();
         };
         for (_, group) in self.matching_groups(topic) {
             for subscriber in &group.subscribers {
-                subscriber.mailbox.push(Event::Gap { missed: Some(count) });
+                subscriber.mailbox.push(Event::Gap {
+                    missed: Some(count),
+                });
             }
-            group.listeners.values().for_each(|listener| listener.on_gap());
+            group
+                .listeners
+                .values()
+                .for_each(|listener| listener.on_gap());
         }
     }
 
     /// The subscriber groups that a message is for, each with its pattern if it has one.
-    fn matching_groups<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = (Option<&'a [u8]>, &'a SubscriberGroup)> {
-        let exact = self.groups.get(SubscriptionKind::Topic, topic).map(|group| (None, group));
-        exact.into_iter().chain(self.groups.matching(topic).map(|group| (Some(&*group.name), group)))
+    fn matching_groups<'a>(
+        &'a self,
+        topic: &'a [u8],
+    ) -> impl Iterator<Item = (Option<&'a [u8]>, &'a SubscriberGroup)> {
+        let exact = self
+            .groups
+            .get(SubscriptionKind::Topic, topic)
+            .map(|group| (None, group));
+        exact.into_iter().chain(
+            self.groups
+                .matching(topic)
+                .map(|group| (Some(&*group.name), group)),
+        )
     }
 
     /// Notifies every subscriber of a gap of unknown size.
@@ -134,7 +158,9 @@ impl Topics {
     }
 
     fn all_subscribers(&self) -> impl Iterator<Item = &Subscriber> {
-        self.groups.iter().flat_map(|(_, _, group)| &group.subscribers)
+        self.groups
+            .iter()
+            .flat_map(|(_, _, group)| &group.subscribers)
     }
 
     pub(crate) fn add(
@@ -151,8 +177,15 @@ impl Topics {
         if !session.is_shared() {
             self.by_session.insert((session, id), (kind, name.into()));
         }
-        let group = self.groups.get_or_insert_with(kind, name, || SubscriberGroup::new(name));
-        group.subscribers.push(Subscriber { id, handle_id, session, mailbox });
+        let group = self
+            .groups
+            .get_or_insert_with(kind, name, || SubscriberGroup::new(name));
+        group.subscribers.push(Subscriber {
+            id,
+            handle_id,
+            session,
+            mailbox,
+        });
         id
     }
 
@@ -166,28 +199,49 @@ impl Topics {
         self.count += 1;
         self.listener_count += 1;
         let id = SubscriptionId(self.last_id);
-        self.groups.get_or_insert_with(kind, name, || SubscriberGroup::new(name)).listeners.insert(id, listener);
+        self.groups
+            .get_or_insert_with(kind, name, || SubscriberGroup::new(name))
+            .listeners
+            .insert(id, listener);
         id
     }
 
     /// Ends one subscription. Returns whether there was one.
-    pub(crate) fn remove(&mut self, kind: SubscriptionKind, name: &[u8], id: SubscriptionId) -> bool {
-        let removed = self.groups.get_mut(kind, name).and_then(|group| group.listeners.remove(&id));
+    pub(crate) fn remove(
+        &mut self,
+        kind: SubscriptionKind,
+        name: &[u8],
+        id: SubscriptionId,
+    ) -> bool {
+        let removed = self
+            .groups
+            .get_mut(kind, name)
+            .and_then(|group| group.listeners.remove(&id));
         let removed = usize::from(removed.is_some());
         self.count -= removed;
         self.listener_count -= removed;
         removed + self.remove_where(kind, name, |subscriber| subscriber.id == id) > 0
     }
 
-    /// Ends the subscriptions to a topic that a handle or its clones made. Returns how many there were.
-    pub(crate) fn remove_by_handle(&mut self, kind: SubscriptionKind, name: &[u8], handle_id: HandleId) -> usize {
+    /// Ends the subscriptions to a topic that a handle or its clones made. Returns how many there
+    /// were.
+    pub(crate) fn remove_by_handle(
+        &mut self,
+        kind: SubscriptionKind,
+        name: &[u8],
+        handle_id: HandleId,
+    ) -> usize {
         self.remove_where(kind, name, |subscriber| subscriber.handle_id == handle_id)
     }
 
     /// Ends a session's subscriptions. Returns the names whose number changed.
     pub(crate) fn remove_session(&mut self, session: Owner) -> Vec<(SubscriptionKind, Blob)> {
         let all = (session, SubscriptionId(0))..=(session, SubscriptionId(u64::MAX));
-        let changed: Vec<(SubscriptionKind, Blob)> = self.by_session.range(all).map(|(_, name)| name.clone()).collect();
+        let changed: Vec<(SubscriptionKind, Blob)> = self
+            .by_session
+            .range(all)
+            .map(|(_, name)| name.clone())
+            .collect();
         for (kind, name) in &changed {
             self.remove_where(*kind, name, |subscriber| subscriber.session == session);
         }
@@ -200,7 +254,12 @@ impl Topics {
         name: &[u8],
         should_remove: impl Fn(&Subscriber) -> bool,
     ) -> usize {
-        let Some(SubscriberGroup { subscribers: list, listeners, .. }) = self.groups.get_mut(kind, name) else {
+        let Some(SubscriberGroup {
+            subscribers: list,
+            listeners,
+            ..
+        }) = self.groups.get_mut(kind, name)
+        else {
             return 0;
         };
         let mut ended = Vec::new();
@@ -227,25 +286,48 @@ impl Topics {
         for subscriber in self.all_subscribers() {
             subscriber.mailbox.close();
         }
-        *self = Self { last_id: self.last_id, last_handle_id: self.last_handle_id, ..Self::new(self.seed) };
+        *self = Self {
+            last_id: self.last_id,
+            last_handle_id: self.last_handle_id,
+            ..Self::new(self.seed)
+        };
     }
 
     /// Hands an event to the subscribers of exactly this topic or this pattern.
     pub(crate) fn deliver_to(&self, kind: SubscriptionKind, name: &[u8], event: &Event) {
-        for subscriber in self.groups.get(kind, name).into_iter().flat_map(|group| &group.subscribers) {
+        for subscriber in self
+            .groups
+            .get(kind, name)
+            .into_iter()
+            .flat_map(|group| &group.subscribers)
+        {
             subscriber.mailbox.push(event.clone());
         }
     }
 
-    /// Delivers a message to every matching subscriber. `to_owned` is called at most once to make an owned payload,
-    /// which the last subscriber takes without cloning.
-    pub(crate) fn deliver(&self, topic: &[u8], payload: &[u8], to_owned: impl FnOnce(&[u8]) -> Bytes) -> Delivered {
+    /// Delivers a message to every matching subscriber. `to_owned` is called at most once to make
+    /// an owned payload, which the last subscriber takes without cloning.
+    pub(crate) fn deliver(
+        &self,
+        topic: &[u8],
+        payload: &[u8],
+        to_owned: impl FnOnce(&[u8]) -> Bytes,
+    ) -> Delivered {
         let exact = self.groups.get(SubscriptionKind::Topic, topic);
         let mut recipients = exact
             .into_iter()
             .map(|group| (None, group))
-            .chain(self.groups.matching(topic).map(|group| (Some(&group.name), group)))
-            .flat_map(|(pattern, group)| group.subscribers.iter().map(move |one| (pattern, &one.mailbox)))
+            .chain(
+                self.groups
+                    .matching(topic)
+                    .map(|group| (Some(&group.name), group)),
+            )
+            .flat_map(|(pattern, group)| {
+                group
+                    .subscribers
+                    .iter()
+                    .map(move |one| (pattern, &one.mailbox))
+            })
             .peekable();
         let mut delivered = Delivered::default();
         if self.listener_count > 0 {
@@ -257,9 +339,17 @@ impl Topics {
         let topic = exact.map_or_else(|| Bytes::copy_from_slice(topic), |group| group.name.clone());
         let mut copy = (topic, to_owned(payload));
         while let Some((pattern, mailbox)) = recipients.next() {
-            let (topic, payload) = if recipients.peek().is_some() { copy.clone() } else { std::mem::take(&mut copy) };
+            let (topic, payload) = if recipients.peek().is_some() {
+                copy.clone()
+            } else {
+                std::mem::take(&mut copy)
+            };
             delivered.subscribers += 1;
-            delivered.dropped += mailbox.push(Event::Message { topic, pattern: pattern.cloned(), payload });
+            delivered.dropped += mailbox.push(Event::Message {
+                topic,
+                pattern: pattern.cloned(),
+                payload,
+            });
         }
         delivered
     }
@@ -267,8 +357,16 @@ impl Topics {
     /// Passes a message to every matching listener, and returns their number.
     fn notify_listeners(&self, topic: &[u8], payload: &[u8]) -> usize {
         let notify = |(pattern, group): (_, &SubscriberGroup)| {
-            let mut message = ListenerMessage { topic, pattern, payload, encoded: Default::default() };
-            group.listeners.values().for_each(|listener| listener.on_message(&mut message));
+            let mut message = ListenerMessage {
+                topic,
+                pattern,
+                payload,
+                encoded: Default::default(),
+            };
+            group
+                .listeners
+                .values()
+                .for_each(|listener| listener.on_message(&mut message));
             group.listeners.len()
         };
         self.matching_groups(topic).map(notify).sum()

@@ -1,7 +1,7 @@
 //! Entry authors and visibility.
 //!
-//! Entries refer to their authors by index. Shared entries are always visible. An ephemeral entry is visible only while
-//! its author is Up.
+//! Entries refer to their authors by index. Shared entries are always visible. An ephemeral entry
+//! is visible only while its author is Up.
 
 use headcount_cluster::Origin;
 
@@ -13,7 +13,8 @@ use crate::uptime::Uptime;
 pub(crate) enum OriginStatus {
     /// They are shown.
     Up,
-    /// They are hidden. This is also the state of an author that the membership layer has not reported yet.
+    /// They are hidden. This is also the state of an author that the membership layer has not
+    /// reported yet.
     Hidden {
         /// Since when.
         since: Uptime,
@@ -34,17 +35,24 @@ struct AuthorState {
 #[derive(Debug, Default)]
 pub(crate) struct Authors {
     list: Vec<AuthorState>,
-    /// The number of authors that may own hidden entries. Zero enables the fast path in which every entry is visible.
+    /// The number of authors that may own hidden entries. Zero enables the fast path in which every
+    /// entry is visible.
     maybe_hidden: usize,
-    /// Visibility version: increases whenever entries become visible or hidden, which invalidates cached reads.
+    /// Visibility version: increases whenever entries become visible or hidden, which invalidates
+    /// cached reads.
     visibility_version: u32,
 }
 
 impl Authors {
-    /// Assigns a new or reused index to an author. An author that is already Gone owns nothing here.
+    /// Assigns a new or reused index to an author. An author that is already Gone owns nothing
+    /// here.
     pub(crate) fn register(&mut self, ix: OriginIx, origin: Origin, status: OriginStatus) {
         let is_purged = status == OriginStatus::Gone;
-        let author = AuthorState { origin, status, is_purged };
+        let author = AuthorState {
+            origin,
+            status,
+            is_purged,
+        };
         match self.list.get_mut(ix.index()) {
             Some(slot) => *slot = author,
             None => self.list.push(author),
@@ -61,10 +69,15 @@ impl Authors {
 
     pub(crate) fn set_status(&mut self, ix: OriginIx, status: OriginStatus) {
         let author = &mut self.list[ix.index()];
-        let (was_up, is_up) = (author.status == OriginStatus::Up, status == OriginStatus::Up);
+        let (was_up, is_up) = (
+            author.status == OriginStatus::Up,
+            status == OriginStatus::Up,
+        );
         author.status = status;
         self.maybe_hidden = self.maybe_hidden + usize::from(was_up) - usize::from(is_up);
-        self.visibility_version = self.visibility_version.wrapping_add(u32::from(was_up != is_up));
+        self.visibility_version = self
+            .visibility_version
+            .wrapping_add(u32::from(was_up != is_up));
     }
 
     /// The cluster-wide identifier of the author with this index.

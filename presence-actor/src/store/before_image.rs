@@ -1,7 +1,8 @@
 //! Before-images of watched keys, and their comparison with the current state.
 //!
-//! Only the slots that an operation names are recorded, unless it can show or hide others: if the key has entries of
-//! another type, everything is recorded, because the write may change which type is visible.
+//! Only the slots that an operation names are recorded, unless it can show or hide others: if the
+//! key has entries of another type, everything is recorded, because the write may change which type
+//! is visible.
 
 use std::collections::BTreeMap;
 
@@ -56,15 +57,23 @@ impl WatchedSlot {
         content.filter(|_| !matches!(self, Self::Member(_)))
     }
 
-    /// The slot's visible content, assuming that its type is the key's visible type. A set member has empty content.
+    /// The slot's visible content, assuming that its type is the key's visible type. A set member
+    /// has empty content.
     fn read(&self, state: &KeyState, authors: &Authors) -> Option<Bytes> {
         match self {
             Self::String => state.string().view(authors).map(VisibleValue::to_bytes),
             Self::Member(member) => state.set()?.contains(member, authors).then(Bytes::new),
-            Self::Field(field) => state.hash()?.registers.get(field)?.view(authors).map(VisibleValue::to_bytes),
+            Self::Field(field) => state
+                .hash()?
+                .registers
+                .get(field)?
+                .view(authors)
+                .map(VisibleValue::to_bytes),
             Self::Element(name) => {
                 let element = state.list()?.elements.get(name)?;
-                authors.is_visible(&element.tag(name)).then(|| element.value.to_bytes())
+                authors
+                    .is_visible(&element.tag(name))
+                    .then(|| element.value.to_bytes())
             }
         }
     }
@@ -82,11 +91,19 @@ impl<'a> VisibleKey<'a> {
     /// `None` when readers see no such key.
     fn new(state: &'a KeyState, authors: &Authors) -> Option<Self> {
         let deadline = state.deadline(authors).map(|deadline| deadline.at);
-        Some(Self { state, key_type: state.visible_type(authors)?, deadline })
+        Some(Self {
+            state,
+            key_type: state.visible_type(authors)?,
+            deadline,
+        })
     }
 
     fn read(&self, slot: &WatchedSlot, authors: &Authors) -> Option<Bytes> {
-        if slot.key_type() == self.key_type { slot.read(self.state, authors) } else { None }
+        if slot.key_type() == self.key_type {
+            slot.read(self.state, authors)
+        } else {
+            None
+        }
     }
 
     /// Everything that readers see in it.
@@ -98,17 +115,36 @@ impl<'a> VisibleKey<'a> {
                 .into_iter()
                 .collect(),
             Type::Set => {
-                let members = self.state.set().into_iter().flat_map(|set| set.iter(authors));
-                members.map(|member| (WatchedSlot::Member(member.clone()), Bytes::new())).collect()
+                let members = self
+                    .state
+                    .set()
+                    .into_iter()
+                    .flat_map(|set| set.iter(authors));
+                members
+                    .map(|member| (WatchedSlot::Member(member.clone()), Bytes::new()))
+                    .collect()
             }
             Type::Hash => {
-                let fields = self.state.hash().into_iter().flat_map(|hash| hash.registers.iter());
-                let visible = fields.filter_map(|(name, register)| Some((name, register.view(authors)?)));
-                visible.map(|(name, view)| (WatchedSlot::Field(name.clone()), view.to_bytes())).collect()
+                let fields = self
+                    .state
+                    .hash()
+                    .into_iter()
+                    .flat_map(|hash| hash.registers.iter());
+                let visible =
+                    fields.filter_map(|(name, register)| Some((name, register.view(authors)?)));
+                visible
+                    .map(|(name, view)| (WatchedSlot::Field(name.clone()), view.to_bytes()))
+                    .collect()
             }
             Type::List => {
-                let elements = self.state.list().into_iter().flat_map(|list| list.iter(authors));
-                elements.map(|(name, element)| (WatchedSlot::Element(*name), element.value.to_bytes())).collect()
+                let elements = self
+                    .state
+                    .list()
+                    .into_iter()
+                    .flat_map(|list| list.iter(authors));
+                elements
+                    .map(|(name, element)| (WatchedSlot::Element(*name), element.value.to_bytes()))
+                    .collect()
             }
         }
     }
@@ -127,21 +163,37 @@ pub(crate) struct BeforeImage {
 }
 
 impl BeforeImage {
-    /// The state of a key that is touched for the first time. `state` is `None` if the key does not exist.
+    /// The state of a key that is touched for the first time. `state` is `None` if the key does not
+    /// exist.
     pub(crate) fn new(state: Option<&KeyState>, authors: &Authors) -> Self {
-        let visible =
-            state.and_then(|state| VisibleKey::new(state, authors)).map(|visible| (visible.key_type, visible.deadline));
-        Self { visible, slots: BTreeMap::new(), is_complete: false, skipped: 0 }
+        let visible = state
+            .and_then(|state| VisibleKey::new(state, authors))
+            .map(|visible| (visible.key_type, visible.deadline));
+        Self {
+            visible,
+            slots: BTreeMap::new(),
+            is_complete: false,
+            skipped: 0,
+        }
     }
 
-    /// The state of a key whose expiry has been reported to watchers: nothing was visible, whatever is stored.
+    /// The state of a key whose expiry has been reported to watchers: nothing was visible, whatever
+    /// is stored.
     pub(crate) fn hidden() -> Self {
-        Self { visible: None, slots: BTreeMap::new(), is_complete: true, skipped: 0 }
+        Self {
+            visible: None,
+            slots: BTreeMap::new(),
+            is_complete: true,
+            skipped: 0,
+        }
     }
 
     /// The state of a key in which so many entries change that watchers get a gap instead.
     pub(crate) fn skipping(entries: usize) -> Self {
-        Self { skipped: entries, ..Self::hidden() }
+        Self {
+            skipped: entries,
+            ..Self::hidden()
+        }
     }
 
     /// The length of the gap that replaces the changes, if any.
@@ -150,7 +202,12 @@ impl BeforeImage {
     }
 
     /// Records a slot that is about to change.
-    pub(crate) fn record(&mut self, slot: WatchedSlot, state: Option<&KeyState>, authors: &Authors) {
+    pub(crate) fn record(
+        &mut self,
+        slot: WatchedSlot,
+        state: Option<&KeyState>,
+        authors: &Authors,
+    ) {
         let Some(state) = state else {
             self.slots.entry(slot).or_insert(None);
             return;
@@ -171,7 +228,9 @@ impl BeforeImage {
             return;
         }
         self.is_complete = true;
-        let Some(visible) = state.and_then(|state| VisibleKey::new(state, authors)) else { return };
+        let Some(visible) = state.and_then(|state| VisibleKey::new(state, authors)) else {
+            return;
+        };
         for (slot, content) in visible.slots(authors) {
             self.slots.entry(slot).or_insert(Some(content));
         }
@@ -189,8 +248,13 @@ impl BeforeImage {
         let visible = state.and_then(|state| VisibleKey::new(state, authors));
         let mut appeared = Vec::new();
         if self.is_complete {
-            let now = visible.map(|visible| visible.slots(authors)).unwrap_or_default();
-            appeared = now.into_iter().filter(|(slot, _)| !self.slots.contains_key(slot)).collect();
+            let now = visible
+                .map(|visible| visible.slots(authors))
+                .unwrap_or_default();
+            appeared = now
+                .into_iter()
+                .filter(|(slot, _)| !self.slots.contains_key(slot))
+                .collect();
         }
         let key = key.to_bytes();
         let change = |kind, key_type, field, old, new| Change {
@@ -203,33 +267,66 @@ impl BeforeImage {
             author: author.cloned(),
         };
         let (mut removals, mut additions) = (Vec::new(), Vec::new());
-        let removal_kind = if expired { ChangeKind::Expired } else { ChangeKind::Removed };
+        let removal_kind = if expired {
+            ChangeKind::Expired
+        } else {
+            ChangeKind::Removed
+        };
         for (slot, old) in self.slots {
-            match (old, visible.and_then(|visible| visible.read(&slot, authors))) {
+            match (
+                old,
+                visible.and_then(|visible| visible.read(&slot, authors)),
+            ) {
                 (old, new) if old == new => {}
-                (old, None) => {
-                    removals.push(change(removal_kind, slot.key_type(), slot.field(), slot.value(old), None))
-                }
+                (old, None) => removals.push(change(
+                    removal_kind,
+                    slot.key_type(),
+                    slot.field(),
+                    slot.value(old),
+                    None,
+                )),
                 (old, new @ Some(_)) => {
                     let (old, new) = (slot.value(old), slot.value(new));
-                    additions.push(change(slot.change_kind(), slot.key_type(), slot.field(), old, new));
+                    additions.push(change(
+                        slot.change_kind(),
+                        slot.key_type(),
+                        slot.field(),
+                        old,
+                        new,
+                    ));
                 }
             }
         }
         for (slot, new) in appeared {
-            additions.push(change(slot.change_kind(), slot.key_type(), slot.field(), None, slot.value(Some(new))));
+            additions.push(change(
+                slot.change_kind(),
+                slot.key_type(),
+                slot.field(),
+                None,
+                slot.value(Some(new)),
+            ));
         }
-        // If the type changes, the old key and its deadline are reported as removed first. Otherwise the changes are
-        // ordered so that the key never appears empty in between.
-        let same_type =
-            self.visible.filter(|(key_type, _)| visible.is_some_and(|visible| visible.key_type == *key_type));
-        let mut changes =
-            if same_type.is_some() { [additions, removals].concat() } else { [removals, additions].concat() };
+        // If the type changes, the old key and its deadline are reported as removed first.
+        // Otherwise the changes are ordered so that the key never appears empty in between.
+        let same_type = self
+            .visible
+            .filter(|(key_type, _)| visible.is_some_and(|visible| visible.key_type == *key_type));
+        let mut changes = if same_type.is_some() {
+            [additions, removals].concat()
+        } else {
+            [removals, additions].concat()
+        };
         let before = same_type.and_then(|(_, deadline)| deadline);
         if let Some(visible) = visible.filter(|visible| visible.deadline != before) {
             let text = |deadline: WallMs| deadline.0.to_string().into();
             let (before, now) = (before.map(text), visible.deadline.map(text));
-            changes.push(change(ChangeKind::Deadline, visible.key_type, None, before, now));
+            changes.push(change(
+                ChangeKind::Deadline,
+                visible.key_type,
+                None,
+                before,
+                now,
+            ));
         }
         changes
     }

@@ -20,8 +20,9 @@ pub enum ChangeKind {
     Removed,
     /// As [`Removed`](Self::Removed), because the key's deadline has passed.
     Expired,
-    /// The key's expiry changed. `new` is the Unix time in decimal milliseconds, as returned by Redis's `PEXPIRETIME`,
-    /// or `Disconnected` if the key no longer expires. Removing a key does not produce this change.
+    /// The key's expiry changed. `new` is the Unix time in decimal milliseconds, as returned by
+    /// Redis's `PEXPIRETIME`, or `Disconnected` if the key no longer expires. Removing a key does
+    /// not produce this change.
     Deadline,
 }
 
@@ -50,8 +51,8 @@ pub struct Change {
     pub old: Option<Bytes>,
     /// The new value or deadline.
     pub new: Option<Bytes>,
-    /// The node that wrote the change. `Disconnected` if no write caused it (a key expired, or a node failed or returned), or
-    /// if it arrived in a snapshot, which does not identify authors.
+    /// The node that wrote the change. `Disconnected` if no write caused it (a key expired, or a
+    /// node failed or returned), or if it arrived in a snapshot, which does not identify authors.
     pub author: Option<Author>,
 }
 
@@ -72,9 +73,13 @@ pub enum WatchEvent {
 impl MailboxEvent for WatchEvent {
     fn bytes(&self) -> usize {
         match self {
-            Self::Change(Change { field, old, new, .. }) => {
-                [field, old, new].into_iter().flatten().map(Bytes::len).sum()
-            }
+            Self::Change(Change {
+                field, old, new, ..
+            }) => [field, old, new]
+                .into_iter()
+                .flatten()
+                .map(Bytes::len)
+                .sum(),
             Self::Gap { .. } => 0,
         }
     }

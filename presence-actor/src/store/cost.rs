@@ -1,9 +1,10 @@
 //! Memory accounting for stored entries, in bytes.
 //!
-//! The total is estimated from the sizes of the data, not measured at the allocator. It is therefore the same on every
-//! node and for every order of writes, costs one addition, and returns to zero when everything is removed. The
-//! long test `large_data` compares it with the resident size of a process for each shape of data. The constants include
-//! the allocator's overhead and the usual spare capacity of tables and trees.
+//! The total is estimated from the sizes of the data, not measured at the allocator. It is
+//! therefore the same on every node and for every order of writes, costs one addition, and returns
+//! to zero when everything is removed. The long test `large_data` compares it with the resident
+//! size of a process for each shape of data. The constants include the allocator's overhead and the
+//! usual spare capacity of tables and trees.
 
 use super::key_state::KeyState;
 use super::ledger::Slot;
@@ -12,7 +13,8 @@ use crate::blob::Blob;
 
 /// A key, with room for a string.
 const KEY_BYTES: usize = 62;
-/// A member, and part of its entry in the cached member list, which exists only once the set has been read.
+/// A member, and part of its entry in the cached member list, which exists only once the set has
+/// been read.
 const MEMBER_BYTES: usize = 64;
 const FIELD_BYTES: usize = 72;
 const ELEMENT_BYTES: usize = 110;
@@ -57,16 +59,30 @@ pub(super) fn of_entry(key: &[u8], slot: Slot<'_>, is_owned: bool, value: usize)
         Slot::Element(_) => (ELEMENT_BYTES, 0),
         Slot::Expiry => (EXPIRY_BYTES + DEADLINE, heap_bytes(key.len())),
     };
-    let owned = if is_owned { OWNER_INDEX_BYTES + heap_bytes(key.len()) + name } else { 0 };
+    let owned = if is_owned {
+        OWNER_INDEX_BYTES + heap_bytes(key.len()) + name
+    } else {
+        0
+    };
     entry + name + of_value(value) + owned
 }
 
 /// What the content of a string's or field's row costs in addition to [`of_entry`].
 pub(super) fn of_content(key: &[u8], content: Content<'_>) -> usize {
     match content {
-        Content::Value { expiry: ValueExpiry::Never, .. } => 0,
-        Content::Value { expiry: ValueExpiry::Superseded, .. } | Content::Count(_) => BOXED,
-        Content::Value { expiry: ValueExpiry::At(_), .. } => BOXED + DEADLINE + heap_bytes(key.len()),
+        Content::Value {
+            expiry: ValueExpiry::Never,
+            ..
+        } => 0,
+        Content::Value {
+            expiry: ValueExpiry::Superseded,
+            ..
+        }
+        | Content::Count(_) => BOXED,
+        Content::Value {
+            expiry: ValueExpiry::At(_),
+            ..
+        } => BOXED + DEADLINE + heap_bytes(key.len()),
     }
 }
 
@@ -74,7 +90,10 @@ pub(super) fn of_content(key: &[u8], content: Content<'_>) -> usize {
 pub(crate) fn of_containers(entry: &KeyState) -> usize {
     let rows = entry.string().entries.len();
     let string = if rows > 1 { ROW_VECTOR + rows * ROW } else { 0 };
-    string + entry.set().map_or(0, |_| TABLE) + entry.hash().map_or(0, |_| TABLE) + entry.list().map_or(0, |_| LIST)
+    string
+        + entry.set().map_or(0, |_| TABLE)
+        + entry.hash().map_or(0, |_| TABLE)
+        + entry.list().map_or(0, |_| LIST)
 }
 
 /// Bytes beyond those that an entry has room for.

@@ -1,15 +1,17 @@
 //! Counter tombstones: contributions that were erased whole, and how far.
 //!
-//! A node that has 6 of origin A's contribution may load a snapshot from a node that had seen 5 and deleted them. The
-//! snapshot has no entry and its vector covers the deletion, so only the tombstone says that 1 is left. Operations need
-//! no tombstones, because each step carries the total that it continues.
+//! A node that has 6 of origin A's contribution may load a snapshot from a node that had seen 5 and
+//! deleted them. The snapshot has no entry and its vector covers the deletion, so only the
+//! tombstone says that 1 is left. Operations need no tombstones, because each step carries the
+//! total that it continues.
 //!
-//! A tombstone is therefore needed only while its origin may have made steps that have not been applied here. Once
-//! they are applied, the entry itself says how much was erased. Only the tombstones of absent origins are kept for
-//! long, and those origins add no contributions meanwhile, so their number is bounded by the data that was stored.
+//! A tombstone is therefore needed only while its origin may have made steps that have not been
+//! applied here. Once they are applied, the entry itself says how much was erased. Only the
+//! tombstones of absent origins are kept for long, and those origins add no contributions
+//! meanwhile, so their number is bounded by the data that was stored.
 //!
-//! Tombstones are dropped in generations. A generation belongs to one origin, and is closed by a *barrier*: this node's
-//! version vector, which covers all erasures in the generation.
+//! Tombstones are dropped in generations. A generation belongs to one origin, and is closed by a
+//! *barrier*: this node's version vector, which covers all erasures in the generation.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -27,7 +29,8 @@ use crate::segmented_map::SegmentedMap;
 #[derive(Debug)]
 pub(crate) struct CounterTombstones {
     seed: u64,
-    /// The origin under which this node writes. It needs no tombstones, because all its steps are applied here.
+    /// The origin under which this node writes. It needs no tombstones, because all its steps are
+    /// applied here.
     own: Option<OriginIx>,
     generations: BTreeMap<GenerationId, Generation>,
     last_generation: u64,
@@ -48,8 +51,8 @@ struct Generation {
 #[derive(Debug)]
 pub(crate) struct Barrier {
     pub(crate) vector: VClock<Origin>,
-    /// The origin's last operation when it reported that it had applied `vector`. No later step continues a
-    /// contribution of the generation.
+    /// The origin's last operation when it reported that it had applied `vector`. No later step
+    /// continues a contribution of the generation.
     pub(crate) confirmed_at: Option<u64>,
 }
 
@@ -77,7 +80,12 @@ pub(crate) struct TombstoneCursor(GenerationId, Blob);
 impl CounterTombstones {
     /// No tombstones; their names will be hashed with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { seed, own: None, generations: BTreeMap::new(), last_generation: 0 }
+        Self {
+            seed,
+            own: None,
+            generations: BTreeMap::new(),
+            last_generation: 0,
+        }
     }
 
     /// This node writes under `origin` from now on.
@@ -90,7 +98,10 @@ impl CounterTombstones {
             return;
         }
         let name = key.encode();
-        if self.find(key.origin, &name).is_some_and(|known| known.epoch > count.epoch || known.seq >= count.seq) {
+        if self
+            .find(key.origin, &name)
+            .is_some_and(|known| known.epoch > count.epoch || known.seq >= count.seq)
+        {
             return;
         }
         let generation = self.open_generation(key.origin);
@@ -100,7 +111,8 @@ impl CounterTombstones {
     }
 
     pub(crate) fn get(&self, key: TombstoneKey<'_>) -> Option<ErasedContribution> {
-        self.references(key.origin).then(|| self.find(key.origin, &key.encode()))?
+        self.references(key.origin)
+            .then(|| self.find(key.origin, &key.encode()))?
     }
 
     fn find(&self, origin: OriginIx, name: &[u8]) -> Option<ErasedContribution> {
@@ -113,22 +125,34 @@ impl CounterTombstones {
 
     fn open_generation(&mut self, origin: OriginIx) -> &mut Generation {
         let newest = self.generations.range(generation_range(origin)).next_back();
-        let open = newest.filter(|(_, generation)| generation.barrier.is_none()).map(|(id, _)| *id);
+        let open = newest
+            .filter(|(_, generation)| generation.barrier.is_none())
+            .map(|(id, _)| *id);
         let id = open.unwrap_or_else(|| {
             self.last_generation += 1;
             (origin, self.last_generation)
         });
-        let new = || Generation { records: SegmentedMap::new(self.seed), bytes: 0, barrier: None };
+        let new = || Generation {
+            records: SegmentedMap::new(self.seed),
+            bytes: 0,
+            barrier: None,
+        };
         self.generations.entry(id).or_insert_with(new)
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.generations.values().map(|generation| generation.records.len()).sum()
+        self.generations
+            .values()
+            .map(|generation| generation.records.len())
+            .sum()
     }
 
     /// Whether an origin has tombstones.
     pub(crate) fn references(&self, origin: OriginIx) -> bool {
-        self.generations.range(generation_range(origin)).next().is_some()
+        self.generations
+            .range(generation_range(origin))
+            .next()
+            .is_some()
     }
 
     /// The tombstones after a cursor, for a snapshot that is sent in chunks.
@@ -136,24 +160,49 @@ impl CounterTombstones {
         &self,
         cursor: Option<TombstoneCursor>,
     ) -> impl Iterator<Item = (TombstoneCursor, TombstoneKey<'_>, ErasedContribution)> {
-        let first = cursor.as_ref().map_or((OriginIx::new(0), 0), |cursor| cursor.0);
-        self.generations.range(first..).flat_map(move |(id, generation)| {
-            let last_name = cursor.as_ref().filter(|cursor| cursor.0 == *id).map(|cursor| cursor.1.clone());
-            generation.records.after(last_name).filter_map(|(name, count)| {
-                Some((TombstoneCursor(*id, name.clone()), TombstoneKey::decode(id.0, name)?, *count))
+        let first = cursor
+            .as_ref()
+            .map_or((OriginIx::new(0), 0), |cursor| cursor.0);
+        self.generations
+            .range(first..)
+            .flat_map(move |(id, generation)| {
+                let last_name = cursor
+                    .as_ref()
+                    .filter(|cursor| cursor.0 == *id)
+                    .map(|cursor| cursor.1.clone());
+                generation
+                    .records
+                    .after(last_name)
+                    .filter_map(|(name, count)| {
+                        Some((
+                            TombstoneCursor(*id, name.clone()),
+                            TombstoneKey::decode(id.0, name)?,
+                            *count,
+                        ))
+                    })
             })
-        })
     }
 
     /// An origin has reported what it had applied when its own last operation was `written`.
-    pub(crate) fn confirm(&mut self, origin: OriginIx, written: u64, covers: impl Fn(&VClock<Origin>) -> bool) {
-        let barriers = self.generations.range_mut(generation_range(origin)).filter_map(|(_, it)| it.barrier.as_mut());
-        for barrier in barriers.filter(|barrier| barrier.confirmed_at.is_none() && covers(&barrier.vector)) {
+    pub(crate) fn confirm(
+        &mut self,
+        origin: OriginIx,
+        written: u64,
+        covers: impl Fn(&VClock<Origin>) -> bool,
+    ) {
+        let barriers = self
+            .generations
+            .range_mut(generation_range(origin))
+            .filter_map(|(_, it)| it.barrier.as_mut());
+        for barrier in
+            barriers.filter(|barrier| barrier.confirmed_at.is_none() && covers(&barrier.vector))
+        {
             barrier.confirmed_at = Some(written);
         }
     }
 
-    /// Drops the generations that are obsolete, and closes each origin's oldest with this node's `vector`.
+    /// Drops the generations that are obsolete, and closes each origin's oldest with this node's
+    /// `vector`.
     pub(crate) fn collect_garbage(
         &mut self,
         vector: impl Fn() -> VClock<Origin>,
@@ -161,22 +210,37 @@ impl CounterTombstones {
     ) {
         let mut previous = None;
         self.generations.retain(|(origin, _), generation| {
-            if generation.barrier.as_ref().is_some_and(|barrier| is_obsolete(*origin, barrier)) {
+            if generation
+                .barrier
+                .as_ref()
+                .is_some_and(|barrier| is_obsolete(*origin, barrier))
+            {
                 return false;
             }
             if previous.replace(*origin) != Some(*origin) {
-                generation.barrier.get_or_insert_with(|| Barrier { vector: vector(), confirmed_at: None });
+                generation.barrier.get_or_insert_with(|| Barrier {
+                    vector: vector(),
+                    confirmed_at: None,
+                });
             }
             true
         });
     }
 
-    /// Drops the largest generations until at most `max_bytes` are left. Returns how many tombstones they had.
+    /// Drops the largest generations until at most `max_bytes` are left. Returns how many
+    /// tombstones they had.
     pub(crate) fn evict(&mut self, max_bytes: usize) -> usize {
-        let mut bytes: usize = self.generations.values().map(|generation| generation.bytes).sum();
+        let mut bytes: usize = self
+            .generations
+            .values()
+            .map(|generation| generation.bytes)
+            .sum();
         let mut evicted = 0;
         while bytes > max_bytes
-            && let Some((&id, _)) = self.generations.iter().max_by_key(|(_, generation)| generation.bytes)
+            && let Some((&id, _)) = self
+                .generations
+                .iter()
+                .max_by_key(|(_, generation)| generation.bytes)
             && let Some(generation) = self.generations.remove(&id)
         {
             bytes -= generation.bytes;
@@ -185,9 +249,14 @@ impl CounterTombstones {
         evicted
     }
 
-    /// All peers have applied all operations of `origin`, and may no longer list it in their vectors.
+    /// All peers have applied all operations of `origin`, and may no longer list it in their
+    /// vectors.
     pub(crate) fn forget_origin(&mut self, origin: Origin) {
-        for barrier in self.generations.values_mut().filter_map(|generation| generation.barrier.as_mut()) {
+        for barrier in self
+            .generations
+            .values_mut()
+            .filter_map(|generation| generation.barrier.as_mut())
+        {
             barrier.vector.dots.remove(&origin);
         }
     }
@@ -210,9 +279,16 @@ impl<'a> TombstoneKey<'a> {
 
     /// The owner, the length of the field, the field and the key, as one name.
     fn encode(self) -> SmallVec<[u8; 64]> {
-        let field_len = self.field.map_or(Self::NO_FIELD, |field| field.len() as u32);
+        let field_len = self
+            .field
+            .map_or(Self::NO_FIELD, |field| field.len() as u32);
         let mut name = SmallVec::new();
-        for part in [&self.owner.0.to_le_bytes(), &field_len.to_le_bytes(), self.field.unwrap_or_default(), self.key] {
+        for part in [
+            &self.owner.0.to_le_bytes(),
+            &field_len.to_le_bytes(),
+            self.field.unwrap_or_default(),
+            self.key,
+        ] {
             name.extend_from_slice(part);
         }
         name
@@ -225,7 +301,12 @@ impl<'a> TombstoneKey<'a> {
             Self::NO_FIELD => None,
             len => Some(key.split_off(..len as usize)?),
         };
-        Some(Self { key, field, origin, owner: Owner(u32::from_le_bytes(*owner)) })
+        Some(Self {
+            key,
+            field,
+            origin,
+            owner: Owner(u32::from_le_bytes(*owner)),
+        })
     }
 }
 
@@ -233,10 +314,19 @@ impl<'a> TombstoneKey<'a> {
 mod tests {
     use super::*;
 
-    const COUNT: ErasedContribution = ErasedContribution { epoch: 1, seq: 1, total: 1 };
+    const COUNT: ErasedContribution = ErasedContribution {
+        epoch: 1,
+        seq: 1,
+        total: 1,
+    };
 
     fn key<'a>(origin: usize, key: &'a [u8], field: Option<&'a [u8]>) -> TombstoneKey<'a> {
-        TombstoneKey { key, field, origin: OriginIx::new(origin), owner: Owner::SHARED }
+        TombstoneKey {
+            key,
+            field,
+            origin: OriginIx::new(origin),
+            owner: Owner::SHARED,
+        }
     }
 
     #[test]
@@ -247,7 +337,10 @@ mod tests {
             key(1, b"ab", None),
             key(0, b"a", Some(b"b")),
             key(0, b"b", Some(b"a")),
-            TombstoneKey { owner: Owner::NODE, ..key(0, b"ab", None) },
+            TombstoneKey {
+                owner: Owner::NODE,
+                ..key(0, b"ab", None)
+            },
         ];
         let mut tombstones = CounterTombstones::new(0);
         for key in keys {

@@ -33,14 +33,26 @@ impl Erasure<'_> {
         if tag.origin == self.author {
             return tag.seq < self.seq;
         }
-        let next = self.dots.partition_point(|dot| *dot < (tag.origin, tag.seq));
-        self.dots.get(next).is_some_and(|(origin, _)| *origin == tag.origin)
+        let next = self
+            .dots
+            .partition_point(|dot| *dot < (tag.origin, tag.seq));
+        self.dots
+            .get(next)
+            .is_some_and(|(origin, _)| *origin == tag.origin)
     }
 
     /// How much of a contribution that has grown since was observed.
-    pub(crate) fn observed_part(&self, field: Option<&[u8]>, tag: &Tag, epoch: u64) -> Option<&ErasedCount<'_>> {
+    pub(crate) fn observed_part(
+        &self,
+        field: Option<&[u8]>,
+        tag: &Tag,
+        epoch: u64,
+    ) -> Option<&ErasedCount<'_>> {
         self.counts.iter().find(|count| {
-            count.origin == tag.origin && count.owner == tag.owner && count.epoch == epoch && count.field == field
+            count.origin == tag.origin
+                && count.owner == tag.owner
+                && count.epoch == epoch
+                && count.field == field
         })
     }
 }

@@ -1,8 +1,9 @@
 //! Key expiry: expiry entries and the deadline queue.
 //!
-//! Every node hides a key at its deadline by its own clock, but does not remove it locally. The origin that set the
-//! deadline removes the key with an ordinary operation, so a concurrent write or extension survives on every node
-//! alike. Deadlines are absolute. Among concurrent ones, no expiry wins over any deadline, and later wins over earlier.
+//! Every node hides a key at its deadline by its own clock, but does not remove it locally. The
+//! origin that set the deadline removes the key with an ordinary operation, so a concurrent write
+//! or extension survives on every node alike. Deadlines are absolute. Among concurrent ones, no
+//! expiry wins over any deadline, and later wins over earlier.
 
 use std::collections::BTreeSet;
 
@@ -33,7 +34,13 @@ pub(crate) fn effective_deadline(entries: &[ExpiryEntry]) -> Option<Deadline> {
         let at = entry.deadline?;
         // Of equal deadlines the later stamp's origin is responsible, so that all agree on one.
         if latest.is_none_or(|(known, stamp)| (known.at, stamp) < (at, entry.tag.stamp.0)) {
-            latest = Some((Deadline { at, set_by: entry.tag.origin }, entry.tag.stamp.0));
+            latest = Some((
+                Deadline {
+                    at,
+                    set_by: entry.tag.origin,
+                },
+                entry.tag.stamp.0,
+            ));
         }
     }
     latest.map(|(deadline, _)| deadline)
@@ -66,7 +73,8 @@ impl DeadlineQueue {
         if at.is_none() && self.is_empty() {
             return;
         }
-        // This also covers a key recreated without a deadline, which would otherwise stay overdue permanently.
+        // This also covers a key recreated without a deadline, which would otherwise stay overdue
+        // permanently.
         self.overdue.remove(key);
         self.recheck.remove(key);
         if self.by_key.get(key).copied() == at {
@@ -78,8 +86,13 @@ impl DeadlineQueue {
         if let Some(at) = at {
             self.by_key.insert(key, at);
             // Both indexes share the allocation of a long key.
-            let stored = (key.len() > Blob::INLINE).then(|| self.by_key.get_key_value(key)).flatten();
-            self.by_time.insert((at, stored.map_or_else(|| key.into(), |(key, _)| key.clone())));
+            let stored = (key.len() > Blob::INLINE)
+                .then(|| self.by_key.get_key_value(key))
+                .flatten();
+            self.by_time.insert((
+                at,
+                stored.map_or_else(|| key.into(), |(key, _)| key.clone()),
+            ));
         }
     }
 
@@ -108,12 +121,17 @@ impl DeadlineQueue {
 
     /// The keys on the queue whose deadlines are from `from` to `now`.
     pub(crate) fn between(&self, from: WallMs, now: WallMs) -> impl Iterator<Item = &Blob> {
-        self.by_time.range((from, Blob::default())..).take_while(move |(at, _)| *at <= now).map(|(_, key)| key)
+        self.by_time
+            .range((from, Blob::default())..)
+            .take_while(move |(at, _)| *at <= now)
+            .map(|(_, key)| key)
     }
 
     /// All keys whose deadline has passed at `now` and that are not removed yet.
     pub(crate) fn expired(&self, now: WallMs) -> impl Iterator<Item = &Blob> {
-        self.between(WallMs(0), now).chain(&self.overdue).chain(&self.recheck)
+        self.between(WallMs(0), now)
+            .chain(&self.overdue)
+            .chain(&self.recheck)
     }
 
     /// Remembers a due key that another origin has to remove.
@@ -121,7 +139,8 @@ impl DeadlineQueue {
         self.overdue.insert(key);
     }
 
-    /// The membership or the view has changed, so another node may have the task of removing overdue keys.
+    /// The membership or the view has changed, so another node may have the task of removing
+    /// overdue keys.
     pub(crate) fn recheck_overdue(&mut self) {
         self.recheck.append(&mut self.overdue);
     }

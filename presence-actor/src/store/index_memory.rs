@@ -1,4 +1,5 @@
-//! Memory accounting for indexes that are kept outside the state, such as the sorted index of a leaderboard.
+//! Memory accounting for indexes that are kept outside the state, such as the sorted index of a
+//! leaderboard.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,14 +15,18 @@ pub struct IndexMemory {
 
 impl IndexMemory {
     pub(super) fn new(total: &Arc<AtomicUsize>) -> Self {
-        Self { total: Arc::clone(total), bytes: 0 }
+        Self {
+            total: Arc::clone(total),
+            bytes: 0,
+        }
     }
 
     /// Sets the size of the index, in bytes.
     pub fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
         if before != bytes {
-            self.total.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+            self.total
+                .fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The contents of one key: its entries of each type, and its expiry.
 //!
-//! A key usually has one type. If two nodes write different types concurrently, both are kept and only one is visible,
-//! because the hidden one may be all that survives later removals.
+//! A key usually has one type. If two nodes write different types concurrently, both are kept and
+//! only one is visible, because the hidden one may be all that survives later removals.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -25,25 +25,34 @@ use crate::segmented_map::SegmentedMap;
 /// A hash's fields.
 #[derive(Debug)]
 pub(crate) struct Fields {
-    /// Entries are added and removed through [`update`](Self::update), which keeps `counts` up to date.
+    /// Entries are added and removed through [`update`](Self::update), which keeps `counts` up to
+    /// date.
     pub(crate) registers: SegmentedMap<Register>,
     counts: OwnerCounts,
-    /// A cached value derived from the entries, with the [`Authors::visibility_version`] at which it was computed. Every path to a
-    /// `&mut Fields` clears it.
+    /// A cached value derived from the entries, with the [`Authors::visibility_version`] at which
+    /// it was computed. Every path to a `&mut Fields` clears it.
     cache: Mutex<Option<(u32, Arc<dyn Any + Send + Sync>)>>,
 }
 
 impl Fields {
     /// Creates an empty hash that hashes field names with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { registers: SegmentedMap::new(seed), counts: OwnerCounts::default(), cache: Mutex::default() }
+        Self {
+            registers: SegmentedMap::new(seed),
+            counts: OwnerCounts::default(),
+            cache: Mutex::default(),
+        }
     }
 
     /// A cached value that readers share until the visible fields change.
     pub(crate) fn cache<T: Any + Default + Send + Sync>(&self, authors: &Authors) -> Arc<T> {
         let mut cache = self.cache.lock();
-        let same = cache.take().filter(|(version, _)| *version == authors.visibility_version());
-        let value: Arc<T> = same.and_then(|(_, value)| value.downcast().ok()).unwrap_or_default();
+        let same = cache
+            .take()
+            .filter(|(version, _)| *version == authors.visibility_version());
+        let value: Arc<T> = same
+            .and_then(|(_, value)| value.downcast().ok())
+            .unwrap_or_default();
         *cache = Some((authors.visibility_version(), Arc::clone(&value) as _));
         value
     }
@@ -55,8 +64,14 @@ impl Fields {
 
     /// How many fields readers see.
     pub(crate) fn len(&self, authors: &Authors) -> usize {
-        let scan = || self.registers.values().filter(|register| register.view(authors).is_some()).count();
-        self.counts.visible_count(self.registers.len(), authors, scan)
+        let scan = || {
+            self.registers
+                .values()
+                .filter(|register| register.view(authors).is_some())
+                .count()
+        };
+        self.counts
+            .visible_count(self.registers.len(), authors, scan)
     }
 
     /// Changes the entries of a field. The field is stored for as long as it has any.
@@ -64,7 +79,8 @@ impl Fields {
         let register = self.registers.get_or_insert_with(field, Register::default);
         let before = self.counts.owners(register.tags());
         update(register);
-        self.counts.replace(&before, self.counts.owners(register.tags()));
+        self.counts
+            .replace(&before, self.counts.owners(register.tags()));
         if register.is_empty() {
             self.registers.remove(field);
         } else if self.counts.needs_recount(self.registers.len()) {
@@ -82,7 +98,10 @@ impl Fields {
     }
 
     fn recount(&mut self) {
-        self.counts = OwnerCounts::of(self.registers.len(), self.registers.values().map(Register::tags));
+        self.counts = OwnerCounts::of(
+            self.registers.len(),
+            self.registers.values().map(Register::tags),
+        );
     }
 }
 
@@ -167,7 +186,9 @@ impl KeyState {
     pub(crate) fn string_mut(&mut self) -> &mut Register {
         match self {
             Self::String(string) => string,
-            Self::Set(_) | Self::Hash(_) | Self::List(_) | Self::Composite(_) => &mut self.composite_mut().string,
+            Self::Set(_) | Self::Hash(_) | Self::List(_) | Self::Composite(_) => {
+                &mut self.composite_mut().string
+            }
         }
     }
 
@@ -182,7 +203,9 @@ impl KeyState {
     pub(crate) fn hash_mut(&mut self) -> Option<&mut Fields> {
         match self {
             Self::Hash(hash) => Some(hash.invalidate_cache()),
-            Self::Composite(composite) => composite.hash.as_deref_mut().map(Fields::invalidate_cache),
+            Self::Composite(composite) => {
+                composite.hash.as_deref_mut().map(Fields::invalidate_cache)
+            }
             Self::String(_) | Self::Set(_) | Self::List(_) => None,
         }
     }
@@ -220,9 +243,11 @@ impl KeyState {
         }
         match self {
             Self::Hash(hash) => hash.invalidate_cache(),
-            Self::String(_) | Self::Set(_) | Self::List(_) | Self::Composite(_) => {
-                self.composite_mut().hash.get_or_insert_with(make).invalidate_cache()
-            }
+            Self::String(_) | Self::Set(_) | Self::List(_) | Self::Composite(_) => self
+                .composite_mut()
+                .hash
+                .get_or_insert_with(make)
+                .invalidate_cache(),
         }
     }
 
@@ -322,10 +347,14 @@ impl KeyState {
         self.string().view(authors).map(|_| Type::String)
     }
 
-    /// A string written by `SET` wins: `SET` replaces any type, and later writes of another type would fail, so every
-    /// serial order ends with it. Otherwise the latest write decides.
+    /// A string written by `SET` wins: `SET` replaces any type, and later writes of another type
+    /// would fail, so every serial order ends with it. Otherwise the latest write decides.
     fn winning_type(&self, authors: &Authors) -> Option<Type> {
-        if self.string().winner(authors, |tag| authors.is_visible(tag)).is_some() {
+        if self
+            .string()
+            .winner(authors, |tag| authors.is_visible(tag))
+            .is_some()
+        {
             return Some(Type::String);
         }
         let hash = self
@@ -338,7 +367,10 @@ impl KeyState {
             (self.string().newest(authors), Type::String),
             (self.set().and_then(|set| set.newest(authors)), Type::Set),
             (hash, Type::Hash),
-            (self.list().and_then(|list| list.newest(authors)), Type::List),
+            (
+                self.list().and_then(|list| list.newest(authors)),
+                Type::List,
+            ),
         ];
         newest
             .into_iter()
@@ -363,12 +395,31 @@ impl KeyState {
 
     /// The tags of all entries.
     pub(crate) fn tags(&self) -> impl Iterator<Item = crate::dot::Tag> {
-        let fields =
-            self.hash().into_iter().flat_map(|hash| hash.registers.values()).flat_map(|field| field.entries.iter());
-        let members = self.set().into_iter().flat_map(|set| set.entries.values()).flat_map(|tags| tags.iter());
-        let elements = self.list().into_iter().flat_map(|list| &list.elements).map(|(key, element)| element.tag(key));
-        let entries = self.string().entries.iter().chain(fields).map(|entry| entry.tag);
-        entries.chain(members.copied()).chain(elements).chain(self.expiry().iter().map(|entry| entry.tag))
+        let fields = self
+            .hash()
+            .into_iter()
+            .flat_map(|hash| hash.registers.values())
+            .flat_map(|field| field.entries.iter());
+        let members = self
+            .set()
+            .into_iter()
+            .flat_map(|set| set.entries.values())
+            .flat_map(|tags| tags.iter());
+        let elements = self
+            .list()
+            .into_iter()
+            .flat_map(|list| &list.elements)
+            .map(|(key, element)| element.tag(key));
+        let entries = self
+            .string()
+            .entries
+            .iter()
+            .chain(fields)
+            .map(|entry| entry.tag);
+        entries
+            .chain(members.copied())
+            .chain(elements)
+            .chain(self.expiry().iter().map(|entry| entry.tag))
     }
 
     /// Removes what was observed of the whole key.
@@ -381,7 +432,15 @@ impl KeyState {
     ) {
         self.erase_all_except_string(key, erase, ledger, tombstones.as_deref_mut());
         if !self.string().is_empty() {
-            self.string_mut().erase(erase, &mut RegisterContext { key, field: None, ledger, tombstones });
+            self.string_mut().erase(
+                erase,
+                &mut RegisterContext {
+                    key,
+                    field: None,
+                    ledger,
+                    tombstones,
+                },
+            );
         }
         self.compact();
     }
@@ -403,7 +462,15 @@ impl KeyState {
         if let Some(hash) = self.hash_mut() {
             hash.update_all(|field, register| {
                 let tombstones = tombstones.as_deref_mut();
-                register.erase(erase, &mut RegisterContext { key, field: Some(field), ledger, tombstones });
+                register.erase(
+                    erase,
+                    &mut RegisterContext {
+                        key,
+                        field: Some(field),
+                        ledger,
+                        tombstones,
+                    },
+                );
             });
         }
         if let Some(list) = self.list_mut() {
@@ -433,7 +500,12 @@ impl KeyState {
     }
 
     /// Marks the expiry of the observed values as superseded by an expiry entry.
-    pub(crate) fn supersede_value_expiry(&mut self, key: &[u8], erase: &Erasure<'_>, ledger: &mut Ledger) {
+    pub(crate) fn supersede_value_expiry(
+        &mut self,
+        key: &[u8],
+        erase: &Erasure<'_>,
+        ledger: &mut Ledger,
+    ) {
         if self.string().is_empty() {
             return;
         }
@@ -444,7 +516,8 @@ impl KeyState {
         }
     }
 
-    /// Frees empty containers, and returns to a single-type representation if only one type is left.
+    /// Frees empty containers, and returns to a single-type representation if only one type is
+    /// left.
     pub(crate) fn compact(&mut self) {
         let empty = match self {
             Self::String(_) => false,
@@ -467,7 +540,12 @@ impl KeyState {
 impl Composite {
     /// The number of types that have entries.
     fn type_count(&self) -> usize {
-        let stored = [!self.string.is_empty(), self.set.is_some(), self.hash.is_some(), self.list.is_some()];
+        let stored = [
+            !self.string.is_empty(),
+            self.set.is_some(),
+            self.hash.is_some(),
+            self.list.is_some(),
+        ];
         stored.into_iter().filter(|stored| *stored).count()
     }
 
@@ -476,8 +554,20 @@ impl Composite {
         self.set.take_if(|set| set.is_empty());
         self.hash.take_if(|hash| hash.registers.is_empty());
         self.list.take_if(|list| list.is_empty());
-        let Self { string, set, hash, list, expiry } = self;
-        match (string.is_empty(), set.is_none(), hash.is_none(), list.is_none(), expiry.is_empty()) {
+        let Self {
+            string,
+            set,
+            hash,
+            list,
+            expiry,
+        } = self;
+        match (
+            string.is_empty(),
+            set.is_none(),
+            hash.is_none(),
+            list.is_none(),
+            expiry.is_empty(),
+        ) {
             (_, true, true, true, true) => Some(KeyState::String(std::mem::take(string))),
             (true, _, true, true, true) => set.take().map(KeyState::Set),
             (true, true, _, true, true) => hash.take().map(KeyState::Hash),

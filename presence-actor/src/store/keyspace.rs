@@ -1,8 +1,9 @@
 //! The keyspace: all keys, and the only place where operations change them.
 //!
-//! [`Keyspace::apply`] treats local and remote writes alike. Everything that the author decided (replies, types,
-//! observations) is in the operation, so applying it is deterministic. Invariant: afterwards the indexes (entry counts,
-//! owners, deadlines, type conflicts) agree with the key's entries.
+//! [`Keyspace::apply`] treats local and remote writes alike. Everything that the author decided
+//! (replies, types, observations) is in the operation, so applying it is deterministic. Invariant:
+//! afterwards the indexes (entry counts, owners, deadlines, type conflicts) agree with the key's
+//! entries.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +31,8 @@ use crate::segmented_map::SegmentedMap;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ApplyMode {
     Full,
-    /// Only its removals. The operation was applied before, and more entries that it removes have arrived since.
+    /// Only its removals. The operation was applied before, and more entries that it removes have
+    /// arrived since.
     RemovalsOnly,
 }
 
@@ -86,8 +88,19 @@ impl Keyspace {
     }
 
     /// Applies an operation; `erase` is its observation, resolved.
-    pub(crate) fn apply(&mut self, op: &Op<'_>, erase: &Erasure<'_>, mode: ApplyMode, authors: &Authors) {
-        let tag = |owner: Owner| Tag { origin: erase.author, owner, seq: erase.seq, stamp: op.stamp };
+    pub(crate) fn apply(
+        &mut self,
+        op: &Op<'_>,
+        erase: &Erasure<'_>,
+        mode: ApplyMode,
+        authors: &Authors,
+    ) {
+        let tag = |owner: Owner| Tag {
+            origin: erase.author,
+            owner,
+            seq: erase.seq,
+            stamp: op.stamp,
+        };
         let seed = self.seed;
         let first_element = |position: i64| ElementKey {
             position,
@@ -97,19 +110,34 @@ impl Keyspace {
             index: 0,
         };
         if !self.watches.is_empty() {
-            self.watches.touch_action(&self.keys, &op.action, first_element, authors);
+            self.watches
+                .touch_action(&self.keys, &op.action, first_element, authors);
         }
-        let can_add = |owner: Owner| mode == ApplyMode::Full && authors.can_add(erase.author, owner);
+        let can_add =
+            |owner: Owner| mode == ApplyMode::Full && authors.can_add(erase.author, owner);
         match &op.action {
-            Action::Set { key, value, deadline, owner, .. } => {
+            Action::Set {
+                key,
+                value,
+                deadline,
+                owner,
+                ..
+            } => {
                 let expiry = deadline.map_or(ValueExpiry::Never, ValueExpiry::At);
                 self.update(key.0, authors, |state, ledger, mut tombstones| {
                     if !can_add(*owner) {
                         return state.erase_all(key.0, erase, ledger, tombstones);
                     }
                     state.erase_all_except_string(key.0, erase, ledger, tombstones.as_deref_mut());
-                    let mut context = RegisterContext { key: key.0, field: None, ledger, tombstones };
-                    state.string_mut().replace(erase, tag(*owner), value.0, expiry, &mut context);
+                    let mut context = RegisterContext {
+                        key: key.0,
+                        field: None,
+                        ledger,
+                        tombstones,
+                    };
+                    state
+                        .string_mut()
+                        .replace(erase, tag(*owner), value.0, expiry, &mut context);
                 });
             }
             Action::Del { key, .. } => {
@@ -117,7 +145,11 @@ impl Keyspace {
                     state.erase_all(key.0, erase, ledger, tombstones)
                 });
             }
-            Action::Sadd { key, members, owner } => {
+            Action::Sadd {
+                key,
+                members,
+                owner,
+            } => {
                 if !can_add(*owner) {
                     return;
                 }
@@ -136,7 +168,9 @@ impl Keyspace {
                     }
                 });
             }
-            Action::Hset { key, pairs, owner, .. } => {
+            Action::Hset {
+                key, pairs, owner, ..
+            } => {
                 let tag = can_add(*owner).then(|| tag(*owner));
                 self.replace_fields(key.0, pairs, tag, erase, authors);
             }
@@ -154,13 +188,31 @@ impl Keyspace {
                     }
                 });
             }
-            Action::Incr { key, field, owner, step } => {
+            Action::Incr {
+                key,
+                field,
+                owner,
+                step,
+            } => {
                 if can_add(*owner) {
-                    self.increment(key.0, field.map(|field| field.0), tag(*owner), *step, authors);
+                    self.increment(
+                        key.0,
+                        field.map(|field| field.0),
+                        tag(*owner),
+                        *step,
+                        authors,
+                    );
                 }
             }
-            Action::Expire { key, deadline, .. } => self.expire(key.0, *deadline, op.stamp, erase, mode, authors),
-            Action::Push { key, position, values, owner } => {
+            Action::Expire { key, deadline, .. } => {
+                self.expire(key.0, *deadline, op.stamp, erase, mode, authors)
+            }
+            Action::Push {
+                key,
+                position,
+                values,
+                owner,
+            } => {
                 if can_add(*owner) {
                     self.push(key.0, *position, values, tag(*owner), authors);
                 }
@@ -181,7 +233,8 @@ impl Keyspace {
         }
     }
 
-    /// Removes the observed entries of fields, and writes their new values unless their owner is Gone.
+    /// Removes the observed entries of fields, and writes their new values unless their owner is
+    /// Gone.
     fn replace_fields(
         &mut self,
         key: &[u8],
@@ -195,10 +248,16 @@ impl Keyspace {
             let hash = state.hash_or_insert(seed);
             for pair in pairs.0.chunks_exact(2) {
                 let (field, value) = (pair[0].0, pair[1].0);
-                let mut context =
-                    RegisterContext { key, field: Some(field), ledger, tombstones: tombstones.as_deref_mut() };
+                let mut context = RegisterContext {
+                    key,
+                    field: Some(field),
+                    ledger,
+                    tombstones: tombstones.as_deref_mut(),
+                };
                 hash.update(field, |register| match tag {
-                    Some(tag) => register.replace(erase, tag, value, ValueExpiry::Never, &mut context),
+                    Some(tag) => {
+                        register.replace(erase, tag, value, ValueExpiry::Never, &mut context)
+                    }
                     None => register.erase(erase, &mut context),
                 });
             }
@@ -220,35 +279,78 @@ impl Keyspace {
             if mode == ApplyMode::RemovalsOnly {
                 return;
             }
-            let tag = Tag { origin: erase.author, owner: Owner::SHARED, seq: erase.seq, stamp };
+            let tag = Tag {
+                origin: erase.author,
+                owner: Owner::SHARED,
+                seq: erase.seq,
+                stamp,
+            };
             // A snapshot may have brought it, or a later one, already.
-            if !state.expiry().iter().any(|known| known.tag.origin == erase.author && known.tag.seq >= erase.seq) {
+            if !state
+                .expiry()
+                .iter()
+                .any(|known| known.tag.origin == erase.author && known.tag.seq >= erase.seq)
+            {
                 ledger.entry_added(key, Slot::Expiry, &tag, 0);
                 state.expiry_mut().push(ExpiryEntry { tag, deadline });
             }
         });
     }
 
-    fn push(&mut self, key: &[u8], position: i64, values: &RawList<'_>, tag: Tag, authors: &Authors) {
+    fn push(
+        &mut self,
+        key: &[u8],
+        position: i64,
+        values: &RawList<'_>,
+        tag: Tag,
+        authors: &Authors,
+    ) {
         let origin = authors.name(tag.origin);
         self.update(key, authors, |state, ledger, _| {
             let list = state.list_or_insert();
             for (index, value) in (0..).zip(&values.0) {
-                let name = ElementKey { position, stamp: tag.stamp, origin, seq: tag.seq, index };
-                list.add(key, name, Element { origin: tag.origin, owner: tag.owner, value: value.0.into() }, ledger);
+                let name = ElementKey {
+                    position,
+                    stamp: tag.stamp,
+                    origin,
+                    seq: tag.seq,
+                    index,
+                };
+                list.add(
+                    key,
+                    name,
+                    Element {
+                        origin: tag.origin,
+                        owner: tag.owner,
+                        value: value.0.into(),
+                    },
+                    ledger,
+                );
             }
         });
     }
 
-    fn increment(&mut self, key: &[u8], field: Option<&[u8]>, tag: Tag, step: CounterStep, authors: &Authors) {
+    fn increment(
+        &mut self,
+        key: &[u8],
+        field: Option<&[u8]>,
+        tag: Tag,
+        step: CounterStep,
+        authors: &Authors,
+    ) {
         let seed = self.seed;
         self.update(key, authors, |state, ledger, tombstones| {
-            let mut context = RegisterContext { key, field, ledger, tombstones };
+            let mut context = RegisterContext {
+                key,
+                field,
+                ledger,
+                tombstones,
+            };
             match field {
                 None => state.string_mut().apply_step(tag, step, &mut context),
-                Some(field) => {
-                    state.hash_or_insert(seed).update(field, |register| register.apply_step(tag, step, &mut context))
-                }
+                Some(field) => state.hash_or_insert(seed).update(field, |register| {
+                    register.apply_step(tag, step, &mut context)
+                }),
             }
         });
     }
@@ -266,9 +368,15 @@ impl Keyspace {
         let should_remove = |tag: &Tag| tag.origin == origin && tag.owner == owner;
         self.update(key, authors, |state, ledger, tombstones| match slot {
             OwnedSlot::String => {
-                state
-                    .string_mut()
-                    .drop_entries(should_remove, &mut RegisterContext { key, field: None, ledger, tombstones });
+                state.string_mut().drop_entries(
+                    should_remove,
+                    &mut RegisterContext {
+                        key,
+                        field: None,
+                        ledger,
+                        tombstones,
+                    },
+                );
             }
             OwnedSlot::Member(member) => {
                 if let Some(set) = state.set_mut() {
@@ -282,15 +390,22 @@ impl Keyspace {
             }
             OwnedSlot::Field(field) => {
                 if let Some(hash) = state.hash_mut() {
-                    let mut context = RegisterContext { key, field: Some(field), ledger, tombstones };
-                    hash.update(field, |register| register.drop_entries(should_remove, &mut context));
+                    let mut context = RegisterContext {
+                        key,
+                        field: Some(field),
+                        ledger,
+                        tombstones,
+                    };
+                    hash.update(field, |register| {
+                        register.drop_entries(should_remove, &mut context)
+                    });
                 }
             }
         });
     }
 
-    /// Changes a key and updates the indexes. Any slot whose visible content may change must first be touched in
-    /// `watches`.
+    /// Changes a key and updates the indexes. Any slot whose visible content may change must first
+    /// be touched in `watches`.
     pub(crate) fn update(
         &mut self,
         key: &[u8],
@@ -308,12 +423,18 @@ impl Keyspace {
             self.awaited_changed.push(key.into());
         }
         let containers = cost::of_containers(state);
-        update(state, &mut self.ledger, self.keep_tombstones.then_some(&mut self.tombstones));
+        update(
+            state,
+            &mut self.ledger,
+            self.keep_tombstones.then_some(&mut self.tombstones),
+        );
         state.compact();
-        self.ledger.cost_changed(containers, cost::of_containers(state));
+        self.ledger
+            .cost_changed(containers, cost::of_containers(state));
         let deadline = state.deadline(authors);
         if had_deadline || deadline.is_some() {
-            self.deadlines.set(key, deadline.map(|deadline| deadline.at));
+            self.deadlines
+                .set(key, deadline.map(|deadline| deadline.at));
         }
         if state.is_mixed() {
             self.mixed.insert(key.into());
@@ -330,9 +451,13 @@ impl Keyspace {
 
     /// A number that is equal on two nodes exactly when they hold the same entries.
     ///
-    /// A sum over entries, so that no order matters; entries are named by authors as on the wire, never by indices.
+    /// A sum over entries, so that no order matters; entries are named by authors as on the wire,
+    /// never by indices.
     pub(crate) fn digest(&self, authors: &Authors) -> u64 {
         let mut digest = Digest::new(authors);
-        self.keys.iter().map(|(key, state)| digest.of_key(key, state)).fold(0, u64::wrapping_add)
+        self.keys
+            .iter()
+            .map(|(key, state)| digest.of_key(key, state))
+            .fold(0, u64::wrapping_add)
     }
 }

@@ -1,8 +1,8 @@
 //! Entry counts by origin, and the index of entries by owner.
 //!
-//! Entries are counted by origin to decide when an origin can be forgotten. An owner's entries are removed together, so
-//! they are indexed to avoid a scan of all keys. All code that adds or removes an entry must update the ledger;
-//! `core/invariants.rs` checks that it agrees with the entries.
+//! Entries are counted by origin to decide when an origin can be forgotten. An owner's entries are
+//! removed together, so they are indexed to avoid a scan of all keys. All code that adds or removes
+//! an entry must update the ledger; `core/invariants.rs` checks that it agrees with the entries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,11 +30,13 @@ pub(crate) enum OwnedSlot {
     String,
     Member(Blob),
     Field(Blob),
-    /// Boxed, because an element's key is larger than the other variants and elements are rarely ephemeral.
+    /// Boxed, because an element's key is larger than the other variants and elements are rarely
+    /// ephemeral.
     Element(Box<ElementKey>),
 }
 
-/// Entry locations, with the owner's entry count at each. A tree, because it grows without a rehashing pause.
+/// Entry locations, with the owner's entry count at each. A tree, because it grows without a
+/// rehashing pause.
 pub(crate) type Locations = BTreeMap<(Blob, OwnedSlot), u32>;
 
 /// Entry counts, memory accounting and the owner index.
@@ -108,7 +110,12 @@ impl Ledger {
         }
         self.entries_of[origin] += 1;
         if let Some(slot) = owned_slot(slot, tag) {
-            *self.owned.entry((tag.origin, tag.owner)).or_default().entry((key.into(), slot)).or_default() += 1;
+            *self
+                .owned
+                .entry((tag.origin, tag.owner))
+                .or_default()
+                .entry((key.into(), slot))
+                .or_default() += 1;
         }
     }
 
@@ -117,9 +124,13 @@ impl Ledger {
         self.entries -= 1;
         self.bytes -= cost::of_entry(key, slot, !tag.owner.is_shared(), value);
         self.entries_of[tag.origin.index()] -= 1;
-        let Some(slot) = owned_slot(slot, tag) else { return };
+        let Some(slot) = owned_slot(slot, tag) else {
+            return;
+        };
         let owner = (tag.origin, tag.owner);
-        let Some(locations) = self.owned.get_mut(&owner) else { return };
+        let Some(locations) = self.owned.get_mut(&owner) else {
+            return;
+        };
         let location = (key.into(), slot);
         if let Some(count) = locations.get_mut(&location) {
             *count -= 1;
@@ -143,7 +154,11 @@ impl Ledger {
     }
 
     /// Any one location of an owner's entries, and its entry count there.
-    pub(crate) fn any_location(&self, origin: OriginIx, owner: Owner) -> Option<((Blob, OwnedSlot), usize)> {
+    pub(crate) fn any_location(
+        &self,
+        origin: OriginIx,
+        owner: Owner,
+    ) -> Option<((Blob, OwnedSlot), usize)> {
         self.owned
             .get(&(origin, owner))?
             .last_key_value()
@@ -152,34 +167,61 @@ impl Ledger {
 
     /// All locations of an owner's entries.
     pub(crate) fn locations(&self, origin: OriginIx, owner: Owner) -> Vec<(Blob, OwnedSlot)> {
-        self.owned.get(&(origin, owner)).map(|locations| locations.keys().cloned().collect()).unwrap_or_default()
+        self.owned
+            .get(&(origin, owner))
+            .map(|locations| locations.keys().cloned().collect())
+            .unwrap_or_default()
     }
 
     /// All locations of an origin's owned entries.
-    pub(crate) fn locations_of(&self, origin: OriginIx) -> impl Iterator<Item = &(Blob, OwnedSlot)> {
+    pub(crate) fn locations_of(
+        &self,
+        origin: OriginIx,
+    ) -> impl Iterator<Item = &(Blob, OwnedSlot)> {
         self.owned
             .range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX)))
             .flat_map(|(_, locations)| locations.keys())
     }
 
-    /// The keys in which the selected origins have ephemeral rows, once for each owner. Does not visit every row.
-    pub(crate) fn keys_owned_by(&self, is_selected: impl Fn(OriginIx) -> bool) -> impl Iterator<Item = &Blob> {
-        let selected = self.owned.iter().filter(move |((origin, _), _)| is_selected(*origin));
+    /// The keys in which the selected origins have ephemeral rows, once for each owner. Does not
+    /// visit every row.
+    pub(crate) fn keys_owned_by(
+        &self,
+        is_selected: impl Fn(OriginIx) -> bool,
+    ) -> impl Iterator<Item = &Blob> {
+        let selected = self
+            .owned
+            .iter()
+            .filter(move |((origin, _), _)| is_selected(*origin));
         selected.flat_map(|(_, locations)| {
             // `OwnedSlot::String` sorts first within a key.
-            let previous = |key: &&Blob| Some(&locations.range(..((*key).clone(), OwnedSlot::String)).next_back()?.0.0);
+            let previous = |key: &&Blob| {
+                Some(
+                    &locations
+                        .range(..((*key).clone(), OwnedSlot::String))
+                        .next_back()?
+                        .0
+                        .0,
+                )
+            };
             std::iter::successors(locations.keys().next_back().map(|(key, _)| key), previous)
         })
     }
 
     /// The owners of an origin that have entries.
     pub(crate) fn owners(&self, origin: OriginIx) -> Vec<Owner> {
-        self.owned.range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX))).map(|((_, owner), _)| *owner).collect()
+        self.owned
+            .range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX)))
+            .map(|((_, owner), _)| *owner)
+            .collect()
     }
 
     /// An owner of an origin that has entries.
     pub(crate) fn any_owner(&self, origin: OriginIx) -> Option<Owner> {
-        self.owned.range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX))).next().map(|((_, owner), _)| *owner)
+        self.owned
+            .range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX)))
+            .next()
+            .map(|((_, owner), _)| *owner)
     }
 
     /// Where each owner's entries are.

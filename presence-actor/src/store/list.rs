@@ -1,9 +1,9 @@
 //! The list CRDT: one entry for each element.
 //!
-//! The pushing node assigns an element's position once: one beyond the last position that it sees at that end. The
-//! order is therefore the same everywhere and independent of clocks: an element follows those that its pusher had seen.
-//! Concurrent pushes get the same position and are ordered by timestamp and origin. The elements of one push stay
-//! together, as they would on a single node.
+//! The pushing node assigns an element's position once: one beyond the last position that it sees
+//! at that end. The order is therefore the same everywhere and independent of clocks: an element
+//! follows those that its pusher had seen. Concurrent pushes get the same position and are ordered
+//! by timestamp and origin. The elements of one push stay together, as they would on a single node.
 
 use headcount_cluster::{Hlc, Origin};
 
@@ -25,7 +25,12 @@ pub(crate) struct Element {
 
 impl Element {
     pub(crate) fn tag(&self, key: &ElementKey) -> Tag {
-        Tag { origin: self.origin, owner: self.owner, seq: key.seq, stamp: key.stamp }
+        Tag {
+            origin: self.origin,
+            owner: self.owner,
+            seq: key.seq,
+            stamp: key.stamp,
+        }
     }
 }
 
@@ -42,7 +47,8 @@ impl List {
 
     /// How many elements readers see.
     pub(crate) fn len(&self, authors: &Authors) -> usize {
-        self.counts.visible_count(self.elements.len(), authors, || self.iter(authors).count())
+        self.counts
+            .visible_count(self.elements.len(), authors, || self.iter(authors).count())
     }
 
     /// The elements that readers see.
@@ -50,19 +56,25 @@ impl List {
         &'a self,
         authors: &'a Authors,
     ) -> impl DoubleEndedIterator<Item = (&'a ElementKey, &'a Element)> {
-        self.elements.iter().filter(|(key, element)| authors.is_visible(&element.tag(key)))
+        self.elements
+            .iter()
+            .filter(|(key, element)| authors.is_visible(&element.tag(key)))
     }
 
     /// The element that a pop takes.
-    pub(crate) fn at_end<'a>(&'a self, end: End, authors: &'a Authors) -> Option<(&'a ElementKey, &'a Element)> {
+    pub(crate) fn at_end<'a>(
+        &'a self,
+        end: End,
+        authors: &'a Authors,
+    ) -> Option<(&'a ElementKey, &'a Element)> {
         match end {
             End::Left => self.iter(authors).next(),
             End::Right => self.iter(authors).next_back(),
         }
     }
 
-    /// The position for a push at this end. Left pushes always sort before right pushes, even if one pusher saw the
-    /// list and the other saw it as empty.
+    /// The position for a push at this end. Left pushes always sort before right pushes, even if
+    /// one pusher saw the list and the other saw it as empty.
     pub(crate) fn push_position(&self, end: End) -> i64 {
         let at = |found: Option<(&ElementKey, &Element)>| found.map_or(0, |(key, _)| key.position);
         match end {
@@ -72,22 +84,34 @@ impl List {
     }
 
     /// The stored elements after one; all when none is given.
-    pub(crate) fn after(&self, name: Option<ElementKey>) -> impl Iterator<Item = (&ElementKey, &Element)> {
+    pub(crate) fn after(
+        &self,
+        name: Option<ElementKey>,
+    ) -> impl Iterator<Item = (&ElementKey, &Element)> {
         self.elements.after(name)
     }
 
     /// The latest write that readers see; decides between types.
     pub(crate) fn newest(&self, authors: &Authors) -> Option<(Hlc, Origin)> {
-        self.iter(authors).map(|(key, _)| (key.stamp, key.origin)).max()
+        self.iter(authors)
+            .map(|(key, _)| (key.stamp, key.origin))
+            .max()
     }
 
     /// Adds an element. An existing element with the same key is kept, whatever its origin.
-    pub(crate) fn add(&mut self, key: &[u8], name: ElementKey, element: Element, ledger: &mut Ledger) {
+    pub(crate) fn add(
+        &mut self,
+        key: &[u8],
+        name: ElementKey,
+        element: Element,
+        ledger: &mut Ledger,
+    ) {
         let tag = element.tag(&name);
         let bytes = element.value.len();
         if self.elements.insert_new(name, element) {
             ledger.entry_added(key, Slot::Element(&name), &tag, bytes);
-            self.counts.replace(&Owners::new(), self.counts.owners([tag]));
+            self.counts
+                .replace(&Owners::new(), self.counts.owners([tag]));
             if self.counts.needs_recount(self.elements.len()) {
                 self.recount();
             }
@@ -98,7 +122,8 @@ impl List {
         if let Some(element) = self.elements.remove(name) {
             let tag = element.tag(name);
             ledger.entry_removed(key, Slot::Element(name), &tag, element.value.len());
-            self.counts.replace(&self.counts.owners([tag]), Owners::new());
+            self.counts
+                .replace(&self.counts.owners([tag]), Owners::new());
         }
     }
 
@@ -110,7 +135,11 @@ impl List {
         should_remove: impl Fn(&Tag) -> bool,
         ledger: &mut Ledger,
     ) {
-        if self.elements.get(name).is_some_and(|element| should_remove(&element.tag(name))) {
+        if self
+            .elements
+            .get(name)
+            .is_some_and(|element| should_remove(&element.tag(name)))
+        {
             self.remove(key, name, ledger);
         }
     }
@@ -134,7 +163,10 @@ impl List {
     }
 
     fn recount(&mut self) {
-        let tags = self.elements.iter().map(|(name, element)| [element.tag(name)]);
+        let tags = self
+            .elements
+            .iter()
+            .map(|(name, element)| [element.tag(name)]);
         self.counts = OwnerCounts::of(self.elements.len(), tags);
     }
 }

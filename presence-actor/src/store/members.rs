@@ -1,8 +1,10 @@
-//! The add-wins set CRDT: each member has one entry for each origin and owner whose addition has not been removed.
+//! The add-wins set CRDT: each member has one entry for each origin and owner whose addition has
+//! not been removed.
 //!
-//! A member is in the set while any of its entries is visible. Entries of different owners do not replace each other: a
-//! player whom two servers add to a lobby stays until both are gone. The member list is cached so that repeated reads
-//! copy nothing; adding or removing an entry invalidates the cache.
+//! A member is in the set while any of its entries is visible. Entries of different owners do not
+//! replace each other: a player whom two servers add to a lobby stays until both are gone. The
+//! member list is cached so that repeated reads copy nothing; adding or removing an entry
+//! invalidates the cache.
 
 use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Hlc, Origin};
@@ -34,14 +36,19 @@ pub(crate) struct Members {
 #[derive(Debug, Default)]
 struct MemberCache {
     list: Option<Values>,
-    /// [`Authors::visibility_version`](super::authors::Authors::visibility_version) when it was made.
+    /// [`Authors::visibility_version`](super::authors::Authors::visibility_version) when it was
+    /// made.
     visibility_version: u32,
 }
 
 impl Members {
     /// Creates an empty set that hashes members with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { entries: SegmentedMap::new(seed), counts: OwnerCounts::default(), cache: Mutex::default() }
+        Self {
+            entries: SegmentedMap::new(seed),
+            counts: OwnerCounts::default(),
+            cache: Mutex::default(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -50,22 +57,33 @@ impl Members {
 
     /// Whether readers see the member.
     pub(crate) fn contains(&self, member: &[u8], authors: &Authors) -> bool {
-        self.entries.get(member).is_some_and(|tags| any_visible(tags, authors))
+        self.entries
+            .get(member)
+            .is_some_and(|tags| any_visible(tags, authors))
     }
 
     /// As [`contains`](Self::contains), of a member that is about to be added.
     pub(crate) fn contains_for_write(&mut self, member: &[u8], authors: &Authors) -> bool {
-        self.entries.lookup_for_write(member).is_some_and(|tags| any_visible(tags, authors))
+        self.entries
+            .lookup_for_write(member)
+            .is_some_and(|tags| any_visible(tags, authors))
     }
 
     /// How many members readers see.
     pub(crate) fn len(&self, authors: &Authors) -> usize {
-        self.counts.visible_count(self.entries.len(), authors, || self.iter(authors).count())
+        self.counts
+            .visible_count(self.entries.len(), authors, || self.iter(authors).count())
     }
 
     /// The members that readers see.
-    pub(crate) fn iter<'a>(&'a self, authors: &'a Authors) -> impl Iterator<Item = &'a Blob> + Clone {
-        self.entries.iter().filter(|(_, tags)| any_visible(tags, authors)).map(|(member, _)| member)
+    pub(crate) fn iter<'a>(
+        &'a self,
+        authors: &'a Authors,
+    ) -> impl Iterator<Item = &'a Blob> + Clone {
+        self.entries
+            .iter()
+            .filter(|(_, tags)| any_visible(tags, authors))
+            .map(|(member, _)| member)
     }
 
     /// The members that readers see, as a list to share.
@@ -76,7 +94,10 @@ impl Members {
         }
         let mut cache = self.cache.lock();
         if cache.visibility_version != authors.visibility_version() {
-            *cache = MemberCache { list: None, visibility_version: authors.visibility_version() };
+            *cache = MemberCache {
+                list: None,
+                visibility_version: authors.visibility_version(),
+            };
         }
         cache.list.get_or_insert_with(copy).clone()
     }
@@ -94,7 +115,10 @@ impl Members {
     /// Adds a member; an earlier entry of the same origin and owner is replaced.
     pub(crate) fn add(&mut self, key: &[u8], member: &[u8], tag: Tag, ledger: &mut Ledger) {
         if let Some(tags) = self.entries.get_mut(member) {
-            if let Some(known) = tags.iter_mut().find(|known| known.origin == tag.origin && known.owner == tag.owner) {
+            if let Some(known) = tags
+                .iter_mut()
+                .find(|known| known.origin == tag.origin && known.owner == tag.owner)
+            {
                 if tag.supersedes(known) {
                     *known = tag;
                 }
@@ -102,13 +126,15 @@ impl Members {
             }
             let before = self.counts.owners(tags.iter().copied());
             tags.push(tag);
-            self.counts.replace(&before, self.counts.owners(tags.iter().copied()));
+            self.counts
+                .replace(&before, self.counts.owners(tags.iter().copied()));
             // An entry of another owner may show a member that was hidden.
             self.cache.get_mut().list = None;
         } else {
             self.cache.get_mut().list = None;
             self.entries.insert(member, InlineVec::One(tag));
-            self.counts.replace(&Owners::new(), self.counts.owners([tag]));
+            self.counts
+                .replace(&Owners::new(), self.counts.owners([tag]));
             if self.counts.needs_recount(self.entries.len()) {
                 self.recount();
             }
@@ -116,7 +142,8 @@ impl Members {
         ledger.entry_added(key, Slot::Member(member), &tag, 0);
     }
 
-    /// Puts an entry in place of an earlier one of the same origin and owner. Returns whether there is one.
+    /// Puts an entry in place of an earlier one of the same origin and owner. Returns whether there
+    /// is one.
     pub(crate) fn overwrite(&mut self, member: &[u8], tag: Tag) -> bool {
         let tags = self.entries.get_mut(member);
         let known = tags.and_then(|tags| tags.iter_mut().find(|known| tag.supersedes(known)));
@@ -131,7 +158,9 @@ impl Members {
         should_remove: impl Fn(&Tag) -> bool,
         ledger: &mut Ledger,
     ) {
-        let Some(tags) = self.entries.get_mut(member) else { return };
+        let Some(tags) = self.entries.get_mut(member) else {
+            return;
+        };
         self.cache.get_mut().list = None;
         let before = self.counts.owners(tags.iter().copied());
         tags.retain(|tag| {
@@ -141,7 +170,8 @@ impl Members {
             }
             keep
         });
-        self.counts.replace(&before, self.counts.owners(tags.iter().copied()));
+        self.counts
+            .replace(&before, self.counts.owners(tags.iter().copied()));
         if tags.is_empty() {
             self.entries.remove(member);
         }
@@ -169,7 +199,10 @@ impl Members {
     }
 
     fn recount(&mut self) {
-        self.counts = OwnerCounts::of(self.entries.len(), self.entries.values().map(|tags| tags.iter().copied()));
+        self.counts = OwnerCounts::of(
+            self.entries.len(),
+            self.entries.values().map(|tags| tags.iter().copied()),
+        );
     }
 }
 

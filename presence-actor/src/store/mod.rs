@@ -1,9 +1,10 @@
 //! The replicated store: keys, their entries, and their visibility.
 //!
-//! All types are CRDTs with one mechanism: operations add entries, and remove the entries that they observed. Nothing
-//! else affects what is stored. Conflicts between the remaining entries (the last writer, a counter's sum, the winning
-//! type) are resolved at read time, from the entries alone. Two nodes that have applied the same operations therefore
-//! store the same entries and return the same results, regardless of arrival order.
+//! All types are CRDTs with one mechanism: operations add entries, and remove the entries that they
+//! observed. Nothing else affects what is stored. Conflicts between the remaining entries (the last
+//! writer, a counter's sum, the winning type) are resolved at read time, from the entries alone.
+//! Two nodes that have applied the same operations therefore store the same entries and return the
+//! same results, regardless of arrival order.
 
 pub(crate) mod authors;
 pub(crate) mod before_image;

@@ -1,8 +1,9 @@
-//! Counts of ephemeral items (members, fields or elements) by owner, so that the length of a large key is known without
-//! a scan.
+//! Counts of ephemeral items (members, fields or elements) by owner, so that the length of a large
+//! key is known without a scan.
 //!
-//! A member, field or element is hidden when none of its entries is shared and none of their origins is Up. The counts
-//! are kept by the set of those origins, so they stay valid when a node goes Down or returns.
+//! A member, field or element is hidden when none of its entries is shared and none of their
+//! origins is Up. The counts are kept by the set of those origins, so they stay valid when a node
+//! goes Down or returns.
 
 use std::collections::BTreeMap;
 
@@ -12,11 +13,12 @@ use smallvec::SmallVec;
 use super::authors::{Authors, OriginStatus};
 use crate::dot::{OriginIx, Tag};
 
-/// Keys with at most this many items have no counts, because a scan is as cheap. Small in tests, so that all
-/// simulations exercise the counts.
+/// Keys with at most this many items have no counts, because a scan is as cheap. Small in tests, so
+/// that all simulations exercise the counts.
 const MAX_UNCOUNTED_ITEMS: usize = if cfg!(test) { 1 } else { 64 };
 
-/// The sorted origins of an item's entries. Empty when one of the entries is shared, or there is none.
+/// The sorted origins of an item's entries. Empty when one of the entries is shared, or there is
+/// none.
 pub(crate) type Owners = SmallVec<[OriginIx; 4]>;
 
 /// How many items of a key have each set of [`Owners`]; `None` until the key is large.
@@ -27,12 +29,18 @@ pub(crate) struct OwnerCounts(Option<Box<BTreeMap<Owners, usize>>>);
 impl OwnerCounts {
     /// The owners of an item with these entries, for [`replace`](Self::replace).
     pub(crate) fn owners(&self, tags: impl IntoIterator<Item = Tag>) -> Owners {
-        if self.0.is_some() { owners(tags) } else { Owners::new() }
+        if self.0.is_some() {
+            owners(tags)
+        } else {
+            Owners::new()
+        }
     }
 
     /// Updates the counts after an item's owners have changed.
     pub(crate) fn replace(&mut self, before: &Owners, after: Owners) {
-        let Some(counts) = self.0.as_mut().filter(|_| *before != after) else { return };
+        let Some(counts) = self.0.as_mut().filter(|_| *before != after) else {
+            return;
+        };
         if let Some(count) = counts.get_mut(before) {
             *count -= 1;
             if *count == 0 {
@@ -50,7 +58,10 @@ impl OwnerCounts {
     }
 
     /// The counts of a key with these items.
-    pub(crate) fn of<T: IntoIterator<Item = Tag>>(len: usize, items: impl Iterator<Item = T>) -> Self {
+    pub(crate) fn of<T: IntoIterator<Item = Tag>>(
+        len: usize,
+        items: impl Iterator<Item = T>,
+    ) -> Self {
         if len <= Knob::UncountedEntries.cap(MAX_UNCOUNTED_ITEMS) {
             return Self(None);
         }
@@ -60,7 +71,12 @@ impl OwnerCounts {
     }
 
     /// How many of a key's `stored` items readers see. Calls `scan` only for a small key.
-    pub(crate) fn visible_count(&self, stored: usize, authors: &Authors, scan: impl FnOnce() -> usize) -> usize {
+    pub(crate) fn visible_count(
+        &self,
+        stored: usize,
+        authors: &Authors,
+        scan: impl FnOnce() -> usize,
+    ) -> usize {
         if !authors.may_hide_entries() {
             return stored;
         }
@@ -71,8 +87,17 @@ impl OwnerCounts {
             );
             return scan();
         };
-        let is_hidden = |owners: &Owners| owners.iter().all(|origin| authors.status(*origin) != OriginStatus::Up);
-        stored - counts.iter().filter(|(owners, _)| is_hidden(owners)).map(|(_, count)| count).sum::<usize>()
+        let is_hidden = |owners: &Owners| {
+            owners
+                .iter()
+                .all(|origin| authors.status(*origin) != OriginStatus::Up)
+        };
+        stored
+            - counts
+                .iter()
+                .filter(|(owners, _)| is_hidden(owners))
+                .map(|(_, count)| count)
+                .sum::<usize>()
     }
 }
 
@@ -102,16 +127,30 @@ mod tests {
         let [up, down] = [0, 1].map(OriginIx::new);
         let mut authors = Authors::default();
         for ix in [up, down] {
-            authors.register(ix, Origin(ix.index() as u64), OriginStatus::Hidden { since: Uptime::default() });
+            authors.register(
+                ix,
+                Origin(ix.index() as u64),
+                OriginStatus::Hidden {
+                    since: Uptime::default(),
+                },
+            );
         }
         authors.set_status(up, OriginStatus::Up);
-        let tag = |origin, owner| Tag { origin, owner, seq: 1, stamp: Hlc(1) };
+        let tag = |origin, owner| Tag {
+            origin,
+            owner,
+            seq: 1,
+            stamp: Hlc(1),
+        };
         let items = [
             vec![tag(down, Owner::NODE), tag(down, Owner::session(0))],
             vec![tag(down, Owner::NODE), tag(up, Owner::NODE)],
             vec![tag(down, Owner::NODE), tag(down, Owner::SHARED)],
         ];
         let counts = OwnerCounts::of(3, items.into_iter());
-        assert_eq!(counts.visible_count(3, &authors, || panic!("the key was scanned")), 2);
+        assert_eq!(
+            counts.visible_count(3, &authors, || panic!("the key was scanned")),
+            2
+        );
     }
 }

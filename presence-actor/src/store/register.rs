@@ -1,9 +1,10 @@
 //! Registers: the entries of one string or hash field.
 //!
-//! A register usually has one entry. Concurrent writes leave several, and all are kept, because visibility depends on
-//! which owners are alive: discarding the loser immediately would make nodes diverge if they detect a failure at
-//! different times. The last writer by (timestamp, origin) wins. Counter contributions are added to that value if it is
-//! an integer, and form the value by themselves if there is none.
+//! A register usually has one entry. Concurrent writes leave several, and all are kept, because
+//! visibility depends on which owners are alive: discarding the loser immediately would make nodes
+//! diverge if they detect a failure at different times. The last writer by (timestamp, origin)
+//! wins. Counter contributions are added to that value if it is an integer, and form the value by
+//! themselves if there is none.
 
 use std::borrow::Cow;
 
@@ -49,7 +50,10 @@ pub(crate) struct Contribution {
 /// The content of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Content<'a> {
-    Value { value: &'a Blob, expiry: ValueExpiry },
+    Value {
+        value: &'a Blob,
+        expiry: ValueExpiry,
+    },
     Count(&'a Contribution),
 }
 
@@ -69,7 +73,8 @@ pub(crate) struct Entry {
     stored: StoredContent,
 }
 
-/// The stored content. It is the size of a value, because data that few entries need is stored out of line.
+/// The stored content. It is the size of a value, because data that few entries need is stored out
+/// of line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum StoredContent {
     /// A value whose key does not expire.
@@ -82,19 +87,30 @@ impl Entry {
     pub(crate) fn value(tag: Tag, value: &[u8], expiry: ValueExpiry) -> Self {
         let stored = match expiry {
             ValueExpiry::Never => StoredContent::Permanent(value.into()),
-            ValueExpiry::Superseded | ValueExpiry::At(_) => StoredContent::Value(Box::new((value.into(), expiry))),
+            ValueExpiry::Superseded | ValueExpiry::At(_) => {
+                StoredContent::Value(Box::new((value.into(), expiry)))
+            }
         };
         Self { tag, stored }
     }
 
     pub(crate) fn count(tag: Tag, contribution: Contribution) -> Self {
-        Self { tag, stored: StoredContent::Count(Box::new(contribution)) }
+        Self {
+            tag,
+            stored: StoredContent::Count(Box::new(contribution)),
+        }
     }
 
     pub(crate) fn content(&self) -> Content<'_> {
         match &self.stored {
-            StoredContent::Permanent(value) => Content::Value { value, expiry: ValueExpiry::Never },
-            StoredContent::Value(stored) => Content::Value { value: &stored.0, expiry: stored.1 },
+            StoredContent::Permanent(value) => Content::Value {
+                value,
+                expiry: ValueExpiry::Never,
+            },
+            StoredContent::Value(stored) => Content::Value {
+                value: &stored.0,
+                expiry: stored.1,
+            },
             StoredContent::Count(count) => Content::Count(count),
         }
     }
@@ -173,21 +189,38 @@ pub(crate) struct RegisterContext<'a> {
 impl RegisterContext<'_> {
     pub(crate) fn entry_added(&mut self, entry: &Entry) {
         let slot = self.field.map_or(Slot::String, Slot::Field);
-        self.ledger.entry_added(self.key, slot, &entry.tag, entry.content().bytes());
-        self.ledger.cost_changed(0, cost::of_content(self.key, entry.content()));
+        self.ledger
+            .entry_added(self.key, slot, &entry.tag, entry.content().bytes());
+        self.ledger
+            .cost_changed(0, cost::of_content(self.key, entry.content()));
     }
 
     pub(crate) fn entry_removed(&mut self, entry: &Entry) {
         let slot = self.field.map_or(Slot::String, Slot::Field);
-        self.ledger.entry_removed(self.key, slot, &entry.tag, entry.content().bytes());
-        self.ledger.cost_changed(cost::of_content(self.key, entry.content()), 0);
+        self.ledger
+            .entry_removed(self.key, slot, &entry.tag, entry.content().bytes());
+        self.ledger
+            .cost_changed(cost::of_content(self.key, entry.content()), 0);
     }
 
     fn record_tombstone(&mut self, entry: &Entry) {
-        if let (Content::Count(count), Some(tombstones)) = (entry.content(), self.tombstones.as_deref_mut()) {
-            let key =
-                TombstoneKey { key: self.key, field: self.field, origin: entry.tag.origin, owner: entry.tag.owner };
-            tombstones.record(key, ErasedContribution { epoch: count.epoch, seq: entry.tag.seq, total: count.total });
+        if let (Content::Count(count), Some(tombstones)) =
+            (entry.content(), self.tombstones.as_deref_mut())
+        {
+            let key = TombstoneKey {
+                key: self.key,
+                field: self.field,
+                origin: entry.tag.origin,
+                owner: entry.tag.owner,
+            };
+            tombstones.record(
+                key,
+                ErasedContribution {
+                    epoch: count.epoch,
+                    seq: entry.tag.seq,
+                    total: count.total,
+                },
+            );
         }
     }
 }
@@ -199,7 +232,9 @@ pub(crate) struct Register {
 }
 
 impl Register {
-    pub(crate) const EMPTY: Self = Self { entries: InlineVec::Heap(None) };
+    pub(crate) const EMPTY: Self = Self {
+        entries: InlineVec::Heap(None),
+    };
 
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -218,35 +253,48 @@ impl Register {
         self.entries
             .iter()
             .filter_map(|entry| match entry.content() {
-                Content::Value { value, expiry } if is_visible(&entry.tag) => Some((&entry.tag, value, expiry)),
+                Content::Value { value, expiry } if is_visible(&entry.tag) => {
+                    Some((&entry.tag, value, expiry))
+                }
                 Content::Value { .. } | Content::Count(_) => None,
             })
-            .reduce(
-                |known, other| {
-                    if write_order(other.0, authors) >= write_order(known.0, authors) { other } else { known }
-                },
-            )
+            .reduce(|known, other| {
+                if write_order(other.0, authors) >= write_order(known.0, authors) {
+                    other
+                } else {
+                    known
+                }
+            })
     }
 
     /// What readers see.
     pub(crate) fn view(&self, authors: &Authors) -> Option<VisibleValue<'_>> {
         if let [entry] = &*self.entries {
-            return authors.is_visible(&entry.tag).then(|| match entry.content() {
-                Content::Value { value, .. } => VisibleValue::Bytes(value),
-                Content::Count(count) => VisibleValue::Integer(count.total.saturating_sub(count.erased)),
-            });
+            return authors
+                .is_visible(&entry.tag)
+                .then(|| match entry.content() {
+                    Content::Value { value, .. } => VisibleValue::Bytes(value),
+                    Content::Count(count) => {
+                        VisibleValue::Integer(count.total.saturating_sub(count.erased))
+                    }
+                });
         }
         let compute = || self.compute_view(authors);
-        self.summary().map_or_else(compute, |summary| summary.view(authors.visibility_version(), compute))
+        self.summary().map_or_else(compute, |summary| {
+            summary.view(authors.visibility_version(), compute)
+        })
     }
 
     /// Computes the visible value by scanning all entries.
     pub(crate) fn compute_view(&self, authors: &Authors) -> Option<VisibleValue<'_>> {
-        let winner = self.winner(authors, |tag| authors.is_visible(tag)).map(|(_, value, _)| value);
+        let winner = self
+            .winner(authors, |tag| authors.is_visible(tag))
+            .map(|(_, value, _)| value);
         let mut counted = false;
         let mut sum = 0_i128;
         for entry in self.entries.iter() {
-            if let (Content::Count(count), true) = (entry.content(), authors.is_visible(&entry.tag)) {
+            if let (Content::Count(count), true) = (entry.content(), authors.is_visible(&entry.tag))
+            {
                 counted = true;
                 sum += i128::from(count.total) - i128::from(count.erased);
             }
@@ -262,15 +310,22 @@ impl Register {
         }
     }
 
-    /// The expiry that the last written value gives its key, hidden values included, and the origin that set it.
+    /// The expiry that the last written value gives its key, hidden values included, and the origin
+    /// that set it.
     pub(crate) fn expiry(&self, authors: &Authors) -> Option<(OriginIx, ValueExpiry)> {
-        let compute = || self.winner(authors, |_| true).map(|(tag, _, expiry)| (tag.origin, expiry));
-        self.summary().map_or_else(compute, |summary| summary.expiry(compute))
+        let compute = || {
+            self.winner(authors, |_| true)
+                .map(|(tag, _, expiry)| (tag.origin, expiry))
+        };
+        self.summary()
+            .map_or_else(compute, |summary| summary.expiry(compute))
     }
 
     /// The cached summary, if there are many entries.
     fn summary(&self) -> Option<&Summary> {
-        self.entries.cache().filter(|_| self.entries.len() > Knob::UnsummarizedEntries.cap(MAX_UNCACHED_ENTRIES))
+        self.entries
+            .cache()
+            .filter(|_| self.entries.len() > Knob::UnsummarizedEntries.cap(MAX_UNCACHED_ENTRIES))
     }
 
     /// The latest write that readers see; decides between types.
@@ -290,7 +345,8 @@ impl Register {
             .find_map(Entry::contribution)
     }
 
-    /// Removes the observed entries. From a contribution that has grown since, removes only the observed part.
+    /// Removes the observed entries. From a contribution that has grown since, removes only the
+    /// observed part.
     pub(crate) fn erase(&mut self, erase: &Erasure<'_>, context: &mut RegisterContext<'_>) {
         self.entries.retain(|entry| {
             if erase.covers(&entry.tag) {
@@ -310,7 +366,8 @@ impl Register {
         });
     }
 
-    /// Puts a value in place of what was observed. Where that is one value of the same owner, the entry stays.
+    /// Puts a value in place of what was observed. Where that is one value of the same owner, the
+    /// entry stays.
     pub(crate) fn replace(
         &mut self,
         erase: &Erasure<'_>,
@@ -326,10 +383,14 @@ impl Register {
         self.put(tag, value, expiry, context);
     }
 
-    /// Overwrites a non-expiring value in place if it is the only entry and has the same author and owner. Returns
-    /// whether it did.
+    /// Overwrites a non-expiring value in place if it is the only entry and has the same author and
+    /// owner. Returns whether it did.
     pub(crate) fn overwrite(&mut self, tag: Tag, value: &[u8], ledger: &mut Ledger) -> bool {
-        let InlineVec::One(Entry { tag: known, stored: StoredContent::Permanent(stored) }) = &mut self.entries else {
+        let InlineVec::One(Entry {
+            tag: known,
+            stored: StoredContent::Permanent(stored),
+        }) = &mut self.entries
+        else {
             return false;
         };
         if !tag.supersedes(known) {
@@ -342,8 +403,15 @@ impl Register {
     }
 
     /// Adds a value, after [`erase`](Self::erase) took what it replaces.
-    fn put(&mut self, tag: Tag, value: &[u8], expiry: ValueExpiry, context: &mut RegisterContext<'_>) {
-        // A snapshot may have brought a later value of the same author already; this one is then superseded.
+    fn put(
+        &mut self,
+        tag: Tag,
+        value: &[u8],
+        expiry: ValueExpiry,
+        context: &mut RegisterContext<'_>,
+    ) {
+        // A snapshot may have brought a later value of the same author already; this one is then
+        // superseded.
         let superseded = self.entries.iter().any(|entry| {
             entry.tag.origin == tag.origin
                 && entry.tag.seq >= tag.seq
@@ -357,9 +425,16 @@ impl Register {
     }
 
     /// Applies a step of a contribution.
-    pub(crate) fn apply_step(&mut self, tag: Tag, step: CounterStep, context: &mut RegisterContext<'_>) {
-        let known =
-            self.entries.iter_mut().filter(|entry| entry.tag.origin == tag.origin && entry.tag.owner == tag.owner);
+    pub(crate) fn apply_step(
+        &mut self,
+        tag: Tag,
+        step: CounterStep,
+        context: &mut RegisterContext<'_>,
+    ) {
+        let known = self
+            .entries
+            .iter_mut()
+            .filter(|entry| entry.tag.origin == tag.origin && entry.tag.owner == tag.owner);
         let mut known = known.filter_map(|entry| match &mut entry.stored {
             StoredContent::Count(count) => Some((&mut entry.tag, count)),
             StoredContent::Permanent(_) | StoredContent::Value(_) => None,
@@ -373,13 +448,24 @@ impl Register {
                 count.total = step.total;
             } else {
                 // The origin started a new contribution, because it saw the old one fully erased.
-                **count = Contribution { epoch: step.epoch, total: step.total, erased_through: 0, erased: 0 };
+                **count = Contribution {
+                    epoch: step.epoch,
+                    total: step.total,
+                    erased_through: 0,
+                    erased: 0,
+                };
             }
             return;
         }
-        let mut count = Contribution { epoch: step.epoch, total: step.total, erased_through: 0, erased: 0 };
+        let mut count = Contribution {
+            epoch: step.epoch,
+            total: step.total,
+            erased_through: 0,
+            erased: 0,
+        };
         if step.epoch < tag.seq {
-            // The earlier steps were applied here and erased since; this one had not seen that and survives alone.
+            // The earlier steps were applied here and erased since; this one had not seen that and
+            // survives alone.
             count.erased_through = tag.seq - 1;
             count.erased = step.total.wrapping_sub(step.delta);
         }
@@ -389,7 +475,11 @@ impl Register {
     }
 
     /// Removes the entries that match `should_remove`, for owners that have left.
-    pub(crate) fn drop_entries(&mut self, should_remove: impl Fn(&Tag) -> bool, context: &mut RegisterContext<'_>) {
+    pub(crate) fn drop_entries(
+        &mut self,
+        should_remove: impl Fn(&Tag) -> bool,
+        context: &mut RegisterContext<'_>,
+    ) {
         self.entries.retain(|entry| {
             let keep = !should_remove(&entry.tag);
             if !keep {
@@ -400,7 +490,8 @@ impl Register {
     }
 }
 
-/// The order of concurrent writes: by stamp, then by origin. Never by index, which differs between nodes.
+/// The order of concurrent writes: by stamp, then by origin. Never by index, which differs between
+/// nodes.
 pub(crate) fn write_order(tag: &Tag, authors: &Authors) -> (Hlc, Origin) {
     (tag.stamp, authors.name(tag.origin))
 }
@@ -415,7 +506,10 @@ mod tests {
 
     #[test]
     fn an_entry_is_the_size_of_its_tag_and_value() {
-        assert_eq!((size_of::<Tag>(), size_of::<Entry>(), size_of::<Register>()), (24, 40, 40));
+        assert_eq!(
+            (size_of::<Tag>(), size_of::<Entry>(), size_of::<Register>()),
+            (24, 40, 40)
+        );
         assert_eq!(size_of::<crate::store::members::Tags>(), 24);
     }
 }

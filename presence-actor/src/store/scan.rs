@@ -1,8 +1,9 @@
 //! Incremental scan of all entries, which tolerates changes between its steps.
 //!
-//! It visits keys, and the items of each key, in hash order ([`Rows::after`](crate::rows::Rows::after)) or list order.
-//! The cursor identifies the last item visited, so every item that exists throughout the scan is visited once,
-//! whatever else is added, removed or moved. Values are yielded one at a time, because each may fill a frame.
+//! It visits keys, and the items of each key, in hash order
+//! ([`Rows::after`](crate::rows::Rows::after)) or list order. The cursor identifies the last item
+//! visited, so every item that exists throughout the scan is visited once, whatever else is added,
+//! removed or moved. Values are yielded one at a time, because each may fill a frame.
 
 use std::ops::ControlFlow;
 
@@ -78,15 +79,24 @@ impl ScanCursor {
 }
 
 impl Keyspace {
-    /// Whether a scan that stops after this item has visited some but not all contributions to a counter.
+    /// Whether a scan that stops after this item has visited some but not all contributions to a
+    /// counter.
     pub(crate) fn splits_counter(&self, key: &[u8], item: ScanItem<'_>) -> bool {
         let (field, last) = match item {
             ScanItem::String(entry) => (None, dot(entry)),
             ScanItem::Field(field, entry) => (Some(&**field), dot(entry)),
             ScanItem::Expiry(_) | ScanItem::Member(..) | ScanItem::Element(..) => return false,
         };
-        let Some(register) = self.keys.get(key).and_then(|state| state.register(field)) else { return false };
-        let counts = || register.entries.iter().filter(|entry| entry.contribution().is_some()).map(dot);
+        let Some(register) = self.keys.get(key).and_then(|state| state.register(field)) else {
+            return false;
+        };
+        let counts = || {
+            register
+                .entries
+                .iter()
+                .filter(|entry| entry.contribution().is_some())
+                .map(dot)
+        };
         counts().any(|dot| dot <= last) && counts().any(|dot| dot > last)
     }
 
@@ -101,8 +111,12 @@ impl Keyspace {
             ScanCursor::After(key, position) => (Some(key), Some(position)),
             ScanCursor::End => return,
         };
-        let resumed =
-            resumed.and_then(|position| Some((self.keys.get_key_value(last_key.as_deref()?)?, Some(position))));
+        let resumed = resumed.and_then(|position| {
+            Some((
+                self.keys.get_key_value(last_key.as_deref()?)?,
+                Some(position),
+            ))
+        });
         let keys = self.keys.after(last_key).map(|key| (key, None));
         for ((key, state), after) in resumed.into_iter().chain(keys) {
             for item in state.items_after(after) {
@@ -117,11 +131,22 @@ impl Keyspace {
 
 impl KeyState {
     /// The items after one; all when none is given.
-    fn items_after(&self, after: Option<ScanPosition>) -> impl Iterator<Item = ScanItem<'_>> + use<'_> {
+    fn items_after(
+        &self,
+        after: Option<ScanPosition>,
+    ) -> impl Iterator<Item = ScanItem<'_>> + use<'_> {
         let string = matches!(after, None | Some(ScanPosition::String(_))).then_some(self.string());
-        let expiry = matches!(after, None | Some(ScanPosition::String(_))) && !self.expiry().is_empty();
-        let set = self.set().filter(|_| !matches!(after, Some(ScanPosition::Element(_) | ScanPosition::Field(..))));
-        let list = self.list().filter(|_| !matches!(after, Some(ScanPosition::Field(..))));
+        let expiry =
+            matches!(after, None | Some(ScanPosition::String(_))) && !self.expiry().is_empty();
+        let set = self.set().filter(|_| {
+            !matches!(
+                after,
+                Some(ScanPosition::Element(_) | ScanPosition::Field(..))
+            )
+        });
+        let list = self
+            .list()
+            .filter(|_| !matches!(after, Some(ScanPosition::Field(..))));
         let (entry, member, element, field) = match after {
             Some(ScanPosition::String(dot)) => (Some(dot), None, None, None),
             Some(ScanPosition::Member(member)) => (None, Some(member), None, None),
@@ -129,17 +154,29 @@ impl KeyState {
             Some(ScanPosition::Field(field, dot)) => (Some(dot), None, None, Some(field)),
             Some(ScanPosition::Expiry) | None => (None, None, None, None),
         };
-        let values = string.into_iter().flat_map(move |register| entries_after(register, entry)).map(ScanItem::String);
+        let values = string
+            .into_iter()
+            .flat_map(move |register| entries_after(register, entry))
+            .map(ScanItem::String);
         let expiry = expiry.then_some(ScanItem::Expiry(self.expiry()));
-        let members = set.into_iter().flat_map(move |set| set.entries.after(member.clone()));
+        let members = set
+            .into_iter()
+            .flat_map(move |set| set.entries.after(member.clone()));
         let elements = list.into_iter().flat_map(move |list| list.after(element));
         let hash = self.hash();
-        let resumed = hash.and_then(|hash| hash.registers.get_key_value(field.as_deref()?)).map(|field| (field, entry));
-        let fields =
-            hash.into_iter().flat_map(move |hash| hash.registers.after(field.clone())).map(|field| (field, None));
-        let fields = resumed.into_iter().chain(fields).flat_map(|((field, register), after)| {
-            entries_after(register, after).map(move |entry| ScanItem::Field(field, entry))
-        });
+        let resumed = hash
+            .and_then(|hash| hash.registers.get_key_value(field.as_deref()?))
+            .map(|field| (field, entry));
+        let fields = hash
+            .into_iter()
+            .flat_map(move |hash| hash.registers.after(field.clone()))
+            .map(|field| (field, None));
+        let fields = resumed
+            .into_iter()
+            .chain(fields)
+            .flat_map(|((field, register), after)| {
+                entries_after(register, after).map(move |entry| ScanItem::Field(field, entry))
+            });
         values
             .chain(expiry)
             .chain(members.map(|(member, tags)| ScanItem::Member(member, tags)))
@@ -148,10 +185,14 @@ impl KeyState {
     }
 }
 
-/// The entries of a register after one, by origin and number: an entry that stays keeps its position or moves towards
-/// the end.
+/// The entries of a register after one, by origin and number: an entry that stays keeps its
+/// position or moves towards the end.
 fn entries_after(register: &Register, after: Option<Dot>) -> impl Iterator<Item = &Entry> {
-    let mut entries: SmallVec<[&Entry; 1]> = register.entries.iter().filter(|entry| after < Some(dot(entry))).collect();
+    let mut entries: SmallVec<[&Entry; 1]> = register
+        .entries
+        .iter()
+        .filter(|entry| after < Some(dot(entry)))
+        .collect();
     entries.sort_unstable_by_key(|entry| dot(entry));
     entries.into_iter()
 }

@@ -1,7 +1,9 @@
-//! Cached summaries of slots with many entries, so that only the first read after a change scans them.
+//! Cached summaries of slots with many entries, so that only the first read after a change scans
+//! them.
 //!
-//! A counter has an entry for each session that incremented it, possibly thousands. The summary is stored next to the
-//! entries, and any change to them invalidates it ([`InlineVec`](crate::inline_vec::InlineVec)).
+//! A counter has an entry for each session that incremented it, possibly thousands. The summary is
+//! stored next to the entries, and any change to them invalidates it
+//! ([`InlineVec`](crate::inline_vec::InlineVec)).
 
 use std::cell::OnceCell;
 
@@ -10,18 +12,19 @@ use parking_lot::Mutex;
 use super::register::{ValueExpiry, VisibleValue};
 use crate::dot::OriginIx;
 
-/// Slots with at most this many entries have no summary, because a scan is as cheap. In tests two entries are enough,
-/// so that all simulations exercise it.
+/// Slots with at most this many entries have no summary, because a scan is as cheap. In tests two
+/// entries are enough, so that all simulations exercise it.
 pub(super) const MAX_UNCACHED_ENTRIES: usize = if cfg!(test) { 1 } else { 64 };
 
-/// Read results cached since the entries last changed. Has its own lock, because readers hold the state lock in shared
-/// mode.
+/// Read results cached since the entries last changed. Has its own lock, because readers hold the
+/// state lock in shared mode.
 #[derive(Debug, Default)]
 pub(crate) struct Summary(Mutex<Option<Box<CachedReads>>>);
 
 #[derive(Debug, Default)]
 struct CachedReads {
-    /// The number that readers see, and [`Authors::visibility_version`](super::authors::Authors::visibility_version) at that time.
+    /// The number that readers see, and
+    /// [`Authors::visibility_version`](super::authors::Authors::visibility_version) at that time.
     number: Option<(i64, u32)>,
     expiry: OnceCell<Option<(OriginIx, ValueExpiry)>>,
 }
@@ -52,6 +55,11 @@ impl Summary {
         &self,
         compute: impl FnOnce() -> Option<(OriginIx, ValueExpiry)>,
     ) -> Option<(OriginIx, ValueExpiry)> {
-        *self.0.lock().get_or_insert_default().expiry.get_or_init(compute)
+        *self
+            .0
+            .lock()
+            .get_or_insert_default()
+            .expiry
+            .get_or_init(compute)
     }
 }

@@ -1,13 +1,15 @@
 //! Watch registry and change detection.
 //!
-//! A change is the difference, slot by slot, between what readers see before and after an operation. This one rule
-//! covers hidden entries, expired keys, merged snapshots and plain writes, and never reports anything invisible. Code
-//! that is about to change a watched key first *touches* it, which records the affected slots (`before_image.rs`) for
-//! comparison afterwards. Watched keys are not copied, so watching a million keys costs nothing until they change, and
-//! a change costs only what it touches. Without watchers the overhead is a single check.
+//! A change is the difference, slot by slot, between what readers see before and after an
+//! operation. This one rule covers hidden entries, expired keys, merged snapshots and plain writes,
+//! and never reports anything invisible. Code that is about to change a watched key first *touches*
+//! it, which records the affected slots (`before_image.rs`) for comparison afterwards. Watched keys
+//! are not copied, so watching a million keys costs nothing until they change, and a change costs
+//! only what it touches. Without watchers the overhead is a single check.
 //!
-//! Invariant: between two inputs, every touched key has been reported. Watchers then agree with readers, except that a
-//! key's expiry may not have been reported yet. Keys whose expiry has been reported are in `expired`.
+//! Invariant: between two inputs, every touched key has been reported. Watchers then agree with
+//! readers, except that a key's expiry may not have been reported yet. Keys whose expiry has been
+//! reported are in `expired`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -104,7 +106,11 @@ impl Watches {
         self.count == 0
     }
 
-    pub(crate) fn add(&mut self, selector: &Selector, mailbox: Arc<Mailbox<WatchEvent>>) -> WatchId {
+    pub(crate) fn add(
+        &mut self,
+        selector: &Selector,
+        mailbox: Arc<Mailbox<WatchEvent>>,
+    ) -> WatchId {
         self.last_id += 1;
         self.count += 1;
         let id = WatchId(self.last_id);
@@ -116,7 +122,8 @@ impl Watches {
         if map.get(name).is_none() && matches!(selector, Selector::Prefix(_)) {
             *self.lengths.entry(name.len()).or_default() += 1;
         }
-        map.get_or_insert_with(name, Vec::new).push(Watcher { id, mailbox });
+        map.get_or_insert_with(name, Vec::new)
+            .push(Watcher { id, mailbox });
         id
     }
 
@@ -126,13 +133,17 @@ impl Watches {
             Selector::Prefix(_) => &mut self.prefixes,
         };
         let name = selector.bytes();
-        let Some(watchers) = map.get_mut(name) else { return };
+        let Some(watchers) = map.get_mut(name) else {
+            return;
+        };
         let before = watchers.len();
         watchers.retain(|watcher| watcher.id != id);
         self.count -= before - watchers.len();
         if watchers.is_empty() {
             map.remove(name);
-            if let (Selector::Prefix(_), Some(count)) = (selector, self.lengths.get_mut(&name.len())) {
+            if let (Selector::Prefix(_), Some(count)) =
+                (selector, self.lengths.get_mut(&name.len()))
+            {
                 *count -= 1;
                 self.lengths.retain(|_, count| *count > 0);
             }
@@ -144,8 +155,15 @@ impl Watches {
 
     /// Ends all watches. Queued events are still delivered.
     pub(crate) fn close(&mut self) {
-        self.keys.values().chain(self.prefixes.values()).flatten().for_each(|watcher| watcher.mailbox.close());
-        *self = Self { last_id: self.last_id, ..Self::new(self.seed) };
+        self.keys
+            .values()
+            .chain(self.prefixes.values())
+            .flatten()
+            .for_each(|watcher| watcher.mailbox.close());
+        *self = Self {
+            last_id: self.last_id,
+            ..Self::new(self.seed)
+        };
     }
 
     /// The watchers of a key.
@@ -181,26 +199,43 @@ impl Watches {
     /// So many entries of a key change that its watchers get a gap instead.
     pub(crate) fn skip(&mut self, key: &[u8], items: usize) {
         if self.covers(key) {
-            self.touched.insert(key.into(), BeforeImage::skipping(items));
+            self.touched
+                .insert(key.into(), BeforeImage::skipping(items));
         }
     }
 
     /// Hands a gap to the watchers of a key. Returns how many changes they miss.
     pub(crate) fn deliver_gap(&self, key: &[u8], items: usize) -> usize {
-        self.watchers(key).map(|watcher| watcher.mailbox.skip(items)).sum()
+        self.watchers(key)
+            .map(|watcher| watcher.mailbox.skip(items))
+            .sum()
     }
 
     /// Hands changes of a key to its watchers. Returns how many older ones were dropped for them.
     pub(crate) fn deliver(&self, key: &[u8], changes: &[Change]) -> usize {
         let push = |watcher: &Watcher| {
-            changes.iter().map(|change| watcher.mailbox.push(WatchEvent::Change((*change).clone()))).sum::<usize>()
+            changes
+                .iter()
+                .map(|change| watcher.mailbox.push(WatchEvent::Change((*change).clone())))
+                .sum::<usize>()
         };
         self.watchers(key).map(push).sum()
     }
 
-    fn before_image(&mut self, key: &[u8], state: Option<&KeyState>, authors: &Authors) -> &mut BeforeImage {
+    fn before_image(
+        &mut self,
+        key: &[u8],
+        state: Option<&KeyState>,
+        authors: &Authors,
+    ) -> &mut BeforeImage {
         let hidden = self.expired.contains(key);
-        let new = || if hidden { BeforeImage::hidden() } else { BeforeImage::new(state, authors) };
+        let new = || {
+            if hidden {
+                BeforeImage::hidden()
+            } else {
+                BeforeImage::new(state, authors)
+            }
+        };
         self.touched.entry(key.into()).or_insert_with(new)
     }
 
@@ -222,7 +257,12 @@ impl Watches {
     }
 
     /// Any slot of a key may be about to change.
-    pub(crate) fn touch_all(&mut self, keys: &SegmentedMap<KeyState>, key: &[u8], authors: &Authors) {
+    pub(crate) fn touch_all(
+        &mut self,
+        keys: &SegmentedMap<KeyState>,
+        key: &[u8],
+        authors: &Authors,
+    ) {
         if !self.covers(key) {
             return;
         }
@@ -231,7 +271,8 @@ impl Watches {
         if items > Knob::WatchedEntries.cap(MAX_WATCHED_ENTRIES) && !self.expired.contains(key) {
             self.skip(key, items);
         } else {
-            self.before_image(key, state, authors).record_all(state, authors);
+            self.before_image(key, state, authors)
+                .record_all(state, authors);
         }
     }
 
@@ -247,14 +288,23 @@ impl Watches {
         }
         match slot {
             OwnedSlot::String => self.touch(keys, key, Some(WatchedSlot::String), authors),
-            OwnedSlot::Member(member) => self.touch(keys, key, Some(WatchedSlot::Member(member.clone())), authors),
-            OwnedSlot::Field(field) => self.touch(keys, key, Some(WatchedSlot::Field(field.clone())), authors),
-            OwnedSlot::Element(name) => self.touch(keys, key, Some(WatchedSlot::Element(**name)), authors),
+            OwnedSlot::Member(member) => self.touch(
+                keys,
+                key,
+                Some(WatchedSlot::Member(member.clone())),
+                authors,
+            ),
+            OwnedSlot::Field(field) => {
+                self.touch(keys, key, Some(WatchedSlot::Field(field.clone())), authors)
+            }
+            OwnedSlot::Element(name) => {
+                self.touch(keys, key, Some(WatchedSlot::Element(**name)), authors)
+            }
         }
     }
 
-    /// Records what an operation is about to change. `first` identifies the first element that it pushes. The end of a
-    /// session touches the locations of its entries individually instead.
+    /// Records what an operation is about to change. `first` identifies the first element that it
+    /// pushes. The end of a session touches the locations of its entries individually instead.
     pub(crate) fn touch_action(
         &mut self,
         keys: &SegmentedMap<KeyState>,
@@ -264,21 +314,42 @@ impl Watches {
     ) {
         let mut touch = |key: &[u8], slot| self.touch(keys, key, Some(slot), authors);
         match action {
-            Action::Set { key, .. } | Action::Del { key, .. } => self.touch_all(keys, key.0, authors),
+            Action::Set { key, .. } | Action::Del { key, .. } => {
+                self.touch_all(keys, key.0, authors)
+            }
             Action::Sadd { key, members, .. } | Action::Srem { key, members, .. } => {
-                members.0.iter().for_each(|member| touch(key.0, WatchedSlot::Member(member.0.into())));
+                members
+                    .0
+                    .iter()
+                    .for_each(|member| touch(key.0, WatchedSlot::Member(member.0.into())));
             }
             Action::Hset { key, pairs, .. } => {
-                pairs.0.chunks_exact(2).for_each(|pair| touch(key.0, WatchedSlot::Field(pair[0].0.into())));
+                pairs
+                    .0
+                    .chunks_exact(2)
+                    .for_each(|pair| touch(key.0, WatchedSlot::Field(pair[0].0.into())));
             }
             Action::Hdel { key, fields, .. } => {
-                fields.0.iter().for_each(|field| touch(key.0, WatchedSlot::Field(field.0.into())));
+                fields
+                    .0
+                    .iter()
+                    .for_each(|field| touch(key.0, WatchedSlot::Field(field.0.into())));
             }
             Action::Incr { key, field, .. } => {
-                touch(key.0, field.map_or(WatchedSlot::String, |field| WatchedSlot::Field(field.0.into())));
+                touch(
+                    key.0,
+                    field.map_or(WatchedSlot::String, |field| {
+                        WatchedSlot::Field(field.0.into())
+                    }),
+                );
             }
             Action::Expire { key, .. } => self.touch(keys, key.0, None, authors),
-            Action::Push { key, position, values, .. } => {
+            Action::Push {
+                key,
+                position,
+                values,
+                ..
+            } => {
                 let first = first(*position);
                 for index in 0..values.0.len() as u32 {
                     touch(key.0, WatchedSlot::Element(ElementKey { index, ..first }));

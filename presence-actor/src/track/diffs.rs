@@ -17,8 +17,9 @@ use crate::watch::Watch;
 
 /// The sessions that join and leave a topic: a stream of [`Diff`]s, which ends with the node.
 ///
-/// The first diff is available immediately and lists all present sessions as joins; it may be empty. Each later diff
-/// has the changes since the previous one. A slow reader gets fewer, larger diffs and never a gap.
+/// The first diff is available immediately and lists all present sessions as joins; it may be
+/// empty. Each later diff has the changes since the previous one. A slow reader gets fewer, larger
+/// diffs and never a gap.
 pub struct PresenceDiffs {
     hash_key: Bytes,
     watch: Watch,
@@ -29,10 +30,17 @@ pub struct PresenceDiffs {
 
 impl PresenceDiffs {
     pub(crate) fn new(hash_key: Bytes, watch: Watch, shared: Weak<Shared>) -> Self {
-        Self { hash_key, watch, shared, roster: Roster::default(), started: false }
+        Self {
+            hash_key,
+            watch,
+            shared,
+            roster: Roster::default(),
+            started: false,
+        }
     }
 
-    /// Receives the next diff, or `None` once the node has stopped. Cancel safe: dropping the future loses no diff.
+    /// Receives the next diff, or `None` once the node has stopped. Cancel safe: dropping the
+    /// future loses no diff.
     pub async fn recv(&mut self) -> Option<Diff> {
         self.next().await
     }
@@ -49,11 +57,20 @@ impl PresenceDiffs {
                 Poll::Pending => break false,
             }
         };
-        (if gap { Changed::All } else { Changed::Fields(fields) }, ended)
+        (
+            if gap {
+                Changed::All
+            } else {
+                Changed::Fields(fields)
+            },
+            ended,
+        )
     }
 
     fn next_diff(&mut self, changed: Changed) -> Diff {
-        let Some(shared) = self.shared.upgrade() else { return Diff::default() };
+        let Some(shared) = self.shared.upgrade() else {
+            return Diff::default();
+        };
         shared.read(|state, now| self.roster.diff(state, &self.hash_key, changed, now))
     }
 }
@@ -68,12 +85,18 @@ impl Stream for PresenceDiffs {
         if !started || !diff.is_empty() {
             return Poll::Ready(Some(diff));
         }
-        if ended { Poll::Ready(None) } else { Poll::Pending }
+        if ended {
+            Poll::Ready(None)
+        } else {
+            Poll::Pending
+        }
     }
 }
 
 impl fmt::Debug for PresenceDiffs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PresenceDiffs").field("row_key", &self.hash_key).finish_non_exhaustive()
+        f.debug_struct("PresenceDiffs")
+            .field("row_key", &self.hash_key)
+            .finish_non_exhaustive()
     }
 }

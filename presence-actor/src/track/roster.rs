@@ -1,7 +1,8 @@
 //! The state of a topic as last reported to a diff stream.
 //!
-//! A roster has no queue: a diff always compares the current state with the last reported one. Sessions are counted by
-//! key, so the cost of a diff depends on the number of changes, not on the number of sessions.
+//! A roster has no queue: a diff always compares the current state with the last reported one.
+//! Sessions are counted by key, so the cost of a diff depends on the number of changes, not on the
+//! number of sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,15 +32,31 @@ pub(crate) struct Roster {
 
 impl Roster {
     /// Computes the changes since the last diff. Empty once the node has stopped.
-    pub(crate) fn diff(&mut self, state: &State, hash_key: &[u8], changed: Changed, now: WallMs) -> Diff {
+    pub(crate) fn diff(
+        &mut self,
+        state: &State,
+        hash_key: &[u8],
+        changed: Changed,
+        now: WallMs,
+    ) -> Diff {
         let mut diff = Diff::default();
         let (fields, mut current) = match changed {
             Changed::All => {
-                let Ok(current) = state.presences(hash_key, now) else { return diff };
-                (self.reported.keys().chain(current.keys()).cloned().collect(), current)
+                let Ok(current) = state.presences(hash_key, now) else {
+                    return diff;
+                };
+                (
+                    self.reported
+                        .keys()
+                        .chain(current.keys())
+                        .cloned()
+                        .collect(),
+                    current,
+                )
             }
             Changed::Fields(fields) => {
-                let session = |field: &Bytes| Some((field.clone(), state.presence_at(hash_key, field, now)?));
+                let session =
+                    |field: &Bytes| Some((field.clone(), state.presence_at(hash_key, field, now)?));
                 let current = fields.iter().filter_map(session).collect();
                 (fields, current)
             }
@@ -63,8 +80,8 @@ impl Roster {
         diff
     }
 
-    /// Counts the sessions that a diff adds and removes, and notes in it which keys got their first and which lost
-    /// their last.
+    /// Counts the sessions that a diff adds and removes, and notes in it which keys got their first
+    /// and which lost their last.
     fn update_counts(&mut self, diff: &mut Diff) {
         let changed = |part: &Presences, key: &Bytes| part.get(key).map_or(0, Vec::len);
         let keys: BTreeSet<&Bytes> = diff.joins.keys().chain(diff.leaves.keys()).collect();

@@ -10,9 +10,10 @@ use crate::error::Result;
 use crate::handle::ClusterPresence;
 use crate::presences::PresenceRef;
 
-/// A guard that keeps a session present until the guard is dropped or its node stops. Like a clone of its handle, it
-/// keeps the handle's [`session`](crate::Presence::session) open.
-#[must_use = "the session leaves when this guard is dropped: keep it with `let _seat = ..`, as `let _ = ..` drops it at once"]
+/// A guard that keeps a session present until the guard is dropped or its node stops. Like a clone
+/// of its handle, it keeps the handle's [`session`](crate::Presence::session) open.
+#[must_use = "the session leaves when this guard is dropped: keep it with `let _seat = ..`, as \
+              `let _ = ..` drops it at once"]
 pub struct Tracked {
     presence: ClusterPresence,
     hash_key: Bytes,
@@ -21,12 +22,24 @@ pub struct Tracked {
 }
 
 impl Tracked {
-    pub(super) async fn start(presence: ClusterPresence, hash_key: Bytes, key: &[u8], meta: &[u8]) -> Result<Self> {
-        let written = presence
-            .begin_write(|replica, owner, now| replica.track(ephemeral_owner(owner), &hash_key, key, meta, now))?;
+    pub(super) async fn start(
+        presence: ClusterPresence,
+        hash_key: Bytes,
+        key: &[u8],
+        meta: &[u8],
+    ) -> Result<Self> {
+        let written = presence.begin_write(|replica, owner, now| {
+            replica.track(ephemeral_owner(owner), &hash_key, key, meta, now)
+        })?;
         let (reference, field) = written.value.clone();
-        // From here on the guard removes the entry, also when the confirmation fails or the caller drops this future.
-        let tracked = Self { presence: presence.clone(), hash_key, field, reference };
+        // From here on the guard removes the entry, also when the confirmation fails or the caller
+        // drops this future.
+        let tracked = Self {
+            presence: presence.clone(),
+            hash_key,
+            field,
+            reference,
+        };
         presence.confirm(Ok(written)).await?;
         Ok(tracked)
     }
@@ -36,15 +49,22 @@ impl Tracked {
         self.reference
     }
 
-    /// Replaces the session's metadata. Watchers of the topic get one diff with the old metadata in `leaves` and the
-    /// new in `joins`. Dropping the future after its first poll does not undo the update.
+    /// Replaces the session's metadata. Watchers of the topic get one diff with the old metadata in
+    /// `leaves` and the new in `joins`. Dropping the future after its first poll does not undo the
+    /// update.
     ///
     /// # Errors
-    /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed), and with an
-    /// acknowledging handle [`Error::NotConfirmed`](crate::Error::NotConfirmed), which keeps the new meta.
+    /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed), and
+    /// with an acknowledging handle [`Error::NotConfirmed`](crate::Error::NotConfirmed), which
+    /// keeps the new meta.
     pub async fn update(&self, meta: impl Arg) -> Result<()> {
         let written = self.presence.begin_write(|replica, owner, now| {
-            replica.hset(ephemeral_owner(owner), &self.hash_key, &[&self.field, &meta.arg_bytes()], now)
+            replica.hset(
+                ephemeral_owner(owner),
+                &self.hash_key,
+                &[&self.field, &meta.arg_bytes()],
+                now,
+            )
         });
         self.presence.confirm(written).await.map(drop)
     }
@@ -52,18 +72,27 @@ impl Tracked {
 
 /// The owner of a tracked entry. It is never shared, because presence must not outlive its node.
 fn ephemeral_owner(handle: Owner) -> Owner {
-    if handle.is_shared() { Owner::NODE } else { handle }
+    if handle.is_shared() {
+        Owner::NODE
+    } else {
+        handle
+    }
 }
 
 impl Drop for Tracked {
     fn drop(&mut self) {
-        // This fails only after the node has left, and its peers then drop its ephemeral entries anyway.
-        let _ = self.presence.write(|state, _, now| state.replica.hdel(&self.hash_key, &[&self.field], now));
+        // This fails only after the node has left, and its peers then drop its ephemeral entries
+        // anyway.
+        let _ = self
+            .presence
+            .write(|state, _, now| state.replica.hdel(&self.hash_key, &[&self.field], now));
     }
 }
 
 impl fmt::Debug for Tracked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Tracked").field("reference", &self.reference).finish_non_exhaustive()
+        f.debug_struct("Tracked")
+            .field("reference", &self.reference)
+            .finish_non_exhaustive()
     }
 }

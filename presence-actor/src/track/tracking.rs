@@ -1,5 +1,5 @@
-//! The presence tracking API. It is separate from [`Presence`](crate::Presence) for the same reason as
-//! [`Watching`](crate::Watching).
+//! The presence tracking API. It is separate from [`Presence`](crate::Presence) for the same reason
+//! as [`Watching`](crate::Watching).
 
 use std::future::Future;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use crate::presences::Presences;
 use crate::presences::keys::topic_key;
 use crate::watch::Watching as _;
 
-/// Tracking which sessions are present, for handles of a node and of [`LocalPresence`](crate::LocalPresence).
+/// Tracking which sessions are present, for handles of a node and of
+/// [`LocalPresence`](crate::LocalPresence).
 ///
 /// ```
 /// use headcount_presence::{LocalPresence, Tracking};
@@ -37,16 +38,26 @@ use crate::watch::Watching as _;
 /// # }).unwrap();
 /// ```
 pub trait Tracking: HasHandle {
-    /// Marks `key` as present in `topic` until the returned guard is dropped, or this handle's session or this node
-    /// ends. Watchers of the topic receive `meta` with it. Each call adds a separate presence, so one key can have
-    /// several. If the future is dropped, nothing remains tracked.
+    /// Marks `key` as present in `topic` until the returned guard is dropped, or this handle's
+    /// session or this node ends. Watchers of the topic receive `meta` with it. Each call adds a
+    /// separate presence, so one key can have several. If the future is dropped, nothing remains
+    /// tracked.
     ///
     /// # Errors
-    /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed), and with an
-    /// acknowledging handle [`Error::NotConfirmed`](crate::Error::NotConfirmed); nothing is tracked then.
-    fn track(&self, topic: impl Arg, key: impl Arg, meta: impl Arg) -> impl Future<Output = Result<Tracked>> + Send {
+    /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed), and
+    /// with an acknowledging handle [`Error::NotConfirmed`](crate::Error::NotConfirmed); nothing is
+    /// tracked then.
+    fn track(
+        &self,
+        topic: impl Arg,
+        key: impl Arg,
+        meta: impl Arg,
+    ) -> impl Future<Output = Result<Tracked>> + Send {
         let hash_key = topic_key(&topic.arg_bytes());
-        let (key, meta) = (Bytes::copy_from_slice(&key.arg_bytes()), Bytes::copy_from_slice(&meta.arg_bytes()));
+        let (key, meta) = (
+            Bytes::copy_from_slice(&key.arg_bytes()),
+            Bytes::copy_from_slice(&meta.arg_bytes()),
+        );
         async move { Tracked::start(self.handle().clone(), hash_key, &key, &meta).await }
     }
 
@@ -57,14 +68,16 @@ pub trait Tracking: HasHandle {
     fn presences(&self, topic: impl Arg) -> impl Future<Output = Result<Presences>> + Send {
         let hash_key = topic_key(&topic.arg_bytes());
         async move {
-            let copy = self.handle().read(|state, now| state.copy_presences(&hash_key, now))?;
+            let copy = self
+                .handle()
+                .read(|state, now| state.copy_presences(&hash_key, now))?;
             Ok(copy.presences())
         }
     }
 
-    /// Like [`presences`](Self::presences), but the node caches the list until it changes, and all callers share it.
-    /// The cache does not count towards `max_memory_bytes`, and the next change to the topic pays the cost of freeing
-    /// it.
+    /// Like [`presences`](Self::presences), but the node caches the list until it changes, and all
+    /// callers share it. The cache does not count towards `max_memory_bytes`, and the next change
+    /// to the topic pays the cost of freeing it.
     ///
     /// ```
     /// # use headcount_presence::{LocalPresence, Tracking};
@@ -83,27 +96,42 @@ pub trait Tracking: HasHandle {
     ///
     /// # Errors
     /// [`Error::Closed`](crate::Error::Closed).
-    fn shared_presences(&self, topic: impl Arg) -> impl Future<Output = Result<Arc<Presences>>> + Send {
+    fn shared_presences(
+        &self,
+        topic: impl Arg,
+    ) -> impl Future<Output = Result<Arc<Presences>>> + Send {
         let hash_key = topic_key(&topic.arg_bytes());
         async move {
             let (cache, copy) = self.handle().read(|state, now| {
                 let cache = state.presence_cache(&hash_key, now)?;
-                let copy = cache.get().is_none().then(|| state.copy_presences(&hash_key, now)).transpose();
+                let copy = cache
+                    .get()
+                    .is_none()
+                    .then(|| state.copy_presences(&hash_key, now))
+                    .transpose();
                 copy.map(|copy| (cache, copy.unwrap_or_default()))
             })?;
             Ok(Arc::clone(cache.get_or_init(|| Arc::new(copy.presences()))))
         }
     }
 
-    /// Streams the joins and leaves of a topic, starting with all sessions that are already present.
+    /// Streams the joins and leaves of a topic, starting with all sessions that are already
+    /// present.
     ///
     /// # Errors
     /// As [`watch`](crate::Watching::watch).
-    fn watch_presences(&self, topic: impl Arg) -> impl Future<Output = Result<PresenceDiffs>> + Send {
+    fn watch_presences(
+        &self,
+        topic: impl Arg,
+    ) -> impl Future<Output = Result<PresenceDiffs>> + Send {
         let hash_key = topic_key(&topic.arg_bytes());
         async move {
             let watch = self.handle().watch(hash_key.clone()).await?;
-            Ok(PresenceDiffs::new(hash_key, watch, Arc::downgrade(self.handle().shared())))
+            Ok(PresenceDiffs::new(
+                hash_key,
+                watch,
+                Arc::downgrade(self.handle().shared()),
+            ))
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Watches: streams of key changes.
 //!
-//! `store/watches.rs` defines changes and detects them. An expired key is hidden from readers by the clock, without an
-//! operation. Watchers are notified when the core is next given the time: by the actor's tick, by the next write or, if
-//! there is no actor, by the [`Watch`] itself.
+//! `store/watches.rs` defines changes and detects them. An expired key is hidden from readers by
+//! the clock, without an operation. Watchers are notified when the core is next given the time: by
+//! the actor's tick, by the next write or, if there is no actor, by the [`Watch`] itself.
 
 mod stream;
 mod watching;

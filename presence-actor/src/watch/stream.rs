@@ -18,16 +18,17 @@ use crate::pubsub::Mailbox;
 use crate::store::change::{Change, WatchEvent};
 use crate::store::watches::{Selector, WatchId};
 
-/// The changes of a key, or of all keys with a prefix: a stream of [`WatchEvent`]s, in the order in which readers on
-/// this node see the changes. The stream ends with the node.
+/// The changes of a key, or of all keys with a prefix: a stream of [`WatchEvent`]s, in the order in
+/// which readers on this node see the changes. The stream ends with the node.
 ///
-/// At most [`watcher_queue`](crate::Limits::watcher_queue) changes are queued for a watcher. Beyond that the oldest are
-/// dropped, and [`WatchEvent::Gap`] reports their number. A program that maintains a copy should then resynchronize
-/// with [`current`](Self::current). A command that changes more than 100,000 entries of a key at once, and the expiry
-/// of such a key, are also reported as a gap.
+/// At most [`watcher_queue`](crate::Limits::watcher_queue) changes are queued for a watcher. Beyond
+/// that the oldest are dropped, and [`WatchEvent::Gap`] reports their number. A program that
+/// maintains a copy should then resynchronize with [`current`](Self::current). A command that
+/// changes more than 100,000 entries of a key at once, and the expiry of such a key, are also
+/// reported as a gap.
 ///
-/// With a [`LocalPresence`](crate::LocalPresence) there is no node to process expiry, so the watch does it. Awaiting
-/// the watch then requires tokio's timer as soon as any key has an expiry.
+/// With a [`LocalPresence`](crate::LocalPresence) there is no node to process expiry, so the watch
+/// does it. Awaiting the watch then requires tokio's timer as soon as any key has an expiry.
 pub struct Watch {
     selector: Selector,
     id: WatchId,
@@ -44,16 +45,24 @@ impl Watch {
         mailbox: Arc<Mailbox<WatchEvent>>,
         shared: Weak<Shared>,
     ) -> Self {
-        Self { selector, id, mailbox, shared, timer: None }
+        Self {
+            selector,
+            id,
+            mailbox,
+            shared,
+            timer: None,
+        }
     }
 
-    /// Receives the next event, or `None` once the node has stopped. Cancel safe: dropping the future loses no event.
+    /// Receives the next event, or `None` once the node has stopped. Cancel safe: dropping the
+    /// future loses no event.
     pub async fn recv(&mut self) -> Option<WatchEvent> {
         self.next().await
     }
 
-    /// Returns the current contents of the watched keys, as changes from an empty state. Also clears the queue, so that
-    /// subsequent events follow without a gap. List elements are returned in order.
+    /// Returns the current contents of the watched keys, as changes from an empty state. Also
+    /// clears the queue, so that subsequent events follow without a gap. List elements are returned
+    /// in order.
     ///
     /// For a prefix this reads every key of the node.
     ///
@@ -61,14 +70,23 @@ impl Watch {
     /// [`Error::Closed`].
     pub fn current(&mut self) -> Result<Vec<Change>> {
         let shared = self.shared.upgrade().ok_or(Error::Closed)?;
-        shared.write(|state, now| state.replica.reset_watch(&self.selector, &self.mailbox, now))
+        shared.write(|state, now| {
+            state
+                .replica
+                .reset_watch(&self.selector, &self.mailbox, now)
+        })
     }
 
     /// Like [`current`](Self::current), but `read` copies what it needs directly from the state.
     #[doc(hidden)]
     pub fn current_with<T>(&mut self, read: impl FnOnce(&State, WallMs) -> T) -> Result<T> {
         let shared = self.shared.upgrade().ok_or(Error::Closed)?;
-        shared.write(|state, now| state.replica.restart_watch(&self.mailbox, now).map(|()| read(state, now)))
+        shared.write(|state, now| {
+            state
+                .replica
+                .restart_watch(&self.mailbox, now)
+                .map(|()| read(state, now))
+        })
     }
 
     /// Frees the queue capacity that a burst of changes has left behind.
@@ -77,15 +95,19 @@ impl Watch {
         self.mailbox.shrink();
     }
 
-    /// Waits for the next expiry that this watch must process itself. Ready once its deadline has passed.
+    /// Waits for the next expiry that this watch must process itself. Ready once its deadline has
+    /// passed.
     fn poll_deadlines(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let Some(shared) = self.shared.upgrade().filter(|shared| !shared.has_actor()) else { return Poll::Pending };
+        let Some(shared) = self.shared.upgrade().filter(|shared| !shared.has_actor()) else {
+            return Poll::Pending;
+        };
         let timer = if let Some(timer) = &mut self.timer {
             timer
         } else {
             let next = shared.read(|state, now| state.next_deadline().map(|at| at.since_ms(now)));
             let Some(ms) = next else { return Poll::Pending };
-            self.timer.insert(Box::pin(tokio::time::sleep(Duration::from_millis(ms))))
+            self.timer
+                .insert(Box::pin(tokio::time::sleep(Duration::from_millis(ms))))
         };
         ready!(timer.as_mut().poll(context));
         self.timer = None;
@@ -119,6 +141,8 @@ impl Drop for Watch {
 
 impl fmt::Debug for Watch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Watch").field("selector", &self.selector).finish_non_exhaustive()
+        f.debug_struct("Watch")
+            .field("selector", &self.selector)
+            .finish_non_exhaustive()
     }
 }

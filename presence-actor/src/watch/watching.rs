@@ -1,8 +1,8 @@
 //! The key watching API.
 //!
-//! It is separate from [`Presence`](crate::Presence) because the Redis backend cannot implement it: a Redis server
-//! reports neither the old value nor the author of a change, nor the removal of a failed node's entries. A `Watching`
-//! bound therefore states that the code needs a node.
+//! It is separate from [`Presence`](crate::Presence) because the Redis backend cannot implement it:
+//! a Redis server reports neither the old value nor the author of a change, nor the removal of a
+//! failed node's entries. A `Watching` bound therefore states that the code needs a node.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -28,16 +28,18 @@ use crate::store::watches::Selector;
 /// # }).unwrap();
 /// ```
 pub trait Watching: HasHandle {
-    /// Watches a key, which need not exist. The stream yields all subsequent changes, made on any node.
+    /// Watches a key, which need not exist. The stream yields all subsequent changes, made on any
+    /// node.
     ///
     /// # Errors
-    /// [`Error::TooLarge`](crate::Error::TooLarge) for the key, [`Error::TooMany`](crate::Error::TooMany) watches,
-    /// [`Error::Closed`](crate::Error::Closed).
+    /// [`Error::TooLarge`](crate::Error::TooLarge) for the key,
+    /// [`Error::TooMany`](crate::Error::TooMany) watches, [`Error::Closed`](crate::Error::Closed).
     fn watch(&self, key: impl Arg) -> impl Future<Output = Result<Watch>> + Send {
         async move { start(self, Selector::Key(key.arg_bytes().into())) }
     }
 
-    /// Watches all keys that begin with `prefix`, including keys created later. An empty prefix watches every key.
+    /// Watches all keys that begin with `prefix`, including keys created later. An empty prefix
+    /// watches every key.
     ///
     /// # Errors
     /// As [`watch`](Self::watch).
@@ -48,7 +50,8 @@ pub trait Watching: HasHandle {
 
 impl<T: HasHandle> Watching for T {}
 
-/// Watches with a custom queue length, for internal users to which a gap costs much more than a long queue.
+/// Watches with a custom queue length, for internal users to which a gap costs much more than a
+/// long queue.
 #[doc(hidden)]
 impl ClusterPresence {
     pub fn watch_with_queue(&self, key: &[u8], queue: usize) -> Result<Watch> {
@@ -60,8 +63,15 @@ impl ClusterPresence {
     }
 
     fn start_with_queue(&self, selector: Selector, queue: usize) -> Result<Watch> {
-        let (id, mailbox) = self.shared().write(|state, now| state.replica.watch_with_queue(&selector, queue, now))?;
-        Ok(Watch::new(selector, id, mailbox, Arc::downgrade(self.shared())))
+        let (id, mailbox) = self
+            .shared()
+            .write(|state, now| state.replica.watch_with_queue(&selector, queue, now))?;
+        Ok(Watch::new(
+            selector,
+            id,
+            mailbox,
+            Arc::downgrade(self.shared()),
+        ))
     }
 }
 

@@ -1,9 +1,9 @@
-//! The same calls over every backend: `LocalPresence`, a cluster of three nodes on loopback, and a Redis on this
-//! machine.
+//! The same calls over every backend: `LocalPresence`, a cluster of three nodes on loopback, and a
+//! Redis on this machine.
 //!
-//! `cargo bench -p headcount --features redis --bench backends` measures sequential calls, from one task and from 64. A
-//! write to the cluster counts only once all three nodes have it. Without `redis-server`, Redis is reported as missing
-//! and skipped. There are no timing assertions.
+//! `cargo bench -p headcount --features redis --bench backends` measures sequential calls, from one
+//! task and from 64. A write to the cluster counts only once all three nodes have it. Without
+//! `redis-server`, Redis is reported as missing and skipped. There are no timing assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -34,7 +34,10 @@ const MIN_ROUND_TIME: Duration = Duration::from_millis(60);
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 fn main() {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build();
     runtime.expect("a runtime").block_on(compare());
 }
 
@@ -42,16 +45,31 @@ async fn compare() {
     let local = LocalPresence::new();
     let nodes = start_cluster().await;
     let redis = start_redis().await;
-    println!("thousand calls per second, median of {ROUNDS} rounds; the three nodes take turns calling\n");
+    println!(
+        "thousand calls per second, median of {ROUNDS} rounds; the three nodes take turns \
+         calling\n"
+    );
     println!("{:38}one at a time{:27}{CONCURRENCY} at once", "", "");
     println!("{:26}{}", "", "    Local   cluster     Redis  ".repeat(2));
     // A command-line argument filters the operations.
-    let filter = std::env::args().skip(1).find(|filter| !filter.starts_with('-')).unwrap_or_default();
-    for call in Operation::ALL.into_iter().filter(|call| call.label().contains(&filter)) {
+    let filter = std::env::args()
+        .skip(1)
+        .find(|filter| !filter.starts_with('-'))
+        .unwrap_or_default();
+    for call in Operation::ALL
+        .into_iter()
+        .filter(|call| call.label().contains(&filter))
+    {
         let mut cells = Vec::new();
         for tasks in [1, CONCURRENCY] {
             let local = rate(call, tasks, std::slice::from_ref(&local), &[]).await;
-            let in_cluster = rate(call, tasks, &nodes.iter().map(Node::presence).collect::<Vec<_>>(), &nodes).await;
+            let in_cluster = rate(
+                call,
+                tasks,
+                &nodes.iter().map(Node::presence).collect::<Vec<_>>(),
+                &nodes,
+            )
+            .await;
             let on_redis = match &redis {
                 Some((_, presences)) => format!("{:.1}", rate(call, tasks, presences, &[]).await),
                 None => "-".to_owned(),
@@ -72,17 +90,24 @@ async fn start_cluster() -> Vec<Node> {
         node.ready().await.expect("a ready node");
         nodes.push(node);
     }
-    while nodes.iter().any(|node| node.linked().len() + 1 < NAMES.len()) {
+    while nodes
+        .iter()
+        .any(|node| node.linked().len() + 1 < NAMES.len())
+    {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     nodes
 }
 
 async fn start_redis() -> Option<(Server, Vec<RedisPresence>)> {
-    let found = Command::new("redis-server").arg("--version").stdout(Stdio::null()).status();
+    let found = Command::new("redis-server")
+        .arg("--version")
+        .stdout(Stdio::null())
+        .status();
     if found.is_err() {
         println!(
-            "no Redis to compare with: `redis-server` is not on the PATH; install it, for example: apt-get install redis-server"
+            "no Redis to compare with: `redis-server` is not on the PATH; install it, for \
+             example: apt-get install redis-server"
         );
         return None;
     }
@@ -116,7 +141,10 @@ async fn rate<P: Presence>(call: Operation, tasks: usize, presences: &[P], nodes
         for caller in calling.collect::<Vec<_>>() {
             callers.push(caller.await.expect("calls succeed"));
         }
-        while nodes.iter().any(|node| node.stats().presence.unconfirmed_ops > 0) {
+        while nodes
+            .iter()
+            .any(|node| node.stats().presence.unconfirmed_ops > 0)
+        {
             tokio::task::yield_now().await;
         }
         let elapsed = begin.elapsed();

@@ -73,16 +73,24 @@ pub(crate) struct Caller<P> {
 impl<P: Presence> Caller<P> {
     /// Creates the data that the operation needs.
     pub(crate) async fn new(call: Operation, task: usize, presences: &[P]) -> Self {
-        let players: Vec<String> = (0..PLAYERS).map(|player| format!("player-{player}")).collect();
+        let players: Vec<String> = (0..PLAYERS)
+            .map(|player| format!("player-{player}"))
+            .collect();
         let key = format!("{call:?}-{task}");
         let presence = &presences[task % presences.len()];
         match call {
             Operation::Get => set_all(presence, &players).await,
             Operation::Hget => {
-                let pairs: Vec<(&String, &str)> = players.iter().map(|player| (player, "lobby")).collect();
+                let pairs: Vec<(&String, &str)> =
+                    players.iter().map(|player| (player, "lobby")).collect();
                 presence.hset_multiple(&key, &pairs).await.expect("a write");
             }
-            Operation::Smembers => drop(presence.sadd(&key, &players[..LISTED_MEMBERS]).await.expect("a write")),
+            Operation::Smembers => drop(
+                presence
+                    .sadd(&key, &players[..LISTED_MEMBERS])
+                    .await
+                    .expect("a write"),
+            ),
             Operation::SetNx => presence.set(&key, "taken").await.expect("a write"),
             Operation::Set
             | Operation::Hset
@@ -93,7 +101,10 @@ impl<P: Presence> Caller<P> {
             | Operation::PushAndPop
             | Operation::Publish => {}
         }
-        let subscription = presences[(task + 1) % presences.len()].subscribe(&key).await.expect("a subscription");
+        let subscription = presences[(task + 1) % presences.len()]
+            .subscribe(&key)
+            .await
+            .expect("a subscription");
         let mut presences = presences.to_vec();
         if call == Operation::OwnedHset {
             presences = presences.iter().map(Presence::owned).collect();
@@ -101,7 +112,14 @@ impl<P: Presence> Caller<P> {
         if call == Operation::AtomicIncr {
             presences = presences.iter().map(Presence::atomic).collect();
         }
-        Self { call, presences, key, players, next: task, subscription }
+        Self {
+            call,
+            presences,
+            key,
+            players,
+            next: task,
+            subscription,
+        }
     }
 
     /// Calls once.

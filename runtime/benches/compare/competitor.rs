@@ -1,7 +1,7 @@
 //! An external program to compare with, run as a child process that is always stopped.
 //!
-//! A missing competitor does not fail the benchmark. It is reported with installation instructions, and the rest is
-//! measured.
+//! A missing competitor does not fail the benchmark. It is reported with installation instructions,
+//! and the rest is measured.
 
 use std::io;
 use std::process::{Child, Command, Stdio};
@@ -19,7 +19,10 @@ pub(crate) enum Unavailable {
 
 impl Unavailable {
     /// Maps an error from starting `program`, which the system package `package` provides.
-    pub(crate) fn on_spawn(program: &'static str, package: &'static str) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn on_spawn(
+        program: &'static str,
+        package: &'static str,
+    ) -> impl FnOnce(io::Error) -> Self {
         move |error| match error.kind() {
             io::ErrorKind::NotFound => Self::Missing(program, package),
             _ => Self::Failed(program, error.to_string()),
@@ -34,7 +37,11 @@ pub(crate) struct Competitor(pub(crate) Child);
 impl Competitor {
     /// Starts `command`, with pipes to its input and output.
     pub(crate) fn start(command: &mut Command) -> io::Result<Self> {
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map(Self)
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .map(Self)
     }
 }
 

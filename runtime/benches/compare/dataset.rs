@@ -53,9 +53,19 @@ impl Dataset {
         let player = format!("player-{n}");
         match self {
             Self::Members => vec!["SADD".to_owned(), "lobby".to_owned(), player],
-            Self::Fields => vec!["HSET".to_owned(), "rooms".to_owned(), player, "lobby".to_owned()],
+            Self::Fields => vec![
+                "HSET".to_owned(),
+                "rooms".to_owned(),
+                player,
+                "lobby".to_owned(),
+            ],
             Self::Keys => vec!["SET".to_owned(), player, "lobby".to_owned()],
-            Self::ManyHashes => vec!["HSET".to_owned(), format!("rooms-{}", n % 1000), player, "lobby".to_owned()],
+            Self::ManyHashes => vec![
+                "HSET".to_owned(),
+                format!("rooms-{}", n % 1000),
+                player,
+                "lobby".to_owned(),
+            ],
         }
     }
 
@@ -68,7 +78,8 @@ impl Dataset {
                 Self::Fields => expect_ready(presence.hset("rooms", player, "lobby")).map(drop),
                 Self::Keys => expect_ready(presence.set(player, "lobby")),
                 Self::ManyHashes => {
-                    expect_ready(presence.hset(format!("rooms-{}", n % 1000), player, "lobby")).map(drop)
+                    expect_ready(presence.hset(format!("rooms-{}", n % 1000), player, "lobby"))
+                        .map(drop)
                 }
             }
             .expect("a write");

@@ -1,8 +1,9 @@
 //! Compares headcount with the alternatives: Colyseus' `LocalPresence` in Node, and Redis.
 //!
-//! `cargo bench -p headcount --bench compare` measures all of them in one run: the speed of common operations, the
-//! memory for a million entries, and how long merging blocks readers. It needs `node`, `npm` and `redis-server`; a
-//! missing one is reported and skipped. There are no timing assertions.
+//! `cargo bench -p headcount --bench compare` measures all of them in one run: the speed of common
+//! operations, the memory for a million entries, and how long merging blocks readers. It needs
+//! `node`, `npm` and `redis-server`; a missing one is reported and skipped. There are no timing
+//! assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 

@@ -1,4 +1,5 @@
-//! Memory for a million entries: our resident bytes, in a separate process for each kind, and Redis' `used_memory`.
+//! Memory for a million entries: our resident bytes, in a separate process for each kind, and
+//! Redis' `used_memory`.
 
 use headcount::LocalPresence;
 
@@ -12,12 +13,18 @@ pub(crate) fn compare() {
     println!("memory, bytes per entry, including overhead         headcount      Redis     ratio");
     let mut unavailable = None;
     for dataset in Dataset::ALL {
-        let bytes = measure::run_in_subprocess(dataset.flag()).parse::<u64>().expect("a number of bytes");
+        let bytes = measure::run_in_subprocess(dataset.flag())
+            .parse::<u64>()
+            .expect("a number of bytes");
         let ours = bytes as f64 / MILLION as f64;
         match redis_bytes(dataset) {
             Ok(bytes) => {
                 let theirs = bytes as f64 / MILLION as f64;
-                println!("  {:<48}  {ours:>9.1}  {theirs:>9.1}  {:>8.2}", dataset.label(), ours / theirs);
+                println!(
+                    "  {:<48}  {ours:>9.1}  {theirs:>9.1}  {:>8.2}",
+                    dataset.label(),
+                    ours / theirs
+                );
             }
             Err(reason) => {
                 println!("  {:<48}  {ours:>9.1}  not measured", dataset.label());

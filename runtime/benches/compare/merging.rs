@@ -1,10 +1,11 @@
 //! Read latency while a node merges a million entries from a peer.
 //!
-//! Two real nodes run on loopback. A thread repeatedly reads a hash field on one and records each latency: while the
-//! node loads the entries as a snapshot, and while it receives them as operations. An idle node gives the baseline.
-//! With more threads than cores, the longest wait is often for a core, so the last column subtracts the run queue time
-//! that Linux reports. Anything that the node does while the reader has no core is missed, so that column may be too
-//! low on a busy machine.
+//! Two real nodes run on loopback. A thread repeatedly reads a hash field on one and records each
+//! latency: while the node loads the entries as a snapshot, and while it receives them as
+//! operations. An idle node gives the baseline. With more threads than cores, the longest wait is
+//! often for a core, so the last column subtracts the run queue time that Linux reports. Anything
+//! that the node does while the reader has no core is missed, so that column may be too low on a
+//! busy machine.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -37,17 +38,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Prints the waits.
 pub(crate) fn measure() {
-    println!("merging a million entries while a thread reads: read latency in microseconds over {RUNS} runs");
-    println!("{:50}million reads  99.9th percentile     longest  longest with a core for both", "");
-    let runtime =
-        tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+    println!(
+        "merging a million entries while a thread reads: read latency in microseconds over {RUNS} \
+         runs"
+    );
+    println!(
+        "{:50}million reads  99.9th percentile     longest  longest with a core for both",
+        ""
+    );
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .expect("a runtime");
     runtime.block_on(async {
         idle().await.print("an idle node");
         for dataset in Dataset::ALL {
-            merge_runs(async || snapshot(dataset).await).await.print(&format!("snapshot of {}", dataset.label()));
+            merge_runs(async || snapshot(dataset).await)
+                .await
+                .print(&format!("snapshot of {}", dataset.label()));
         }
         for dataset in Dataset::ALL {
-            merge_runs(async || operations(dataset).await).await.print(&format!("operations for {}", dataset.label()));
+            merge_runs(async || operations(dataset).await)
+                .await
+                .print(&format!("operations for {}", dataset.label()));
         }
     });
 }
@@ -79,12 +93,16 @@ async fn snapshot(dataset: Dataset) -> Latencies {
     let reader = Reader::start(&b);
     b.ready().await.expect("a ready node");
     let latencies = reader.stop();
-    assert_eq!((a.digest(), b.stats().presence.snapshots_loaded), (b.digest(), 1));
+    assert_eq!(
+        (a.digest(), b.stats().presence.snapshots_loaded),
+        (b.digest(), 1)
+    );
     leave([a, b]).await;
     latencies
 }
 
-/// A node receives a peer's writes. They come in bursts, so that the writer uses no core during the merge.
+/// A node receives a peer's writes. They come in bursts, so that the writer uses no core during the
+/// merge.
 async fn operations(dataset: Dataset) -> Latencies {
     let [a, b] = pair().await;
     let reader = Reader::start(&b);
@@ -95,7 +113,10 @@ async fn operations(dataset: Dataset) -> Latencies {
         }
     }
     let latencies = reader.stop();
-    assert_eq!((a.digest(), b.stats().presence.snapshots_loaded), (b.digest(), 0));
+    assert_eq!(
+        (a.digest(), b.stats().presence.snapshots_loaded),
+        (b.digest(), 0)
+    );
     leave([a, b]).await;
     latencies
 }
@@ -123,7 +144,10 @@ impl Reader {
     fn start(node: &Node) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let (presence, stopped, writer) = (node.presence(), Arc::clone(&stop), thread_of(node));
-        Self { stop, thread: std::thread::spawn(move || read(&presence, writer.as_deref(), &stopped)) }
+        Self {
+            stop,
+            thread: std::thread::spawn(move || read(&presence, writer.as_deref(), &stopped)),
+        }
     }
 
     fn stop(self) -> Latencies {
@@ -133,7 +157,11 @@ impl Reader {
 }
 
 fn read(presence: &ClusterPresence, writer: Option<&str>, stopped: &AtomicBool) -> Latencies {
-    let mut latencies = Latencies { counts: vec![0; BUCKETS], longest: Duration::ZERO, longest_adjusted: None };
+    let mut latencies = Latencies {
+        counts: vec![0; BUCKETS],
+        longest: Duration::ZERO,
+        longest_adjusted: None,
+    };
     let mut run_queue = RunQueueWait::new(["thread-self"].into_iter().chain(writer));
     let mut since = Instant::now();
     let mut sampled = since;
@@ -158,7 +186,8 @@ struct Latencies {
     /// A histogram with buckets of `BUCKET_NS`.
     counts: Vec<u64>,
     longest: Duration,
-    /// The longest wait minus the run queue time of the reader and the node, if the system reports it.
+    /// The longest wait minus the run queue time of the reader and the node, if the system reports
+    /// it.
     longest_adjusted: Option<Duration>,
 }
 
@@ -175,7 +204,10 @@ impl Latencies {
     }
 
     fn merge(&mut self, other: &Self) {
-        self.counts.iter_mut().zip(&other.counts).for_each(|(count, more)| *count += more);
+        self.counts
+            .iter_mut()
+            .zip(&other.counts)
+            .for_each(|(count, more)| *count += more);
         self.longest = self.longest.max(other.longest);
         self.longest_adjusted = self.longest_adjusted.max(other.longest_adjusted);
     }
@@ -196,7 +228,9 @@ impl Latencies {
     fn print(&self, label: &str) {
         let micros = |wait: Duration| wait.as_secs_f64() * 1e6;
         let reads = self.counts.iter().sum::<u64>() as f64 / 1e6;
-        let adjusted = self.longest_adjusted.map(|wait| format!("{:.0}", micros(wait)));
+        let adjusted = self
+            .longest_adjusted
+            .map(|wait| format!("{:.0}", micros(wait)));
         println!(
             "  {label:<54}  {reads:>5.1}  {:>17.1}  {:>10.0}  {:>28}",
             micros(self.percentile(0.999)),
@@ -215,8 +249,13 @@ struct RunQueueWait {
 impl RunQueueWait {
     /// Takes thread names as they appear in `/proc`.
     fn new<'a>(threads: impl Iterator<Item = &'a str>) -> Self {
-        let schedstats = threads.map(|thread| File::open(format!("/proc/{thread}/schedstat")).ok()).collect();
-        let mut this = Self { schedstats, before: None };
+        let schedstats = threads
+            .map(|thread| File::open(format!("/proc/{thread}/schedstat")).ok())
+            .collect();
+        let mut this = Self {
+            schedstats,
+            before: None,
+        };
         this.before = this.total();
         this
     }
@@ -224,11 +263,17 @@ impl RunQueueWait {
     fn since_last(&mut self) -> Option<Duration> {
         let total = self.total();
         let before = std::mem::replace(&mut self.before, total);
-        total.zip(before).map(|(total, before)| total.saturating_sub(before))
+        total
+            .zip(before)
+            .map(|(total, before)| total.saturating_sub(before))
     }
 
     fn total(&self) -> Option<Duration> {
-        self.schedstats.as_ref()?.iter().map(read_run_queue_wait).sum()
+        self.schedstats
+            .as_ref()?
+            .iter()
+            .map(read_run_queue_wait)
+            .sum()
     }
 }
 
@@ -236,7 +281,12 @@ impl RunQueueWait {
 fn read_run_queue_wait(schedstat: &File) -> Option<Duration> {
     let mut text = [0; 80];
     let length = schedstat.read_at(&mut text, 0).ok()?;
-    let waited = std::str::from_utf8(&text[..length]).ok()?.split(' ').nth(1)?.parse().ok()?;
+    let waited = std::str::from_utf8(&text[..length])
+        .ok()?
+        .split(' ')
+        .nth(1)?
+        .parse()
+        .ok()?;
     Some(Duration::from_nanos(waited))
 }
 
@@ -245,6 +295,7 @@ fn thread_of(node: &Node) -> Option<String> {
     let name = format!("headcount-{}", node.me().node);
     let mut tasks = std::fs::read_dir("/proc/self/task").ok()?.flatten();
     let has_name = |comm: String| comm.trim_end() == name;
-    let task = tasks.find(|task| std::fs::read_to_string(task.path().join("comm")).is_ok_and(has_name))?;
+    let task =
+        tasks.find(|task| std::fs::read_to_string(task.path().join("comm")).is_ok_and(has_name))?;
     Some(format!("self/task/{}", task.file_name().to_string_lossy()))
 }

@@ -1,4 +1,5 @@
-//! A local Redis without persistence, which is filled through a pipeline and queried for its memory use.
+//! A local Redis without persistence, which is filled through a pipeline and queried for its memory
+//! use.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -31,13 +32,30 @@ impl Redis {
         let directory = tempfile::tempdir().map_err(failed)?;
         let port = free_port().map_err(failed)?;
         let mut command = Command::new("redis-server");
-        command.args(["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--daemonize", "no"]);
-        command.args(["--port", &port.to_string()]).arg("--dir").arg(directory.path());
+        command.args([
+            "--bind",
+            "127.0.0.1",
+            "--save",
+            "",
+            "--appendonly",
+            "no",
+            "--daemonize",
+            "no",
+        ]);
+        command
+            .args(["--port", &port.to_string()])
+            .arg("--dir")
+            .arg(directory.path());
         // Redis 6.2 opens its log before it enters its directory.
         command.arg("--logfile").arg(directory.path().join("log"));
-        let process = Competitor::start(&mut command).map_err(Unavailable::on_spawn("redis-server", "redis-server"))?;
+        let process = Competitor::start(&mut command)
+            .map_err(Unavailable::on_spawn("redis-server", "redis-server"))?;
         let connection = BufReader::new(connect(port).map_err(failed)?);
-        Ok(Self { connection, _process: process, _directory: directory })
+        Ok(Self {
+            connection,
+            _process: process,
+            _directory: directory,
+        })
     }
 
     /// Bytes that it allocates for a million entries.
@@ -46,7 +64,8 @@ impl Redis {
         let mut pipeline = Vec::new();
         for first in (0..MILLION).step_by(PIPELINE_DEPTH as usize) {
             pipeline.clear();
-            (first..first + PIPELINE_DEPTH).for_each(|n| push_command(&mut pipeline, &dataset.command(n)));
+            (first..first + PIPELINE_DEPTH)
+                .for_each(|n| push_command(&mut pipeline, &dataset.command(n)));
             self.connection.get_mut().write_all(&pipeline)?;
             for _ in 0..PIPELINE_DEPTH {
                 self.read_line()?;
@@ -90,7 +109,9 @@ fn push_command(pipeline: &mut Vec<u8>, args: &[String]) {
 }
 
 fn free_port() -> io::Result<u16> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
+    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
+        .local_addr()?
+        .port())
 }
 
 /// Connects as soon as it listens.

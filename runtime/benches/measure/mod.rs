@@ -15,7 +15,9 @@ pub(crate) const MILLION: u64 = 1_000_000;
 
 /// Runs a future that never waits.
 pub(crate) fn expect_ready<T>(future: impl Future<Output = T>) -> T {
-    future.now_or_never().expect("a command that needs no peer completes immediately")
+    future
+        .now_or_never()
+        .expect("a command that needs no peer completes immediately")
 }
 
 /// Millions a second.
@@ -32,14 +34,25 @@ pub(crate) fn median(mut rates: Vec<f64>) -> f64 {
 /// The resident memory of this process, in bytes.
 pub(crate) fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * 4096
+    statm
+        .split(' ')
+        .nth(1)
+        .and_then(|pages| pages.parse::<u64>().ok())
+        .unwrap_or(0)
+        * 4096
 }
 
-/// Runs this executable again with `flag` and returns its output, which isolates a measurement in its own process.
+/// Runs this executable again with `flag` and returns its output, which isolates a measurement in
+/// its own process.
 pub(crate) fn run_in_subprocess(flag: &str) -> String {
-    let output = std::env::current_exe().and_then(|exe| std::process::Command::new(exe).arg(flag).output());
+    let output =
+        std::env::current_exe().and_then(|exe| std::process::Command::new(exe).arg(flag).output());
     let output = output.expect("this executable can be run again");
-    assert!(output.status.success(), "{flag}: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{flag}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
@@ -53,8 +66,15 @@ pub(crate) async fn start_with(name: &str, seed: Option<&Node>, key: Option<&Clu
     let mut config = Config::default();
     config.name = Some(name.to_owned());
     "127.0.0.1:0".clone_into(&mut config.listen);
-    config.seeds = seed.map(|seed| seed.me().addr.to_string()).into_iter().collect();
+    config.seeds = seed
+        .map(|seed| seed.me().addr.to_string())
+        .into_iter()
+        .collect();
     config.limits.subscriber_queue = 1_000_000;
     config.keys = key.cloned().into_iter().collect();
-    Node::builder(name).config(config).start().await.expect("a node")
+    Node::builder(name)
+        .config(config)
+        .start()
+        .await
+        .expect("a node")
 }

@@ -1,4 +1,5 @@
-//! Calls to actors hosted by Rust nodes. Messages, replies and events are passed through as raw JSON.
+//! Calls to actors hosted by Rust nodes. Messages, replies and events are passed through as raw
+//! JSON.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use crate::table::{Table, clear};
 type Json = Box<RawValue>;
 
 thread_local! {
-    /// Senders that end each seat's task. The value says whether the seat stays reserved for its player.
+    /// Senders that end each seat's task. The value says whether the seat stays reserved for its
+    /// player.
     static SEATS: Table<HashMap<CallId, oneshot::Sender<bool>>> = Table::default();
 }
 
@@ -54,7 +56,10 @@ pub struct Kind {
 impl Kind {
     fn actors(&self) -> Result<Actors<AnyActor>, CodedError> {
         let actors = nodes::lookup(self.node)?.0.actors(&self.name);
-        Ok(self.milliseconds.map(|milliseconds| actors.timeout(timeout_from_millis(milliseconds))).unwrap_or(actors))
+        Ok(self
+            .milliseconds
+            .map(|milliseconds| actors.timeout(timeout_from_millis(milliseconds)))
+            .unwrap_or(actors))
     }
 
     /// Runs a call as a stream, so that JavaScript can cancel it.
@@ -67,8 +72,16 @@ impl Kind {
         F: Future<Output = Result<(), ActorError>> + Send + 'static,
     {
         let (node, queue) = nodes::lookup(self.node)?;
-        let work = work(self.actors()?, Responder { queue: Arc::clone(&queue), stream });
-        spawn_stream_on(stream, &queue, node.runtime(), async { work.await.map_err(actor_error) });
+        let work = work(
+            self.actors()?,
+            Responder {
+                queue: Arc::clone(&queue),
+                stream,
+            },
+        );
+        spawn_stream_on(stream, &queue, node.runtime(), async {
+            work.await.map_err(actor_error)
+        });
         Ok(())
     }
 }
@@ -80,18 +93,28 @@ struct Responder {
 
 impl Responder {
     fn reply(&self, text: impl ToString) {
-        self.queue.push(self.stream, QueuedEvent::Reply(ReturnValue::Text(text.to_string())));
+        self.queue.push(
+            self.stream,
+            QueuedEvent::Reply(ReturnValue::Text(text.to_string())),
+        );
     }
 
-    /// Forwards updates. An item is an event, null for a gap, or a list with a failure's code and message.
+    /// Forwards updates. An item is an event, null for a gap, or a list with a failure's code and
+    /// message.
     async fn forward(&self, mut updates: impl Stream<Item = Update<Json>> + Unpin) {
-        let error_item =
-            |code: &str, text| ReturnValue::List(vec![ReturnValue::Text(code.to_owned()), ReturnValue::Text(text)]);
+        let error_item = |code: &str, text| {
+            ReturnValue::List(vec![
+                ReturnValue::Text(code.to_owned()),
+                ReturnValue::Text(text),
+            ])
+        };
         while let Some(update) = updates.next().await {
             let item = match update {
                 Update::Event(json) => ReturnValue::Text(json.to_string()),
                 Update::Gap => ReturnValue::Null,
-                Update::Failed(reason) => error_item("FAILED", format!("the actor failed because {reason}")),
+                Update::Failed(reason) => {
+                    error_item("FAILED", format!("the actor failed because {reason}"))
+                }
                 Update::Closed => error_item("CLOSED", nodes::LEFT_MESSAGE.to_owned()),
             };
             self.queue.wait_for_capacity().await;
@@ -102,27 +125,46 @@ impl Responder {
 
 #[napi]
 pub fn create_actor(kind: Kind, id: String, stream: CallId) -> Result<(), CodedError> {
-    kind.spawn_call(stream, async |actors, responder| actors.create(id).await.map(|actor| responder.reply(actor.id())))
+    kind.spawn_call(stream, async |actors, responder| {
+        actors
+            .create(id)
+            .await
+            .map(|actor| responder.reply(actor.id()))
+    })
 }
 
 #[napi]
-pub fn ask_actor(kind: Kind, id: String, name: String, message: String, stream: CallId) -> Result<(), CodedError> {
+pub fn ask_actor(
+    kind: Kind,
+    id: String,
+    name: String,
+    message: String,
+    stream: CallId,
+) -> Result<(), CodedError> {
     let message = parse_json(message)?;
     kind.spawn_call(stream, async move |actors, responder| {
-        actors.get(id).ask_by_name::<Json>(&name, &message).await.map(|reply| responder.reply(reply))
+        actors
+            .get(id)
+            .ask_by_name::<Json>(&name, &message)
+            .await
+            .map(|reply| responder.reply(reply))
     })
 }
 
 #[napi]
 pub fn tell_actor(kind: Kind, id: String, name: String, message: String) -> Result<(), CodedError> {
-    kind.actors()?.get(id).tell_by_name(&name, &parse_json(message)?).map_err(actor_error)
+    kind.actors()?
+        .get(id)
+        .tell_by_name(&name, &parse_json(message)?)
+        .map_err(actor_error)
 }
 
 /// The matches of a pool, as JSON.
 #[napi]
 pub fn list_matches(kind: Kind, pool: String) -> Result<String, CodedError> {
     let matches = kind.actors()?.list(pool).into_iter();
-    let matches = matches.map(|listed| json!({ "id": listed.id, "node": listed.node.whole(), "free": listed.free }));
+    let matches = matches
+        .map(|listed| json!({ "id": listed.id, "node": listed.node.whole(), "free": listed.free }));
     Ok(matches.collect::<serde_json::Value>().to_string())
 }
 
@@ -136,8 +178,8 @@ pub fn follow_actor(kind: Kind, id: String, stream: CallId) -> Result<(), CodedE
     })
 }
 
-/// Seats a player in the actor `name` or, if `seats` is given, in a match of the pool `name`. The result is the actor's
-/// id.
+/// Seats a player in the actor `name` or, if `seats` is given, in a match of the pool `name`. The
+/// result is the actor's id.
 #[napi]
 pub fn take_seat(
     kind: Kind,
@@ -164,10 +206,13 @@ pub fn take_seat(
 
 #[napi]
 pub fn leave_seat(stream: CallId, holds: bool) {
-    let _ = SEATS.with_borrow_mut(|seats| seats.remove(&stream)).map(|leave| leave.send(holds));
+    let _ = SEATS
+        .with_borrow_mut(|seats| seats.remove(&stream))
+        .map(|leave| leave.send(holds));
 }
 
-/// Queues a party. The result is the match, as JSON. `widening` has two numbers, or is empty for the default.
+/// Queues a party. The result is the match, as JSON. `widening` has two numbers, or is empty for
+/// the default.
 #[napi]
 pub fn queue_party(
     kind: Kind,
@@ -183,7 +228,9 @@ pub fn queue_party(
         if let [at_first, each_second] = widening[..] {
             pool = pool.widening(at_first, each_second);
         }
-        pool.queue(party, rating).await.map(|found| responder.reply(json!(found)))
+        pool.queue(party, rating)
+            .await
+            .map(|found| responder.reply(json!(found)))
     })
 }
 
@@ -193,8 +240,12 @@ pub(crate) fn drop_all() {
 }
 
 fn parse_json(json: String) -> Result<Json, CodedError> {
-    RawValue::from_string(json)
-        .map_err(|error| CodedError::new("ERR".to_owned(), format!("the message is not valid JSON: {error}")))
+    RawValue::from_string(json).map_err(|error| {
+        CodedError::new(
+            "ERR".to_owned(),
+            format!("the message is not valid JSON: {error}"),
+        )
+    })
 }
 
 fn actor_error(error: ActorError) -> CodedError {

@@ -22,7 +22,8 @@ pub fn run(handle_id: u32, args: Vec<Data>, call: CallId) -> Result<ReturnValue,
     execute(handle_id, args, call, reply_to_value)
 }
 
-/// Runs an increment command. The result is a string, because a JavaScript number cannot hold every 64-bit integer.
+/// Runs an increment command. The result is a string, because a JavaScript number cannot hold every
+/// 64-bit integer.
 #[napi]
 pub fn count(handle_id: u32, args: Vec<Data>, call: CallId) -> Result<ReturnValue, CodedError> {
     execute(handle_id, args, call, |reply, is_raw| match reply {
@@ -41,12 +42,18 @@ fn execute(
     let command = Command::parse(&args).map_err(|error| command_error(&error))?;
     with_handle(handle_id, |handle| {
         let (presence, is_raw) = (handle.presence.clone(), handle.is_raw);
-        let result = async move { command.execute(&presence).await.map(|reply| convert(&reply, is_raw)) };
+        let result = async move {
+            command
+                .execute(&presence)
+                .await
+                .map(|reply| convert(&reply, is_raw))
+        };
         return_or_queue(handle, call, result)
     })
 }
 
-/// Sets a key to `new` if it holds `expected`, where null means no value. The result is 1 if it did, otherwise 0.
+/// Sets a key to `new` if it holds `expected`, where null means no value. The result is 1 if it
+/// did, otherwise 0.
 #[napi]
 pub fn compare_and_set(
     handle_id: u32,
@@ -59,7 +66,11 @@ pub fn compare_and_set(
     let [expected, new] = [expected, new].map(|value| value.map(Bytes::from));
     with_handle(handle_id, |handle| {
         let presence = handle.presence.clone();
-        let result = async move { presence.compare_and_set(key, expected.as_deref(), new.as_deref()).await };
+        let result = async move {
+            presence
+                .compare_and_set(key, expected.as_deref(), new.as_deref())
+                .await
+        };
         return_or_queue(
             handle,
             call,
@@ -81,7 +92,8 @@ fn return_or_queue(
         return match result.map_err(|error| error_event(&error)) {
             Ok(value) => Ok(value),
             Err(QueuedEvent::Failure(error)) => Err(error),
-            // A thrown error has only a code and a message, so one with an outcome goes through the queue.
+            // A thrown error has only a code and a message, so one with an outcome goes through the
+            // queue.
             Err(event) => {
                 handle.queue.push(call, event);
                 Ok(ReturnValue::Undefined)
@@ -90,17 +102,21 @@ fn return_or_queue(
     }
     let queue = Arc::clone(&handle.queue);
     handle.runtime.spawn(async move {
-        let event = result.await.map_or_else(|error| error_event(&error), QueuedEvent::Reply);
+        let event = result
+            .await
+            .map_or_else(|error| error_event(&error), QueuedEvent::Reply);
         queue.push(call, event);
     });
     Ok(ReturnValue::Undefined)
 }
 
-/// The event for a failed command. Errors after which it has or may have taken effect share the code `ERR` with many
-/// others, so they also carry an outcome.
+/// The event for a failed command. Errors after which it has or may have taken effect share the
+/// code `ERR` with many others, so they also carry an outcome.
 fn error_event(error: &Error) -> QueuedEvent {
     match error {
-        Error::NotConfirmed { .. } => QueuedEvent::FailureWithOutcome(command_error(error), "unconfirmed"),
+        Error::NotConfirmed { .. } => {
+            QueuedEvent::FailureWithOutcome(command_error(error), "unconfirmed")
+        }
         Error::OutcomeUnknown => QueuedEvent::FailureWithOutcome(command_error(error), "unknown"),
         _ => QueuedEvent::Failure(command_error(error)),
     }
@@ -113,10 +129,15 @@ fn reply_to_value(reply: &Reply, is_raw: bool) -> ReturnValue {
         Reply::Integer(number) => ReturnValue::Number(*number as f64),
         Reply::Bulk(bytes) => stored(bytes),
         Reply::Nil => ReturnValue::Null,
-        Reply::Array(values) => ReturnValue::List(values.iter().map(|value| stored(value)).collect()),
-        Reply::Map(pairs) => {
-            ReturnValue::List(pairs.iter().flat_map(|(field, value)| [stored(field), stored(value)]).collect())
+        Reply::Array(values) => {
+            ReturnValue::List(values.iter().map(|value| stored(value)).collect())
         }
+        Reply::Map(pairs) => ReturnValue::List(
+            pairs
+                .iter()
+                .flat_map(|(field, value)| [stored(field), stored(value)])
+                .collect(),
+        ),
     }
 }
 
@@ -128,7 +149,9 @@ fn expect_ready<R>(result: impl Future<Output = Result<R, Error>>) -> Result<R, 
 }
 
 fn text_value(value: Option<Bytes>) -> ReturnValue {
-    value.map_or(ReturnValue::Null, |value| ReturnValue::from_bytes(&value, false))
+    value.map_or(ReturnValue::Null, |value| {
+        ReturnValue::from_bytes(&value, false)
+    })
 }
 
 fn count_value(count: usize) -> ReturnValue {
@@ -139,39 +162,59 @@ fn integer_value(sum: i64) -> ReturnValue {
     ReturnValue::Number(sum as f64)
 }
 
-/// The fast paths. Only the last two support handles that may wait; their last argument is the result's address.
+/// The fast paths. Only the last two support handles that may wait; their last argument is the
+/// result's address.
 static FAST_PATHS: [(&str, FastPath); 10] = [
-    ("get", |handle, args| args.with_bytes(|[key]| expect_ready(handle.presence.get(key))).map(text_value)),
+    ("get", |handle, args| {
+        args.with_bytes(|[key]| expect_ready(handle.presence.get(key)))
+            .map(text_value)
+    }),
     ("set", |handle, args| {
-        args.with_bytes(|[key, value]| expect_ready(handle.presence.set(key, value))).map(|()| ReturnValue::Undefined)
+        args.with_bytes(|[key, value]| expect_ready(handle.presence.set(key, value)))
+            .map(|()| ReturnValue::Undefined)
     }),
     ("incrby", |handle, args| {
-        args.with_bytes(|[key]| expect_ready(handle.presence.incrby(key, args.integer(2)?))).map(integer_value)
+        args.with_bytes(|[key]| expect_ready(handle.presence.incrby(key, args.integer(2)?)))
+            .map(integer_value)
     }),
     ("hget", |handle, args| {
-        args.with_bytes(|[key, field]| expect_ready(handle.presence.hget(key, field))).map(text_value)
+        args.with_bytes(|[key, field]| expect_ready(handle.presence.hget(key, field)))
+            .map(text_value)
     }),
     ("hset", |handle, args| {
         args.with_bytes(|[key, field, value]| expect_ready(handle.presence.hset(key, field, value)))
             .map(ReturnValue::Bool)
     }),
     ("sadd", |handle, args| {
-        args.with_bytes(|[key, member]| expect_ready(handle.presence.sadd(key, member))).map(count_value)
+        args.with_bytes(|[key, member]| expect_ready(handle.presence.sadd(key, member)))
+            .map(count_value)
     }),
     ("sismember", |handle, args| {
-        args.with_bytes(|[key, member]| expect_ready(handle.presence.sismember(key, member))).map(ReturnValue::Bool)
+        args.with_bytes(|[key, member]| expect_ready(handle.presence.sismember(key, member)))
+            .map(ReturnValue::Bool)
     }),
     ("publish", |handle, args| {
-        args.with_bytes(|[topic, message]| expect_ready(handle.presence.publish(topic, message))).map(count_value)
+        args.with_bytes(|[topic, message]| expect_ready(handle.presence.publish(topic, message)))
+            .map(count_value)
     }),
     ("countKey", |handle, args| {
         let (presence, key, by) = (handle.presence.clone(), args.data(1)?, args.integer(2)?);
-        return_or_queue(handle, args.integer(3)?, async move { presence.incrby(&*key, by).await.map(integer_value) })
+        return_or_queue(handle, args.integer(3)?, async move {
+            presence.incrby(&*key, by).await.map(integer_value)
+        })
     }),
     ("countField", |handle, args| {
-        let (presence, key, field, by) = (handle.presence.clone(), args.data(1)?, args.data(2)?, args.integer(3)?);
+        let (presence, key, field, by) = (
+            handle.presence.clone(),
+            args.data(1)?,
+            args.data(2)?,
+            args.integer(3)?,
+        );
         return_or_queue(handle, args.integer(4)?, async move {
-            presence.hincrby(&*key, &*field, by).await.map(integer_value)
+            presence
+                .hincrby(&*key, &*field, by)
+                .await
+                .map(integer_value)
         })
     }),
 ];

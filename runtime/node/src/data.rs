@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount::Error;
-use napi::bindgen_prelude::{Buffer, FromNapiValue, Null, ToNapiValue, TypeName, Uint8Array, ValidateNapiValue};
+use napi::bindgen_prelude::{
+    Buffer, FromNapiValue, Null, ToNapiValue, TypeName, Uint8Array, ValidateNapiValue,
+};
 use napi::{Status, ValueType, sys};
 
-/// The size of the inline string buffer, in bytes. Most keys and values fit, and so need no allocation.
+/// The size of the inline string buffer, in bytes. Most keys and values fit, and so need no
+/// allocation.
 pub(crate) const INLINE_BYTES: usize = 128;
 
 /// A JavaScript string, number or byte array, converted to the bytes that are stored.
@@ -64,8 +67,8 @@ impl FromNapiValue for Data {
     }
 }
 
-/// Copies a short string into `short` and returns its length. Returns `Disconnected` for a longer string or another type. `env`
-/// and `value` must belong to a call that has not returned.
+/// Copies a short string into `short` and returns its length. Returns `Disconnected` for a longer
+/// string or another type. `env` and `value` must belong to a call that has not returned.
 #[inline]
 pub(crate) unsafe fn read_inline(
     env: sys::napi_env,
@@ -75,9 +78,16 @@ pub(crate) unsafe fn read_inline(
     let mut length = 0;
     // SAFETY: Node writes at most `SHORT` bytes, including the terminating zero.
     let status = unsafe {
-        sys::napi_get_value_string_utf8(env, value, buffer.as_mut_ptr().cast(), INLINE_BYTES, &raw mut length)
+        sys::napi_get_value_string_utf8(
+            env,
+            value,
+            buffer.as_mut_ptr().cast(),
+            INLINE_BYTES,
+            &raw mut length,
+        )
     };
-    // Node truncates at a character boundary, so a truncated string may leave up to three bytes unused.
+    // Node truncates at a character boundary, so a truncated string may leave up to three bytes
+    // unused.
     (status == sys::Status::napi_ok && length < INLINE_BYTES - 4).then_some(length)
 }
 
@@ -108,8 +118,8 @@ impl Data {
 fn invalid_type_error(kind: ValueType) -> napi::Error {
     let given = format!("{kind:?}").to_lowercase();
     let message = format!(
-        "a key or value must be a string, a number or a Uint8Array, but got {given}; use JSON.stringify to store other \
-         values"
+        "a key or value must be a string, a number or a Uint8Array, but got {given}; use \
+         JSON.stringify to store other values"
     );
     napi::Error::new(Status::InvalidArg, message)
 }

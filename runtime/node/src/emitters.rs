@@ -21,7 +21,11 @@ thread_local! {
 }
 
 fn client_error(error: &ClientError) -> CodedError {
-    let code = if error.may_have_been_executed() { "UNKNOWN" } else { "NOTSENT" };
+    let code = if error.may_have_been_executed() {
+        "UNKNOWN"
+    } else {
+        "NOTSENT"
+    };
     CodedError::new(code.to_owned(), error.to_string())
 }
 
@@ -34,12 +38,17 @@ pub fn open_emitter(
     wake: Wake,
     call: CallId,
 ) -> Result<u32, CodedError> {
-    let key: Option<ClusterKey> = key
-        .map(|key| key.parse())
-        .transpose()
-        .map_err(|error: headcount::KeyError| CodedError::new("BADOPTION".to_owned(), error.to_string()))?;
+    let key: Option<ClusterKey> =
+        key.map(|key| key.parse())
+            .transpose()
+            .map_err(|error: headcount::KeyError| {
+                CodedError::new("BADOPTION".to_owned(), error.to_string())
+            })?;
     let (queue, emitter) = (EventQueue::new(wake), Arc::new(OnceLock::new()));
-    let open = OpenEmitter { queue: Arc::clone(&queue), emitter: Arc::clone(&emitter) };
+    let open = OpenEmitter {
+        queue: Arc::clone(&queue),
+        emitter: Arc::clone(&emitter),
+    };
     RUNTIME.spawn(async move {
         let connected = match key {
             Some(key) => Emitter::connect_with_key(&cluster, key, nodes).await,
@@ -70,32 +79,47 @@ pub fn take_for_emitter(emitter_id: u32) -> Vec<ReturnValue> {
 fn lookup(emitter_id: u32) -> Result<(Emitter, Arc<EventQueue>), CodedError> {
     EMITTERS.with_borrow(|all| {
         let open = all.get(emitter_id as usize).and_then(Option::as_ref);
-        let open = open.and_then(|open| Some((open.emitter.get()?.clone(), Arc::clone(&open.queue))));
+        let open =
+            open.and_then(|open| Some((open.emitter.get()?.clone(), Arc::clone(&open.queue))));
         open.ok_or_else(|| closed_error("this emitter is not connected"))
     })
 }
 
 /// Selects the sockets in the rooms `to`, or all sockets if it is empty.
-fn selection(emitter: &Emitter, namespace: String, to: Vec<String>, except: Vec<String>) -> Selection<Emitter> {
+fn selection(
+    emitter: &Emitter,
+    namespace: String,
+    to: Vec<String>,
+    except: Vec<String>,
+) -> Selection<Emitter> {
     let all = emitter.namespace(namespace).all().except(except);
     if to.is_empty() { all } else { all.to(to) }
 }
 
-/// Sends a request to one of the nodes that serve `name`. The result is 1 if there is such a node, otherwise 0.
+/// Sends a request to one of the nodes that serve `name`. The result is 1 if there is such a node,
+/// otherwise 0.
 #[napi]
-pub fn ask_server(emitter_id: u32, name: String, request: Data, call: CallId) -> Result<(), CodedError> {
+pub fn ask_server(
+    emitter_id: u32,
+    name: String,
+    request: Data,
+    call: CallId,
+) -> Result<(), CodedError> {
     let (emitter, queue) = lookup(emitter_id)?;
     RUNTIME.spawn(async move {
         let asked = emitter.ask(&name, &request).await;
         queue.complete(
             call,
-            asked.map(|asked| ReturnValue::Number(f64::from(u8::from(asked)))).map_err(|error| client_error(&error)),
+            asked
+                .map(|asked| ReturnValue::Number(f64::from(u8::from(asked))))
+                .map_err(|error| client_error(&error)),
         );
     });
     Ok(())
 }
 
-/// Sends a packet to the sockets in the rooms `to`, or to all sockets if it is empty. The result is their number.
+/// Sends a packet to the sockets in the rooms `to`, or to all sockets if it is empty. The result is
+/// their number.
 #[napi]
 pub fn emit_packet(
     emitter_id: u32,
@@ -108,12 +132,18 @@ pub fn emit_packet(
 ) -> Result<(), CodedError> {
     let (emitter, queue) = lookup(emitter_id)?;
     let selected = selection(&emitter, namespace, to, except);
-    let selected = if is_volatile { selected.volatile() } else { selected };
+    let selected = if is_volatile {
+        selected.volatile()
+    } else {
+        selected
+    };
     RUNTIME.spawn(async move {
         let reached = selected.broadcast(packet).await;
         queue.complete(
             call,
-            reached.map(|reached| ReturnValue::Number(reached as f64)).map_err(|error| client_error(&error)),
+            reached
+                .map(|reached| ReturnValue::Number(reached as f64))
+                .map_err(|error| client_error(&error)),
         );
     });
     Ok(())
@@ -121,11 +151,21 @@ pub fn emit_packet(
 
 /// Publishes an event on the topic where a namespace's servers listen for emitters.
 #[napi]
-pub fn emit_to_servers(emitter_id: u32, topic: String, event: Data, call: CallId) -> Result<(), CodedError> {
+pub fn emit_to_servers(
+    emitter_id: u32,
+    topic: String,
+    event: Data,
+    call: CallId,
+) -> Result<(), CodedError> {
     let (emitter, queue) = lookup(emitter_id)?;
     RUNTIME.spawn(async move {
         let published = emitter.publish(&topic, &event).await;
-        queue.complete(call, published.map(|_| ReturnValue::Null).map_err(|error| client_error(&error)));
+        queue.complete(
+            call,
+            published
+                .map(|_| ReturnValue::Null)
+                .map_err(|error| client_error(&error)),
+        );
     });
     Ok(())
 }
@@ -136,8 +176,8 @@ pub fn reserved_events() -> Vec<String> {
     Emitter::RESERVED_EVENTS.map(ToOwned::to_owned).into()
 }
 
-/// Runs `join`, `leave`, `disconnect`, `count` or `fetch` on the sockets in the rooms `to`, or on all sockets if it is
-/// empty.
+/// Runs `join`, `leave`, `disconnect`, `count` or `fetch` on the sockets in the rooms `to`, or on
+/// all sockets if it is empty.
 #[napi]
 pub fn order(
     emitter_id: u32,
@@ -154,9 +194,15 @@ pub fn order(
         let result = match operation.as_str() {
             "join" => selected.join(arguments).await.map(|()| ReturnValue::Null),
             "leave" => selected.leave(arguments).await.map(|()| ReturnValue::Null),
-            "count" => selected.count().await.map(|count| ReturnValue::Number(count as f64)),
+            "count" => selected
+                .count()
+                .await
+                .map(|count| ReturnValue::Number(count as f64)),
             "disconnect" => selected.disconnect().await.map(|()| ReturnValue::Null),
-            _ => selected.fetch_sockets().await.map(|sockets| ReturnValue::Text(sockets_to_json(&sockets))),
+            _ => selected
+                .fetch_sockets()
+                .await
+                .map(|sockets| ReturnValue::Text(sockets_to_json(&sockets))),
         };
         queue.complete(call, result.map_err(|error| client_error(&error)));
     });
@@ -165,7 +211,8 @@ pub fn order(
 
 #[napi]
 pub fn close_emitter(emitter_id: u32) {
-    let open = EMITTERS.with_borrow_mut(|all| all.get_mut(emitter_id as usize).and_then(Option::take));
+    let open =
+        EMITTERS.with_borrow_mut(|all| all.get_mut(emitter_id as usize).and_then(Option::take));
     if let Some(open) = open {
         open.queue.close();
     }

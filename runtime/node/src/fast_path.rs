@@ -1,7 +1,9 @@
-//! Fast-path functions that bypass the `napi` wrappers, whose overhead exceeds the cost of the most common commands.
+//! Fast-path functions that bypass the `napi` wrappers, whose overhead exceeds the cost of the most
+//! common commands.
 //!
-//! This requires raw N-API calls, and therefore `unsafe`. Safety rests on one invariant: the environment and the values
-//! that Node passes to a function are valid until that function returns. [`Arguments`] exists only for that time.
+//! This requires raw N-API calls, and therefore `unsafe`. Safety rests on one invariant: the
+//! environment and the values that Node passes to a function are valid until that function returns.
+//! [`Arguments`] exists only for that time.
 
 use std::array::from_fn;
 use std::ptr::{from_ref, null_mut};
@@ -22,8 +24,8 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
-    /// Borrows the first `N` keys and values. Short strings stay where Node wrote them, as moving them doubles the
-    /// cost.
+    /// Borrows the first `N` keys and values. Short strings stay where Node wrote them, as moving
+    /// them doubles the cost.
     #[inline]
     pub(crate) fn with_bytes<const N: usize, R>(
         &self,
@@ -32,8 +34,12 @@ impl Arguments {
         let (mut buffers, mut lengths) = ([[0; INLINE_BYTES]; N], [0; N]);
         for at in 0..N {
             // SAFETY: the call has not returned.
-            let Some(length) = (unsafe { read_inline(self.env, self.values[at + 1], &mut buffers[at]) }) else {
-                let all = (1..=N).map(|index| self.data(index)).collect::<Result<Vec<_>, _>>()?;
+            let Some(length) =
+                (unsafe { read_inline(self.env, self.values[at + 1], &mut buffers[at]) })
+            else {
+                let all = (1..=N)
+                    .map(|index| self.data(index))
+                    .collect::<Result<Vec<_>, _>>()?;
                 return action(from_fn(|at| &*all[at]));
             };
             lengths[at] = length;
@@ -59,7 +65,10 @@ impl Arguments {
 }
 
 /// Creates the JavaScript function for `fast_path`.
-pub(crate) fn create_function<'env>(env: &'env Env, fast_path: &'static FastPath) -> napi::Result<Unknown<'env>> {
+pub(crate) fn create_function<'env>(
+    env: &'env Env,
+    fast_path: &'static FastPath,
+) -> napi::Result<Unknown<'env>> {
     let (mut function, data) = (null_mut(), from_ref(fast_path).cast_mut().cast());
     // SAFETY: `env` is the caller's. `data` is `'static`, and only `trampoline` reads it.
     unsafe {
@@ -75,19 +84,39 @@ pub(crate) fn create_function<'env>(env: &'env Env, fast_path: &'static FastPath
     }
 }
 
-unsafe extern "C" fn trampoline(env: sys::napi_env, info: sys::napi_callback_info) -> sys::napi_value {
-    let (mut arguments, mut data) = (Arguments { env, values: [null_mut(); 5] }, null_mut());
+unsafe extern "C" fn trampoline(
+    env: sys::napi_env,
+    info: sys::napi_callback_info,
+) -> sys::napi_value {
+    let (mut arguments, mut data) = (
+        Arguments {
+            env,
+            values: [null_mut(); 5],
+        },
+        null_mut(),
+    );
     let mut count = arguments.values.len();
     // SAFETY: Node writes exactly `count` values, and the `data` that `create_function` gave it.
     let fast_path = unsafe {
-        sys::napi_get_cb_info(env, info, &raw mut count, arguments.values.as_mut_ptr(), null_mut(), &raw mut data);
+        sys::napi_get_cb_info(
+            env,
+            info,
+            &raw mut count,
+            arguments.values.as_mut_ptr(),
+            null_mut(),
+            &raw mut data,
+        );
         *data.cast::<FastPath>()
     };
-    let result = arguments.get(0).and_then(|handle_id| with_handle(handle_id, |handle| fast_path(handle, &arguments)));
+    let result = arguments
+        .get(0)
+        .and_then(|handle_id| with_handle(handle_id, |handle| fast_path(handle, &arguments)));
     // SAFETY: the call has not returned.
     unsafe {
         result
-            .and_then(|value| ReturnValue::to_napi_value(env, value).map_err(|error| conversion_error(&error)))
+            .and_then(|value| {
+                ReturnValue::to_napi_value(env, value).map_err(|error| conversion_error(&error))
+            })
             .unwrap_or_else(|failure| {
                 JsError::from(failure).throw_into(env);
                 null_mut()

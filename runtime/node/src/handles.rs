@@ -1,4 +1,5 @@
-//! Presence handles, which JavaScript refers to by number. Each JavaScript thread has its own table.
+//! Presence handles, which JavaScript refers to by number. Each JavaScript thread has its own
+//! table.
 
 use std::sync::Arc;
 
@@ -57,12 +58,17 @@ pub fn derive(handle_id: u32, kind: String) -> Result<u32, CodedError> {
             "atomic" => handle.presence.atomic(),
             _ => handle.presence.clone(),
         };
-        Ok(Handle { presence, is_raw: handle.is_raw || kind == "raw", ..handle.clone() })
+        Ok(Handle {
+            presence,
+            is_raw: handle.is_raw || kind == "raw",
+            ..handle.clone()
+        })
     })?;
     Ok(add(derived))
 }
 
-/// Derives a handle whose writes wait for acknowledgements from `nodes` peers: `0` means all, `-1` a majority.
+/// Derives a handle whose writes wait for acknowledgements from `nodes` peers: `0` means all, `-1`
+/// a majority.
 #[napi]
 pub fn acknowledged(handle_id: u32, nodes: i32, milliseconds: f64) -> Result<u32, CodedError> {
     let ack = match nodes {
@@ -72,7 +78,10 @@ pub fn acknowledged(handle_id: u32, nodes: i32, milliseconds: f64) -> Result<u32
     };
     let timeout = crate::data::timeout_from_millis(milliseconds);
     let derived = with_handle(handle_id, |handle| {
-        Ok(Handle { presence: handle.presence.acknowledged(ack, timeout), ..handle.clone() })
+        Ok(Handle {
+            presence: handle.presence.acknowledged(ack, timeout),
+            ..handle.clone()
+        })
     })?;
     Ok(add(derived))
 }
@@ -80,7 +89,8 @@ pub fn acknowledged(handle_id: u32, nodes: i32, milliseconds: f64) -> Result<u32
 /// Drops a handle. A session's ephemeral entries are removed with its last handle.
 #[napi]
 pub fn end_handle(handle_id: u32) {
-    let handle = HANDLES.with_borrow_mut(|handles| handles.get_mut(handle_id as usize).and_then(Option::take));
+    let handle = HANDLES
+        .with_borrow_mut(|handles| handles.get_mut(handle_id as usize).and_then(Option::take));
     drop(handle);
 }
 

@@ -1,16 +1,17 @@
 //! The native Node.js module behind the npm package `headcount`.
 //!
-//! The package's TypeScript code is in `lib/`. This crate exports only functions, which identify nodes and handles by
-//! number, because a method call costs Node four times as much as a function call. Immediate results are returned
-//! directly. Everything else (deferred results, messages, membership changes) goes into a queue, and JavaScript is
-//! woken once for each batch.
+//! The package's TypeScript code is in `lib/`. This crate exports only functions, which identify
+//! nodes and handles by number, because a method call costs Node four times as much as a function
+//! call. Immediate results are returned directly. Everything else (deferred results, messages,
+//! membership changes) goes into a queue, and JavaScript is woken once for each batch.
 //!
 //! - `data`: value conversion; `table`: per-thread tables
 //! - `queue`: the event queue
 //! - `nodes`: starting, querying and stopping nodes
-//! - `handles`: presence handles; `commands`: their commands; `fast_path`: the fast path for calling them
-//! - `streams`: subscriptions, watches and tracked sessions; `rooms`: this process's sockets; `emitters`: sending to
-//!   sockets from outside the cluster
+//! - `handles`: presence handles; `commands`: their commands; `fast_path`: the fast path for
+//!   calling them
+//! - `streams`: subscriptions, watches and tracked sessions; `rooms`: this process's sockets;
+//!   `emitters`: sending to sockets from outside the cluster
 //! - `requests`: requests between nodes; `actors`: calls to hosted actors
 
 // A test binary of this crate could not be linked, and `cargo test --workspace --lib` builds one.
@@ -39,7 +40,8 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
 
-/// Runs node startup and shutdown, and emitters. Work for a running node runs on that node's own thread.
+/// Runs node startup and shutdown, and emitters. Work for a running node runs on that node's own
+/// thread.
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
@@ -53,8 +55,8 @@ thread_local! {
     static COPIES: Cell<u32> = const { Cell::new(0) };
 }
 
-/// Initializes the module. Each copy of the package's code calls it once, first. Returns the number of earlier copies
-/// in this JavaScript thread, because test runners reload the code for each test.
+/// Initializes the module. Each copy of the package's code calls it once, first. Returns the number
+/// of earlier copies in this JavaScript thread, because test runners reload the code for each test.
 #[napi]
 pub fn begin(env: Env) -> napi::Result<u32> {
     let copies = COPIES.replace(COPIES.get() + 1);
@@ -72,16 +74,32 @@ pub fn begin(env: Env) -> napi::Result<u32> {
     Ok(copies)
 }
 
-/// Logs to stderr at the level in `HEADCOUNT_LOG` (warnings by default). If the reader stalls, lines are dropped rather
-/// than blocking a node.
+/// Logs to stderr at the level in `HEADCOUNT_LOG` (warnings by default). If the reader stalls,
+/// lines are dropped rather than blocking a node.
 fn init_logging() {
-    let level = std::env::var("HEADCOUNT_LOG").unwrap_or_else(|_| "warn".to_owned()).to_lowercase();
-    let directives = if level == "off" || level.contains('=') { level } else { format!("warn,headcount={level}") };
-    let filter = EnvFilter::builder().parse(directives).unwrap_or_else(|_| EnvFilter::new("warn"));
+    let level = std::env::var("HEADCOUNT_LOG")
+        .unwrap_or_else(|_| "warn".to_owned())
+        .to_lowercase();
+    let directives = if level == "off" || level.contains('=') {
+        level
+    } else {
+        format!("warn,headcount={level}")
+    };
+    let filter = EnvFilter::builder()
+        .parse(directives)
+        .unwrap_or_else(|_| EnvFilter::new("warn"));
     let (writer, guard) = tracing_appender::non_blocking(std::io::stderr());
-    let lines = tracing_subscriber::fmt::layer().with_writer(writer).with_ansi(false).with_filter(filter);
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(writer)
+        .with_ansi(false)
+        .with_filter(filter);
     // This fails if another JavaScript thread has already installed the logger.
-    if tracing_subscriber::registry().with(lines).with(headcount::LastWarnings).try_init().is_ok() {
+    if tracing_subscriber::registry()
+        .with(lines)
+        .with(headcount::LastWarnings)
+        .try_init()
+        .is_ok()
+    {
         // Keep the writer running until the process exits.
         std::mem::forget(guard);
     }

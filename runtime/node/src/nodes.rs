@@ -39,13 +39,24 @@ fn with_node<R>(node_index: u32, action: impl FnOnce(&Node) -> R) -> Result<R, C
     })
 }
 
-/// Starts a node and returns its number. `options` holds settings in TOML. `call` completes once the node is listening.
+/// Starts a node and returns its number. `options` holds settings in TOML. `call` completes once
+/// the node is listening.
 #[napi]
 pub fn start(options: String, wake: Wake, call: CallId) -> Result<u32, CodedError> {
-    let config = Layers::new().text("options", &options).and_then(Layers::finish);
-    let config = config.map_err(|error| CodedError::new("BADOPTION".to_owned(), error.to_string()))?;
+    let config = Layers::new()
+        .text("options", &options)
+        .and_then(Layers::finish);
+    let config =
+        config.map_err(|error| CodedError::new("BADOPTION".to_owned(), error.to_string()))?;
     let (queue, node) = (EventQueue::new(wake), Arc::new(OnceLock::new()));
-    let task = RUNTIME.spawn(run_node(config, Arc::clone(&queue), Arc::clone(&node), call)).abort_handle();
+    let task = RUNTIME
+        .spawn(run_node(
+            config,
+            Arc::clone(&queue),
+            Arc::clone(&node),
+            call,
+        ))
+        .abort_handle();
     Ok(NODES.with_borrow_mut(|nodes| {
         nodes.push(Some(OpenNode { queue, node, task }));
         nodes.len() as u32 - 1
@@ -61,13 +72,17 @@ async fn run_node(config: Config, queue: Arc<EventQueue>, node: Arc<OnceLock<Nod
             forwarding.await;
         }
         Err(error) => {
-            queue.complete(call, Err(CodedError::new("NOSTART".to_owned(), error.to_string())));
+            queue.complete(
+                call,
+                Err(CodedError::new("NOSTART".to_owned(), error.to_string())),
+            );
             queue.close();
         }
     }
 }
 
-/// Forwards membership events until the node stops. It drops its node handle so as not to keep the node alive.
+/// Forwards membership events until the node stops. It drops its node handle so as not to keep the
+/// node alive.
 fn forward_members(node: Node, queue: Arc<EventQueue>) -> impl Future<Output = ()> + Send {
     let mut members = node.members();
     async move {
@@ -93,7 +108,12 @@ fn member_to_json(member: &Member, state: MemberState) -> Value {
 #[napi]
 pub fn presence(node_index: u32) -> Result<u32, CodedError> {
     let (node, queue) = lookup(node_index)?;
-    Ok(handles::add(Handle { presence: node.presence(), queue, runtime: node.runtime().clone(), is_raw: false }))
+    Ok(handles::add(Handle {
+        presence: node.presence(),
+        queue,
+        runtime: node.runtime().clone(),
+        is_raw: false,
+    }))
 }
 
 /// Drains the node's event queue.
@@ -110,21 +130,30 @@ pub fn take(node_index: u32) -> Vec<ReturnValue> {
 pub fn members(node_index: u32) -> Result<String, CodedError> {
     with_node(node_index, |node| {
         let members = node.members().current().into_iter();
-        Value::Array(members.map(|(member, state)| member_to_json(&member, state)).collect()).to_string()
+        Value::Array(
+            members
+                .map(|(member, state)| member_to_json(&member, state))
+                .collect(),
+        )
+        .to_string()
     })
 }
 
 /// The address on which the node serves Redis clients.
 #[napi]
 pub fn resp_address(node_index: u32) -> Result<Option<String>, CodedError> {
-    with_node(node_index, |node| node.resp_address().map(|address| address.to_string()))
+    with_node(node_index, |node| {
+        node.resp_address().map(|address| address.to_string())
+    })
 }
 
 /// Counters and gauges, as JSON.
 #[napi]
 pub fn stats(node_index: u32) -> Result<String, CodedError> {
     // Serializing plain numbers cannot fail.
-    with_node(node_index, |node| serde_json::to_string(&node.stats()).unwrap_or_default())
+    with_node(node_index, |node| {
+        serde_json::to_string(&node.stats()).unwrap_or_default()
+    })
 }
 
 /// Completes `call` once the node has loaded the cluster's data.
@@ -132,7 +161,11 @@ pub fn stats(node_index: u32) -> Result<String, CodedError> {
 pub fn ready(node_index: u32, call: CallId) -> Result<(), CodedError> {
     let (node, queue) = lookup(node_index)?;
     RUNTIME.spawn(async move {
-        let ready = async { node.ready().await.map(|ready| ReturnValue::Text(ready.to_string())) };
+        let ready = async {
+            node.ready()
+                .await
+                .map(|ready| ReturnValue::Text(ready.to_string()))
+        };
         let result = ready.await.map_err(closed_error);
         drop(node);
         queue.complete(call, result);
@@ -142,12 +175,24 @@ pub fn ready(node_index: u32, call: CallId) -> Result<(), CodedError> {
 
 /// Completes `call` once `nodes` nodes have persisted everything that this node holds now.
 #[napi]
-pub fn save(node_index: u32, nodes: u32, milliseconds: f64, call: CallId) -> Result<(), CodedError> {
+pub fn save(
+    node_index: u32,
+    nodes: u32,
+    milliseconds: f64,
+    call: CallId,
+) -> Result<(), CodedError> {
     let (node, queue) = lookup(node_index)?;
     RUNTIME.spawn(async move {
-        let saved = node.save(nodes as usize, timeout_from_millis(milliseconds)).await;
+        let saved = node
+            .save(nodes as usize, timeout_from_millis(milliseconds))
+            .await;
         let convert = |error: SaveError| CodedError::new("NOTSAVED".to_owned(), error.to_string());
-        queue.complete(call, saved.map(|()| ReturnValue::Text(String::new())).map_err(convert));
+        queue.complete(
+            call,
+            saved
+                .map(|()| ReturnValue::Text(String::new()))
+                .map_err(convert),
+        );
     });
     Ok(())
 }
@@ -158,11 +203,13 @@ pub(crate) fn lookup(node_index: u32) -> Result<(Node, Arc<EventQueue>), CodedEr
 }
 
 fn queue_of(node_index: u32) -> Result<Arc<EventQueue>, CodedError> {
-    let queue = NODES.with_borrow(|nodes| Some(Arc::clone(&nodes.get(node_index as usize)?.as_ref()?.queue)));
+    let queue = NODES
+        .with_borrow(|nodes| Some(Arc::clone(&nodes.get(node_index as usize)?.as_ref()?.queue)));
     queue.ok_or_else(|| closed_error(LEFT_MESSAGE))
 }
 
-/// Leaves the cluster gracefully. The result is a text report. Afterwards the node no longer keeps the process running.
+/// Leaves the cluster gracefully. The result is a text report. Afterwards the node no longer keeps
+/// the process running.
 #[napi]
 pub fn leave(node_index: u32, call: CallId) -> Result<(), CodedError> {
     let (node, queue) = lookup(node_index)?;
@@ -177,7 +224,8 @@ pub fn leave(node_index: u32, call: CallId) -> Result<(), CodedError> {
 /// Stops the node immediately, as if it had crashed.
 #[napi]
 pub fn kill(node_index: u32) {
-    let open = NODES.with_borrow_mut(|nodes| nodes.get_mut(node_index as usize).and_then(Option::take));
+    let open =
+        NODES.with_borrow_mut(|nodes| nodes.get_mut(node_index as usize).and_then(Option::take));
     if let Some(open) = open {
         open.queue.close();
         open.task.abort();

@@ -1,7 +1,8 @@
 //! The queue of events for JavaScript. Each node and emitter has one.
 //!
-//! Only the first event wakes JavaScript; events that arrive before it drains the queue join the same batch. An open
-//! queue keeps the process running, so that a node stops only when the application stops it.
+//! Only the first event wakes JavaScript; events that arrive before it drains the queue join the
+//! same batch. An open queue keeps the process running, so that a node stops only when the
+//! application stops it.
 
 use std::sync::Arc;
 
@@ -24,7 +25,8 @@ pub(crate) enum QueuedEvent {
     Reply(ReturnValue),
     /// The failure of a call or a stream.
     Failure(CodedError),
-    /// The failure of a command that has or may have taken effect, and the value of its error's `outcome` property.
+    /// The failure of a command that has or may have taken effect, and the value of its error's
+    /// `outcome` property.
     FailureWithOutcome(CodedError, &'static str),
     /// An item of a stream.
     Item(ReturnValue),
@@ -32,8 +34,9 @@ pub(crate) enum QueuedEvent {
     End,
 }
 
-/// Limits on queued stream items. While the queue is below both, it accepts another item of any size. Beyond them, each
-/// stream drops events and reports the gap, as it would for any slow reader.
+/// Limits on queued stream items. While the queue is below both, it accepts another item of any
+/// size. Beyond them, each stream drops events and reports the gap, as it would for any slow
+/// reader.
 const MAX_QUEUED_EVENTS: usize = 100_000;
 const MAX_QUEUED_BYTES: usize = 64 << 20;
 
@@ -58,7 +61,11 @@ pub(crate) struct EventQueue {
 
 impl EventQueue {
     pub(crate) fn new(wake: Wake) -> Arc<Self> {
-        Arc::new(Self { pending: Mutex::default(), wake: Mutex::new(Some(wake)), drained: Notify::new() })
+        Arc::new(Self {
+            pending: Mutex::default(),
+            wake: Mutex::new(Some(wake)),
+            drained: Notify::new(),
+        })
     }
 
     pub(crate) fn push(&self, to: CallId, event: QueuedEvent) {
@@ -87,7 +94,10 @@ impl EventQueue {
 
     /// Queues the result or the error of a call.
     pub(crate) fn complete(&self, call: CallId, result: Result<ReturnValue, CodedError>) {
-        self.push(call, result.map_or_else(QueuedEvent::Failure, QueuedEvent::Reply));
+        self.push(
+            call,
+            result.map_or_else(QueuedEvent::Failure, QueuedEvent::Reply),
+        );
     }
 
     /// Drains the queue. Each event has four elements: its address, its kind and up to two values.
@@ -99,15 +109,31 @@ impl EventQueue {
         let encode = |(to, event): (CallId, QueuedEvent)| {
             let (kind, first, second) = match event {
                 QueuedEvent::Reply(result) => (0, result, ReturnValue::Null),
-                QueuedEvent::Failure(error) => (1, ReturnValue::Text(error.status), ReturnValue::Text(error.reason)),
+                QueuedEvent::Failure(error) => (
+                    1,
+                    ReturnValue::Text(error.status),
+                    ReturnValue::Text(error.reason),
+                ),
                 QueuedEvent::Item(item) => (2, item, ReturnValue::Null),
                 QueuedEvent::End => (3, ReturnValue::Null, ReturnValue::Null),
                 QueuedEvent::FailureWithOutcome(error, outcome) => {
-                    let parts = vec![ReturnValue::Text(error.status), ReturnValue::Text(error.reason)];
-                    (4, ReturnValue::List(parts), ReturnValue::Text(outcome.to_owned()))
+                    let parts = vec![
+                        ReturnValue::Text(error.status),
+                        ReturnValue::Text(error.reason),
+                    ];
+                    (
+                        4,
+                        ReturnValue::List(parts),
+                        ReturnValue::Text(outcome.to_owned()),
+                    )
                 }
             };
-            [ReturnValue::Number(to as f64), ReturnValue::Number(f64::from(kind)), first, second]
+            [
+                ReturnValue::Number(to as f64),
+                ReturnValue::Number(f64::from(kind)),
+                first,
+                second,
+            ]
         };
         pending.events.into_iter().flat_map(encode).collect()
     }

@@ -21,7 +21,10 @@ struct PendingReplies {
     senders: BTreeMap<u32, oneshot::Sender<Bytes>>,
 }
 
-static PENDING_REPLIES: Mutex<PendingReplies> = Mutex::new(PendingReplies { last_id: 0, senders: BTreeMap::new() });
+static PENDING_REPLIES: Mutex<PendingReplies> = Mutex::new(PendingReplies {
+    last_id: 0,
+    senders: BTreeMap::new(),
+});
 
 fn register_reply(reply: oneshot::Sender<Bytes>) -> u32 {
     let mut pending = PENDING_REPLIES.lock();
@@ -34,7 +37,9 @@ fn register_reply(reply: oneshot::Sender<Bytes>) -> u32 {
 fn request_error(error: &RequestError) -> CodedError {
     match error {
         RequestError::Closed => closed_error(error),
-        _ if error.may_have_been_executed() => CodedError::new("UNKNOWN".to_owned(), error.to_string()),
+        _ if error.may_have_been_executed() => {
+            CodedError::new("UNKNOWN".to_owned(), error.to_string())
+        }
         _ => CodedError::new("NOTSENT".to_owned(), error.to_string()),
     }
 }
@@ -46,8 +51,8 @@ fn serve_error(error: &ServeError) -> CodedError {
     }
 }
 
-/// Serves requests for `name` until the stream is ended. Each item holds a number for [`reply`], the requesting node,
-/// and the value as a string or as raw bytes.
+/// Serves requests for `name` until the stream is ended. Each item holds a number for [`reply`],
+/// the requesting node, and the value as a string or as raw bytes.
 #[napi]
 pub fn serve(node: u32, name: String, is_raw: bool, stream: CallId) -> Result<(), CodedError> {
     let (node, queue) = nodes::lookup(node)?;
@@ -66,11 +71,19 @@ pub fn serve(node: u32, name: String, is_raw: bool, stream: CallId) -> Result<()
                     ReturnValue::from_bytes(&value, is_raw),
                 ];
                 items.push(stream, QueuedEvent::Item(ReturnValue::List(request)));
-                // If the JavaScript handler threw, unwind without a reply and without printing a panic.
-                async move { replied.await.unwrap_or_else(|_| resume_unwind(Box::new(()))) }
+                // If the JavaScript handler threw, unwind without a reply and without printing a
+                // panic.
+                async move {
+                    replied
+                        .await
+                        .unwrap_or_else(|_| resume_unwind(Box::new(())))
+                }
             }
         };
-        let _serving = requests.serve_bytes(&name, handler).await.map_err(|error| serve_error(&error))?;
+        let _serving = requests
+            .serve_bytes(&name, handler)
+            .await
+            .map_err(|error| serve_error(&error))?;
         items.push(stream, QueuedEvent::Reply(ReturnValue::Null));
         std::future::pending().await
     });
@@ -103,15 +116,24 @@ pub fn ask(
         let reply = requests.ask_bytes(other, &name, value).await;
         queue.complete(
             call,
-            reply.map(|reply| ReturnValue::from_bytes(&reply, false)).map_err(|error| request_error(&error)),
+            reply
+                .map(|reply| ReturnValue::from_bytes(&reply, false))
+                .map_err(|error| request_error(&error)),
         );
     });
     Ok(())
 }
 
-/// Sends a request to all nodes that serve `name`. The result has three elements for each: name, reply and error.
+/// Sends a request to all nodes that serve `name`. The result has three elements for each: name,
+/// reply and error.
 #[napi]
-pub fn ask_all(node: u32, name: String, value: Data, milliseconds: f64, call: CallId) -> Result<(), CodedError> {
+pub fn ask_all(
+    node: u32,
+    name: String,
+    value: Data,
+    milliseconds: f64,
+    call: CallId,
+) -> Result<(), CodedError> {
     let (node, queue) = nodes::lookup(node)?;
     let requests = node.requests().timeout(timeout_from_millis(milliseconds));
     node.runtime().spawn(async move {

@@ -1,7 +1,8 @@
 //! Registration of this process's sockets in the cluster's rooms.
 //!
-//! Node.js servers keep their own rooms. Each of their sockets is also registered in [`Rooms`], so that every node
-//! knows where a room has members, and Rust and Node.js servers can reach each other's sockets.
+//! Node.js servers keep their own rooms. Each of their sockets is also registered in [`Rooms`], so
+//! that every node knows where a room has members, and Rust and Node.js servers can reach each
+//! other's sockets.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -47,8 +48,14 @@ fn with_rooms<R>(
     action: impl FnOnce(&Rooms, &OpenRooms) -> Result<R, CodedError>,
 ) -> Result<R, CodedError> {
     ROOMS.with_borrow(|all| {
-        let open = all.get(rooms_id as usize).and_then(Option::as_ref).and_then(|open| Some((open.rooms.get()?, open)));
-        open.map_or_else(|| Err(closed_error("these rooms are not open")), |(rooms, open)| action(rooms, open))
+        let open = all
+            .get(rooms_id as usize)
+            .and_then(Option::as_ref)
+            .and_then(|open| Some((open.rooms.get()?, open)));
+        open.map_or_else(
+            || Err(closed_error("these rooms are not open")),
+            |(rooms, open)| action(rooms, open),
+        )
     })
 }
 
@@ -58,7 +65,11 @@ pub fn open_rooms(node: u32, namespace: String, call: CallId) -> Result<u32, Cod
     let (node, queue) = nodes::lookup(node)?;
     let rooms = Arc::new(OnceLock::new());
     let runtime = node.runtime().clone();
-    let open = OpenRooms { rooms: Arc::clone(&rooms), queue: Arc::clone(&queue), runtime: runtime.clone() };
+    let open = OpenRooms {
+        rooms: Arc::clone(&rooms),
+        queue: Arc::clone(&queue),
+        runtime: runtime.clone(),
+    };
     runtime.spawn(async move {
         let opened = node.rooms(namespace).await;
         drop(node);
@@ -84,16 +95,27 @@ pub fn close_rooms(rooms: u32) {
 
 /// Registers a local socket and its `data` with all nodes.
 ///
-/// Operations from Rust servers and emitters arrive as items of `stream`: a packet, or the rooms that the socket was
-/// added to (1) or removed from (0). The stream ends when they disconnect the socket.
+/// Operations from Rust servers and emitters arrive as items of `stream`: a packet, or the rooms
+/// that the socket was added to (1) or removed from (0). The stream ends when they disconnect the
+/// socket.
 #[napi]
-pub fn connect_socket(rooms: u32, id: String, data: Data, stream: CallId) -> Result<(), CodedError> {
+pub fn connect_socket(
+    rooms: u32,
+    id: String,
+    data: Data,
+    stream: CallId,
+) -> Result<(), CodedError> {
     with_rooms(rooms, |rooms, open| {
         let socket = rooms.connect_with_moves(&id, data).now_or_never();
         let socket = socket.unwrap_or_else(|| Err(RoomsError::Disconnected { id: id.clone() }));
-        let socket: SharedSocket = Arc::new(Mutex::new(socket.map_err(|error| rooms_error(&error))?));
+        let socket: SharedSocket =
+            Arc::new(Mutex::new(socket.map_err(|error| rooms_error(&error))?));
         SOCKETS.with_borrow_mut(|all| all.insert(stream, Arc::clone(&socket)));
-        let (socket, queue, rooms) = (Arc::downgrade(&socket), Arc::clone(&open.queue), rooms.clone());
+        let (socket, queue, rooms) = (
+            Arc::downgrade(&socket),
+            Arc::clone(&open.queue),
+            rooms.clone(),
+        );
         open.runtime.spawn(async move {
             let next = || {
                 poll_fn(|context| match socket.upgrade() {
@@ -103,7 +125,8 @@ pub fn connect_socket(rooms: u32, id: String, data: Data, stream: CallId) -> Res
             };
             while let Some(event) = next().await {
                 let item = match event {
-                    // An emitter's event with binary data starts with a zero byte, which JSON never does.
+                    // An emitter's event with binary data starts with a zero byte, which JSON never
+                    // does.
                     SocketEvent::Packet(packet) => {
                         ReturnValue::from_bytes(&packet.payload, packet.payload.starts_with(b"\0"))
                     }
@@ -137,7 +160,9 @@ fn lookup_socket(stream: CallId) -> Result<SharedSocket, CodedError> {
 pub fn join_rooms(stream: CallId, rooms: Vec<String>) -> Result<(), CodedError> {
     let socket = lookup_socket(stream)?;
     let joined = socket.lock().join(rooms).now_or_never();
-    joined.unwrap_or(Ok(())).map_err(|error| rooms_error(&error))
+    joined
+        .unwrap_or(Ok(()))
+        .map_err(|error| rooms_error(&error))
 }
 
 #[napi]
@@ -163,7 +188,9 @@ fn selection(rooms: &Rooms, to: Vec<String>, except: Vec<String>) -> Selection {
 #[napi]
 pub fn nodes_with(rooms: u32, to: Vec<String>) -> Result<Vec<String>, CodedError> {
     with_rooms(rooms, |rooms, _| {
-        let nodes = selection(rooms, to, Vec::new()).nodes().map_err(|error| command_error(&error))?;
+        let nodes = selection(rooms, to, Vec::new())
+            .nodes()
+            .map_err(|error| command_error(&error))?;
         Ok(nodes.iter().map(|node| node.whole().to_owned()).collect())
     })
 }
@@ -173,9 +200,16 @@ pub fn nodes_with(rooms: u32, to: Vec<String>) -> Result<Vec<String>, CodedError
 pub fn all_rooms(rooms: u32) -> Result<Vec<String>, CodedError> {
     with_rooms(rooms, |rooms, _| {
         // These read the local replica, so they complete immediately.
-        let results = rooms.all_rooms().now_or_never().zip(rooms.all().ids().now_or_never());
+        let results = rooms
+            .all_rooms()
+            .now_or_never()
+            .zip(rooms.all().ids().now_or_never());
         let (joined, own) = results.unwrap_or((Ok(Vec::new()), Ok(Vec::new())));
-        Ok([joined.map_err(|error| command_error(&error))?, own.map_err(|error| command_error(&error))?].concat())
+        Ok([
+            joined.map_err(|error| command_error(&error))?,
+            own.map_err(|error| command_error(&error))?,
+        ]
+        .concat())
     })
 }
 
@@ -195,13 +229,18 @@ pub fn send_packet(
     packet: Data,
 ) -> Result<(), CodedError> {
     with_rooms(rooms, |rooms, _| {
-        let nodes = nodes.iter().filter_map(|node| NodeId::new(node).ok()).collect();
-        selection(rooms, to, except).broadcast_at(nodes, packet).map_err(|error| command_error(&error))
+        let nodes = nodes
+            .iter()
+            .filter_map(|node| NodeId::new(node).ok())
+            .collect();
+        selection(rooms, to, except)
+            .broadcast_at(nodes, packet)
+            .map_err(|error| command_error(&error))
     })
 }
 
-/// Runs `broadcast`, `join`, `leave`, `disconnect` or `fetch` on the sockets in the rooms `to`, or on all sockets if it
-/// is empty. It applies to all nodes.
+/// Runs `broadcast`, `join`, `leave`, `disconnect` or `fetch` on the sockets in the rooms `to`, or
+/// on all sockets if it is empty. It applies to all nodes.
 #[napi]
 pub fn order_in(
     rooms: u32,
@@ -214,23 +253,40 @@ pub fn order_in(
     with_rooms(rooms, |rooms, open| {
         let (selected, queue) = (selection(rooms, to, except), Arc::clone(&open.queue));
         let names = |arguments: Vec<Data>| -> Vec<String> {
-            arguments.iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect()
+            arguments
+                .iter()
+                .map(|name| String::from_utf8_lossy(name).into_owned())
+                .collect()
         };
         open.runtime.spawn(async move {
             let done = match operation.as_str() {
                 "broadcast" => {
-                    let packet = arguments.into_iter().next().map(Bytes::from).unwrap_or_default();
+                    let packet = arguments
+                        .into_iter()
+                        .next()
+                        .map(Bytes::from)
+                        .unwrap_or_default();
                     selected.broadcast(packet).await.map_err(RoomsError::from)
                 }
                 "join" => selected.join(names(arguments)).await,
                 "leave" => selected.leave(names(arguments)).await,
                 "disconnect" => selected.disconnect().await,
                 _ => {
-                    let sockets = selected.fetch_sockets().await.map_err(|error| command_error(&error));
-                    return queue.complete(call, sockets.map(|sockets| ReturnValue::Text(sockets_to_json(&sockets))));
+                    let sockets = selected
+                        .fetch_sockets()
+                        .await
+                        .map_err(|error| command_error(&error));
+                    return queue.complete(
+                        call,
+                        sockets.map(|sockets| ReturnValue::Text(sockets_to_json(&sockets))),
+                    );
                 }
             };
-            queue.complete(call, done.map(|()| ReturnValue::Null).map_err(|error| rooms_error(&error)));
+            queue.complete(
+                call,
+                done.map(|()| ReturnValue::Null)
+                    .map_err(|error| rooms_error(&error)),
+            );
         });
         Ok(())
     })

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use headcount::{
-    Change, ChangeKind, Error, Event, NodeId, Presence as _, Presences, Tracked, Tracking as _, WatchEvent,
-    Watching as _,
+    Change, ChangeKind, Error, Event, NodeId, Presence as _, Presences, Tracked, Tracking as _,
+    WatchEvent, Watching as _,
 };
 use napi_derive::napi;
 use serde_json::{Value, json};
@@ -23,7 +23,11 @@ thread_local! {
 }
 
 /// Runs `work`, which queues its own events, until [`end_stream`].
-fn spawn_stream(stream: CallId, handle: &Handle, work: impl Future<Output = Result<(), Error>> + Send + 'static) {
+fn spawn_stream(
+    stream: CallId,
+    handle: &Handle,
+    work: impl Future<Output = Result<(), Error>> + Send + 'static,
+) {
     spawn_stream_on(stream, &handle.queue, &handle.runtime, async {
         work.await.map_err(|error| command_error(&error))
     });
@@ -54,21 +58,39 @@ pub fn end_stream(stream: CallId) {
     }
 }
 
-/// Subscribes to a topic or a pattern. The stream's result arrives once every node knows about the subscription.
+/// Subscribes to a topic or a pattern. The stream's result arrives once every node knows about the
+/// subscription.
 #[napi]
-pub fn subscribe(handle_id: u32, name: Data, is_pattern: bool, stream: CallId) -> Result<(), CodedError> {
+pub fn subscribe(
+    handle_id: u32,
+    name: Data,
+    is_pattern: bool,
+    stream: CallId,
+) -> Result<(), CodedError> {
     let name = Bytes::from(name);
     with_handle(handle_id, |handle| {
-        let Handle { presence, queue, is_raw, .. } = handle.clone();
+        let Handle {
+            presence,
+            queue,
+            is_raw,
+            ..
+        } = handle.clone();
         spawn_stream(stream, handle, async move {
-            let subscribed = if is_pattern { presence.psubscribe(name).await } else { presence.subscribe(name).await };
+            let subscribed = if is_pattern {
+                presence.psubscribe(name).await
+            } else {
+                presence.subscribe(name).await
+            };
             // Drop the handle now, or it could keep a session alive.
             drop(presence);
             let mut subscription = subscribed?;
             queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
             while let Some(event) = subscription.recv().await {
                 queue.wait_for_capacity().await;
-                queue.push(stream, QueuedEvent::Item(event_to_value(&event, is_pattern, is_raw)));
+                queue.push(
+                    stream,
+                    QueuedEvent::Item(event_to_value(&event, is_pattern, is_raw)),
+                );
             }
             Ok(())
         });
@@ -76,12 +98,14 @@ pub fn subscribe(handle_id: u32, name: Data, is_pattern: bool, stream: CallId) -
     })
 }
 
-/// Converts an event to its payload, to payload and topic for a pattern subscription, or to a number for a gap.
+/// Converts an event to its payload, to payload and topic for a pattern subscription, or to a
+/// number for a gap.
 fn event_to_value(event: &Event, is_pattern: bool, is_raw: bool) -> ReturnValue {
     match event {
-        Event::Message { topic, payload, .. } if is_pattern => {
-            ReturnValue::List(vec![ReturnValue::from_bytes(payload, is_raw), ReturnValue::from_bytes(topic, false)])
-        }
+        Event::Message { topic, payload, .. } if is_pattern => ReturnValue::List(vec![
+            ReturnValue::from_bytes(payload, is_raw),
+            ReturnValue::from_bytes(topic, false),
+        ]),
         Event::Message { payload, .. } => ReturnValue::from_bytes(payload, is_raw),
         Event::Gap { missed } => ReturnValue::Number(missed.map_or(-1.0, |missed| missed as f64)),
         // No other variant exists yet. Report a future one as a gap of unknown size.
@@ -94,14 +118,23 @@ fn event_to_value(event: &Event, is_pattern: bool, is_raw: bool) -> ReturnValue 
 pub fn watch(handle_id: u32, key: Data, is_prefix: bool, stream: CallId) -> Result<(), CodedError> {
     let key = Bytes::from(key);
     with_handle(handle_id, |handle| {
-        let Handle { presence, queue, .. } = handle.clone();
+        let Handle {
+            presence, queue, ..
+        } = handle.clone();
         spawn_stream(stream, handle, async move {
-            let mut watch = if is_prefix { presence.watch_prefix(key).await? } else { presence.watch(key).await? };
+            let mut watch = if is_prefix {
+                presence.watch_prefix(key).await?
+            } else {
+                presence.watch(key).await?
+            };
             drop(presence);
             queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
             while let Some(event) = watch.recv().await {
                 queue.wait_for_capacity().await;
-                queue.push(stream, QueuedEvent::Item(ReturnValue::Text(change_to_json(&event).to_string())));
+                queue.push(
+                    stream,
+                    QueuedEvent::Item(ReturnValue::Text(change_to_json(&event).to_string())),
+                );
             }
             Ok(())
         });
@@ -115,7 +148,16 @@ fn lossy_string(bytes: &Bytes) -> String {
 
 fn change_to_json(event: &WatchEvent) -> Value {
     match event {
-        WatchEvent::Change(Change { key, kind, shape, field, old, new, author, .. }) => json!({
+        WatchEvent::Change(Change {
+            key,
+            kind,
+            shape,
+            field,
+            old,
+            new,
+            author,
+            ..
+        }) => json!({
             "key": lossy_string(key),
             "kind": kind_name(*kind),
             "type": shape.to_string(),
@@ -135,10 +177,18 @@ fn kind_name(kind: ChangeKind) -> String {
 
 /// Tracks a session in a topic until the stream is ended.
 #[napi]
-pub fn track(handle_id: u32, topic: Data, key: Data, meta: Data, stream: CallId) -> Result<(), CodedError> {
+pub fn track(
+    handle_id: u32,
+    topic: Data,
+    key: Data,
+    meta: Data,
+    stream: CallId,
+) -> Result<(), CodedError> {
     let [topic, key, meta] = [topic, key, meta].map(Bytes::from);
     with_handle(handle_id, |handle| {
-        let Handle { presence, queue, .. } = handle.clone();
+        let Handle {
+            presence, queue, ..
+        } = handle.clone();
         spawn_stream(stream, handle, async move {
             let _tracked: Tracked = presence.track(topic, key, meta).await?;
             queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
@@ -153,10 +203,13 @@ pub fn track(handle_id: u32, topic: Data, key: Data, meta: Data, stream: CallId)
 pub fn presences(handle_id: u32, topic: Data, call: CallId) -> Result<(), CodedError> {
     let topic = Bytes::from(topic);
     with_handle(handle_id, |handle| {
-        let Handle { presence, queue, .. } = handle.clone();
+        let Handle {
+            presence, queue, ..
+        } = handle.clone();
         handle.runtime.spawn(async move {
             let present = presence.presences(topic).await;
-            let result = present.map(|present| ReturnValue::Text(sessions_to_json(&present).to_string()));
+            let result =
+                present.map(|present| ReturnValue::Text(sessions_to_json(&present).to_string()));
             queue.complete(call, result.map_err(|error| command_error(&error)));
         });
         Ok(())
@@ -168,7 +221,9 @@ pub fn presences(handle_id: u32, topic: Data, call: CallId) -> Result<(), CodedE
 pub fn watch_presences(handle_id: u32, topic: Data, stream: CallId) -> Result<(), CodedError> {
     let topic = Bytes::from(topic);
     with_handle(handle_id, |handle| {
-        let Handle { presence, queue, .. } = handle.clone();
+        let Handle {
+            presence, queue, ..
+        } = handle.clone();
         spawn_stream(stream, handle, async move {
             let mut diffs = presence.watch_presences(topic).await?;
             drop(presence);
@@ -182,7 +237,10 @@ pub fn watch_presences(handle_id: u32, topic: Data, stream: CallId) -> Result<()
                     "joins": sessions_to_json(&diff.joins),
                     "leaves": sessions_to_json(&diff.leaves),
                 });
-                queue.push(stream, QueuedEvent::Item(ReturnValue::Text(diff.to_string())));
+                queue.push(
+                    stream,
+                    QueuedEvent::Item(ReturnValue::Text(diff.to_string())),
+                );
             }
             Ok(())
         });

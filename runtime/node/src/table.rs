@@ -1,8 +1,8 @@
 //! Per-thread tables of nodes, handles and streams.
 //!
-//! These tables have no destructors. A process that exits abruptly runs its main thread's destructors after part of the
-//! process has been torn down, and a destructor that needs that part aborts. When a worker thread exits, a cleanup hook
-//! empties the tables in time.
+//! These tables have no destructors. A process that exits abruptly runs its main thread's
+//! destructors after part of the process has been torn down, and a destructor that needs that part
+//! aborts. When a worker thread exits, a cleanup hook empties the tables in time.
 
 use std::cell::RefCell;
 use std::mem::{ManuallyDrop, take};

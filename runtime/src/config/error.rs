@@ -1,7 +1,8 @@
 //! Configuration errors.
 //!
-//! Each message gives the location (file and line, variable or flag), the value and what is allowed. For an unknown
-//! name, it suggests the closest valid name, or lists all valid names if none is close.
+//! Each message gives the location (file and line, variable or flag), the value and what is
+//! allowed. For an unknown name, it suggests the closest valid name, or lists all valid names if
+//! none is close.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -61,14 +62,24 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    pub(super) fn bad_value(key: &str, given: impl Into<String>, allowed: impl Into<String>) -> Self {
-        Self::BadValue { at: None, key: key.to_owned(), given: given.into(), allowed: allowed.into() }
+    pub(super) fn bad_value(
+        key: &str,
+        given: impl Into<String>,
+        allowed: impl Into<String>,
+    ) -> Self {
+        Self::BadValue {
+            at: None,
+            key: key.to_owned(),
+            given: given.into(),
+            allowed: allowed.into(),
+        }
     }
 
     pub(super) fn bad_name(name: &str) -> Self {
         let shown: String = name.chars().take(MAX_NODE_ID_BYTES + 1).collect();
         let allowed = format!(
-            "a node name: 1 to {MAX_NODE_ID_BYTES} bytes (this has {}), only letters, digits, '.', '_', ':' and '-'",
+            "a node name: 1 to {MAX_NODE_ID_BYTES} bytes (this has {}), only letters, digits, \
+             '.', '_', ':' and '-'",
             name.len()
         );
         Self::bad_value("name", format!("{shown:?}"), allowed)
@@ -78,9 +89,10 @@ impl ConfigError {
     pub(super) fn key(&self) -> Option<&str> {
         match self {
             Self::BadValue { key, .. } => Some(key),
-            Self::Unreadable { .. } | Self::NotToml { .. } | Self::UnknownKey { .. } | Self::UnknownVariable { .. } => {
-                None
-            }
+            Self::Unreadable { .. }
+            | Self::NotToml { .. }
+            | Self::UnknownKey { .. }
+            | Self::UnknownVariable { .. } => None,
         }
     }
 
@@ -94,7 +106,8 @@ impl ConfigError {
 }
 
 impl From<headcount_cluster::ConfigError> for ConfigError {
-    /// The cluster layer's fields have the same names as the settings, apart from those mapped here.
+    /// The cluster layer's fields have the same names as the settings, apart from those mapped
+    /// here.
     fn from(error: headcount_cluster::ConfigError) -> Self {
         let key = match error.field {
             "node" => "name",
@@ -121,7 +134,8 @@ pub enum Advice {
 }
 
 impl Advice {
-    /// Suggests the closest of `names` if it is within a plausible edit distance, and otherwise all of them.
+    /// Suggests the closest of `names` if it is within a plausible edit distance, and otherwise all
+    /// of them.
     pub(super) fn for_name(given: &str, names: impl IntoIterator<Item = String>) -> Self {
         let names: Vec<String> = names.into_iter().collect();
         let distance = |name: &String| strsim::damerau_levenshtein(given, name);
@@ -143,8 +157,9 @@ impl fmt::Display for Advice {
 
 /// Where a setting's value came from.
 //
-// Sources are tracked while the layers are read and are not stored in the finished configuration. Otherwise a value
-// set later in code would be reported with the source of the value that it replaced.
+// Sources are tracked while the layers are read and are not stored in the finished configuration.
+// Otherwise a value set later in code would be reported with the source of the value that it
+// replaced.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Source {

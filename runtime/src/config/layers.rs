@@ -1,7 +1,8 @@
 //! Layered configuration: a file, environment variables and flags.
 //!
-//! Each layer overrides those added before it, and the source of each setting's final value is recorded. Unknown names
-//! are errors, so that a misspelt `require_join` is found at startup and not during an outage.
+//! Each layer overrides those added before it, and the source of each setting's final value is
+//! recorded. Unknown names are errors, so that a misspelt `require_join` is found at startup and
+//! not during an outage.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -49,10 +50,14 @@ impl Layers {
     /// [`ConfigError::Unreadable`], and the errors of [`text`](Self::text).
     pub fn file(self, path: impl AsRef<Path>) -> Result<Self, ConfigError> {
         let path = path.as_ref();
-        let unreadable = |reason: String| ConfigError::Unreadable { path: path.to_owned(), reason };
+        let unreadable = |reason: String| ConfigError::Unreadable {
+            path: path.to_owned(),
+            reason,
+        };
         let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
-        let text = encoding::decode(&bytes)
-            .ok_or_else(|| unreadable("its encoding is not UTF-8; save the file as UTF-8".to_owned()))?;
+        let text = encoding::decode(&bytes).ok_or_else(|| {
+            unreadable("its encoding is not UTF-8; save the file as UTF-8".to_owned())
+        })?;
         self.text(path, &text)
     }
 
@@ -62,11 +67,20 @@ impl Layers {
     /// [`ConfigError::NotToml`], [`ConfigError::UnknownKey`], [`ConfigError::BadValue`].
     pub fn text(mut self, path: impl AsRef<Path>, text: &str) -> Result<Self, ConfigError> {
         let path = path.as_ref();
-        let at = |offset: usize| Source::File { path: path.to_owned(), line: line_of(text, offset) };
+        let at = |offset: usize| Source::File {
+            path: path.to_owned(),
+            line: line_of(text, offset),
+        };
         let table = DeTable::parse(text).map_err(|error| {
             let offset = error.span().map_or(text.len(), |span| span.start);
-            let pasted = text.lines().nth(line_of(text, offset) - 1).and_then(paste_artifacts::describe);
-            ConfigError::NotToml { at: at(offset), message: pasted.unwrap_or_else(|| error.message().to_owned()) }
+            let pasted = text
+                .lines()
+                .nth(line_of(text, offset) - 1)
+                .and_then(paste_artifacts::describe);
+            ConfigError::NotToml {
+                at: at(offset),
+                message: pasted.unwrap_or_else(|| error.message().to_owned()),
+            }
         })?;
         for entry in entries(table.get_ref()) {
             let setting = SETTINGS.iter().find(|setting| setting.key == entry.key);
@@ -88,12 +102,20 @@ impl Layers {
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, ConfigError> {
         for (name, value) in variables {
-            let Some(name) = name.to_str().filter(|name| name.starts_with(VARIABLE_PREFIX)) else { continue };
+            let Some(name) = name
+                .to_str()
+                .filter(|name| name.starts_with(VARIABLE_PREFIX))
+            else {
+                continue;
+            };
             if CLI_VARIABLES.contains(&name) {
                 continue;
             }
             let Some(setting) = SETTINGS.iter().find(|setting| setting.variable() == name) else {
-                let names = SETTINGS.iter().map(Setting::variable).chain(CLI_VARIABLES.map(str::to_owned));
+                let names = SETTINGS
+                    .iter()
+                    .map(Setting::variable)
+                    .chain(CLI_VARIABLES.map(str::to_owned));
                 return Err(ConfigError::UnknownVariable {
                     variable: name.to_owned(),
                     advice: Advice::for_name(name, names),
@@ -108,8 +130,8 @@ impl Layers {
         Ok(self)
     }
 
-    /// Applies the value of a command-line flag, if it was given. `flag` is the flag's name including dashes, such as
-    /// `--join-timeout`, and identifies the setting.
+    /// Applies the value of a command-line flag, if it was given. `flag` is the flag's name
+    /// including dashes, such as `--join-timeout`, and identifies the setting.
     ///
     /// # Errors
     /// [`ConfigError::BadValue`].
@@ -118,11 +140,18 @@ impl Layers {
     /// If `flag` matches no setting. That is a programming error, not an input error.
     pub fn flag(mut self, flag: &str, value: Option<&str>) -> Result<Self, ConfigError> {
         let key = flag.trim_start_matches('-').replace('-', "_");
-        let Some(setting) = SETTINGS.iter().find(|setting| setting.key.replace('.', "_") == key) else {
+        let Some(setting) = SETTINGS
+            .iter()
+            .find(|setting| setting.key.replace('.', "_") == key)
+        else {
             panic!("the flag {flag} does not match any setting");
         };
         if let Some(value) = value {
-            self.apply(setting, &Value::Untyped(value.to_owned()), Source::Flag(flag.to_owned()))?;
+            self.apply(
+                setting,
+                &Value::Untyped(value.to_owned()),
+                Source::Flag(flag.to_owned()),
+            )?;
         }
         Ok(self)
     }
@@ -141,17 +170,30 @@ impl Layers {
         }
     }
 
-    fn apply(&mut self, setting: &Setting, value: &Value, source: Source) -> Result<(), ConfigError> {
-        setting.set(&mut self.config, value).map_err(|error| error.at_source(Some(&source)))?;
+    fn apply(
+        &mut self,
+        setting: &Setting,
+        value: &Value,
+        source: Source,
+    ) -> Result<(), ConfigError> {
+        setting
+            .set(&mut self.config, value)
+            .map_err(|error| error.at_source(Some(&source)))?;
         self.sources.insert(setting.key, source);
         Ok(())
     }
 }
 
 fn unknown_key(key: String, at: Source) -> ConfigError {
-    // Suggest only keys of the same table: `resp.port` is spelt like `redis.port`, which is unrelated.
-    let table = key.split_inclusive('.').next().filter(|table| table.strip_suffix('.').is_some_and(is_table));
-    let near = SETTINGS.iter().filter(|setting| setting.key.starts_with(table.unwrap_or_default()));
+    // Suggest only keys of the same table: `resp.port` is spelt like `redis.port`, which is
+    // unrelated.
+    let table = key
+        .split_inclusive('.')
+        .next()
+        .filter(|table| table.strip_suffix('.').is_some_and(is_table));
+    let near = SETTINGS
+        .iter()
+        .filter(|setting| setting.key.starts_with(table.unwrap_or_default()));
     let advice = Advice::for_name(&key, near.map(|setting| setting.key.to_owned()));
     ConfigError::UnknownKey { at, key, advice }
 }
@@ -175,15 +217,27 @@ fn collect(table: &DeTable<'_>, prefix: &str, found: &mut Vec<TomlEntry>) {
     for (key, value) in table {
         let dotted = format!("{prefix}{}", key.get_ref());
         match value.get_ref() {
-            DeValue::Table(inner) if is_table(&dotted) => collect(inner, &format!("{dotted}."), found),
-            other => found.push(TomlEntry { key: dotted, value: convert_value(other), offset: key.span().start }),
+            DeValue::Table(inner) if is_table(&dotted) => {
+                collect(inner, &format!("{dotted}."), found)
+            }
+            other => found.push(TomlEntry {
+                key: dotted,
+                value: convert_value(other),
+                offset: key.span().start,
+            }),
         }
     }
 }
 
-/// Whether any setting is in a table with this name. Any other table is reported as a single unknown key.
+/// Whether any setting is in a table with this name. Any other table is reported as a single
+/// unknown key.
 fn is_table(key: &str) -> bool {
-    SETTINGS.iter().any(|setting| setting.key.strip_prefix(key).is_some_and(|rest| rest.starts_with('.')))
+    SETTINGS.iter().any(|setting| {
+        setting
+            .key
+            .strip_prefix(key)
+            .is_some_and(|rest| rest.starts_with('.'))
+    })
 }
 
 fn convert_value(value: &DeValue<'_>) -> Value {
@@ -201,7 +255,10 @@ fn convert_value(value: &DeValue<'_>) -> Value {
             .iter()
             .map(|item| item.get_ref().as_str().map(str::to_owned))
             .collect::<Option<Vec<String>>>()
-            .map_or_else(|| Value::Other("a list with something other than strings".to_owned()), Value::Texts),
+            .map_or_else(
+                || Value::Other("a list with something other than strings".to_owned()),
+                Value::Texts,
+            ),
     }
 }
 
@@ -221,7 +278,9 @@ mod tests {
     }
 
     fn from_environment(variables: &[(&str, &str)]) -> Result<Config, ConfigError> {
-        let variables = variables.iter().map(|(name, value)| (OsString::from(name), OsString::from(value)));
+        let variables = variables
+            .iter()
+            .map(|(name, value)| (OsString::from(name), OsString::from(value)));
         Layers::new().environment(variables)?.finish()
     }
 
@@ -258,22 +317,45 @@ mod tests {
         )
         .unwrap();
         assert_eq!(config.seeds, ["10.0.0.2:7000", "game-3.internal:7000"]);
-        assert_eq!((config.require_join, config.join_timeout), (true, Duration::from_secs(5)));
-        assert_eq!((config.limits.max_value_bytes, config.limits.max_command_bytes), (65_536, 4_096));
+        assert_eq!(
+            (config.require_join, config.join_timeout),
+            (true, Duration::from_secs(5))
+        );
+        assert_eq!(
+            (
+                config.limits.max_value_bytes,
+                config.limits.max_command_bytes
+            ),
+            (65_536, 4_096)
+        );
         assert_eq!(config.limits.max_clock_skew, Duration::from_secs(1));
     }
 
     #[test]
     fn an_unknown_key_is_reported_with_file_line_and_the_nearest_key() {
         let table = [
-            ("name = \"a\"\nsedes = []", "h.toml, line 2: there is no setting `sedes`; did you mean `seeds`?"),
+            (
+                "name = \"a\"\nsedes = []",
+                "h.toml, line 2: there is no setting `sedes`; did you mean `seeds`?",
+            ),
             (
                 "[limits]\n\nmax_key_byte = 1",
-                "h.toml, line 3: there is no setting `limits.max_key_byte`; did you mean `limits.max_key_bytes`?",
+                "h.toml, line 3: there is no setting `limits.max_key_byte`; did you mean \
+                 `limits.max_key_bytes`?",
             ),
-            ("require-join = true", "h.toml, line 1: there is no setting `require-join`; did you mean `require_join`?"),
-            ("\n[limit]\nx = 1", "h.toml, line 2: there is no setting `limit`; "),
-            ("colour = 1", "h.toml, line 1: there is no setting `colour`; expected one of name, cluster, listen, "),
+            (
+                "require-join = true",
+                "h.toml, line 1: there is no setting `require-join`; did you mean `require_join`?",
+            ),
+            (
+                "\n[limit]\nx = 1",
+                "h.toml, line 2: there is no setting `limit`; ",
+            ),
+            (
+                "colour = 1",
+                "h.toml, line 1: there is no setting `colour`; expected one of name, cluster, \
+                 listen, ",
+            ),
         ];
         for (text, expected) in table {
             let message = from_text(text).unwrap_err().to_string();
@@ -286,27 +368,44 @@ mod tests {
         let table = [
             (
                 "join_timeout = 10",
-                "h.toml, line 1: setting `join_timeout` is 10, but must be a duration with a unit, such as \"10s\", \
-                 \"200ms\" or \"10m\"",
+                "h.toml, line 1: setting `join_timeout` is 10, but must be a duration with a \
+                 unit, such as \"10s\", \"200ms\" or \"10m\"",
             ),
             (
                 "home_requires = \"most\"",
-                "h.toml, line 1: setting `home_requires` is \"most\", but must be \"any\" or \"majority\"",
+                "h.toml, line 1: setting `home_requires` is \"most\", but must be \"any\" or \
+                 \"majority\"",
             ),
-            ("\ngrace = \"soon\"", "h.toml, line 2: setting `grace` is \"soon\", but must be a duration"),
-            ("seeds = \"a:1\"", "h.toml, line 1: setting `seeds` is \"a:1\", but must be a list of strings"),
-            ("require_join = \"yes\"", "h.toml, line 1: setting `require_join` is \"yes\", but must be true or false"),
+            (
+                "\ngrace = \"soon\"",
+                "h.toml, line 2: setting `grace` is \"soon\", but must be a duration",
+            ),
+            (
+                "seeds = \"a:1\"",
+                "h.toml, line 1: setting `seeds` is \"a:1\", but must be a list of strings",
+            ),
+            (
+                "require_join = \"yes\"",
+                "h.toml, line 1: setting `require_join` is \"yes\", but must be true or false",
+            ),
             ("limits = 3", "h.toml, line 1: there is no setting `limits`"),
             (
                 "name = \"a b\"",
-                "h.toml, line 1: setting `name` is \"a b\", but must be a node name: 1 to 63 bytes (this has 3), only letters, digits, ",
+                "h.toml, line 1: setting `name` is \"a b\", but must be a node name: 1 to 63 \
+                 bytes (this has 3), only letters, digits, ",
             ),
-            ("seeds = [\"a:1\", 2]", "h.toml, line 1: setting `seeds` is a list with something other than strings"),
+            (
+                "seeds = [\"a:1\", 2]",
+                "h.toml, line 1: setting `seeds` is a list with something other than strings",
+            ),
             (
                 "[limits]\nmax_arguments = 0",
                 "h.toml, line 2: setting `limits.max_arguments` is 0, but must be 1 to 1000000",
             ),
-            ("name = \"a\"\nname = \"b\"", "h.toml, line 2: duplicate key"),
+            (
+                "name = \"a\"\nname = \"b\"",
+                "h.toml, line 2: duplicate key",
+            ),
             ("name = \"a\"\nlisten = ", "h.toml, line 2: "),
         ];
         for (text, expected) in table {
@@ -317,23 +416,36 @@ mod tests {
 
     #[test]
     fn a_missing_file_is_reported_by_name() {
-        let message = Layers::new().file("no-such-file.toml").unwrap_err().to_string();
-        assert!(message.starts_with("cannot read the configuration file no-such-file.toml: "), "{message}");
+        let message = Layers::new()
+            .file("no-such-file.toml")
+            .unwrap_err()
+            .to_string();
+        assert!(
+            message.starts_with("cannot read the configuration file no-such-file.toml: "),
+            "{message}"
+        );
     }
 
     #[test]
     fn a_utf_16_file_is_read_and_a_legacy_code_page_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("h.toml");
-        let utf16 = "\u{feff}name = \"a\"\r\ncluster = \"arena\"\r\n".encode_utf16().flat_map(u16::to_le_bytes);
+        let utf16 = "\u{feff}name = \"a\"\r\ncluster = \"arena\"\r\n"
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes);
         std::fs::write(&file, utf16.collect::<Vec<u8>>()).unwrap();
         let config = Layers::new().file(&file).unwrap().finish().unwrap();
-        assert_eq!((config.name.as_deref(), config.cluster.as_str()), (Some("a"), "arena"));
+        assert_eq!(
+            (config.name.as_deref(), config.cluster.as_str()),
+            (Some("a"), "arena")
+        );
         std::fs::write(&file, b"cluster = \"caf\xe9\"").unwrap();
         let message = Layers::new().file(&file).unwrap_err().to_string();
         let path = file.display();
-        let expected =
-            format!("cannot read the configuration file {path}: its encoding is not UTF-8; save the file as UTF-8");
+        let expected = format!(
+            "cannot read the configuration file {path}: its encoding is not UTF-8; save the file \
+             as UTF-8"
+        );
         assert_eq!(message, expected);
     }
 
@@ -357,43 +469,72 @@ mod tests {
 
     #[test]
     fn an_unknown_variable_is_reported_with_the_nearest_name() {
-        let message = from_environment(&[("HEADCOUNT_SEED", "a:1")]).unwrap_err().to_string();
-        assert_eq!(message, "environment: there is no variable `HEADCOUNT_SEED`; did you mean `HEADCOUNT_SEEDS`?");
+        let message = from_environment(&[("HEADCOUNT_SEED", "a:1")])
+            .unwrap_err()
+            .to_string();
+        assert_eq!(
+            message,
+            "environment: there is no variable `HEADCOUNT_SEED`; did you mean `HEADCOUNT_SEEDS`?"
+        );
     }
 
     #[test]
     fn an_empty_keys_variable_is_an_error() {
         for keys in ["", " "] {
-            let message = from_environment(&[("HEADCOUNT_KEYS", keys)]).unwrap_err().to_string();
-            assert!(message.starts_with("HEADCOUNT_KEYS: setting `keys` is empty"), "{message}");
+            let message = from_environment(&[("HEADCOUNT_KEYS", keys)])
+                .unwrap_err()
+                .to_string();
+            assert!(
+                message.starts_with("HEADCOUNT_KEYS: setting `keys` is empty"),
+                "{message}"
+            );
         }
     }
 
     #[test]
     fn an_error_in_final_validation_names_the_source_of_the_value() {
-        let message = from_environment(&[("HEADCOUNT_DETECTION_TIME", "1ms")]).unwrap_err().to_string();
-        assert!(
-            message.starts_with("HEADCOUNT_DETECTION_TIME: setting `detection_time` is 1ms, but must be 400ms to 20s")
-        );
-        let message = Layers::new().flag("--listen", Some("nonsense")).unwrap().finish().unwrap_err().to_string();
-        assert!(
-            message.starts_with("--listen: setting `listen` is \"nonsense\", but must be an IP address with a port")
-        );
+        let message = from_environment(&[("HEADCOUNT_DETECTION_TIME", "1ms")])
+            .unwrap_err()
+            .to_string();
+        assert!(message.starts_with(
+            "HEADCOUNT_DETECTION_TIME: setting `detection_time` is 1ms, but must be 400ms to 20s"
+        ));
+        let message = Layers::new()
+            .flag("--listen", Some("nonsense"))
+            .unwrap()
+            .finish()
+            .unwrap_err()
+            .to_string();
+        assert!(message.starts_with(
+            "--listen: setting `listen` is \"nonsense\", but must be an IP address with a port"
+        ));
     }
 
     #[test]
     fn flags_override_the_environment_which_overrides_the_file() {
         let layers = || {
             Layers::new()
-                .text("h.toml", "name = \"file\"\ncluster = \"file\"\nlisten = \"127.0.0.1:1\"")
+                .text(
+                    "h.toml",
+                    "name = \"file\"\ncluster = \"file\"\nlisten = \"127.0.0.1:1\"",
+                )
                 .unwrap()
                 .environment(
-                    [("HEADCOUNT_NAME", "environment"), ("HEADCOUNT_CLUSTER", "environment")]
-                        .map(|(n, v)| (n.into(), v.into())),
+                    [
+                        ("HEADCOUNT_NAME", "environment"),
+                        ("HEADCOUNT_CLUSTER", "environment"),
+                    ]
+                    .map(|(n, v)| (n.into(), v.into())),
                 )
                 .unwrap()
         };
-        let config = layers().flag("--name", Some("flag")).unwrap().flag("--cluster", None).unwrap().finish().unwrap();
+        let config = layers()
+            .flag("--name", Some("flag"))
+            .unwrap()
+            .flag("--cluster", None)
+            .unwrap()
+            .finish()
+            .unwrap();
         assert_eq!(config.name.as_deref(), Some("flag"));
         assert_eq!(config.cluster, "environment");
         assert_eq!(config.listen, "127.0.0.1:1");
@@ -404,7 +545,13 @@ mod tests {
     fn a_variable_that_is_not_utf_8_is_an_error() {
         use std::os::unix::ffi::OsStringExt as _;
         let value = OsString::from_vec(vec![0xff]);
-        let message = Layers::new().environment([("HEADCOUNT_NAME".into(), value)]).unwrap_err().to_string();
-        assert_eq!(message, "HEADCOUNT_NAME: setting `name` is not UTF-8, but must be a string");
+        let message = Layers::new()
+            .environment([("HEADCOUNT_NAME".into(), value)])
+            .unwrap_err()
+            .to_string();
+        assert_eq!(
+            message,
+            "HEADCOUNT_NAME: setting `name` is not UTF-8, but must be a string"
+        );
     }
 }

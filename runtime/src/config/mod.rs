@@ -1,12 +1,13 @@
 //! Node configuration.
 //!
-//! A [`Config`] is plain data with defaults that suit a single machine. [`Layers`] fills it from a TOML file,
-//! `HEADCOUNT_*` environment variables and flags, each overriding the previous one, and records the source of each
-//! value for error messages. [`Config::cluster_config`] converts it for the cluster layer. That conversion is also the
-//! validation, so a value cannot be validated one way and used another.
+//! A [`Config`] is plain data with defaults that suit a single machine. [`Layers`] fills it from a
+//! TOML file, `HEADCOUNT_*` environment variables and flags, each overriding the previous one, and
+//! records the source of each value for error messages. [`Config::cluster_config`] converts it for
+//! the cluster layer. That conversion is also the validation, so a value cannot be validated one
+//! way and used another.
 //!
-//! The settings are listed once, in `setting`. File keys, variable names and spelling suggestions are derived from that
-//! table.
+//! The settings are listed once, in `setting`. File keys, variable names and spelling suggestions
+//! are derived from that table.
 
 mod encoding;
 mod error;
@@ -40,78 +41,90 @@ pub const DEFAULT_LISTEN: &str = "127.0.0.1:7946";
 /// The minimum length of the HTTP token, so that it cannot be guessed.
 const MIN_TOKEN_BYTES: usize = 16;
 
-/// The maximum size of a frame between nodes, in bytes. It is not configurable, because it must be the same on all
-/// nodes. It fits the largest command and the largest message that the settings allow.
+/// The maximum size of a frame between nodes, in bytes. It is not configurable, because it must be
+/// the same on all nodes. It fits the largest command and the largest message that the settings
+/// allow.
 const MAX_FRAME_BYTES: usize = 8 << 20;
 
 /// The settings of one node.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Config {
-    /// The node's name, unique among running nodes: 1 to 63 bytes of `A-Z a-z 0-9 . _ : -`. If `listen` is a port
-    /// range, `:` and the port are appended. Default: the host name, `:` and the port.
+    /// The node's name, unique among running nodes: 1 to 63 bytes of `A-Z a-z 0-9 . _ : -`. If
+    /// `listen` is a port range, `:` and the port are appended. Default: the host name, `:` and the
+    /// port.
     pub name: Option<String>,
-    /// The cluster name, 1 to 64 bytes. Nodes with different cluster names reject each other. Default `headcount`.
+    /// The cluster name, 1 to 64 bytes. Nodes with different cluster names reject each other.
+    /// Default `headcount`.
     pub cluster: String,
-    /// The cluster keys, 1 to 8. A process needs one of them to connect. The first encrypts outgoing traffic, and any
-    /// of them can decrypt incoming traffic. Default: none, so any process that can reach this node can connect.
+    /// The cluster keys, 1 to 8. A process needs one of them to connect. The first encrypts
+    /// outgoing traffic, and any of them can decrypt incoming traffic. Default: none, so any
+    /// process that can reach this node can connect.
     pub keys: Vec<ClusterKey>,
-    /// A file with one cluster key per line, instead of [`keys`](Self::keys). The node reloads it when it changes.
+    /// A file with one cluster key per line, instead of [`keys`](Self::keys). The node reloads it
+    /// when it changes.
     pub keys_file: Option<String>,
-    /// How processes without a key are treated while a running cluster adopts its first key. Default
-    /// [`KeyMode::Require`].
+    /// How processes without a key are treated while a running cluster adopts its first key.
+    /// Default [`KeyMode::Require`].
     pub key_mode: KeyMode,
-    /// Whether a node without a key refuses to use a non-loopback address. Default false: it logs a warning.
+    /// Whether a node without a key refuses to use a non-loopback address. Default false: it logs a
+    /// warning.
     pub require_key: bool,
-    /// The `ip:port` to listen on, for both UDP and TCP. With port 0, the operating system chooses the port. Given a
-    /// range such as `127.0.0.1:7946-7955`, the node binds the first free port. Default [`DEFAULT_LISTEN`].
+    /// The `ip:port` to listen on, for both UDP and TCP. With port 0, the operating system chooses
+    /// the port. Given a range such as `127.0.0.1:7946-7955`, the node binds the first free port.
+    /// Default [`DEFAULT_LISTEN`].
     pub listen: String,
-    /// The `ip:port`, or port range, of the HTTP server for `/health`, `/ready`, `/metrics`, `/members` and `/stats`.
-    /// Default: none.
+    /// The `ip:port`, or port range, of the HTTP server for `/health`, `/ready`, `/metrics`,
+    /// `/members` and `/stats`. Default: none.
     pub http: Option<String>,
-    /// The token that `/metrics`, `/members` and `/stats` require as `Authorization: Bearer`, at least 16 bytes. It
-    /// must be set if [`http`](Self::http) is not a loopback address.
+    /// The token that `/metrics`, `/members` and `/stats` require as `Authorization: Bearer`, at
+    /// least 16 bytes. It must be set if [`http`](Self::http) is not a loopback address.
     pub http_token: Option<String>,
-    /// The address at which other nodes reach this one: an `ip:port`, or only an IP address to use the listen port.
-    /// Default: `listen`, which then must not be `0.0.0.0` or `[::]`.
+    /// The address at which other nodes reach this one: an `ip:port`, or only an IP address to use
+    /// the listen port. Default: `listen`, which then must not be `0.0.0.0` or `[::]`.
     pub advertise: Option<String>,
-    /// The nodes to contact in order to join the cluster, each as `host:port` or with a port range. List a few nodes,
-    /// and use the same list everywhere so that each node finds the others after a restart. Host names are resolved
-    /// again at each attempt. At most 64, counting each port of a range. Default: none.
+    /// The nodes to contact in order to join the cluster, each as `host:port` or with a port range.
+    /// List a few nodes, and use the same list everywhere so that each node finds the others after
+    /// a restart. Host names are resolved again at each attempt. At most 64, counting each port of
+    /// a range. Default: none.
     pub seeds: Vec<String>,
-    /// How long to wait for a seed to respond before continuing alone, 100 ms to 10 min. Default 10 s.
+    /// How long to wait for a seed to respond before continuing alone, 100 ms to 10 min. Default 10
+    /// s.
     pub join_timeout: Duration,
     /// Whether startup fails if no seed responds, instead of continuing alone. Default false.
     pub require_join: bool,
-    /// The expected number of nodes, at most 500. A node is ready once more than half of them have joined. The value
-    /// may differ between nodes while the cluster is being resized. Default 0: no minimum.
+    /// The expected number of nodes, at most 500. A node is ready once more than half of them have
+    /// joined. The value may differ between nodes while the cluster is being resized. Default 0: no
+    /// minimum.
     #[doc(alias = "cluster_size")]
     pub fleet_size: usize,
-    /// The directory for persistence. The node uses a subdirectory with its name. Default: none, so data is kept only
-    /// in memory.
+    /// The directory for persistence. The node uses a subdirectory with its name. Default: none, so
+    /// data is kept only in memory.
     pub data_dir: Option<PathBuf>,
     /// Time between gossip rounds, 50 ms to 5 s; the same on all nodes. Default 200 ms.
     pub gossip_interval: Duration,
-    /// The approximate time after which an unresponsive node is marked Down and its ephemeral entries are hidden, 2 to
-    /// 100 gossip intervals. Default 3 s.
+    /// The approximate time after which an unresponsive node is marked Down and its ephemeral
+    /// entries are hidden, 2 to 100 gossip intervals. Default 3 s.
     pub detection_time: Duration,
-    /// The time after which a Down node is declared Gone and its ephemeral entries are removed, 1 s to 7 days. Default
-    /// 10 min.
+    /// The time after which a Down node is declared Gone and its ephemeral entries are removed, 1 s
+    /// to 7 days. Default 10 min.
     pub grace: Duration,
-    /// The condition under which a key's home node executes atomic commands. Must be the same on all nodes. Default
-    /// [`HomeRequires::Any`].
+    /// The condition under which a key's home node executes atomic commands. Must be the same on
+    /// all nodes. Default [`HomeRequires::Any`].
     pub home_requires: HomeRequires,
-    /// The names of the voters, at most 31. If `home_requires` is [`HomeRequires::Majority`], more than half of them
-    /// must agree. Choose a small, odd number of permanent nodes. Default: none, so all known nodes count.
+    /// The names of the voters, at most 31. If `home_requires` is [`HomeRequires::Majority`], more
+    /// than half of them must agree. Choose a small, odd number of permanent nodes. Default: none,
+    /// so all known nodes count.
     pub voters: Vec<String>,
     /// Settings of the Redis protocol server. Default: disabled.
     pub resp: RespConfig,
-    /// Settings for using a Redis backend instead of a cluster. With a Redis backend, the only other settings that
-    /// apply are the name and `limits`.
+    /// Settings for using a Redis backend instead of a cluster. With a Redis backend, the only
+    /// other settings that apply are the name and `limits`.
     pub redis: RedisConfig,
     /// Limits on the node's data and topics. `limits.grace` is overridden by [`Config::grace`],
-    /// `limits.gossip_interval` by [`Config::gossip_interval`], `limits.home_requires` by [`Config::home_requires`],
-    /// `limits.voters` by [`Config::voters`], and `limits.fleet_size` by [`Config::fleet_size`].
+    /// `limits.gossip_interval` by [`Config::gossip_interval`], `limits.home_requires` by
+    /// [`Config::home_requires`], `limits.voters` by [`Config::voters`], and `limits.fleet_size` by
+    /// [`Config::fleet_size`].
     pub limits: Limits,
 }
 
@@ -159,22 +172,26 @@ impl Config {
         self.resp_addrs()?;
         self.check_data_dir(listen)?;
         let mut cluster = ClusterConfig::new(self.node_id(advertise)?, listen);
-        // If the port is not known yet, the default name does not contain it either, so it is appended later.
+        // If the port is not known yet, the default name does not contain it either, so it is
+        // appended later.
         cluster.is_named_by_port = spare_ports > 0 || self.name.is_none() && advertise.port() == 0;
         cluster.spare_ports = spare_ports;
         cluster.cluster.clone_from(&self.cluster);
         cluster.alike = self.shared_settings();
         cluster.keyring = self.keyring()?;
         let is_exposed = !listen.ip().is_loopback() || !advertise.ip().is_loopback();
-        let needs_key = cluster.keyring.as_ref().is_some_and(|keyring| keyring.mode() == KeyMode::Require);
+        let needs_key = cluster
+            .keyring
+            .as_ref()
+            .is_some_and(|keyring| keyring.mode() == KeyMode::Require);
         if self.require_key && is_exposed && !needs_key {
             let given = if cluster.keyring.is_none() {
                 "this node has no key"
             } else {
                 "this node's `key_mode` also admits nodes without a key"
             };
-            let allowed = "false, unless `keys` is set (`headcount keygen` generates a key) and `key_mode` is unset, \
-                or `listen` and `advertise` are loopback addresses";
+            let allowed = "false, unless `keys` is set (`headcount keygen` generates a key) and \
+                           `key_mode` is unset, or `listen` and `advertise` are loopback addresses";
             return Err(ConfigError::bad_value(
                 "require_key",
                 format!("true, while {given}, and it listens on {listen}"),
@@ -196,9 +213,12 @@ impl Config {
     /// Returns the configured cluster keys, or the current contents of the key file.
     ///
     /// # Errors
-    /// [`ConfigError::BadValue`] if the file is unreadable or invalid, or if both `keys` and `keys_file` are set.
+    /// [`ConfigError::BadValue`] if the file is unreadable or invalid, or if both `keys` and
+    /// `keys_file` are set.
     pub fn keys_in_use(&self) -> Result<Vec<ClusterKey>, ConfigError> {
-        let Some(file) = &self.keys_file else { return Ok(self.keys.clone()) };
+        let Some(file) = &self.keys_file else {
+            return Ok(self.keys.clone());
+        };
         if !self.keys.is_empty() {
             return Err(ConfigError::bad_value(
                 "keys_file",
@@ -213,22 +233,38 @@ impl Config {
                 "a path; to give keys directly, use `keys`",
             ));
         }
-        let unusable =
-            |why| ConfigError::bad_value("keys_file", format!("{file:?}, {why}"), "a file with a key on each line");
+        let unusable = |why| {
+            ConfigError::bad_value(
+                "keys_file",
+                format!("{file:?}, {why}"),
+                "a file with a key on each line",
+            )
+        };
         keys::read(file).map_err(unusable)
     }
 
-    /// The candidate addresses of the HTTP server, which binds the first free one. Empty if it is disabled.
+    /// The candidate addresses of the HTTP server, which binds the first free one. Empty if it is
+    /// disabled.
     pub(crate) fn http_addrs(&self) -> Result<Vec<SocketAddr>, ConfigError> {
-        let Some(text) = &self.http else { return Ok(Vec::new()) };
+        let Some(text) = &self.http else {
+            return Ok(Vec::new());
+        };
         let (addr, spare_ports) = self.listen_range("http", text)?;
         let token = self.http_token.as_ref().map(String::len);
         if token.is_some_and(|bytes| bytes < MIN_TOKEN_BYTES) {
-            return Err(ConfigError::bad_value("http_token", "shorter", format!("at least {MIN_TOKEN_BYTES} bytes")));
+            return Err(ConfigError::bad_value(
+                "http_token",
+                "shorter",
+                format!("at least {MIN_TOKEN_BYTES} bytes"),
+            ));
         }
         if token.is_none() && !addr.ip().is_loopback() {
             let given = format!("{addr}, while `http_token` is not set");
-            return Err(ConfigError::bad_value("http", given, "a loopback address, unless `http_token` is set"));
+            return Err(ConfigError::bad_value(
+                "http",
+                given,
+                "a loopback address, unless `http_token` is set",
+            ));
         }
         if cfg!(not(feature = "http")) {
             return Err(ConfigError::bad_value(
@@ -240,15 +276,22 @@ impl Config {
         Ok(ports::addrs(addr, spare_ports).collect())
     }
 
-    /// Checks that the node has a stable name that is valid as a directory name, since it finds its data by that name.
+    /// Checks that the node has a stable name that is valid as a directory name, since it finds its
+    /// data by that name.
     fn check_data_dir(&self, listen: SocketAddr) -> Result<(), ConfigError> {
-        let Some(directory) = &self.data_dir else { return Ok(()) };
+        let Some(directory) = &self.data_dir else {
+            return Ok(());
+        };
         let (given, allowed) = match self.name.as_deref() {
             _ if directory.as_os_str().is_empty() => ("empty", "a directory"),
-            _ if directory.starts_with("~") => ("a path that begins with ~, which only a shell expands", "a full path"),
-            Some("." | "..") => {
-                ("set, while `name` consists only of dots", "set together with a `name` that is a valid directory name")
-            }
+            _ if directory.starts_with("~") => (
+                "a path that begins with ~, which only a shell expands",
+                "a full path",
+            ),
+            Some("." | "..") => (
+                "set, while `name` consists only of dots",
+                "set together with a `name` that is a valid directory name",
+            ),
             None if listen.port() == 0 => (
                 "set, while the node's name changes at every start",
                 "set together with `name`, or with a port in `listen`",
@@ -262,25 +305,35 @@ impl Config {
         let keys = self.keys_in_use()?;
         let count = keys.len();
         if count == 0 {
-            let Some(file) = &self.keys_file else { return Ok(None) };
+            let Some(file) = &self.keys_file else {
+                return Ok(None);
+            };
             return Err(ConfigError::bad_value(
                 "keys_file",
                 format!("{file:?}, which contains no key"),
                 "a file with a key on each line",
             ));
         }
-        let wrong = |_| ConfigError::bad_value("keys", format!("a list of {count}"), format!("1 to {MAX_KEYS} keys"));
+        let wrong = |_| {
+            ConfigError::bad_value(
+                "keys",
+                format!("a list of {count}"),
+                format!("1 to {MAX_KEYS} keys"),
+            )
+        };
         Keyring::new(keys, self.key_mode).map(Some).map_err(wrong)
     }
 
-    /// The settings that must match on all nodes. Otherwise nodes would count majorities and detect failures
-    /// differently.
+    /// The settings that must match on all nodes. Otherwise nodes would count majorities and detect
+    /// failures differently.
     fn shared_settings(&self) -> BTreeMap<String, String> {
         let settings = [
             ("gossip_interval", format!("{:?}", self.gossip_interval)),
             ("home_requires", self.home_requires.to_string()),
         ];
-        settings.map(|(setting, value)| (setting.to_owned(), value)).into()
+        settings
+            .map(|(setting, value)| (setting.to_owned(), value))
+            .into()
     }
 
     /// Returns the limits of the presence layer.
@@ -295,10 +348,14 @@ impl Config {
     }
 
     fn voter_ids(&self) -> Result<BTreeSet<NodeId>, ConfigError> {
-        let refuse = |given: String, allowed: &str| Err(ConfigError::bad_value("voters", given, allowed));
+        let refuse =
+            |given: String, allowed: &str| Err(ConfigError::bad_value("voters", given, allowed));
         if !self.voters.is_empty() && self.home_requires != HomeRequires::Majority {
             let given = format!("set, while `home_requires` is {}", self.home_requires);
-            return refuse(given, "unset; voters apply only when `home_requires` is majority");
+            return refuse(
+                given,
+                "unset; voters apply only when `home_requires` is majority",
+            );
         }
         let mut voters = BTreeSet::new();
         for name in &self.voters {
@@ -308,7 +365,10 @@ impl Config {
             };
         }
         if voters.len() > MAX_VOTERS {
-            return refuse(format!("a list of {} names", voters.len()), &format!("at most {MAX_VOTERS} names"));
+            return refuse(
+                format!("a list of {} names", voters.len()),
+                &format!("at most {MAX_VOTERS} names"),
+            );
         }
         Ok(voters)
     }
@@ -320,12 +380,14 @@ impl Config {
             Some(url) => Err(ConfigError::bad_value(
                 "backend",
                 redis::redact_url(url),
-                "unset for a cluster node; use `NodeBuilder::redis` to start a node on the Redis backend",
+                "unset for a cluster node; use `NodeBuilder::redis` to start a node on the Redis \
+                 backend",
             )),
         }
     }
 
-    /// Returns the keys of the settings that differ from their defaults but have no effect with a Redis backend.
+    /// Returns the keys of the settings that differ from their defaults but have no effect with a
+    /// Redis backend.
     pub fn idle_over_redis(&self) -> Vec<&'static str> {
         let defaults = Self::default();
         let changed = [
@@ -343,30 +405,61 @@ impl Config {
             ("require_join", self.require_join != defaults.require_join),
             ("fleet_size", self.fleet_size != defaults.fleet_size),
             ("data_dir", self.data_dir != defaults.data_dir),
-            ("gossip_interval", self.gossip_interval != defaults.gossip_interval),
-            ("detection_time", self.detection_time != defaults.detection_time),
+            (
+                "gossip_interval",
+                self.gossip_interval != defaults.gossip_interval,
+            ),
+            (
+                "detection_time",
+                self.detection_time != defaults.detection_time,
+            ),
             ("grace", self.grace != defaults.grace),
-            ("home_requires", self.home_requires != defaults.home_requires),
+            (
+                "home_requires",
+                self.home_requires != defaults.home_requires,
+            ),
             ("voters", self.voters != defaults.voters),
             ("resp.*", self.resp != defaults.resp),
         ];
-        changed.into_iter().filter(|(_, changed)| *changed).map(|(key, _)| key).collect()
+        changed
+            .into_iter()
+            .filter(|(_, changed)| *changed)
+            .map(|(key, _)| key)
+            .collect()
     }
 
-    /// Returns the connection options of the Redis backend, or `None` if no Redis backend is configured.
+    /// Returns the connection options of the Redis backend, or `None` if no Redis backend is
+    /// configured.
     ///
     /// # Errors
     /// [`ConfigError::BadValue`] for an invalid setting.
     #[cfg(feature = "redis")]
     pub fn redis_options(&self) -> Result<Option<crate::RedisBuilder>, ConfigError> {
         setting::check_ranges(self)?;
-        let Some(url) = &self.redis.url else { return Ok(None) };
-        let RedisConfig { host, port, unix_socket, database, user, password, tls, .. } = &self.redis;
+        let Some(url) = &self.redis.url else {
+            return Ok(None);
+        };
+        let RedisConfig {
+            host,
+            port,
+            unix_socket,
+            database,
+            user,
+            password,
+            tls,
+            ..
+        } = &self.redis;
         let mut options = if url == DESCRIBED {
-            let options = self.redis_options_at("redis://127.0.0.1:6379/0")?.host_or_port(host.as_deref(), *port);
+            let options = self
+                .redis_options_at("redis://127.0.0.1:6379/0")?
+                .host_or_port(host.as_deref(), *port);
             let options = options.database(i64::from(database.unwrap_or(0)));
             let options = if *tls { options.tls(true) } else { options };
-            if let Some(path) = unix_socket { options.unix_socket(path) } else { options }
+            if let Some(path) = unix_socket {
+                options.unix_socket(path)
+            } else {
+                options
+            }
         } else {
             self.redis_options_at(url)?
         };
@@ -377,9 +470,20 @@ impl Config {
         Ok(Some(options))
     }
 
-    /// Returns the keys of the Redis address and login settings that are set but have no effect with this `backend`.
+    /// Returns the keys of the Redis address and login settings that are set but have no effect
+    /// with this `backend`.
     pub fn idle_of_redis(&self) -> Vec<&'static str> {
-        let RedisConfig { url, host, port, unix_socket, database, user, password, tls, .. } = &self.redis;
+        let RedisConfig {
+            url,
+            host,
+            port,
+            unix_socket,
+            database,
+            user,
+            password,
+            tls,
+            ..
+        } = &self.redis;
         let is_described = url.as_deref() == Some(DESCRIBED);
         let has_credentials = url.as_ref().is_none_or(|url| url.contains('@'));
         let set = [
@@ -391,21 +495,32 @@ impl Config {
             ("redis.user", user.is_some() && has_credentials),
             ("redis.password", password.is_some() && has_credentials),
         ];
-        set.into_iter().filter(|(_, is_unused)| *is_unused).map(|(key, _)| key).collect()
+        set.into_iter()
+            .filter(|(_, is_unused)| *is_unused)
+            .map(|(key, _)| key)
+            .collect()
     }
 
-    /// Returns connection options for the Redis at `url`, regardless of `backend`. All Redis settings apply except the
-    /// address and login settings.
+    /// Returns connection options for the Redis at `url`, regardless of `backend`. All Redis
+    /// settings apply except the address and login settings.
     ///
     /// # Errors
     /// [`ConfigError::BadValue`] for an invalid setting.
     #[cfg(feature = "redis")]
     pub fn redis_options_at(&self, url: &str) -> Result<crate::RedisBuilder, ConfigError> {
         setting::check_ranges(self)?;
-        let options = crate::RedisPresence::builder().url(url).key_prefix(self.redis.key_prefix.as_str());
-        let options = options.lease(self.redis.lease).wait_for_redis(self.redis.wait_for_redis);
-        let options = options.connect_timeout(self.redis.connect_timeout).command_timeout(self.redis.command_timeout);
-        let Some(file) = &self.redis.root_certificates else { return Ok(options) };
+        let options = crate::RedisPresence::builder()
+            .url(url)
+            .key_prefix(self.redis.key_prefix.as_str());
+        let options = options
+            .lease(self.redis.lease)
+            .wait_for_redis(self.redis.wait_for_redis);
+        let options = options
+            .connect_timeout(self.redis.connect_timeout)
+            .command_timeout(self.redis.command_timeout);
+        let Some(file) = &self.redis.root_certificates else {
+            return Ok(options);
+        };
         match std::fs::read(file) {
             Ok(pem) => Ok(options.root_certificates(pem)),
             Err(reason) => Err(ConfigError::bad_value(
@@ -416,37 +531,50 @@ impl Config {
         }
     }
 
-    /// The name of a node with a Redis backend. It has no port, and in a container no unique process id, to distinguish
-    /// it from other nodes on its host, so the default name includes the random number `random`.
+    /// The name of a node with a Redis backend. It has no port, and in a container no unique
+    /// process id, to distinguish it from other nodes on its host, so the default name includes the
+    /// random number `random`.
     #[cfg(feature = "redis")]
     pub(crate) fn redis_node_name(&self, random: u32) -> Result<NodeId, ConfigError> {
         self.name_or_default(&format!(":{random:08x}"))
     }
 
-    /// Parses a listen address or port range. `0.0.0.0` means all addresses, so it becomes `[::]` if the advertised
-    /// address is IPv6. The same settings then work for both IPv4 and IPv6 pods.
-    fn listen_range(&self, key: &'static str, text: &str) -> Result<(SocketAddr, u16), ConfigError> {
+    /// Parses a listen address or port range. `0.0.0.0` means all addresses, so it becomes `[::]`
+    /// if the advertised address is IPv6. The same settings then work for both IPv4 and IPv6 pods.
+    fn listen_range(
+        &self,
+        key: &'static str,
+        text: &str,
+    ) -> Result<(SocketAddr, u16), ConfigError> {
         let (mut addr, spare_ports) = parse_range(key, text)?;
         if addr.ip().is_unspecified()
-            && self.advertise.as_deref().and_then(parse_address).is_some_and(|at| at.is_ipv6())
+            && self
+                .advertise
+                .as_deref()
+                .and_then(parse_address)
+                .is_some_and(|at| at.is_ipv6())
         {
             addr.set_ip(Ipv6Addr::UNSPECIFIED.into());
         }
         Ok((addr, spare_ports))
     }
 
-    /// The address at which other nodes reach this one. Port 0 stands for the port that the node will bind.
-    fn advertise_addr(&self, listen: SocketAddr, spare_ports: u16) -> Result<SocketAddr, ConfigError> {
+    /// The address at which other nodes reach this one. Port 0 stands for the port that the node
+    /// will bind.
+    fn advertise_addr(
+        &self,
+        listen: SocketAddr,
+        spare_ports: u16,
+    ) -> Result<SocketAddr, ConfigError> {
         match &self.advertise {
-            Some(text) => {
-parse_address(text).ok_or_else(|| {
-                    ConfigError::bad_value(
-                        "advertise",
-                        format!("{text:?}"),
-                        "an IP address with a port, such as 10.0.0.1:7946 or [fd00::1]:7946, or without one when that is the port of `listen`",
-                    )
-                })
-            }
+            Some(text) => parse_address(text).ok_or_else(|| {
+                ConfigError::bad_value(
+                    "advertise",
+                    format!("{text:?}"),
+                    "an IP address with a port, such as 10.0.0.1:7946 or [fd00::1]:7946, or \
+                     without one when that is the port of `listen`",
+                )
+            }),
             None if listen.ip().is_unspecified() => Err(ConfigError::bad_value(
                 "advertise",
                 format!("not set, while `listen` is {}", self.listen),
@@ -458,11 +586,16 @@ parse_address(text).ok_or_else(|| {
     }
 
     fn node_id(&self, advertise: SocketAddr) -> Result<NodeId, ConfigError> {
-        let suffix = if advertise.port() == 0 { String::new() } else { format!(":{}", advertise.port()) };
+        let suffix = if advertise.port() == 0 {
+            String::new()
+        } else {
+            format!(":{}", advertise.port())
+        };
         self.name_or_default(&suffix)
     }
 
-    /// The configured name, or else the host name followed by `suffix`, which distinguishes nodes on the same host.
+    /// The configured name, or else the host name followed by `suffix`, which distinguishes nodes
+    /// on the same host.
     fn name_or_default(&self, suffix: &str) -> Result<NodeId, ConfigError> {
         let name = match &self.name {
             Some(name) => name.clone(),
@@ -471,9 +604,9 @@ parse_address(text).ok_or_else(|| {
         NodeId::new(&name).map_err(|_| ConfigError::bad_name(&name))
     }
 
-    /// Derives the failure detector's settings. Phi grows by one per mean heartbeat interval, which is about half a
-    /// gossip interval. The longest interval that is still sampled as normal is two thirds of the detection time, a
-    /// value chosen by measurement.
+    /// Derives the failure detector's settings. Phi grows by one per mean heartbeat interval, which
+    /// is about half a gossip interval. The longest interval that is still sampled as normal is two
+    /// thirds of the detection time, a value chosen by measurement.
     fn set_detection(&self, cluster: &mut ClusterConfig) -> Result<(), ConfigError> {
         let gossip = self.gossip_interval;
         let (min, max) = (gossip * 2, gossip * 100);
@@ -485,7 +618,8 @@ parse_address(text).ok_or_else(|| {
             ));
         }
         cluster.gossip_interval = gossip;
-        cluster.phi_threshold = (self.detection_time.as_secs_f64() / (gossip.as_secs_f64() / 2.0)).clamp(4.0, 200.0);
+        cluster.phi_threshold =
+            (self.detection_time.as_secs_f64() / (gossip.as_secs_f64() / 2.0)).clamp(4.0, 200.0);
         cluster.max_heartbeat_interval = (self.detection_time * 2 / 3).max(gossip * 2);
         // TCP retransmits after 200 ms at the earliest. Allow two attempts before a link times out.
         cluster.read_timeout = (self.detection_time * 4 / 3).max(Duration::from_secs(1));
@@ -496,31 +630,46 @@ parse_address(text).ok_or_else(|| {
 
 /// Parses an IP address with an optional port, which defaults to 0.
 fn parse_address(text: &str) -> Option<SocketAddr> {
-    let ip = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
-    text.parse().or_else(|_| ip.parse().map(|ip| SocketAddr::new(ip, 0))).ok()
+    let ip = text
+        .strip_prefix('[')
+        .and_then(|text| text.strip_suffix(']'))
+        .unwrap_or(text);
+    text.parse()
+        .or_else(|_| ip.parse().map(|ip| SocketAddr::new(ip, 0)))
+        .ok()
 }
 
-/// Parses an address with a port or port range. Returns the first address and the number of additional ports.
+/// Parses an address with a port or port range. Returns the first address and the number of
+/// additional ports.
 fn parse_range(key: &'static str, text: &str) -> Result<(SocketAddr, u16), ConfigError> {
     let range = ports::split(text).and_then(|(first, spare)| Some((first.parse().ok()?, spare)));
     range.ok_or_else(|| {
         let allowed = format!(
-            "an IP address with a port, such as 10.0.0.1:7946 or [fd00::1]:7946, or with a range of at most \
-             {MAX_PORTS} ports, lowest first, such as 10.0.0.1:7946-7955"
+            "an IP address with a port, such as 10.0.0.1:7946 or [fd00::1]:7946, or with a range \
+             of at most {MAX_PORTS} ports, lowest first, such as 10.0.0.1:7946-7955"
         );
         ConfigError::bad_value(key, format!("{text:?}"), allowed)
     })
 }
 
-/// Builds a valid node name from the host name and a suffix (`suffix`) such as `:7946`. It uses the first label of the
-/// host name, and keeps the end of a long label, because orchestrators put the unique part there. If the suffix is
-/// empty, it leaves room for a port.
+/// Builds a valid node name from the host name and a suffix (`suffix`) such as `:7946`. It uses the
+/// first label of the host name, and keeps the end of a long label, because orchestrators put the
+/// unique part there. If the suffix is empty, it leaves room for a port.
 fn default_name(host: &str, suffix: &str) -> String {
     let label = host.split('.').next().unwrap_or_default();
-    let sanitize = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '_' | '-') { c } else { '-' };
+    let sanitize = |c: char| {
+        if c.is_ascii_alphanumeric() || matches!(c, '_' | '-') {
+            c
+        } else {
+            '-'
+        }
+    };
     let label: Vec<char> = label.chars().map(sanitize).collect();
-    let max_bytes = headcount_cluster::id::MAX_NODE_ID_BYTES - if suffix.is_empty() { ":65535" } else { suffix }.len();
-    let end: String = label[label.len().saturating_sub(max_bytes)..].iter().collect();
+    let max_bytes = headcount_cluster::id::MAX_NODE_ID_BYTES
+        - if suffix.is_empty() { ":65535" } else { suffix }.len();
+    let end: String = label[label.len().saturating_sub(max_bytes)..]
+        .iter()
+        .collect();
     let host = if end.is_empty() { "node" } else { &end };
     format!("{host}{suffix}")
 }
@@ -534,7 +683,10 @@ mod tests {
         let cluster = Config::default().cluster_config().unwrap();
         assert_eq!(cluster.listen, DEFAULT_LISTEN.parse().unwrap());
         assert_eq!(cluster.advertise, cluster.listen);
-        assert!((cluster.phi_threshold - 30.0).abs() < 1e-9, "the measured setting of the failure detector");
+        assert!(
+            (cluster.phi_threshold - 30.0).abs() < 1e-9,
+            "the measured setting of the failure detector"
+        );
         assert_eq!(cluster.max_heartbeat_interval, Duration::from_secs(2));
         assert_eq!(cluster.read_timeout, Duration::from_secs(4));
         assert_eq!(cluster.heartbeat_interval, Duration::from_secs(1));
@@ -548,9 +700,21 @@ mod tests {
             ("game-1.eu.example.com", ":7946", "game-1:7946"),
             ("", ":7946", "node:7946"),
             ("spaces and ü", ":1", "spaces-and--:1"),
-            ("game-server-deployment-7d9f8b6c5d-x2x9k", ":65535", "game-server-deployment-7d9f8b6c5d-x2x9k:65535"),
-            (longest, ":7946", "dedicated-eu-west-1-production-fleet-07-7d9f8b6c5d-x2x9kab:7946"),
-            (longest, "", "edicated-eu-west-1-production-fleet-07-7d9f8b6c5d-x2x9kab"),
+            (
+                "game-server-deployment-7d9f8b6c5d-x2x9k",
+                ":65535",
+                "game-server-deployment-7d9f8b6c5d-x2x9k:65535",
+            ),
+            (
+                longest,
+                ":7946",
+                "dedicated-eu-west-1-production-fleet-07-7d9f8b6c5d-x2x9kab:7946",
+            ),
+            (
+                longest,
+                "",
+                "edicated-eu-west-1-production-fleet-07-7d9f8b6c5d-x2x9kab",
+            ),
         ];
         for (host, port, expected) in table {
             let name = default_name(host, port);
@@ -573,8 +737,17 @@ mod tests {
         ];
         for (listen, advertise, name, is_added) in table {
             let (advertise, name) = (advertise.map(str::to_owned), name.map(str::to_owned));
-            let config = Config { listen: listen.to_owned(), advertise, name, ..Config::default() };
-            assert_eq!(config.cluster_config().unwrap().is_named_by_port, is_added, "{config:?}");
+            let config = Config {
+                listen: listen.to_owned(),
+                advertise,
+                name,
+                ..Config::default()
+            };
+            assert_eq!(
+                config.cluster_config().unwrap().is_named_by_port,
+                is_added,
+                "{config:?}"
+            );
         }
     }
 
@@ -588,19 +761,40 @@ mod tests {
             ("0.0.0.0:7946", Some("10.0.0.5:1"), "10.0.0.5:1"),
         ];
         for (listen, advertise, expected) in table {
-            let config =
-                Config { listen: listen.to_owned(), advertise: advertise.map(str::to_owned), ..Config::default() };
-            assert_eq!(config.cluster_config().unwrap().advertise, expected.parse().unwrap(), "{config:?}");
+            let config = Config {
+                listen: listen.to_owned(),
+                advertise: advertise.map(str::to_owned),
+                ..Config::default()
+            };
+            assert_eq!(
+                config.cluster_config().unwrap().advertise,
+                expected.parse().unwrap(),
+                "{config:?}"
+            );
         }
     }
 
     #[test]
     #[cfg(feature = "http")]
     fn a_wildcard_listen_address_becomes_ipv6_if_the_advertised_address_is() {
-        for (advertise, all) in [("fd00::1", "::"), ("[fd00::1]:1", "::"), ("10.0.0.5", "0.0.0.0")] {
-            let [advertise, http, http_token] = [advertise, "0.0.0.0:2", "0123456789abcdef"].map(|it| Some(it.into()));
-            let config = Config { listen: "0.0.0.0:1".into(), advertise, http, http_token, ..Config::default() };
-            let bound = [config.cluster_config().unwrap().listen, config.http_addrs().unwrap()[0]];
+        for (advertise, all) in [
+            ("fd00::1", "::"),
+            ("[fd00::1]:1", "::"),
+            ("10.0.0.5", "0.0.0.0"),
+        ] {
+            let [advertise, http, http_token] =
+                [advertise, "0.0.0.0:2", "0123456789abcdef"].map(|it| Some(it.into()));
+            let config = Config {
+                listen: "0.0.0.0:1".into(),
+                advertise,
+                http,
+                http_token,
+                ..Config::default()
+            };
+            let bound = [
+                config.cluster_config().unwrap().listen,
+                config.http_addrs().unwrap()[0],
+            ];
             assert_eq!(bound.map(|addr| addr.ip().to_string()), [all, all]);
         }
     }
@@ -608,14 +802,23 @@ mod tests {
     #[test]
     fn a_key_given_as_keys_file_is_redacted() {
         let key = ClusterKey::generate().to_base64();
-        let error = Config { keys_file: Some(key.clone()), ..Config::default() }.keys_in_use().unwrap_err();
+        let error = Config {
+            keys_file: Some(key.clone()),
+            ..Config::default()
+        }
+        .keys_in_use()
+        .unwrap_err();
         assert!(!error.to_string().contains(&key), "{error}");
     }
 
     #[test]
     fn settings_without_effect_on_the_redis_backend_are_listed() {
         let token = Some("0123456789abcdef".to_owned());
-        let config = Config { http_token: token, name: Some("a".to_owned()), ..Config::default() };
+        let config = Config {
+            http_token: token,
+            name: Some("a".to_owned()),
+            ..Config::default()
+        };
         assert_eq!(config.idle_over_redis(), ["http_token"]);
     }
 
@@ -632,24 +835,39 @@ mod tests {
             ("listen", |c| c.listen = "127.0.0.1:7946-".into()),
             ("listen", |c| c.listen = "127.0.0.1:7946-8010".into()),
             ("http", |c| c.http = Some("127.0.0.1:7955-7946".into())),
-            ("advertise", |c| c.advertise = Some("game-1.internal".into())),
-            ("advertise", |c| (c.listen, c.advertise) = ("127.0.0.1:1-2".into(), Some("127.0.0.1:1".into()))),
+            ("advertise", |c| {
+                c.advertise = Some("game-1.internal".into())
+            }),
+            ("advertise", |c| {
+                (c.listen, c.advertise) = ("127.0.0.1:1-2".into(), Some("127.0.0.1:1".into()))
+            }),
             ("seeds", |c| c.seeds = vec!["game-1:7955-7946".into()]),
-            ("name", |c| (c.listen, c.name) = ("127.0.0.1:1-2".into(), Some("x".repeat(58)))),
+            ("name", |c| {
+                (c.listen, c.name) = ("127.0.0.1:1-2".into(), Some("x".repeat(58)))
+            }),
             ("advertise", |c| c.listen = "0.0.0.0:7946".into()),
             ("advertise", |c| c.advertise = Some("0.0.0.0:7946".into())),
             ("seeds", |c| c.seeds = vec!["no-port".into()]),
-            ("detection_time", |c| c.detection_time = Duration::from_millis(399)),
+            ("detection_time", |c| {
+                c.detection_time = Duration::from_millis(399)
+            }),
             ("grace", |c| c.grace = Duration::ZERO),
             ("voters", |c| c.voters = vec!["a".into()]),
-            ("voters", |c| (c.home_requires, c.voters) = (HomeRequires::Majority, vec!["with space".into()])),
             ("voters", |c| {
-                (c.home_requires, c.voters) = (HomeRequires::Majority, (0..32).map(|n| n.to_string()).collect());
+                (c.home_requires, c.voters) = (HomeRequires::Majority, vec!["with space".into()])
+            }),
+            ("voters", |c| {
+                (c.home_requires, c.voters) = (
+                    HomeRequires::Majority,
+                    (0..32).map(|n| n.to_string()).collect(),
+                );
             }),
             ("gossip_interval", |c| {
                 c.gossip_interval = Duration::from_millis(49);
             }),
-            ("limits.max_key_bytes", |c| c.limits.max_key_bytes = 64 * 1024 + 1),
+            ("limits.max_key_bytes", |c| {
+                c.limits.max_key_bytes = 64 * 1024 + 1
+            }),
         ];
         for (key, break_it) in table {
             let mut config = Config::default();
@@ -663,15 +881,30 @@ mod tests {
 
     #[test]
     fn the_presence_layer_gossips_as_often_as_the_cluster() {
-        let config = Config { gossip_interval: Duration::from_secs(1), ..Config::default() };
-        assert_eq!(config.presence_limits().gossip_interval, Duration::from_secs(1));
-        assert_eq!(config.cluster_config().unwrap().gossip_interval, Duration::from_secs(1));
+        let config = Config {
+            gossip_interval: Duration::from_secs(1),
+            ..Config::default()
+        };
+        assert_eq!(
+            config.presence_limits().gossip_interval,
+            Duration::from_secs(1)
+        );
+        assert_eq!(
+            config.cluster_config().unwrap().gossip_interval,
+            Duration::from_secs(1)
+        );
     }
 
     #[test]
     fn the_presence_layer_uses_the_same_grace_period_as_the_cluster() {
-        let config = Config { grace: Duration::from_secs(7), ..Config::default() };
+        let config = Config {
+            grace: Duration::from_secs(7),
+            ..Config::default()
+        };
         assert_eq!(config.presence_limits().grace, Duration::from_secs(7));
-        assert_eq!(config.cluster_config().unwrap().grace, Duration::from_secs(7));
+        assert_eq!(
+            config.cluster_config().unwrap().grace,
+            Duration::from_secs(7)
+        );
     }
 }

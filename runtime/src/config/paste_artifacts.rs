@@ -1,12 +1,17 @@
-//! Diagnostics for characters that are copied along with settings from a web page, chat or word processor.
+//! Diagnostics for characters that are copied along with settings from a web page, chat or word
+//! processor.
 //!
 //! The TOML parser reports these as errors about keys and values, in a line that looks correct.
 
 /// Describes the paste artifact in a line that failed to parse, if there is one.
 pub(super) fn describe(line: &str) -> Option<String> {
-    if ["```", "~~~"].iter().any(|fence| line.trim_start().starts_with(fence)) {
+    if ["```", "~~~"]
+        .iter()
+        .any(|fence| line.trim_start().starts_with(fence))
+    {
         return Some(
-            "this is the code fence of a pasted Markdown block; remove it, and the matching fence if there is one"
+            "this is the code fence of a pasted Markdown block; remove it, and the matching fence \
+             if there is one"
                 .to_owned(),
         );
     }
@@ -16,13 +21,22 @@ pub(super) fn describe(line: &str) -> Option<String> {
         let (what, advice) = match character {
             _ if is_quoted => continue,
             '#' => break,
-            '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a non-breaking space", "type a plain space there"),
-            '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => ("an invisible character", "remove it"),
+            '\u{a0}' | '\u{2007}' | '\u{202f}' => {
+                ("a non-breaking space", "type a plain space there")
+            }
+            '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => {
+                ("an invisible character", "remove it")
+            }
             '\u{2018}'..='\u{201e}' => ("a typographic quotation mark", "type a plain \" there"),
-            _ if character.is_whitespace() && !character.is_ascii() => ("an unusual space", "type a plain space there"),
+            _ if character.is_whitespace() && !character.is_ascii() => {
+                ("an unusual space", "type a plain space there")
+            }
             _ => continue,
         };
-        return Some(format!("column {column} has {what} (U+{:04X}); {advice}", u32::from(character)));
+        return Some(format!(
+            "column {column} has {what} (U+{:04X}); {advice}",
+            u32::from(character)
+        ));
     }
     None
 }
@@ -34,17 +48,39 @@ mod tests {
     #[test]
     fn paste_artifacts_are_identified() {
         for (text, expected) in [
-            ("```toml\nname = \"a\"\n```\n", "line 1: this is the code fence"),
+            (
+                "```toml\nname = \"a\"\n```\n",
+                "line 1: this is the code fence",
+            ),
             ("name = \"a\"\n```", "line 2: this is the code fence"),
-            ("\nname\u{a0}= \"a\"", "line 2: column 5 has a non-breaking space (U+00A0)"),
-            ("name =\u{a0}\"a\"", "line 1: column 7 has a non-breaking space"),
-            ("seeds = [\n\u{a0} \"a:1\",\n]", "line 2: column 1 has a non-breaking space"),
-            ("name = \u{201c}a\u{201d}", "line 1: column 8 has a typographic quotation mark"),
-            ("\u{200b}name = \"a\"", "line 1: column 1 has an invisible character"),
+            (
+                "\nname\u{a0}= \"a\"",
+                "line 2: column 5 has a non-breaking space (U+00A0)",
+            ),
+            (
+                "name =\u{a0}\"a\"",
+                "line 1: column 7 has a non-breaking space",
+            ),
+            (
+                "seeds = [\n\u{a0} \"a:1\",\n]",
+                "line 2: column 1 has a non-breaking space",
+            ),
+            (
+                "name = \u{201c}a\u{201d}",
+                "line 1: column 8 has a typographic quotation mark",
+            ),
+            (
+                "\u{200b}name = \"a\"",
+                "line 1: column 1 has an invisible character",
+            ),
         ] {
             let error = Layers::new().text("h.toml", text).unwrap_err().to_string();
             assert!(error.contains(expected), "{text:?}: {error}");
         }
-        assert_eq!(super::describe("name \"a\u{a0}\" # b\u{a0}c"), None, "strings and comments are not checked");
+        assert_eq!(
+            super::describe("name \"a\u{a0}\" # b\u{a0}c"),
+            None,
+            "strings and comments are not checked"
+        );
     }
 }

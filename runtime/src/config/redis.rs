@@ -1,7 +1,8 @@
 //! Settings of the Redis backend.
 //!
-//! They exist even if the crate is built without Redis support, so that a configuration file means the same in every
-//! build. The URL may contain a password, so [`Debug`] output and errors redact it.
+//! They exist even if the crate is built without Redis support, so that a configuration file means
+//! the same in every build. The URL may contain a password, so [`Debug`] output and errors redact
+//! it.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,9 +11,10 @@ use std::time::Duration;
 #[derive(Clone, PartialEq)]
 #[non_exhaustive]
 pub struct RedisConfig {
-    /// The URL, such as `redis://127.0.0.1:6379/0`, or `None` to form a cluster instead. The setting is called
-    /// `backend`. The value [`DESCRIBED`] selects the server described by the fields from `host` to `tls`. With any
-    /// other URL, those fields are ignored, except as noted for `user` and `password`.
+    /// The URL, such as `redis://127.0.0.1:6379/0`, or `None` to form a cluster instead. The
+    /// setting is called `backend`. The value [`DESCRIBED`] selects the server described by the
+    /// fields from `host` to `tls`. With any other URL, those fields are ignored, except as noted
+    /// for `user` and `password`.
     pub url: Option<String>,
     /// The host. Default 127.0.0.1.
     pub host: Option<String>,
@@ -30,8 +32,8 @@ pub struct RedisConfig {
     pub tls: bool,
     /// The prefix of all keys and topics in Redis. Default: empty.
     pub key_prefix: String,
-    /// How long a node can be unresponsive before other nodes remove its ephemeral entries, 300 ms to 1 h. Default 10
-    /// s.
+    /// How long a node can be unresponsive before other nodes remove its ephemeral entries, 300 ms
+    /// to 1 h. Default 10 s.
     pub lease: Duration,
     /// How long to wait for Redis at startup, at most 7 days. Default zero: fail immediately.
     pub wait_for_redis: Duration,
@@ -39,7 +41,8 @@ pub struct RedisConfig {
     pub connect_timeout: Duration,
     /// The command timeout, 10 ms to 10 min. Default 2 s.
     pub command_timeout: Duration,
-    /// A PEM file with root certificates for verifying the server, in addition to those of the system.
+    /// A PEM file with root certificates for verifying the server, in addition to those of the
+    /// system.
     pub root_certificates: Option<String>,
 }
 
@@ -90,13 +93,20 @@ pub const DESCRIBED: &str = "redis:";
 
 /// Whether `text` begins with a Redis URL scheme.
 pub(super) fn is_redis_url(text: &str) -> bool {
-    ["redis://", "rediss://", "unix://", "redis+unix://"].iter().any(|scheme| text.starts_with(scheme))
+    ["redis://", "rediss://", "unix://", "redis+unix://"]
+        .iter()
+        .any(|scheme| text.starts_with(scheme))
 }
 
 /// Returns the URL with its user name and password redacted.
 pub(super) fn redact_url(url: &str) -> String {
-    let Some((before, host)) = url.rsplit_once('@') else { return url.to_owned() };
-    let scheme = before.split_once("://").map(|(scheme, _)| format!("{scheme}://")).unwrap_or_default();
+    let Some((before, host)) = url.rsplit_once('@') else {
+        return url.to_owned();
+    };
+    let scheme = before
+        .split_once("://")
+        .map(|(scheme, _)| format!("{scheme}://"))
+        .unwrap_or_default();
     format!("{scheme}..@{host}")
 }
 
@@ -106,10 +116,20 @@ mod tests {
 
     #[test]
     fn no_password_is_shown() {
-        let (url, password) = (Some("rediss://me:se@cret@host:1/0".into()), Some("secret".into()));
-        let config = RedisConfig { url, password, ..RedisConfig::default() };
+        let (url, password) = (
+            Some("rediss://me:se@cret@host:1/0".into()),
+            Some("secret".into()),
+        );
+        let config = RedisConfig {
+            url,
+            password,
+            ..RedisConfig::default()
+        };
         let shown = format!("{config:?}");
-        assert!(shown.contains("rediss://..@host:1/0") && !shown.contains("secret"), "{shown}");
+        assert!(
+            shown.contains("rediss://..@host:1/0") && !shown.contains("secret"),
+            "{shown}"
+        );
         assert_eq!(redact_url("secret@host"), "..@host");
         assert_eq!(redact_url("redis://host"), "redis://host");
     }

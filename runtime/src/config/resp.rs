@@ -1,7 +1,7 @@
 //! Settings of the Redis protocol server.
 //!
-//! They exist even without the feature `resp`, so that a configuration file means the same in every build. Passwords
-//! never appear in [`Debug`] output or errors.
+//! They exist even without the feature `resp`, so that a configuration file means the same in every
+//! build. Passwords never appear in [`Debug`] output or errors.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -12,7 +12,8 @@ use headcount_cluster::ports;
 
 use super::{Config, ConfigError};
 
-/// Settings for serving Redis clients. The server is disabled unless `listen` or `unix_socket` is set.
+/// Settings for serving Redis clients. The server is disabled unless `listen` or `unix_socket` is
+/// set.
 #[derive(Clone, PartialEq)]
 #[non_exhaustive]
 pub struct RespConfig {
@@ -24,17 +25,18 @@ pub struct RespConfig {
     pub password: Option<String>,
     /// Additional logins, each as `user:password`. All users have the same permissions.
     pub users: Vec<String>,
-    /// A PEM file with this node's certificate chain, its own certificate first. If it is set, `listen` accepts only
-    /// TLS. `Node::reload_tls` reloads it.
+    /// A PEM file with this node's certificate chain, its own certificate first. If it is set,
+    /// `listen` accepts only TLS. `Node::reload_tls` reloads it.
     pub tls_certificate: Option<PathBuf>,
     /// A PEM file with the certificate's private key.
     pub tls_key: Option<PathBuf>,
     /// The maximum number of concurrent connections. Default 10,000.
     pub max_connections: usize,
-    /// The output buffer limit per client in bytes, 64 KiB to 256 MiB. Beyond it, a subscriber is disconnected, and any
-    /// other client's commands are paused. Default 64 MiB.
+    /// The output buffer limit per client in bytes, 64 KiB to 256 MiB. Beyond it, a subscriber is
+    /// disconnected, and any other client's commands are paused. Default 64 MiB.
     pub max_unread_bytes: usize,
-    /// The idle time after which a client is disconnected, unless it is subscribed or blocked. Default zero: never.
+    /// The idle time after which a client is disconnected, unless it is subscribed or blocked.
+    /// Default zero: never.
     pub idle_timeout: Duration,
 }
 
@@ -75,26 +77,59 @@ impl RespConfig {
         self.listen.is_some() || self.unix_socket.is_some()
     }
 
-    /// All users and their passwords, without the trailing line break that a secret read from a file may have.
-    pub(crate) fn logins<'a>(&'a self, default_user: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
-        let users = self.users.iter().map(|login| login.split_once(':').unwrap_or_default());
-        let logins = self.password.iter().map(move |password| (default_user, &**password)).chain(users);
+    /// All users and their passwords, without the trailing line break that a secret read from a
+    /// file may have.
+    pub(crate) fn logins<'a>(
+        &'a self,
+        default_user: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let users = self
+            .users
+            .iter()
+            .map(|login| login.split_once(':').unwrap_or_default());
+        let logins = self
+            .password
+            .iter()
+            .map(move |password| (default_user, &**password))
+            .chain(users);
         logins.map(|(user, password)| (user, password.trim_end_matches(['\r', '\n'])))
     }
 
     fn check(&self) -> Result<(), ConfigError> {
         let is_bad = |(user, password): (&str, &str)| {
-            user.is_empty() || password.is_empty() || !user.bytes().all(|byte| byte.is_ascii_graphic())
+            user.is_empty()
+                || password.is_empty()
+                || !user.bytes().all(|byte| byte.is_ascii_graphic())
         };
-        let (key, given, allowed) = match (&self.tls_certificate, &self.tls_key, self.logins("-").position(is_bad)) {
-            (.., Some(0)) if self.password.is_some() => ("resp.password", "empty", "a password, or unset"),
-            (.., Some(_)) => {
-                ("resp.users", "a list with an invalid entry", "a list of logins, each as \"user:password\"")
+        let (key, given, allowed) = match (
+            &self.tls_certificate,
+            &self.tls_key,
+            self.logins("-").position(is_bad),
+        ) {
+            (.., Some(0)) if self.password.is_some() => {
+                ("resp.password", "empty", "a password, or unset")
             }
-            (Some(_), None, _) => ("resp.tls_certificate", "set alone", "set together with `resp.tls_key`"),
-            (None, Some(_), _) => ("resp.tls_key", "set alone", "set together with `resp.tls_certificate`"),
+            (.., Some(_)) => (
+                "resp.users",
+                "a list with an invalid entry",
+                "a list of logins, each as \"user:password\"",
+            ),
+            (Some(_), None, _) => (
+                "resp.tls_certificate",
+                "set alone",
+                "set together with `resp.tls_key`",
+            ),
+            (None, Some(_), _) => (
+                "resp.tls_key",
+                "set alone",
+                "set together with `resp.tls_certificate`",
+            ),
             _ if self.is_enabled() && cfg!(not(feature = "resp")) => (
-                if self.listen.is_some() { "resp.listen" } else { "resp.unix_socket" },
+                if self.listen.is_some() {
+                    "resp.listen"
+                } else {
+                    "resp.unix_socket"
+                },
                 "set",
                 "unset, because this binary was built without the feature `resp`",
             ),
@@ -105,10 +140,13 @@ impl RespConfig {
 }
 
 impl Config {
-    /// The candidate TCP addresses of the Redis port, which binds the first free one. Empty if it is disabled.
+    /// The candidate TCP addresses of the Redis port, which binds the first free one. Empty if it
+    /// is disabled.
     pub(crate) fn resp_addrs(&self) -> Result<Vec<SocketAddr>, ConfigError> {
         self.resp.check()?;
-        let Some(text) = &self.resp.listen else { return Ok(Vec::new()) };
+        let Some(text) = &self.resp.listen else {
+            return Ok(Vec::new());
+        };
         let (addr, spare_ports) = self.listen_range("resp.listen", text)?;
         if !addr.ip().is_loopback() && self.resp.logins("").next().is_none() {
             let given = format!("{addr}, while no password is set");

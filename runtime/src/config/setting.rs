@@ -1,8 +1,8 @@
 //! The settings table: each setting's key, value type, field in [`Config`] and range.
 //!
-//! Files use the keys as written here, with a dot for a table. A key's environment variable is `HEADCOUNT_` followed by
-//! the key in upper case, with `_` for the dot. A new setting needs one line here and one field. Ranges that the
-//! cluster layer validates are not repeated.
+//! Files use the keys as written here, with a dot for a table. A key's environment variable is
+//! `HEADCOUNT_` followed by the key in upper case, with `_` for the dot. A new setting needs one
+//! line here and one field. Ranges that the cluster layer validates are not repeated.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,41 +20,123 @@ use super::redis::{DESCRIBED, is_redis_url, redact_url};
 pub(super) const VARIABLE_PREFIX: &str = "HEADCOUNT_";
 
 /// The allowed values of `backend`, for error messages.
-const BACKENDS: &str = "\"cluster\", a Redis URL such as \"redis://127.0.0.1:6379/0\" (rediss:// for TLS, unix:///path \
-    for a Unix socket), or \"redis\" for the server configured in `[redis]`";
+const BACKENDS: &str = "\"cluster\", a Redis URL such as \"redis://127.0.0.1:6379/0\" (rediss:// \
+                        for TLS, unix:///path for a Unix socket), or \"redis\" for the server \
+                        configured in `[redis]`";
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 const GIB: usize = 1024 * MIB;
 
 pub(super) const SETTINGS: &[Setting] = &[
-    Setting { key: "name", field: Field::OptionalText(|c| &mut c.name) },
-    Setting { key: "cluster", field: Field::Text(|c| &mut c.cluster) },
-    Setting { key: "listen", field: Field::Text(|c| &mut c.listen) },
-    Setting { key: "advertise", field: Field::OptionalText(|c| &mut c.advertise) },
-    Setting { key: "http", field: Field::OptionalText(|c| &mut c.http) },
-    Setting { key: "http_token", field: Field::Secret(|c| &mut c.http_token) },
-    Setting { key: "keys", field: Field::Keys(|c| &mut c.keys) },
-    Setting { key: "keys_file", field: Field::OptionalText(|c| &mut c.keys_file) },
-    Setting { key: "key_mode", field: Field::KeyMode(|c| &mut c.key_mode) },
-    Setting { key: "require_key", field: Field::Bool(|c| &mut c.require_key) },
-    Setting { key: "seeds", field: Field::Texts(|c| &mut c.seeds) },
-    Setting { key: "join_timeout", field: Field::Duration(|c| &mut c.join_timeout, None) },
-    Setting { key: "require_join", field: Field::Bool(|c| &mut c.require_join) },
-    Setting { key: "fleet_size", field: Field::Count(|c| &mut c.fleet_size, (0, MAX_INCARNATIONS)) },
-    Setting { key: "data_dir", field: Field::Path(|c| &mut c.data_dir) },
-    Setting { key: "gossip_interval", field: Field::Duration(|c| &mut c.gossip_interval, None) },
-    Setting { key: "detection_time", field: Field::Duration(|c| &mut c.detection_time, None) },
-    Setting { key: "grace", field: Field::Duration(|c| &mut c.grace, None) },
-    Setting { key: "home_requires", field: Field::HomeRequires(|c| &mut c.home_requires) },
-    Setting { key: "voters", field: Field::Texts(|c| &mut c.voters) },
-    Setting { key: "resp.listen", field: Field::OptionalText(|c| &mut c.resp.listen) },
-    Setting { key: "resp.unix_socket", field: Field::Path(|c| &mut c.resp.unix_socket) },
-    Setting { key: "resp.password", field: Field::Secret(|c| &mut c.resp.password) },
-    Setting { key: "resp.users", field: Field::Secrets(|c| &mut c.resp.users) },
-    Setting { key: "resp.tls_certificate", field: Field::Path(|c| &mut c.resp.tls_certificate) },
-    Setting { key: "resp.tls_key", field: Field::Path(|c| &mut c.resp.tls_key) },
-    Setting { key: "resp.max_connections", field: Field::Count(|c| &mut c.resp.max_connections, (1, 1_000_000)) },
+    Setting {
+        key: "name",
+        field: Field::OptionalText(|c| &mut c.name),
+    },
+    Setting {
+        key: "cluster",
+        field: Field::Text(|c| &mut c.cluster),
+    },
+    Setting {
+        key: "listen",
+        field: Field::Text(|c| &mut c.listen),
+    },
+    Setting {
+        key: "advertise",
+        field: Field::OptionalText(|c| &mut c.advertise),
+    },
+    Setting {
+        key: "http",
+        field: Field::OptionalText(|c| &mut c.http),
+    },
+    Setting {
+        key: "http_token",
+        field: Field::Secret(|c| &mut c.http_token),
+    },
+    Setting {
+        key: "keys",
+        field: Field::Keys(|c| &mut c.keys),
+    },
+    Setting {
+        key: "keys_file",
+        field: Field::OptionalText(|c| &mut c.keys_file),
+    },
+    Setting {
+        key: "key_mode",
+        field: Field::KeyMode(|c| &mut c.key_mode),
+    },
+    Setting {
+        key: "require_key",
+        field: Field::Bool(|c| &mut c.require_key),
+    },
+    Setting {
+        key: "seeds",
+        field: Field::Texts(|c| &mut c.seeds),
+    },
+    Setting {
+        key: "join_timeout",
+        field: Field::Duration(|c| &mut c.join_timeout, None),
+    },
+    Setting {
+        key: "require_join",
+        field: Field::Bool(|c| &mut c.require_join),
+    },
+    Setting {
+        key: "fleet_size",
+        field: Field::Count(|c| &mut c.fleet_size, (0, MAX_INCARNATIONS)),
+    },
+    Setting {
+        key: "data_dir",
+        field: Field::Path(|c| &mut c.data_dir),
+    },
+    Setting {
+        key: "gossip_interval",
+        field: Field::Duration(|c| &mut c.gossip_interval, None),
+    },
+    Setting {
+        key: "detection_time",
+        field: Field::Duration(|c| &mut c.detection_time, None),
+    },
+    Setting {
+        key: "grace",
+        field: Field::Duration(|c| &mut c.grace, None),
+    },
+    Setting {
+        key: "home_requires",
+        field: Field::HomeRequires(|c| &mut c.home_requires),
+    },
+    Setting {
+        key: "voters",
+        field: Field::Texts(|c| &mut c.voters),
+    },
+    Setting {
+        key: "resp.listen",
+        field: Field::OptionalText(|c| &mut c.resp.listen),
+    },
+    Setting {
+        key: "resp.unix_socket",
+        field: Field::Path(|c| &mut c.resp.unix_socket),
+    },
+    Setting {
+        key: "resp.password",
+        field: Field::Secret(|c| &mut c.resp.password),
+    },
+    Setting {
+        key: "resp.users",
+        field: Field::Secrets(|c| &mut c.resp.users),
+    },
+    Setting {
+        key: "resp.tls_certificate",
+        field: Field::Path(|c| &mut c.resp.tls_certificate),
+    },
+    Setting {
+        key: "resp.tls_key",
+        field: Field::Path(|c| &mut c.resp.tls_key),
+    },
+    Setting {
+        key: "resp.max_connections",
+        field: Field::Count(|c| &mut c.resp.max_connections, (1, 1_000_000)),
+    },
     Setting {
         key: "resp.max_unread_bytes",
         field: Field::Bytes(|c| &mut c.resp.max_unread_bytes, (64 * KIB, 256 * MIB)),
@@ -63,16 +145,46 @@ pub(super) const SETTINGS: &[Setting] = &[
         key: "resp.idle_timeout",
         field: Field::Duration(|c| &mut c.resp.idle_timeout, Some((0, 30 * 86_400_000))),
     },
-    Setting { key: "backend", field: Field::Backend(|c| &mut c.redis.url) },
-    Setting { key: "redis.host", field: Field::OptionalText(|c| &mut c.redis.host) },
-    Setting { key: "redis.port", field: Field::U16(|c| &mut c.redis.port) },
-    Setting { key: "redis.unix_socket", field: Field::OptionalText(|c| &mut c.redis.unix_socket) },
-    Setting { key: "redis.database", field: Field::U16(|c| &mut c.redis.database) },
-    Setting { key: "redis.user", field: Field::OptionalText(|c| &mut c.redis.user) },
-    Setting { key: "redis.password", field: Field::Secret(|c| &mut c.redis.password) },
-    Setting { key: "redis.tls", field: Field::Bool(|c| &mut c.redis.tls) },
-    Setting { key: "redis.key_prefix", field: Field::Text(|c| &mut c.redis.key_prefix) },
-    Setting { key: "redis.lease", field: Field::Duration(|c| &mut c.redis.lease, Some((300, 3_600_000))) },
+    Setting {
+        key: "backend",
+        field: Field::Backend(|c| &mut c.redis.url),
+    },
+    Setting {
+        key: "redis.host",
+        field: Field::OptionalText(|c| &mut c.redis.host),
+    },
+    Setting {
+        key: "redis.port",
+        field: Field::U16(|c| &mut c.redis.port),
+    },
+    Setting {
+        key: "redis.unix_socket",
+        field: Field::OptionalText(|c| &mut c.redis.unix_socket),
+    },
+    Setting {
+        key: "redis.database",
+        field: Field::U16(|c| &mut c.redis.database),
+    },
+    Setting {
+        key: "redis.user",
+        field: Field::OptionalText(|c| &mut c.redis.user),
+    },
+    Setting {
+        key: "redis.password",
+        field: Field::Secret(|c| &mut c.redis.password),
+    },
+    Setting {
+        key: "redis.tls",
+        field: Field::Bool(|c| &mut c.redis.tls),
+    },
+    Setting {
+        key: "redis.key_prefix",
+        field: Field::Text(|c| &mut c.redis.key_prefix),
+    },
+    Setting {
+        key: "redis.lease",
+        field: Field::Duration(|c| &mut c.redis.lease, Some((300, 3_600_000))),
+    },
     Setting {
         key: "redis.wait_for_redis",
         field: Field::Duration(|c| &mut c.redis.wait_for_redis, Some((0, 7 * 86_400_000))),
@@ -85,31 +197,73 @@ pub(super) const SETTINGS: &[Setting] = &[
         key: "redis.command_timeout",
         field: Field::Duration(|c| &mut c.redis.command_timeout, Some((10, 600_000))),
     },
-    Setting { key: "redis.root_certificates", field: Field::OptionalText(|c| &mut c.redis.root_certificates) },
-    Setting { key: "limits.max_key_bytes", field: Field::Bytes(|c| &mut c.limits.max_key_bytes, (1, 64 * KIB)) },
-    Setting { key: "limits.max_value_bytes", field: Field::Bytes(|c| &mut c.limits.max_value_bytes, (1, 4 * MIB)) },
-    Setting { key: "limits.max_arguments", field: Field::Count(|c| &mut c.limits.max_arguments, (1, 1_000_000)) },
-    Setting { key: "limits.max_command_bytes", field: Field::Bytes(|c| &mut c.limits.max_command_bytes, (1, 4 * MIB)) },
-    Setting { key: "limits.max_topic_bytes", field: Field::Bytes(|c| &mut c.limits.max_topic_bytes, (1, 64 * KIB)) },
+    Setting {
+        key: "redis.root_certificates",
+        field: Field::OptionalText(|c| &mut c.redis.root_certificates),
+    },
+    Setting {
+        key: "limits.max_key_bytes",
+        field: Field::Bytes(|c| &mut c.limits.max_key_bytes, (1, 64 * KIB)),
+    },
+    Setting {
+        key: "limits.max_value_bytes",
+        field: Field::Bytes(|c| &mut c.limits.max_value_bytes, (1, 4 * MIB)),
+    },
+    Setting {
+        key: "limits.max_arguments",
+        field: Field::Count(|c| &mut c.limits.max_arguments, (1, 1_000_000)),
+    },
+    Setting {
+        key: "limits.max_command_bytes",
+        field: Field::Bytes(|c| &mut c.limits.max_command_bytes, (1, 4 * MIB)),
+    },
+    Setting {
+        key: "limits.max_topic_bytes",
+        field: Field::Bytes(|c| &mut c.limits.max_topic_bytes, (1, 64 * KIB)),
+    },
     Setting {
         key: "limits.max_message_bytes",
-        field: Field::Bytes(|c| &mut c.limits.max_message_bytes, (1, MAX_CONFIGURABLE_MESSAGE_BYTES)),
+        field: Field::Bytes(
+            |c| &mut c.limits.max_message_bytes,
+            (1, MAX_CONFIGURABLE_MESSAGE_BYTES),
+        ),
     },
     Setting {
         key: "limits.max_subscriptions",
         field: Field::Count(|c| &mut c.limits.max_subscriptions, (0, 100_000_000)),
     },
-    Setting { key: "limits.subscriber_queue", field: Field::Count(|c| &mut c.limits.subscriber_queue, (1, 1_000_000)) },
-    Setting { key: "limits.max_watches", field: Field::Count(|c| &mut c.limits.max_watches, (0, 10_000_000)) },
-    Setting { key: "limits.watcher_queue", field: Field::Count(|c| &mut c.limits.watcher_queue, (1, 1_000_000)) },
-    Setting { key: "limits.peer_queue_bytes", field: Field::Bytes(|c| &mut c.limits.peer_queue_bytes, (KIB, GIB)) },
-    Setting { key: "limits.oplog_bytes", field: Field::Bytes(|c| &mut c.limits.oplog_bytes, (KIB, 64 * GIB)) },
+    Setting {
+        key: "limits.subscriber_queue",
+        field: Field::Count(|c| &mut c.limits.subscriber_queue, (1, 1_000_000)),
+    },
+    Setting {
+        key: "limits.max_watches",
+        field: Field::Count(|c| &mut c.limits.max_watches, (0, 10_000_000)),
+    },
+    Setting {
+        key: "limits.watcher_queue",
+        field: Field::Count(|c| &mut c.limits.watcher_queue, (1, 1_000_000)),
+    },
+    Setting {
+        key: "limits.peer_queue_bytes",
+        field: Field::Bytes(|c| &mut c.limits.peer_queue_bytes, (KIB, GIB)),
+    },
+    Setting {
+        key: "limits.oplog_bytes",
+        field: Field::Bytes(|c| &mut c.limits.oplog_bytes, (KIB, 64 * GIB)),
+    },
     Setting {
         key: "limits.max_memory_bytes",
         field: Field::Bytes(|c| &mut c.limits.max_memory_bytes, (MIB, 1024 * GIB)),
     },
-    Setting { key: "limits.snapshot_bytes", field: Field::Bytes(|c| &mut c.limits.snapshot_bytes, (MIB, 1024 * GIB)) },
-    Setting { key: "limits.max_homed_calls", field: Field::Count(|c| &mut c.limits.max_homed_calls, (1, 10_000_000)) },
+    Setting {
+        key: "limits.snapshot_bytes",
+        field: Field::Bytes(|c| &mut c.limits.snapshot_bytes, (MIB, 1024 * GIB)),
+    },
+    Setting {
+        key: "limits.max_homed_calls",
+        field: Field::Count(|c| &mut c.limits.max_homed_calls, (1, 10_000_000)),
+    },
     Setting {
         key: "limits.max_blocked_pops",
         field: Field::Count(|c| &mut c.limits.max_blocked_pops, (0, 10_000_000)),
@@ -122,7 +276,10 @@ pub(super) const SETTINGS: &[Setting] = &[
         key: "limits.max_handled_requests",
         field: Field::Count(|c| &mut c.limits.max_handled_requests, (1, 10_000_000)),
     },
-    Setting { key: "limits.home_wait", field: Field::Duration(|c| &mut c.limits.home_wait, Some((1, 600_000))) },
+    Setting {
+        key: "limits.home_wait",
+        field: Field::Duration(|c| &mut c.limits.home_wait, Some((1, 600_000))),
+    },
     Setting {
         key: "limits.max_clock_skew",
         field: Field::Duration(|c| &mut c.limits.max_clock_skew, Some((0, 86_400_000))),
@@ -140,7 +297,8 @@ pub(super) struct Setting {
     field: Field,
 }
 
-/// The field that stores a value, its type and, if this table bounds it, its minimum and maximum (durations in ms).
+/// The field that stores a value, its type and, if this table bounds it, its minimum and maximum
+/// (durations in ms).
 #[derive(Debug)]
 enum Field {
     Text(fn(&mut Config) -> &mut String),
@@ -201,49 +359,69 @@ impl Value {
 impl Setting {
     /// The variable that sets it.
     pub(super) fn variable(&self) -> String {
-        format!("{VARIABLE_PREFIX}{}", self.key.replace('.', "_").to_ascii_uppercase())
+        format!(
+            "{VARIABLE_PREFIX}{}",
+            self.key.replace('.', "_").to_ascii_uppercase()
+        )
     }
 
     /// Stores `value` in the setting's field.
     ///
     /// # Errors
-    /// [`ConfigError::BadValue`], without a source, if the value has the wrong type. The configuration is unchanged.
+    /// [`ConfigError::BadValue`], without a source, if the value has the wrong type. The
+    /// configuration is unchanged.
     pub(super) fn set(&self, config: &mut Config, value: &Value) -> Result<(), ConfigError> {
         let invalid = |allowed: &str| ConfigError::bad_value(self.key, value.describe(), allowed);
         match self.field {
-            Field::Text(field) => *field(config) = parse_text(value).ok_or_else(|| invalid("a string"))?,
-            Field::OptionalText(field) => *field(config) = Some(parse_text(value).ok_or_else(|| invalid("a string"))?),
-            Field::Path(field) => *field(config) = Some(parse_text(value).ok_or_else(|| invalid("a path"))?.into()),
+            Field::Text(field) => {
+                *field(config) = parse_text(value).ok_or_else(|| invalid("a string"))?
+            }
+            Field::OptionalText(field) => {
+                *field(config) = Some(parse_text(value).ok_or_else(|| invalid("a string"))?)
+            }
+            Field::Path(field) => {
+                *field(config) = Some(parse_text(value).ok_or_else(|| invalid("a path"))?.into())
+            }
             Field::Keys(field) => {
                 let redacted = |why: &str| {
                     ConfigError::bad_value(
                         self.key,
                         why,
-                        "a list of keys as generated by `headcount keygen`, each 32 bytes in base64",
+                        "a list of keys as generated by `headcount keygen`, each 32 bytes in \
+                         base64",
                     )
                 };
                 let texts = parse_list(value).ok_or_else(|| redacted("of the wrong type"))?;
                 if texts.is_empty() {
                     return Err(redacted("empty"));
                 }
-                let keys: Result<Vec<ClusterKey>, _> = texts.iter().map(|text| text.parse()).collect();
+                let keys: Result<Vec<ClusterKey>, _> =
+                    texts.iter().map(|text| text.parse()).collect();
                 *field(config) = keys.map_err(|_| redacted("a list with an invalid key"))?;
             }
             Field::KeyMode(field) => {
                 let mode = parse_text(value).and_then(|text| text.parse().ok());
-                *field(config) = mode.ok_or_else(|| invalid("\"accept\", \"send\" or \"require\""))?;
+                *field(config) =
+                    mode.ok_or_else(|| invalid("\"accept\", \"send\" or \"require\""))?;
             }
             Field::Secret(field) => {
-                let redacted = || ConfigError::bad_value(self.key, "not a string", "a string in quotes");
+                let redacted =
+                    || ConfigError::bad_value(self.key, "not a string", "a string in quotes");
                 *field(config) = Some(parse_text(value).ok_or_else(redacted)?);
             }
             Field::Secrets(field) => {
-                let redacted = || ConfigError::bad_value(self.key, "of the wrong type", "a list of strings in quotes");
+                let redacted = || {
+                    ConfigError::bad_value(
+                        self.key,
+                        "of the wrong type",
+                        "a list of strings in quotes",
+                    )
+                };
                 *field(config) = parse_list(value).ok_or_else(redacted)?;
             }
             Field::Texts(field) => {
-                *field(config) =
-                    parse_list(value).ok_or_else(|| invalid("a list of strings, such as [\"a\", \"b\"]"))?;
+                *field(config) = parse_list(value)
+                    .ok_or_else(|| invalid("a list of strings, such as [\"a\", \"b\"]"))?;
             }
             Field::HomeRequires(field) => {
                 let requires = parse_text(value).and_then(|text| text.parse().ok());
@@ -256,23 +434,34 @@ impl Setting {
                     "redis" => Some(DESCRIBED.to_owned()),
                     url if is_redis_url(url) => Some(given),
                     other => {
-                        return Err(ConfigError::bad_value(self.key, format!("{:?}", redact_url(other)), BACKENDS));
+                        return Err(ConfigError::bad_value(
+                            self.key,
+                            format!("{:?}", redact_url(other)),
+                            BACKENDS,
+                        ));
                     }
                 };
             }
-            Field::Bool(field) => *field(config) = parse_bool(value).ok_or_else(|| invalid("true or false"))?,
+            Field::Bool(field) => {
+                *field(config) = parse_bool(value).ok_or_else(|| invalid("true or false"))?
+            }
             Field::Duration(field, _) => {
-                *field(config) = parse_duration(value)
-                    .ok_or_else(|| invalid("a duration with a unit, such as \"10s\", \"200ms\" or \"10m\""))?;
+                *field(config) = parse_duration(value).ok_or_else(|| {
+                    invalid("a duration with a unit, such as \"10s\", \"200ms\" or \"10m\"")
+                })?;
             }
             Field::U16(field) => {
                 let number = parse_count(value).and_then(|number| u16::try_from(number).ok());
-                *field(config) = Some(number.ok_or_else(|| invalid("a whole number from 0 to 65535"))?);
+                *field(config) =
+                    Some(number.ok_or_else(|| invalid("a whole number from 0 to 65535"))?);
             }
-            Field::Count(field, _) => *field(config) = parse_count(value).ok_or_else(|| invalid("a whole number"))?,
+            Field::Count(field, _) => {
+                *field(config) = parse_count(value).ok_or_else(|| invalid("a whole number"))?
+            }
             Field::Bytes(field, _) => {
-                *field(config) = parse_bytes(value)
-                    .ok_or_else(|| invalid("a number of bytes, such as 65536 or \"64KiB\" or \"1MiB\""))?;
+                *field(config) = parse_bytes(value).ok_or_else(|| {
+                    invalid("a number of bytes, such as 65536 or \"64KiB\" or \"1MiB\"")
+                })?;
             }
         }
         Ok(())
@@ -288,11 +477,19 @@ impl Setting {
             }
             Field::Count(field, (min, max)) => {
                 let given = *field(config);
-                self.ensure((min..=max).contains(&given), given.to_string(), format!("{min} to {max}"))
+                self.ensure(
+                    (min..=max).contains(&given),
+                    given.to_string(),
+                    format!("{min} to {max}"),
+                )
             }
             Field::Bytes(field, (min, max)) => {
                 let given = *field(config);
-                self.ensure((min..=max).contains(&given), given.to_string(), format!("{min} to {max} bytes"))
+                self.ensure(
+                    (min..=max).contains(&given),
+                    given.to_string(),
+                    format!("{min} to {max} bytes"),
+                )
             }
             Field::Duration(_, None)
             | Field::Text(_)
@@ -311,14 +508,20 @@ impl Setting {
     }
 
     fn ensure(&self, fits: bool, given: String, allowed: String) -> Result<(), ConfigError> {
-        if fits { Ok(()) } else { Err(ConfigError::bad_value(self.key, given, allowed)) }
+        if fits {
+            Ok(())
+        } else {
+            Err(ConfigError::bad_value(self.key, given, allowed))
+        }
     }
 }
 
 /// Checks the settings whose range is in the table.
 pub(super) fn check_ranges(config: &Config) -> Result<(), ConfigError> {
     let mut config = config.clone();
-    SETTINGS.iter().try_for_each(|setting| setting.check_range(&mut config))
+    SETTINGS
+        .iter()
+        .try_for_each(|setting| setting.check_range(&mut config))
 }
 
 fn parse_text(value: &Value) -> Option<String> {
@@ -332,9 +535,13 @@ fn parse_text(value: &Value) -> Option<String> {
 fn parse_list(value: &Value) -> Option<Vec<String>> {
     match value {
         Value::Texts(texts) => Some(texts.clone()),
-        Value::Untyped(text) => {
-            Some(text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect())
-        }
+        Value::Untyped(text) => Some(
+            text.split(',')
+                .map(str::trim)
+                .filter(|part| !part.is_empty())
+                .map(str::to_owned)
+                .collect(),
+        ),
         Value::Text(_) | Value::Integer(_) | Value::Boolean(_) | Value::Other(_) => None,
     }
 }
@@ -365,7 +572,9 @@ fn parse_count(value: &Value) -> Option<usize> {
 
 /// Reads a byte count: a number, or a string with a binary unit such as `KiB`.
 fn parse_bytes(value: &Value) -> Option<usize> {
-    let (Value::Untyped(text) | Value::Text(text)) = value else { return parse_count(value) };
+    let (Value::Untyped(text) | Value::Text(text)) = value else {
+        return parse_count(value);
+    };
     let (number, unit) = [("KiB", KIB), ("MiB", MIB), ("GiB", GIB)]
         .into_iter()
         .find_map(|(suffix, unit)| Some((text.strip_suffix(suffix)?, unit)))
@@ -408,9 +617,18 @@ mod tests {
 
     #[test]
     fn durations_need_a_unit() {
-        assert_eq!(parse_duration(&untyped("10s")), Some(Duration::from_secs(10)));
-        assert_eq!(parse_duration(&untyped("200ms")), Some(Duration::from_millis(200)));
-        assert_eq!(parse_duration(&untyped("1m 30s")), Some(Duration::from_secs(90)));
+        assert_eq!(
+            parse_duration(&untyped("10s")),
+            Some(Duration::from_secs(10))
+        );
+        assert_eq!(
+            parse_duration(&untyped("200ms")),
+            Some(Duration::from_millis(200))
+        );
+        assert_eq!(
+            parse_duration(&untyped("1m 30s")),
+            Some(Duration::from_secs(90))
+        );
         for bad in ["", "10", "ten seconds", "-1s", "1 parsec"] {
             assert_eq!(parse_duration(&untyped(bad)), None, "{bad}");
         }
@@ -436,8 +654,15 @@ mod tests {
 
     #[test]
     fn a_list_in_a_variable_is_separated_by_commas() {
-        assert_eq!(parse_list(&untyped("a:1, b:2,")), Some(vec!["a:1".to_owned(), "b:2".to_owned()]));
+        assert_eq!(
+            parse_list(&untyped("a:1, b:2,")),
+            Some(vec!["a:1".to_owned(), "b:2".to_owned()])
+        );
         assert_eq!(parse_list(&untyped("")), Some(vec![]));
-        assert_eq!(parse_list(&Value::Text("a:1".into())), None, "a file must use an array");
+        assert_eq!(
+            parse_list(&Value::Text("a:1".into())),
+            None,
+            "a file must use an array"
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Cluster-wide locks.
 //!
-//! A lock is a string key whose value names the lease of the holder's node. It counts as released once that lease has
-//! expired, so a crashed node cannot hold a lock forever.
+//! A lock is a string key whose value names the lease of the holder's node. It counts as released
+//! once that lease has expired, so a crashed node cannot hold a lock forever.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A cluster-wide lock, held until this value is dropped or the node is gone.
 ///
-/// A node that is paused or partitioned loses its locks after `detection_time` plus three seconds, so check
-/// [`is_held`](Self::is_held) before each step that needs the lock.
+/// A node that is paused or partitioned loses its locks after `detection_time` plus three seconds,
+/// so check [`is_held`](Self::is_held) before each step that needs the lock.
 ///
 /// # Examples
 /// Only one caller in the cluster holds a lock at a time:
@@ -61,7 +61,8 @@ impl Lock {
         loop {
             match Self::try_acquire(services, name).await {
                 Ok(Some(lock)) => return Ok(lock),
-                Ok(None) | Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }) => {
+                Ok(None)
+                | Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }) => {
                     sleep(backoff.next_span()).await;
                 }
                 Err(error) => return Err(error),
@@ -69,21 +70,43 @@ impl Lock {
         }
     }
 
-    pub(crate) async fn try_acquire(services: &Arc<NodeServices>, name: &str) -> Result<Option<Self>, Error> {
-        let term = timeout(services.dispatcher.limits().home_wait, wait_for_term(services)).await;
+    pub(crate) async fn try_acquire(
+        services: &Arc<NodeServices>,
+        name: &str,
+    ) -> Result<Option<Self>, Error> {
+        let term = timeout(
+            services.dispatcher.limits().home_wait,
+            wait_for_term(services),
+        )
+        .await;
         let term = term.unwrap_or(Err(Error::TryAgain(TryAgain::NoAnswer)))?;
         let key = format!("headcount:lock:1:{name}");
         let old = expect_ready(services.presence.get(&key))?;
         if let Some(old) = old.as_deref().map(String::from_utf8_lossy)
-            && !services.has_term_ended(old.split(' ').next().unwrap_or_default()).await?
+            && !services
+                .has_term_ended(old.split(' ').next().unwrap_or_default())
+                .await?
         {
             return Ok(None);
         }
-        let value = format!("{} {} {}", term.name, services.unique_token(), services.me.as_str());
+        let value = format!(
+            "{} {} {}",
+            term.name,
+            services.unique_token(),
+            services.me.as_str()
+        );
         // Create the guard first, so that it releases the lock if the caller cancels this future.
-        let mut lock = Self { services: Arc::clone(services), term, key, value, is_outcome_known: false };
-        let is_acquired =
-            services.presence.compare_and_set(&lock.key, old.as_deref(), Some(lock.value.as_bytes())).await?;
+        let mut lock = Self {
+            services: Arc::clone(services),
+            term,
+            key,
+            value,
+            is_outcome_known: false,
+        };
+        let is_acquired = services
+            .presence
+            .compare_and_set(&lock.key, old.as_deref(), Some(lock.value.as_bytes()))
+            .await?;
         lock.is_outcome_known = true;
         Ok((is_acquired && lock.is_held()).then_some(lock))
     }
@@ -104,8 +127,11 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        let (services, key, value) =
-            (Arc::clone(&self.services), std::mem::take(&mut self.key), std::mem::take(&mut self.value));
+        let (services, key, value) = (
+            Arc::clone(&self.services),
+            std::mem::take(&mut self.key),
+            std::mem::take(&mut self.value),
+        );
         let is_outcome_known = self.is_outcome_known;
         self.services.threads.node.spawn(async move || {
             let mut backoff = RETRY_BACKOFF;
@@ -117,10 +143,15 @@ impl Drop for Lock {
                 };
                 let _ = timeout(LATE_OUTCOME_TIMEOUT, visible).await;
             }
-            // Home nodes older than 0.1.3 do not make the next holder wait for this holder's writes.
+            // Home nodes older than 0.1.3 do not make the next holder wait for this holder's
+            // writes.
             services.presence.shared().wait_for_replication().await;
             while has_value(&services, &key, &value)
-                && services.presence.compare_and_set(&key, Some(value.as_bytes()), None).await.is_err()
+                && services
+                    .presence
+                    .compare_and_set(&key, Some(value.as_bytes()), None)
+                    .await
+                    .is_err()
             {
                 sleep(backoff.next_span()).await;
             }
@@ -130,7 +161,9 @@ impl Drop for Lock {
 
 impl fmt::Debug for Lock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lock").field("key", &self.key).finish_non_exhaustive()
+        f.debug_struct("Lock")
+            .field("key", &self.key)
+            .finish_non_exhaustive()
     }
 }
 
@@ -146,5 +179,6 @@ async fn wait_for_term(services: &Arc<NodeServices>) -> Result<Arc<LeaseTerm>, E
 }
 
 fn has_value(services: &NodeServices, key: &str, value: &str) -> bool {
-    expect_ready(services.presence.get(key)).is_ok_and(|stored| stored.is_some_and(|stored| stored == value))
+    expect_ready(services.presence.get(key))
+        .is_ok_and(|stored| stored.is_some_and(|stored| stored == value))
 }

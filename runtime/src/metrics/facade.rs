@@ -13,7 +13,8 @@ use crate::{Node, VERSION};
 /// The publishing interval, which is shorter than usual scrape intervals.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Publishes a node's metrics until the returned set is dropped. This has no effect if no recorder is installed.
+/// Publishes a node's metrics until the returned set is dropped. This has no effect if no recorder
+/// is installed.
 pub(crate) fn spawn_publisher(node: Node) -> JoinSet<()> {
     let mut task = JoinSet::new();
     task.spawn_local(async move {
@@ -21,7 +22,13 @@ pub(crate) fn spawn_publisher(node: Node) -> JoinSet<()> {
             // They may have no value yet.
             describe_gauge!(*name, *help);
         }
-        for Metric { name, help, is_counter, .. } in snapshot::collect(&node) {
+        for Metric {
+            name,
+            help,
+            is_counter,
+            ..
+        } in snapshot::collect(&node)
+        {
             if is_counter {
                 describe_counter!(name, help);
             } else {
@@ -43,15 +50,25 @@ pub(crate) fn spawn_publisher(node: Node) -> JoinSet<()> {
 /// Pairs of metric name and member name.
 type MemberSeries = BTreeSet<(&'static str, String)>;
 
-/// Publishes the metrics and returns the per-member series that were set. A series in `before` that no longer has a
-/// value is set to NaN, because the facade cannot remove a series.
+/// Publishes the metrics and returns the per-member series that were set. A series in `before` that
+/// no longer has a value is set to NaN, because the facade cannot remove a series.
 fn publish(node: &Node, me: &str, before: &MemberSeries) -> MemberSeries {
     let mut series = MemberSeries::new();
-    for Metric { name, is_counter, values, .. } in snapshot::collect(node) {
+    for Metric {
+        name,
+        is_counter,
+        values,
+        ..
+    } in snapshot::collect(node)
+    {
         match values {
-            MetricValues::Single(value) if is_counter => counter!(name, "node" => me.to_owned()).absolute(value as u64),
+            MetricValues::Single(value) if is_counter => {
+                counter!(name, "node" => me.to_owned()).absolute(value as u64)
+            }
             MetricValues::Single(value) => gauge!(name, "node" => me.to_owned()).set(value),
-            MetricValues::Version => gauge!(name, "node" => me.to_owned(), "version" => VERSION).set(1.0),
+            MetricValues::Version => {
+                gauge!(name, "node" => me.to_owned(), "version" => VERSION).set(1.0)
+            }
             MetricValues::PerMember(values) => {
                 for (member, value) in values {
                     gauge!(name, "node" => me.to_owned(), "member" => member.clone()).set(value);

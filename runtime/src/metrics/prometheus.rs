@@ -9,7 +9,11 @@ pub(crate) fn render(node: &Node) -> String {
     let mut text = String::new();
     for metric in snapshot::collect(node) {
         let (name, help) = (metric.name, metric.help);
-        let kind = if metric.is_counter { "counter" } else { "gauge" };
+        let kind = if metric.is_counter {
+            "counter"
+        } else {
+            "gauge"
+        };
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
         match metric.values {

@@ -1,7 +1,7 @@
 //! The current values of a node's metrics.
 //!
-//! `/metrics` and the `metrics` facade export them under the same names. The node's own counters and gauges are listed
-//! in [`table`], and the per-member gauges here.
+//! `/metrics` and the `metrics` facade export them under the same names. The node's own counters
+//! and gauges are listed in [`table`], and the per-member gauges here.
 
 use headcount_cluster::{MemberDetails, MemberState};
 
@@ -10,32 +10,49 @@ use crate::Node;
 
 type ReadSystem = fn(&Node) -> Option<u64>;
 
-/// Gauges that the operating system reports. One that is not known is left out, because zero would raise an alert.
+/// Gauges that the operating system reports. One that is not known is left out, because zero would
+/// raise an alert.
 pub(super) const SYSTEM_GAUGES: &[(&str, &str, ReadSystem)] = &[
-    ("headcount_resident_memory_bytes", "The resident set size of the whole process.", |_| {
-        memory_stats::memory_stats().map(|memory| memory.physical_mem as u64)
-    }),
-    ("headcount_disk_free_bytes", "The free space on the volume of data_dir.", |node| {
-        node.disk.as_ref()?.status.lock().free_bytes
-    }),
+    (
+        "headcount_resident_memory_bytes",
+        "The resident set size of the whole process.",
+        |_| memory_stats::memory_stats().map(|memory| memory.physical_mem as u64),
+    ),
+    (
+        "headcount_disk_free_bytes",
+        "The free space on the volume of data_dir.",
+        |node| node.disk.as_ref()?.status.lock().free_bytes,
+    ),
 ];
 
 type ReadMember = fn(&MemberDetails) -> Option<f64>;
 
 /// The per-member gauges, each with a function that reads its value if it is known.
 const MEMBER_GAUGES: &[(&str, &str, ReadMember)] = &[
-    ("headcount_member_up", "Whether this node considers the member Up.", |details| {
-        Some(f64::from(u8::from(details.state == MemberState::Up)))
-    }),
-    ("headcount_member_linked", "Whether this node has a link to the member.", |details| {
-        Some(f64::from(u8::from(details.linked_for.is_some())))
-    }),
-    ("headcount_member_round_trip_seconds", "Round-trip time to the member.", |details| {
-        details.round_trip.map(|time| time.as_secs_f64())
-    }),
-    ("headcount_member_clock_ahead_seconds", "How far the member's clock is ahead of this node's.", |details| {
-        details.clock_ahead_ms.map(|ahead_ms| ahead_ms as f64 / 1000.0)
-    }),
+    (
+        "headcount_member_up",
+        "Whether this node considers the member Up.",
+        |details| Some(f64::from(u8::from(details.state == MemberState::Up))),
+    ),
+    (
+        "headcount_member_linked",
+        "Whether this node has a link to the member.",
+        |details| Some(f64::from(u8::from(details.linked_for.is_some()))),
+    ),
+    (
+        "headcount_member_round_trip_seconds",
+        "Round-trip time to the member.",
+        |details| details.round_trip.map(|time| time.as_secs_f64()),
+    ),
+    (
+        "headcount_member_clock_ahead_seconds",
+        "How far the member's clock is ahead of this node's.",
+        |details| {
+            details
+                .clock_ahead_ms
+                .map(|ahead_ms| ahead_ms as f64 / 1000.0)
+        },
+    ),
 ];
 
 /// A metric and its current values.
@@ -59,10 +76,17 @@ pub(crate) enum MetricValues {
 pub(crate) fn collect(node: &Node) -> impl Iterator<Item = Metric> {
     let (stats, members) = (node.stats(), node.member_details());
     let ready = f64::from(u8::from(node.is_ready()));
-    let node_metrics = table::entries(&stats).into_iter().filter_map(|(_, value, metric)| {
-        let (name, help) = metric?;
-        Some(Metric { name, help, is_counter: name.ends_with("_total"), values: MetricValues::Single(value as f64) })
-    });
+    let node_metrics = table::entries(&stats)
+        .into_iter()
+        .filter_map(|(_, value, metric)| {
+            let (name, help) = metric?;
+            Some(Metric {
+                name,
+                help,
+                is_counter: name.ends_with("_total"),
+                values: MetricValues::Single(value as f64),
+            })
+        });
     let is_ready = Metric {
         name: "headcount_ready",
         help: "Whether this node has loaded the data that the cluster had when it joined.",
@@ -76,10 +100,17 @@ pub(crate) fn collect(node: &Node) -> impl Iterator<Item = Metric> {
         values: MetricValues::Version,
     };
     let system_metrics = SYSTEM_GAUGES.iter().filter_map(move |(name, help, read)| {
-        Some(Metric { name, help, is_counter: false, values: MetricValues::Single(read(node)? as f64) })
+        Some(Metric {
+            name,
+            help,
+            is_counter: false,
+            values: MetricValues::Single(read(node)? as f64),
+        })
     });
     let member_metrics = MEMBER_GAUGES.iter().map(move |(name, help, read)| {
-        let value = |details: &MemberDetails| Some((details.member.node.whole().to_owned(), read(details)?));
+        let value = |details: &MemberDetails| {
+            Some((details.member.node.whole().to_owned(), read(details)?))
+        };
         Metric {
             name,
             help,
@@ -87,5 +118,8 @@ pub(crate) fn collect(node: &Node) -> impl Iterator<Item = Metric> {
             values: MetricValues::PerMember(members.iter().filter_map(value).collect()),
         }
     });
-    node_metrics.chain([is_ready, build_info]).chain(system_metrics).chain(member_metrics)
+    node_metrics
+        .chain([is_ready, build_info])
+        .chain(system_metrics)
+        .chain(member_metrics)
 }

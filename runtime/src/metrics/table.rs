@@ -1,8 +1,9 @@
 //! The names of a node's counters and gauges, in `STATS` and, for some, as Prometheus metrics.
 //!
-//! To add one, add a field to [`Stats`](crate::Stats) or [`ClusterStats`](crate::ClusterStats) and an entry at the end
-//! of this table, because programs depend on the order of the released entries. Metric names follow the Prometheus
-//! conventions: they include the unit, and counters end in `_total`. Released names never change.
+//! To add one, add a field to [`Stats`](crate::Stats) or [`ClusterStats`](crate::ClusterStats) and
+//! an entry at the end of this table, because programs depend on the order of the released entries.
+//! Metric names follow the Prometheus conventions: they include the unit, and counters end in
+//! `_total`. Released names never change.
 
 use crate::NodeStats;
 

@@ -23,23 +23,23 @@ impl From<Config> for NodeBuilder {
 }
 
 impl NodeBuilder {
-    /// Sets the `ip:port` on which the node listens for both UDP and TCP. Given a port range, such as
-    /// `127.0.0.1:7946-7955`, the node binds the first free port and appends it to its name, so that processes with the
-    /// same settings can run on one machine.
+    /// Sets the `ip:port` on which the node listens for both UDP and TCP. Given a port range, such
+    /// as `127.0.0.1:7946-7955`, the node binds the first free port and appends it to its name, so
+    /// that processes with the same settings can run on one machine.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.config.listen = address.into();
         self
     }
 
-    /// Sets the address at which peers reach this node, if it differs from the listen address: an `ip:port`, or only an
-    /// IP address if the port is the same.
+    /// Sets the address at which peers reach this node, if it differs from the listen address: an
+    /// `ip:port`, or only an IP address if the port is the same.
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.config.advertise = Some(address.into());
         self
     }
 
-    /// Sets the seeds that this node contacts to join the cluster, each as `host:port` or with a port range, such as
-    /// `host:7946-7955`.
+    /// Sets the seeds that this node contacts to join the cluster, each as `host:port` or with a
+    /// port range, such as `host:7946-7955`.
     pub fn seeds(mut self, seeds: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.config.seeds = seeds.into_iter().map(Into::into).collect();
         self
@@ -51,24 +51,24 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets the cluster keys. A process needs one of them to connect. The first key encrypts outgoing traffic, and any
-    /// of them can decrypt incoming traffic.
+    /// Sets the cluster keys. A process needs one of them to connect. The first key encrypts
+    /// outgoing traffic, and any of them can decrypt incoming traffic.
     pub fn keys(mut self, keys: impl IntoIterator<Item = ClusterKey>) -> Self {
         self.config.keys = keys.into_iter().collect();
         self
     }
 
-    /// Sets the `ip:port` of the HTTP server, which serves `/health`, `/ready`, `/metrics`, `/members` and `/stats`.
-    /// Given a port range, it binds the first free port. The address must be a loopback address unless the
-    /// [configuration](Config::http_token) has a token.
+    /// Sets the `ip:port` of the HTTP server, which serves `/health`, `/ready`, `/metrics`,
+    /// `/members` and `/stats`. Given a port range, it binds the first free port. The address must
+    /// be a loopback address unless the [configuration](Config::http_token) has a token.
     pub fn http(mut self, address: impl Into<String>) -> Self {
         self.config.http = Some(address.into());
         self
     }
 
-    /// Sets the `ip:port` on which the node serves Redis clients. Requires the cargo feature `resp`. Given a port
-    /// range, it binds the first free port. The address must be a loopback address unless the
-    /// [configuration](Config::resp) has a password.
+    /// Sets the `ip:port` on which the node serves Redis clients. Requires the cargo feature
+    /// `resp`. Given a port range, it binds the first free port. The address must be a loopback
+    /// address unless the [configuration](Config::resp) has a password.
     pub fn resp(mut self, address: impl Into<String>) -> Self {
         self.config.resp.listen = Some(address.into());
         self
@@ -86,42 +86,46 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets the expected number of nodes in the cluster. The node is [ready](crate::Node::ready) only once more than
-    /// half of them have joined, so a rolling update stops at the first node that cannot reach the others.
+    /// Sets the expected number of nodes in the cluster. The node is [ready](crate::Node::ready)
+    /// only once more than half of them have joined, so a rolling update stops at the first node
+    /// that cannot reach the others.
     #[doc(alias = "cluster_size")]
     pub fn fleet_size(mut self, nodes: usize) -> Self {
         self.config.fleet_size = nodes;
         self
     }
 
-    /// Enables persistence in a subdirectory of `directory` that is named after the node. Shared entries then survive a
-    /// full cluster shutdown or a power failure. By default, data is kept only in memory.
+    /// Enables persistence in a subdirectory of `directory` that is named after the node. Shared
+    /// entries then survive a full cluster shutdown or a power failure. By default, data is kept
+    /// only in memory.
     pub fn data_dir(mut self, directory: impl Into<PathBuf>) -> Self {
         self.config.data_dir = Some(directory.into());
         self
     }
 
-    /// Sets how long peers keep the hidden ephemeral entries of an unresponsive node before removing them.
+    /// Sets how long peers keep the hidden ephemeral entries of an unresponsive node before
+    /// removing them.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.config.grace = grace;
         self
     }
 
-    /// Sets which nodes must agree before a key's home node executes atomic commands. Must be the same on all nodes.
+    /// Sets which nodes must agree before a key's home node executes atomic commands. Must be the
+    /// same on all nodes.
     pub fn home_requires(mut self, requires: HomeRequires) -> Self {
         self.config.home_requires = requires;
         self
     }
 
-    /// Sets the voters. If [`home_requires`](Self::home_requires) is `Majority`, more than half of these nodes must
-    /// agree, regardless of which other nodes join or leave.
+    /// Sets the voters. If [`home_requires`](Self::home_requires) is `Majority`, more than half of
+    /// these nodes must agree, regardless of which other nodes join or leave.
     pub fn voters(mut self, voters: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.config.voters = voters.into_iter().map(Into::into).collect();
         self
     }
 
-    /// Sets the whole configuration, including settings that have no builder method. This replaces all earlier
-    /// settings, except that the name is kept if `config` has none.
+    /// Sets the whole configuration, including settings that have no builder method. This replaces
+    /// all earlier settings, except that the name is kept if `config` has none.
     pub fn config(mut self, config: Config) -> Self {
         let name = config.name.clone().or(self.config.name.take());
         self.config = Config { name, ..config };

@@ -1,4 +1,5 @@
-//! Cluster membership, cached so that handles can read it without a round trip to the node's thread.
+//! Cluster membership, cached so that handles can read it without a round trip to the node's
+//! thread.
 
 use std::fmt;
 use std::pin::Pin;
@@ -12,20 +13,23 @@ use parking_lot::Mutex;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
-/// The number of events buffered for a slow receiver. Beyond it the oldest are dropped; `current()` remains correct.
+/// The number of events buffered for a slow receiver. Beyond it the oldest are dropped; `current()`
+/// remains correct.
 const MAX_QUEUED_EVENTS: usize = 1024;
 
-/// The current members of the cluster, and a stream of membership changes. The stream ends when the node stops.
+/// The current members of the cluster, and a stream of membership changes. The stream ends when the
+/// node stops.
 ///
-/// A receiver that falls more than 1,024 events behind misses the oldest. [`current`](Self::current) is always up to
-/// date.
+/// A receiver that falls more than 1,024 events behind misses the oldest.
+/// [`current`](Self::current) is always up to date.
 pub struct Members {
     pub(super) cache: Arc<MembershipCache>,
     pub(super) events: BoxStream<'static, MemberEvent>,
 }
 
 impl Members {
-    /// Receives the next change, or `Disconnected` once the node has stopped. Cancel safe: dropping the future loses no event.
+    /// Receives the next change, or `Disconnected` once the node has stopped. Cancel safe: dropping
+    /// the future loses no event.
     pub async fn recv(&mut self) -> Option<MemberEvent> {
         self.next().await
     }
@@ -46,7 +50,9 @@ impl Stream for Members {
 
 impl fmt::Debug for Members {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Members").field("current", &self.current()).finish_non_exhaustive()
+        f.debug_struct("Members")
+            .field("current", &self.current())
+            .finish_non_exhaustive()
     }
 }
 
@@ -93,7 +99,12 @@ impl MembershipCache {
         *self.details.lock() = cluster.details();
     }
 
-    pub(crate) fn update_member(&self, member: Member, state: MemberState, reason: Option<GoneReason>) {
+    pub(crate) fn update_member(
+        &self,
+        member: Member,
+        state: MemberState,
+        reason: Option<GoneReason>,
+    ) {
         let mut members = self.members.lock();
         members.retain(|(known, _)| *known != member);
         if state != MemberState::Gone {
@@ -102,7 +113,11 @@ impl MembershipCache {
         }
         drop(members);
         // Sending fails if there is no receiver, which is harmless.
-        let _ = self.events.send(MemberEvent { member, state, reason });
+        let _ = self.events.send(MemberEvent {
+            member,
+            state,
+            reason,
+        });
     }
 
     pub(crate) fn update_me(&self, me: Member) {

@@ -1,7 +1,8 @@
 //! The `Node` handle.
 //!
-//! The node runs on its own thread. A [`Node`] holds only channels and the shared state. Dropping the last clone stops
-//! the node immediately, as in a crash; [`Node::leave`] leaves the cluster gracefully first.
+//! The node runs on its own thread. A [`Node`] holds only channels and the shared state. Dropping
+//! the last clone stops the node immediately, as in a crash; [`Node::leave`] leaves the cluster
+//! gracefully first.
 
 mod builder;
 mod members;
@@ -40,10 +41,12 @@ use crate::game::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use crate::persistence::DiskHandle;
 use crate::rpc::{Asked, Dispatcher, Requests};
 
-/// The time limit of a graceful leave: half for flushing unacknowledged writes, half for notifying the peers.
+/// The time limit of a graceful leave: half for flushing unacknowledged writes, half for notifying
+/// the peers.
 pub const LEAVE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// The part of the first half of a graceful leave that is spent draining clients, pending calls and requests.
+/// The part of the first half of a graceful leave that is spent draining clients, pending calls and
+/// requests.
 pub const FINISH_DEADLINE: Duration = Duration::from_secs(2);
 
 /// How often a leaving node checks whether its peers have all its writes.
@@ -52,7 +55,8 @@ pub const FLUSH_INTERVAL: Duration = Duration::from_millis(2);
 /// The name of the request that asks a node to sync its data file.
 const SAVE_REQUEST: &str = "headcount:save";
 
-/// A running node. Clones are handles to the same node, which stops immediately when the last one is dropped.
+/// A running node. Clones are handles to the same node, which stops immediately when the last one
+/// is dropped.
 ///
 /// All its futures except that of [`leave`](Self::leave) only wait, so they are cancel safe.
 #[derive(Clone)]
@@ -72,7 +76,9 @@ pub struct Node {
 
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Node").field("me", &self.me()).finish_non_exhaustive()
+        f.debug_struct("Node")
+            .field("me", &self.me())
+            .finish_non_exhaustive()
     }
 }
 
@@ -86,32 +92,41 @@ pub(crate) enum NodeCommand {
 impl Node {
     /// Returns a builder for a node with this name and default settings.
     pub fn builder(name: impl Into<String>) -> NodeBuilder {
-        NodeBuilder { config: Config { name: Some(name.into()), ..Config::default() } }
+        NodeBuilder {
+            config: Config {
+                name: Some(name.into()),
+                ..Config::default()
+            },
+        }
     }
 
-    /// Returns a handle to the data and pub/sub topics. It is cheap to clone and can be used from any thread.
+    /// Returns a handle to the data and pub/sub topics. It is cheap to clone and can be used from
+    /// any thread.
     pub fn presence(&self) -> ClusterPresence {
         ClusterPresence::new(&self.shared)
     }
 
-    /// Returns a handle for sending requests to other nodes and serving theirs. It is cheap to clone and can be used
-    /// from any thread.
+    /// Returns a handle for sending requests to other nodes and serving theirs. It is cheap to
+    /// clone and can be used from any thread.
     pub fn requests(&self) -> Requests {
         Requests::new(&self.exchange)
     }
 
-    /// Opens the rooms of a namespace, such as `"/"`, for grouping sockets on any node and sending packets to them.
-    /// Requires a tokio runtime, which delivers packets from other nodes to this node's sockets.
+    /// Opens the rooms of a namespace, such as `"/"`, for grouping sockets on any node and sending
+    /// packets to them. Requires a tokio runtime, which delivers packets from other nodes to this
+    /// node's sockets.
     ///
     /// # Errors
     /// [`RoomsError::BadName`], [`RoomsError::Serve`].
     pub async fn rooms(&self, namespace: impl AsRef<str>) -> Result<Rooms, RoomsError> {
         let store = DirectoryStore::Cluster(self.presence());
-        self.namespaces.open(namespace.as_ref(), self.me().node, store, &self.exchange).await
+        self.namespaces
+            .open(namespace.as_ref(), self.me().node, store, &self.exchange)
+            .await
     }
 
-    /// Returns the adapter state that `socketioxide` servers need to reach each other's clients. See
-    /// [`HeadcountAdapter`](crate::HeadcountAdapter).
+    /// Returns the adapter state that `socketioxide` servers need to reach each other's clients.
+    /// See [`HeadcountAdapter`](crate::HeadcountAdapter).
     #[cfg(feature = "socketioxide")]
     pub fn socketio(&self) -> crate::SocketIoState {
         crate::SocketIoState::new(&self.exchange)
@@ -139,27 +154,38 @@ impl Node {
                 }
             }
         });
-        Members { cache: Arc::clone(&self.member_cache), events: events.boxed() }
+        Members {
+            cache: Arc::clone(&self.member_cache),
+            events: events.boxed(),
+        }
     }
 
-    /// Returns the peers to which this node has a link, sorted by name. A peer that is Up according to gossip may not
-    /// be linked yet, or may have lost its link.
+    /// Returns the peers to which this node has a link, sorted by name. A peer that is Up according
+    /// to gossip may not be linked yet, or may have lost its link.
     #[doc(alias = "connected_peers")]
     pub fn linked(&self) -> Vec<Member> {
         let linked = self.shared.read(|state, _| state.linked_peers());
         let members = self.member_cache.members.lock().clone();
-        members.into_iter().map(|(member, _)| member).filter(|member| linked.contains(&member.origin())).collect()
+        members
+            .into_iter()
+            .map(|(member, _)| member)
+            .filter(|member| linked.contains(&member.origin()))
+            .collect()
     }
 
-    /// Waits until this node has loaded all data that the cluster had when it joined, or has found that it is the first
-    /// node. With a [`fleet_size`](NodeBuilder::fleet_size), it also waits until more than half of that many nodes have
-    /// joined.
+    /// Waits until this node has loaded all data that the cluster had when it joined, or has found
+    /// that it is the first node. With a [`fleet_size`](NodeBuilder::fleet_size), it also waits
+    /// until more than half of that many nodes have joined.
     ///
     /// # Errors
     /// [`NodeError::Stopped`] if the node stops before it is ready.
     pub async fn ready(&self) -> Result<Ready, NodeError> {
         let mut ready = self.ready.clone();
-        let how = ready.wait_for(Option::is_some).await.ok().and_then(|how| how.clone());
+        let how = ready
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|how| how.clone());
         match how {
             Some(how) => Ok(Ready { how }),
             None => Err(NodeError::Stopped(self.stopped().await)),
@@ -168,32 +194,44 @@ impl Node {
 
     /// Leaves the cluster gracefully, within ten seconds.
     ///
-    /// The node first redirects its clients to other nodes and completes pending calls and requests, for at most two
-    /// seconds. It then rejects commands and ends blocked pops, sends its peers the writes that they have not
-    /// acknowledged, and hands its keys over to other home nodes. Next it notifies its peers, which immediately remove
-    /// its ephemeral entries. With a `data_dir`, it finally brings its data file up to date.
+    /// The node first redirects its clients to other nodes and completes pending calls and
+    /// requests, for at most two seconds. It then rejects commands and ends blocked pops, sends its
+    /// peers the writes that they have not acknowledged, and hands its keys over to other home
+    /// nodes. Next it notifies its peers, which immediately remove its ephemeral entries. With a
+    /// `data_dir`, it finally brings its data file up to date.
     ///
     /// A node that hosts actors hands them over first, which takes up to four more seconds.
     ///
     /// Dropping the future after its first poll does not cancel the leave.
     pub async fn leave(self) -> LeaveReport {
         let (report, reported) = oneshot::channel();
-        if self.commands.send(NodeCommand::Leave(report)).await.is_err() {
+        if self
+            .commands
+            .send(NodeCommand::Leave(report))
+            .await
+            .is_err()
+        {
             return LeaveReport::default();
         }
         reported.await.unwrap_or_default()
     }
 
-    /// Stops the node immediately without notifying its peers, as in a crash. Dropping all handles has the same effect.
+    /// Stops the node immediately without notifying its peers, as in a crash. Dropping all handles
+    /// has the same effect.
     pub fn kill(self) {
-        // If the channel is full, the node is about to leave. If it is closed, the node has already stopped.
+        // If the channel is full, the node is about to leave. If it is closed, the node has already
+        // stopped.
         let _ = self.commands.try_send(NodeCommand::Stop);
     }
 
     /// Waits until the node stops by itself, and returns the reason.
     pub async fn stopped(&self) -> StopReason {
         let mut stopped = self.stopped.clone();
-        let reason = stopped.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        let reason = stopped
+            .wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|reason| reason.clone());
         reason.unwrap_or(StopReason::Failed)
     }
 
@@ -202,14 +240,15 @@ impl Node {
         self.ready.borrow().is_some()
     }
 
-    /// The runtime of the node's own thread. Tasks on it receive messages without a thread switch, but block the node
-    /// while they run.
+    /// The runtime of the node's own thread. Tasks on it receive messages without a thread switch,
+    /// but block the node while they run.
     #[doc(hidden)] // for the npm package
     pub fn runtime(&self) -> &tokio::runtime::Handle {
         &self.runtime
     }
 
-    /// Returns the node's counters and gauges. Those of the cluster layer are at most one gossip interval old.
+    /// Returns the node's counters and gauges. Those of the cluster layer are at most one gossip
+    /// interval old.
     pub fn stats(&self) -> NodeStats {
         let mut presence = self.shared.read(|state, _| state.stats());
         presence.actors = self.site.actor_count.load(Ordering::Relaxed);
@@ -219,23 +258,27 @@ impl Node {
         presence.resp_dropped = self.resp.dropped.load(Ordering::Relaxed);
         presence.resp_wrong_logins = self.resp.wrong_logins.load(Ordering::Relaxed);
         presence.resp_refused = self.resp.refused.load(Ordering::Relaxed);
-        NodeStats { presence, cluster: self.member_cache.cluster.lock().clone() }
+        NodeStats {
+            presence,
+            cluster: self.member_cache.cluster.lock().clone(),
+        }
     }
 
-    /// Returns a hash of all replicated data, including hidden entries, for checking whether two nodes hold the same
-    /// data. Reads every entry.
+    /// Returns a hash of all replicated data, including hidden entries, for checking whether two
+    /// nodes hold the same data. Reads every entry.
     pub fn digest(&self) -> u64 {
         self.shared.read(|state, _| state.digest())
     }
 
-    /// Returns a handle to the actors of one kind across the cluster. `kind` is the name under which all nodes register
-    /// the actor type.
+    /// Returns a handle to the actors of one kind across the cluster. `kind` is the name under
+    /// which all nodes register the actor type.
     pub fn actors<A: Hosted>(&self, kind: impl AsRef<str>) -> Actors<A> {
         Actors::new(&self.site, kind.as_ref())
     }
 
-    /// Opens a leaderboard over the hash at `key`. The first call sorts all fields of the hash, so keep the result.
-    /// Requires a tokio runtime, on which the leaderboard watches the hash for changes.
+    /// Opens a leaderboard over the hash at `key`. The first call sorts all fields of the hash, so
+    /// keep the result. Requires a tokio runtime, on which the leaderboard watches the hash for
+    /// changes.
     ///
     /// # Errors
     /// [`Error::WrongType`], and the errors of [`watch`](headcount_presence::Watching::watch).
@@ -250,8 +293,8 @@ impl Node {
         self.leaderboard(key).await
     }
 
-    /// Acquires a cluster-wide lock, waiting until it is available. The lock is released when it is dropped or when
-    /// this node is gone. Waiters acquire it in no particular order.
+    /// Acquires a cluster-wide lock, waiting until it is available. The lock is released when it is
+    /// dropped or when this node is gone. Waiters acquire it in no particular order.
     ///
     /// # Errors
     /// [`Error::Closed`], [`Error::TooLarge`], [`Error::OutOfMemory`].
@@ -259,30 +302,42 @@ impl Node {
         Lock::acquire(&self.site, name.as_ref()).await
     }
 
-    /// Like [`lock`](Self::lock), but returns `None` if another caller holds the lock or has only just dropped it.
+    /// Like [`lock`](Self::lock), but returns `None` if another caller holds the lock or has only
+    /// just dropped it.
     ///
     /// # Errors
-    /// The errors of [`set_nx`](headcount_presence::Presence::set_nx). After an error, the caller does not hold the
-    /// lock.
+    /// The errors of [`set_nx`](headcount_presence::Presence::set_nx). After an error, the caller
+    /// does not hold the lock.
     pub async fn try_lock(&self, name: impl AsRef<str>) -> Result<Option<Lock>, Error> {
         Lock::try_acquire(&self.site, name.as_ref()).await
     }
 
-    /// Returns details of every other member that is Up or Down, sorted by name. They are at most one gossip interval
-    /// old.
+    /// Returns details of every other member that is Up or Down, sorted by name. They are at most
+    /// one gossip interval old.
     pub fn member_details(&self) -> Vec<MemberDetails> {
-        let others = self.member_cache.members.lock().iter().skip(1).cloned().collect::<Vec<_>>();
+        let others = self
+            .member_cache
+            .members
+            .lock()
+            .iter()
+            .skip(1)
+            .cloned()
+            .collect::<Vec<_>>();
         let details = self.member_cache.details.lock();
         let known = |member: &Member, state| {
-            details.iter().find(|known| known.member == *member && known.state == state).cloned()
+            details
+                .iter()
+                .find(|known| known.member == *member && known.state == state)
+                .cloned()
         };
-        let details =
-            |(member, state): (_, _)| known(&member, state).unwrap_or_else(|| MemberDetails::new(member, state));
+        let details = |(member, state): (_, _)| {
+            known(&member, state).unwrap_or_else(|| MemberDetails::new(member, state))
+        };
         others.into_iter().map(details).collect()
     }
 
-    /// Returns the nodes that have timed out and may still return. Until they return, or for at most a day, they are
-    /// included in the total from which a majority is calculated.
+    /// Returns the nodes that have timed out and may still return. Until they return, or for at
+    /// most a day, they are included in the total from which a majority is calculated.
     #[doc(alias = "given_up")]
     pub fn timed_out(&self) -> Vec<NodeId> {
         self.shared.read(|state, _| state.timed_out_nodes())
@@ -294,15 +349,16 @@ impl Node {
         self.timed_out()
     }
 
-    /// Returns the nodes with a `data_dir` that stopped without handing over their data and have not returned. Their
-    /// files may contain writes that this node lacks. [`forget`](Self::forget) removes a node from this list.
+    /// Returns the nodes with a `data_dir` that stopped without handing over their data and have
+    /// not returned. Their files may contain writes that this node lacks. [`forget`](Self::forget)
+    /// removes a node from this list.
     #[doc(alias = "absent_persistent_nodes")]
     pub fn absent_disks(&self) -> Vec<NodeId> {
         self.shared.read(|state, _| state.absent_persistent_nodes())
     }
 
-    /// Makes a node that is waiting for the [rest of its cluster](NodeBuilder::fleet_size) continue without the
-    /// missing nodes and their data. Returns whether it was waiting.
+    /// Makes a node that is waiting for the [rest of its cluster](NodeBuilder::fleet_size) continue
+    /// without the missing nodes and their data. Returns whether it was waiting.
     pub fn proceed(&self) -> bool {
         let had_waited = self.shared.write(|state, _| state.proceed());
         if had_waited {
@@ -318,8 +374,9 @@ impl Node {
         self.shared.read(|state, _| state.quorum_shortfall())
     }
 
-    /// Removes a node that will not return. It no longer counts when a majority is calculated, and no node waits for
-    /// its data file. All linked nodes are notified, but nodes of version 0.1.0 still count it.
+    /// Removes a node that will not return. It no longer counts when a majority is calculated, and
+    /// no node waits for its data file. All linked nodes are notified, but nodes of version 0.1.0
+    /// still count it.
     ///
     /// # Errors
     /// [`ForgetError`], in which case nothing has changed.
@@ -330,30 +387,47 @@ impl Node {
         forgotten
     }
 
-    /// Waits until everything that this node currently has is on disk on the given number of `nodes`. This covers every
-    /// write that has returned, including pops, lock operations and atomic increments. If `nodes` is 1 and this node
-    /// has a [`data_dir`](NodeBuilder::data_dir), its own disk is used.
+    /// Waits until everything that this node currently has is on disk on the given number of
+    /// `nodes`. This covers every write that has returned, including pops, lock operations and
+    /// atomic increments. If `nodes` is 1 and this node has a [`data_dir`](NodeBuilder::data_dir),
+    /// its own disk is used.
     ///
-    /// Without this call, a write reaches the disk within a second. Concurrent callers share one sync. After
-    /// [`leave`](Self::leave), a call for one node reports whether this node's file is complete.
+    /// Without this call, a write reaches the disk within a second. Concurrent callers share one
+    /// sync. After [`leave`](Self::leave), a call for one node reports whether this node's file is
+    /// complete.
     ///
     /// # Errors
     /// [`SaveError`], no later than the timeout `within`.
     #[doc(alias("fsync", "flush"))]
     pub async fn save(&self, nodes: usize, within: Duration) -> Result<(), SaveError> {
-        let not_saved = |saved, reason| SaveError::NotSaved { wanted: nodes, saved, reason };
+        let not_saved = |saved, reason| SaveError::NotSaved {
+            wanted: nodes,
+            saved,
+            reason,
+        };
         if let (Some(disk), 1) = (&self.disk, nodes) {
             let timed_out = |_| Err(format!("the disk did not respond within {within:?}"));
-            return timeout(within, disk.sync()).await.unwrap_or_else(timed_out).map_err(|reason| not_saved(0, reason));
+            return timeout(within, disk.sync())
+                .await
+                .unwrap_or_else(timed_out)
+                .map_err(|reason| not_saved(0, reason));
         }
-        // Each node replies once it has applied the writes in this node's version vector and synced its file. The
-        // vector also covers writes that home nodes made on the caller's behalf.
+        // Each node replies once it has applied the writes in this node's version vector and synced
+        // its file. The vector also covers writes that home nodes made on the caller's behalf.
         let requests = self.requests().timeout(within);
         let found = requests.nodes(SAVE_REQUEST).len();
         if found < nodes {
-            return Err(SaveError::TooFewDisks { wanted: nodes, found });
+            return Err(SaveError::TooFewDisks {
+                wanted: nodes,
+                found,
+            });
         }
-        let vector: Vec<(Origin, u64)> = self.shared.read(|state, _| state.vector()).dots.into_iter().collect();
+        let vector: Vec<(Origin, u64)> = self
+            .shared
+            .read(|state, _| state.vector())
+            .dots
+            .into_iter()
+            .collect();
         let sent = requests.ask_all::<Result<(), String>>(SAVE_REQUEST, &vector);
         let mut replies = sent.map_err(|error| not_saved(0, error.to_string()))?;
         let (mut saved, mut reason) = (0, "a node has left".to_owned());
@@ -368,20 +442,32 @@ impl Node {
         Ok(())
     }
 
-    /// Asks the other nodes with a `data_dir` to persist everything that this node currently has, until `wanted` of
-    /// them confirm. Retries after failures and includes nodes that join in the meantime. `saved` holds the number of
-    /// confirmations so far, for a caller that cancels the wait.
+    /// Asks the other nodes with a `data_dir` to persist everything that this node currently has,
+    /// until `wanted` of them confirm. Retries after failures and includes nodes that join in the
+    /// meantime. `saved` holds the number of confirmations so far, for a caller that cancels the
+    /// wait.
     #[cfg(feature = "resp")]
     pub(crate) async fn save_on_peers(&self, wanted: usize, saved: &mut usize) {
         /// How long one slow node can delay the next attempt on the others.
         const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-        let vector: Vec<(Origin, u64)> = self.shared.read(|state, _| state.vector()).dots.into_iter().collect();
+        let vector: Vec<(Origin, u64)> = self
+            .shared
+            .read(|state, _| state.vector())
+            .dots
+            .into_iter()
+            .collect();
         let requests = self.requests().timeout(ATTEMPT_TIMEOUT);
         let mut confirmed = Vec::new();
         let mut backoff = crate::game::lease::RETRY_BACKOFF;
         while confirmed.len() < wanted {
-            let missing = self.exchange.other_nodes(SAVE_REQUEST).into_iter().filter(|node| !confirmed.contains(node));
-            if let Ok(mut replies) = requests.ask_each::<Result<(), String>>(missing, SAVE_REQUEST, &vector) {
+            let missing = self
+                .exchange
+                .other_nodes(SAVE_REQUEST)
+                .into_iter()
+                .filter(|node| !confirmed.contains(node));
+            if let Ok(mut replies) =
+                requests.ask_each::<Result<(), String>>(missing, SAVE_REQUEST, &vector)
+            {
                 while let Some((node, reply)) = replies.recv().await {
                     if let Ok(Ok(())) = reply {
                         confirmed.push(node);
@@ -396,16 +482,25 @@ impl Node {
         }
     }
 
-    /// Serves save requests from other nodes until the returned set is dropped, if this node has a data file.
+    /// Serves save requests from other nodes until the returned set is dropped, if this node has a
+    /// data file.
     pub(crate) fn serve_save_requests(&self) -> JoinSet<()> {
-        let (mut task, requests, shared) = (JoinSet::new(), self.requests(), Arc::clone(&self.shared));
-        let Some(disk) = self.disk.clone() else { return task };
+        let (mut task, requests, shared) =
+            (JoinSet::new(), self.requests(), Arc::clone(&self.shared));
+        let Some(disk) = self.disk.clone() else {
+            return task;
+        };
         let save = move |request: Asked<Vec<(Origin, u64)>>| {
             let (shared, disk) = (Arc::clone(&shared), disk.clone());
             async move {
-                let has_all =
-                    shared.wait_until(request.deadline - Instant::now(), |state| state.has_applied(&request.value));
-                if has_all.await { disk.sync().await } else { Err("the writes were not replicated in time".to_owned()) }
+                let has_all = shared.wait_until(request.deadline - Instant::now(), |state| {
+                    state.has_applied(&request.value)
+                });
+                if has_all.await {
+                    disk.sync().await
+                } else {
+                    Err("the writes were not replicated in time".to_owned())
+                }
             }
         };
         task.spawn_local(async move {
@@ -417,21 +512,26 @@ impl Node {
         task
     }
 
-    /// Returns the bound TCP address on which this node serves [Redis clients](NodeBuilder::resp), if any.
+    /// Returns the bound TCP address on which this node serves [Redis clients](NodeBuilder::resp),
+    /// if any.
     pub fn resp_address(&self) -> Option<SocketAddr> {
         self.resp.address.get().copied()
     }
 
-    /// Reads the files `resp.tls_certificate` and `resp.tls_key` again, and uses them for new connections of Redis
-    /// clients. Open connections continue. Returns `false` if this node uses no TLS.
+    /// Reads the files `resp.tls_certificate` and `resp.tls_key` again, and uses them for new
+    /// connections of Redis clients. Open connections continue. Returns `false` if this node uses
+    /// no TLS.
     ///
     /// The CLI calls this on SIGHUP. The call blocks while it reads the two files.
     ///
     /// # Errors
-    /// [`NodeError::Resp`] names the setting whose file cannot be used. The node keeps its present certificate.
+    /// [`NodeError::Resp`] names the setting whose file cannot be used. The node keeps its present
+    /// certificate.
     #[cfg(feature = "resp")]
     pub fn reload_tls(&self) -> Result<bool, NodeError> {
-        let Some(tls) = self.resp.tls.get() else { return Ok(false) };
+        let Some(tls) = self.resp.tls.get() else {
+            return Ok(false);
+        };
         tls.reload(&self.me().node)?;
         Ok(true)
     }

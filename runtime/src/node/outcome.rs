@@ -25,28 +25,43 @@ impl fmt::Display for Ready {
 /// The result of a graceful leave.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LeaveReport {
-    /// The peers that acknowledged the leave, sorted. They have removed this node's ephemeral entries.
+    /// The peers that acknowledged the leave, sorted. They have removed this node's ephemeral
+    /// entries.
     pub confirmed: Vec<NodeId>,
-    /// The members that did not acknowledge it, sorted. They find out through gossip, or when the grace period ends.
+    /// The members that did not acknowledge it, sorted. They find out through gossip, or when the
+    /// grace period ends.
     pub unconfirmed: Vec<NodeId>,
-    /// The number of this node's latest writes that no peer had acknowledged when it announced the leave. A peer that
-    /// acknowledged the leave may still have received them.
+    /// The number of this node's latest writes that no peer had acknowledged when it announced the
+    /// leave. A peer that acknowledged the leave may still have received them.
     #[doc(alias = "unreplicated_writes")]
     pub unheard_writes: u64,
 }
 
 impl fmt::Display for LeaveReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { confirmed, unconfirmed, unheard_writes } = self;
-        write!(f, "left; {} of {} members confirmed", confirmed.len(), confirmed.len() + unconfirmed.len())?;
+        let Self {
+            confirmed,
+            unconfirmed,
+            unheard_writes,
+        } = self;
+        write!(
+            f,
+            "left; {} of {} members confirmed",
+            confirmed.len(),
+            confirmed.len() + unconfirmed.len()
+        )?;
         if let Some(first) = unconfirmed.first() {
             write!(f, "; not confirmed: {first}")?;
         }
-        unconfirmed.iter().skip(1).try_for_each(|node| write!(f, ", {node}"))?;
+        unconfirmed
+            .iter()
+            .skip(1)
+            .try_for_each(|node| write!(f, ", {node}"))?;
         if confirmed.is_empty() && !unconfirmed.is_empty() && *unheard_writes > 0 {
             write!(
                 f,
-                "; the last writes of this node ({unheard_writes}) may be lost: no other node has confirmed them"
+                "; the last writes of this node ({unheard_writes}) may be lost: no other node has \
+                 confirmed them"
             )?;
         }
         Ok(())
@@ -71,8 +86,8 @@ impl fmt::Display for StopReason {
         match self {
             Self::Superseded { by } => write!(
                 f,
-                "another live process has the name {}: it runs at {} (incarnation {}); give each node a unique name. \
-                 Writes that this node had not yet replicated are lost",
+                "another live process has the name {}: it runs at {} (incarnation {}); give each \
+                 node a unique name. Writes that this node had not yet replicated are lost",
                 by.node, by.addr, by.incarnation
             ),
             Self::Failed => f.write_str("the node's thread exited; see its log for the reason"),
@@ -95,7 +110,9 @@ pub enum NodeError {
     #[error("{0}")]
     Backend(#[from] headcount_presence::Error),
     /// The HTTP server could not bind its address.
-    #[error("cannot listen on {addr} (setting `http`): {reason}; another process may be using the port")]
+    #[error(
+        "cannot listen on {addr} (setting `http`): {reason}; another process may be using the port"
+    )]
     Http {
         /// The address.
         addr: SocketAddr,
@@ -127,7 +144,8 @@ pub enum NodeError {
 pub enum SaveError {
     /// Fewer nodes with a `data_dir` are reachable than the caller requested.
     #[error(
-        "too few nodes with a `data_dir` are reachable: {found} of {wanted}; set it on more nodes, or request fewer"
+        "too few nodes with a `data_dir` are reachable: {found} of {wanted}; set it on more \
+         nodes, or request fewer"
     )]
     TooFewDisks {
         /// The number of nodes requested.

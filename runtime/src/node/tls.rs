@@ -1,7 +1,7 @@
 //! The TLS certificate of the Redis port.
 //!
-//! It is read at the start and on request. Each handshake takes the latest pair that was usable, so a failed reload
-//! changes nothing, and open connections continue.
+//! It is read at the start and on request. Each handshake takes the latest pair that was usable, so
+//! a failed reload changes nothing, and open connections continue.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -35,9 +35,17 @@ struct PemFiles {
 impl Tls {
     /// Reads the files that the settings name, if any.
     pub(crate) fn load(node: &NodeId, settings: &RespConfig) -> Result<Option<Self>, NodeError> {
-        let (Some(chain), Some(key)) = (&settings.tls_certificate, &settings.tls_key) else { return Ok(None) };
-        let files = PemFiles { chain: chain.clone(), key: key.clone() };
-        Ok(Some(Self { config: RwLock::new(files.read(node)?), files }))
+        let (Some(chain), Some(key)) = (&settings.tls_certificate, &settings.tls_key) else {
+            return Ok(None);
+        };
+        let files = PemFiles {
+            chain: chain.clone(),
+            key: key.clone(),
+        };
+        Ok(Some(Self {
+            config: RwLock::new(files.read(node)?),
+            files,
+        }))
     }
 
     /// Reads the files again. After an error, the present certificate stays in use.
@@ -55,11 +63,13 @@ impl Tls {
 impl PemFiles {
     fn read(&self, node: &NodeId) -> Result<Arc<ServerConfig>, NodeError> {
         let chain = self.read_chain(node)?;
-        let bad_key = |problem: &str, why: &dyn Display| setting_error("resp.tls_key", &self.key, problem, why);
+        let bad_key = |problem: &str, why: &dyn Display| {
+            setting_error("resp.tls_key", &self.key, problem, why)
+        };
         let key = PrivateKeyDer::from_pem_file(&self.key).map_err(|why| {
             bad_key(
-                "must be a readable file with a private key in PEM format, without a passphrase (`openssl pkey` \
-                 removes one)",
+                "must be a readable file with a private key in PEM format, without a passphrase \
+                 (`openssl pkey` removes one)",
                 &why,
             )
         })?;
@@ -68,10 +78,11 @@ impl PemFiles {
             .and_then(|config| config.with_no_client_auth().with_single_cert(chain, key));
         config.map(Arc::new).map_err(|why| {
             let problem = if let rustls::Error::InconsistentKeys(_) = why {
-                "is not the key of the first certificate in `resp.tls_certificate`; use the matching key, and put this \
-                 node's own certificate first"
+                "is not the key of the first certificate in `resp.tls_certificate`; use the \
+                 matching key, and put this node's own certificate first"
             } else {
-                "has an unsupported key; use RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519"
+                "has an unsupported key; use RSA with 2048 to 4096 bits, ECDSA with P-256 or \
+                 P-384, or Ed25519"
             };
             bad_key(problem, &why)
         })
@@ -79,21 +90,33 @@ impl PemFiles {
 
     fn read_chain(&self, node: &NodeId) -> Result<Vec<CertificateDer<'static>>, NodeError> {
         const NO_PEM: &str = "must be a readable file with certificates in PEM format";
-        let bad_chain =
-            |problem: &str, why: &dyn Display| setting_error("resp.tls_certificate", &self.chain, problem, why);
-        let chain = CertificateDer::pem_file_iter(&self.chain).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let bad_chain = |problem: &str, why: &dyn Display| {
+            setting_error("resp.tls_certificate", &self.chain, problem, why)
+        };
+        let chain = CertificateDer::pem_file_iter(&self.chain)
+            .and_then(Iterator::collect::<Result<Vec<_>, _>>);
         let chain = chain.map_err(|why| bad_chain(NO_PEM, &why))?;
-        let first = chain.first().ok_or_else(|| bad_chain(NO_PEM, &"it contains none"))?;
+        let first = chain
+            .first()
+            .ok_or_else(|| bad_chain(NO_PEM, &"it contains none"))?;
         let first = ParsedCertificate::try_from(first).map_err(|why| {
-            let problem = "must begin with a valid X.509 version 3 certificate. `openssl x509 -req` creates version 1 \
-                unless it is given an extension: reissue the certificate with a subjectAltName (`-extfile`)";
+            let problem = "must begin with a valid X.509 version 3 certificate. `openssl x509 \
+                           -req` creates version 1 unless it is given an extension: reissue the \
+                           certificate with a subjectAltName (`-extfile`)";
             bad_chain(problem, &why)
         })?;
-        // The dates are checked before the issuer, so no root is needed. Some clients do not check them at all.
-        let verified =
-            verify_server_cert_signed_by_trust_anchor(&first, &RootCertStore::empty(), &[], UnixTime::now(), &[]);
+        // The dates are checked before the issuer, so no root is needed. Some clients do not check
+        // them at all.
+        let verified = verify_server_cert_signed_by_trust_anchor(
+            &first,
+            &RootCertStore::empty(),
+            &[],
+            UnixTime::now(),
+            &[],
+        );
         if let Err(rustls::Error::InvalidCertificate(
-            why @ (CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. }),
+            why @ (CertificateError::ExpiredContext { .. }
+            | CertificateError::NotValidYetContext { .. }),
         )) = verified
         {
             tracing::warn!(%node, "the certificate in `resp.tls_certificate` is not valid at this time, so clients will reject it: {why}. \
@@ -103,6 +126,14 @@ impl PemFiles {
     }
 }
 
-fn setting_error(setting: &'static str, file: &Path, problem: &str, why: &dyn Display) -> NodeError {
-    NodeError::Resp { setting, reason: format!("{} {problem}: {why}", file.display()) }
+fn setting_error(
+    setting: &'static str,
+    file: &Path,
+    problem: &str,
+    why: &dyn Display,
+) -> NodeError {
+    NodeError::Resp {
+        setting,
+        reason: format!("{} {problem}: {why}", file.display()),
+    }
 }

@@ -11,7 +11,8 @@ use super::format::VERSION;
 pub enum DiskError {
     /// A read or write failed.
     #[error(
-        "{path} cannot be used: {reason}; `data_dir` must be a directory with free space, in which this user may read and write all files"
+        "{path} cannot be used: {reason}; `data_dir` must be a directory with free space, in \
+         which this user may read and write all files"
     )]
     Unusable {
         /// The directory or file.
@@ -20,14 +21,18 @@ pub enum DiskError {
         reason: String,
     },
     /// Another node has locked the directory.
-    #[error("{path} is in use by another node with the same name; stop that node, or give this one a different `name`")]
+    #[error(
+        "{path} is in use by another node with the same name; stop that node, or give this one a \
+         different `name`"
+    )]
     InUse {
         /// The directory.
         path: PathBuf,
     },
     /// The file was written by a newer release, in a format that this one cannot read.
     #[error(
-        "{path} has version {version}, and this release reads up to version {VERSION}; start the release that wrote it. If other nodes have the data, you can move the file away instead"
+        "{path} has version {version}, and this release reads up to version {VERSION}; start the \
+         release that wrote it. If other nodes have the data, you can move the file away instead"
     )]
     UnknownVersion {
         /// The file.
@@ -37,7 +42,8 @@ pub enum DiskError {
     },
     /// The file belongs to another cluster.
     #[error(
-        "{path} contains data of the cluster {cluster:?}; set `cluster` to that name, or choose another `data_dir`"
+        "{path} contains data of the cluster {cluster:?}; set `cluster` to that name, or choose \
+         another `data_dir`"
     )]
     OtherCluster {
         /// The file.
@@ -47,8 +53,9 @@ pub enum DiskError {
     },
     /// The file is a copy of another node's.
     #[error(
-        "{path} was copied from the node {node:?}; move it to the directory of that name and start a node with that \
-         `name`. This node does not need a file: it loads the data from its peers"
+        "{path} was copied from the node {node:?}; move it to the directory of that name and \
+         start a node with that `name`. This node does not need a file: it loads the data from \
+         its peers"
     )]
     OtherNode {
         /// The file.
@@ -71,16 +78,29 @@ pub enum DiskError {
 
 impl DiskError {
     pub(super) fn unusable(path: &Path, error: &io::Error) -> Self {
-        Self::Unusable { path: path.to_owned(), reason: error.to_string() }
+        Self::Unusable {
+            path: path.to_owned(),
+            reason: error.to_string(),
+        }
     }
 }
 
 fn describe_damage(at: usize) -> String {
-    if at == 0 { "empty, or not a headcount data file".to_owned() } else { format!("corrupt starting at byte {at}") }
+    if at == 0 {
+        "empty, or not a headcount data file".to_owned()
+    } else {
+        format!("corrupt starting at byte {at}")
+    }
 }
 
 fn truncation_advice(at: usize, is_whole_before: bool) -> String {
-    let advice =
-        format!(", or keep a copy and truncate the file with `truncate -s {at}`, which loses the later writes");
-    if is_whole_before { advice } else { String::new() }
+    let advice = format!(
+        ", or keep a copy and truncate the file with `truncate -s {at}`, which loses the later \
+         writes"
+    );
+    if is_whole_before {
+        advice
+    } else {
+        String::new()
+    }
 }

@@ -1,6 +1,7 @@
 //! The data directory on a real file system. Its calls block, so they run off the node's thread.
 //!
-//! Each step opens its file by name, so the node detects a removed or replaced file and writes a new one.
+//! Each step opens its file by name, so the node detects a removed or replaced file and writes a
+//! new one.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
@@ -43,7 +44,9 @@ impl FileStorage {
         let deadline = Instant::now() + LOCK_TIMEOUT;
         while let Err(error) = lock.try_lock() {
             match error {
-                TryLockError::WouldBlock if Instant::now() < deadline => sleep(LOCK_TIMEOUT / 100).await,
+                TryLockError::WouldBlock if Instant::now() < deadline => {
+                    sleep(LOCK_TIMEOUT / 100).await
+                }
                 TryLockError::WouldBlock => return Err(DiskError::InUse { path }),
                 TryLockError::Error(error) => return Err(unusable(error)),
             }
@@ -55,12 +58,18 @@ impl FileStorage {
                 node and restart it with its previous `name`; its file must be in the directory of that \
                 name", other.display());
         }
-        Ok(Self { path, lock: Arc::new(Mutex::new(lock)) })
+        Ok(Self {
+            path,
+            lock: Arc::new(Mutex::new(lock)),
+        })
     }
 
     /// The modification time of the named node's data file.
     pub(crate) fn modified_at(data_dir: &Path, name: &str) -> Option<SystemTime> {
-        fs::metadata(node_dir(data_dir, name).join(CURRENT_FILE)).ok()?.modified().ok()
+        fs::metadata(node_dir(data_dir, name).join(CURRENT_FILE))
+            .ok()?
+            .modified()
+            .ok()
     }
 
     /// Recreates and locks the directory if it was removed.
@@ -86,19 +95,31 @@ impl FileStorage {
                 if length == 0 {
                     self.relock_if_removed()?;
                 }
-                let mut file = owner_only().create(length == 0).append(true).open(self.file_path(kind))?;
+                let mut file = owner_only()
+                    .create(length == 0)
+                    .append(true)
+                    .open(self.file_path(kind))?;
                 if file.metadata()?.len() != length {
                     return Err(io::Error::other("another program modified the file"));
                 }
                 file.write_all(&bytes)
             }
-            StorageOp::Truncate(length) => {
-                owner_only().write(true).open(self.file_path(FileKind::Current))?.set_len(length)
-            }
-            StorageOp::Sync(kind) => owner_only().write(true).open(self.file_path(kind))?.sync_data(),
-            StorageOp::Replace => fs::rename(self.file_path(FileKind::Next), self.file_path(FileKind::Current)),
+            StorageOp::Truncate(length) => owner_only()
+                .write(true)
+                .open(self.file_path(FileKind::Current))?
+                .set_len(length),
+            StorageOp::Sync(kind) => owner_only()
+                .write(true)
+                .open(self.file_path(kind))?
+                .sync_data(),
+            StorageOp::Replace => fs::rename(
+                self.file_path(FileKind::Next),
+                self.file_path(FileKind::Current),
+            ),
             StorageOp::SyncDir => sync_dir(&self.path),
-            StorageOp::Discard => ignore_not_found(fs::remove_file(self.file_path(FileKind::Next))).map(drop),
+            StorageOp::Discard => {
+                ignore_not_found(fs::remove_file(self.file_path(FileKind::Next))).map(drop)
+            }
         }
     }
 }
@@ -115,17 +136,22 @@ impl DiskStorage for FileStorage {
 
     fn free_bytes(&self) -> LocalBoxFuture<'_, Option<u64>> {
         let path = self.path.clone();
-        run_blocking(move || fs4::available_space(path)).map(Result::ok).boxed_local()
+        run_blocking(move || fs4::available_space(path))
+            .map(Result::ok)
+            .boxed_local()
     }
 
     fn execute(&self, ops: Vec<StorageOp>) -> LocalBoxFuture<'_, io::Result<()>> {
         let storage = self.clone();
-        run_blocking(move || ops.into_iter().try_for_each(|op| storage.execute_op(op))).boxed_local()
+        run_blocking(move || ops.into_iter().try_for_each(|op| storage.execute_op(op)))
+            .boxed_local()
     }
 }
 
 #[allow(clippy::disallowed_methods)] // simulations use their own storage
-async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await?
 }
 
@@ -137,14 +163,25 @@ fn node_dir(data_dir: &Path, name: &str) -> PathBuf {
 fn open_lock(folder: &Path) -> io::Result<File> {
     create_dir(folder)?;
     // Windows cannot lock a file that is open only for appending.
-    owner_only().create(true).truncate(false).write(true).open(folder.join(LOCK_FILE))
+    owner_only()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(folder.join(LOCK_FILE))
 }
 
 /// Durably creates a directory and its missing parents.
 fn create_dir(folder: &Path) -> io::Result<()> {
-    let missing = folder.ancestors().take_while(|folder| !folder.exists()).count();
+    let missing = folder
+        .ancestors()
+        .take_while(|folder| !folder.exists())
+        .count();
     DirBuilder::new().recursive(true).create(folder)?;
-    folder.ancestors().skip(1).take(missing).try_for_each(sync_dir)
+    folder
+        .ancestors()
+        .skip(1)
+        .take(missing)
+        .try_for_each(sync_dir)
 }
 
 fn sync_dir(folder: &Path) -> io::Result<()> {
@@ -155,8 +192,12 @@ fn sync_dir(folder: &Path) -> io::Result<()> {
     match File::open(folder)?.sync_all() {
         Err(error) if is_unsupported(&error) => {
             WARNING.call_once(|| {
-                warn!("the file system of {} cannot fsync a directory: {error}. Files are still fsynced, but a power loss \
-                    may bring back an older one; prefer a local file system for `data_dir`", folder.display());
+                warn!(
+                    "the file system of {} cannot fsync a directory: {error}. Files are still \
+                     fsynced, but a power loss may bring back an older one; prefer a local file \
+                     system for `data_dir`",
+                    folder.display()
+                );
             });
             Ok(())
         }
@@ -164,11 +205,14 @@ fn sync_dir(folder: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether `fsync` has failed because the file system has none for directories, as some shared folders of virtual
-/// machines and network mounts do. Postgres tolerates EINVAL and EBADF too.
+/// Whether `fsync` has failed because the file system has none for directories, as some shared
+/// folders of virtual machines and network mounts do. Postgres tolerates EINVAL and EBADF too.
 fn is_unsupported(error: &io::Error) -> bool {
     const EBADF: i32 = 9;
-    matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) || error.raw_os_error() == Some(EBADF)
+    matches!(
+        error.kind(),
+        ErrorKind::InvalidInput | ErrorKind::Unsupported
+    ) || error.raw_os_error() == Some(EBADF)
 }
 
 /// Open options for a file that only its owner can read.
@@ -187,11 +231,21 @@ fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Finds a data file that no running node uses. A default node name changes with the host name, which orphans the file.
+/// Finds a data file that no running node uses. A default node name changes with the host name,
+/// which orphans the file.
 fn find_orphaned_file(data_dir: &Path) -> Option<PathBuf> {
-    let folders = fs::read_dir(data_dir).ok()?.flatten().map(|entry| entry.path()).chain([data_dir.to_owned()]);
-    let is_used = |folder: &Path| File::open(folder.join(LOCK_FILE)).is_ok_and(|lock| lock.try_lock_shared().is_err());
-    folders.filter(|folder| !is_used(folder)).map(|folder| folder.join(CURRENT_FILE)).find(|file| file.is_file())
+    let folders = fs::read_dir(data_dir)
+        .ok()?
+        .flatten()
+        .map(|entry| entry.path())
+        .chain([data_dir.to_owned()]);
+    let is_used = |folder: &Path| {
+        File::open(folder.join(LOCK_FILE)).is_ok_and(|lock| lock.try_lock_shared().is_err())
+    };
+    folders
+        .filter(|folder| !is_used(folder))
+        .map(|folder| folder.join(CURRENT_FILE))
+        .find(|file| file.is_file())
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -203,9 +257,21 @@ mod tests {
     #[test]
     fn unsupported_directory_fsync_is_tolerated_but_disk_errors_are_not() {
         let proc = Path::new("/proc");
-        assert_eq!(File::open(proc).unwrap().sync_all().unwrap_err().kind(), ErrorKind::InvalidInput);
+        assert_eq!(
+            File::open(proc).unwrap().sync_all().unwrap_err().kind(),
+            ErrorKind::InvalidInput
+        );
         sync_dir(proc).unwrap();
-        let errors = [Errno::INVAL, Errno::BADF, Errno::OPNOTSUPP, Errno::IO, Errno::NOSPC];
-        assert_eq!(errors.map(|errno| is_unsupported(&errno.into())), [true, true, true, false, false]);
+        let errors = [
+            Errno::INVAL,
+            Errno::BADF,
+            Errno::OPNOTSUPP,
+            Errno::IO,
+            Errno::NOSPC,
+        ];
+        assert_eq!(
+            errors.map(|errno| is_unsupported(&errno.into())),
+            [true, true, true, false, false]
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! The data file format: a signature, a version and checksummed blocks.
 //!
-//! The first block names the cluster and the node. The others contain records, and an empty block marks the point from
-//! which the file holds a complete state. The writer syncs each block before writing the next, so a crash can tear only
-//! the last one. An invalid block before a valid one is therefore corruption.
+//! The first block names the cluster and the node. The others contain records, and an empty block
+//! marks the point from which the file holds a complete state. The writer syncs each block before
+//! writing the next, so a crash can tear only the last one. An invalid block before a valid one is
+//! therefore corruption.
 
 use std::path::Path;
 
@@ -15,7 +16,8 @@ const SIGNATURE: &[u8] = b"headcount data\n\0";
 
 pub(super) const VERSION: u32 = 1;
 
-/// A block header: the content length, the content checksum, and a checksum of those two and the block's offset.
+/// A block header: the content length, the content checksum, and a checksum of those two and the
+/// block's offset.
 const BLOCK_HEADER_BYTES: usize = 24;
 
 /// The valid part of a file.
@@ -31,29 +33,70 @@ pub(super) struct ParsedFile {
 /// The header of a node's data file.
 pub(super) fn file_header(cluster: &str, node: &str) -> Vec<u8> {
     let mut bytes = [SIGNATURE, &VERSION.to_le_bytes()].concat();
-    bytes.extend(encode_block(bytes.len() as u64, format!("{node} {cluster}").as_bytes()));
+    bytes.extend(encode_block(
+        bytes.len() as u64,
+        format!("{node} {cluster}").as_bytes(),
+    ));
     bytes
 }
 
 /// Encodes a block for the file offset `at`.
 pub(super) fn encode_block(at: u64, content: &[u8]) -> Vec<u8> {
-    let header = [content.len() as u64, xxh3_64(content)].map(u64::to_le_bytes).concat();
-    [&header[..], &xxh3_64_with_seed(&header, at).to_le_bytes(), content].concat()
+    let header = [content.len() as u64, xxh3_64(content)]
+        .map(u64::to_le_bytes)
+        .concat();
+    [
+        &header[..],
+        &xxh3_64_with_seed(&header, at).to_le_bytes(),
+        content,
+    ]
+    .concat()
 }
 
 /// Parses and verifies a node's data file, omitting a torn tail.
-pub(super) fn parse(file: &Bytes, path: &Path, cluster: &str, node: &str) -> Result<ParsedFile, DiskError> {
+pub(super) fn parse(
+    file: &Bytes,
+    path: &Path,
+    cluster: &str,
+    node: &str,
+) -> Result<ParsedFile, DiskError> {
     let path = || path.to_owned();
-    let damaged = |at, is_whole_before| DiskError::Damaged { path: path(), at, is_whole_before };
-    let version = file.strip_prefix(SIGNATURE).and_then(<[u8]>::first_chunk).ok_or_else(|| damaged(0, false))?;
-    let (mut at, version) = (SIGNATURE.len() + version.len(), u32::from_le_bytes(*version));
+    let damaged = |at, is_whole_before| DiskError::Damaged {
+        path: path(),
+        at,
+        is_whole_before,
+    };
+    let version = file
+        .strip_prefix(SIGNATURE)
+        .and_then(<[u8]>::first_chunk)
+        .ok_or_else(|| damaged(0, false))?;
+    let (mut at, version) = (
+        SIGNATURE.len() + version.len(),
+        u32::from_le_bytes(*version),
+    );
     if version != VERSION {
-        return Err(DiskError::UnknownVersion { path: path(), version });
+        return Err(DiskError::UnknownVersion {
+            path: path(),
+            version,
+        });
     }
     let names = block_at(file, at).ok_or_else(|| damaged(at, false))?;
-    match String::from_utf8_lossy(names).split_once(' ').ok_or_else(|| damaged(at, false))? {
-        (_, other) if other != cluster => return Err(DiskError::OtherCluster { path: path(), cluster: other.into() }),
-        (other, _) if other != node => return Err(DiskError::OtherNode { path: path(), node: other.into() }),
+    match String::from_utf8_lossy(names)
+        .split_once(' ')
+        .ok_or_else(|| damaged(at, false))?
+    {
+        (_, other) if other != cluster => {
+            return Err(DiskError::OtherCluster {
+                path: path(),
+                cluster: other.into(),
+            });
+        }
+        (other, _) if other != node => {
+            return Err(DiskError::OtherNode {
+                path: path(),
+                node: other.into(),
+            });
+        }
         _ => at += BLOCK_HEADER_BYTES + names.len(),
     }
     let (mut blocks, mut complete_from) = (Vec::new(), None);
@@ -66,7 +109,11 @@ pub(super) fn parse(file: &Bytes, path: &Path, cluster: &str, node: &str) -> Res
     if (at..file.len()).any(|later| block_at(file, later).is_some()) {
         return Err(damaged(at, true));
     }
-    Ok(ParsedFile { blocks, complete_from, length: at })
+    Ok(ParsedFile {
+        blocks,
+        complete_from,
+        length: at,
+    })
 }
 
 /// The content of the block at this offset, if it is valid.
@@ -75,7 +122,8 @@ fn block_at(file: &[u8], at: usize) -> Option<&[u8]> {
     let [length, content_checksum, header_checksum] =
         [0, 1, 2].map(|word| u64::from_le_bytes(header.as_chunks().0[word]));
     let content = rest.get(..usize::try_from(length).ok()?)?;
-    (xxh3_64_with_seed(&header[..16], at as u64) == header_checksum && xxh3_64(content) == content_checksum)
+    (xxh3_64_with_seed(&header[..16], at as u64) == header_checksum
+        && xxh3_64(content) == content_checksum)
         .then_some(content)
 }
 
@@ -83,25 +131,38 @@ fn block_at(file: &[u8], at: usize) -> Option<&[u8]> {
 mod tests {
     use super::*;
 
-    /// A file and the end offsets of its last three blocks. The last contains an encoded block, as a user's value may.
+    /// A file and the end offsets of its last three blocks. The last contains an encoded block, as
+    /// a user's value may.
     fn file() -> (Vec<u8>, [usize; 3]) {
         let mut file = file_header("my game", "a");
-        let [_, ends @ ..] = [&b"rows"[..], b"", b"a write", &encode_block(0, b"a value")].map(|content| {
-            file.extend(encode_block(file.len() as u64, content));
-            file.len()
-        });
+        let [_, ends @ ..] =
+            [&b"rows"[..], b"", b"a write", &encode_block(0, b"a value")].map(|content| {
+                file.extend(encode_block(file.len() as u64, content));
+                file.len()
+            });
         (file, ends)
     }
 
     fn valid_length(file: &[u8]) -> Option<usize> {
-        parse(&Bytes::copy_from_slice(file), Path::new("data"), "my game", "a").ok().map(|content| content.length)
+        parse(
+            &Bytes::copy_from_slice(file),
+            Path::new("data"),
+            "my game",
+            "a",
+        )
+        .ok()
+        .map(|content| content.length)
     }
 
     #[test]
     fn a_file_truncated_after_its_checkpoint_keeps_its_complete_blocks() {
         let (file, ends) = file();
         for length in 0..=file.len() {
-            assert_eq!(valid_length(&file[..length]), ends.into_iter().rfind(|end| *end <= length), "{length}");
+            assert_eq!(
+                valid_length(&file[..length]),
+                ends.into_iter().rfind(|end| *end <= length),
+                "{length}"
+            );
         }
     }
 

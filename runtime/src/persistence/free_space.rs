@@ -1,15 +1,18 @@
 //! The reserve of free space.
 //!
-//! A file shrinks only when a shorter one is written beside it. A file that had filled its volume could therefore never
-//! shrink, however much data is deleted. So appends stop while a quarter of the space is still free. Truncating the old
-//! file to make room would be simpler, but a crash would then lose saved writes.
+//! A file shrinks only when a shorter one is written beside it. A file that had filled its volume
+//! could therefore never shrink, however much data is deleted. So appends stop while a quarter of
+//! the space is still free. Truncating the old file to make room would be simpler, but a crash
+//! would then lose saved writes.
 
 /// The measured capacity of the data volume.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct DiskSpace {
-    /// The length of the file plus the free bytes, or `Disconnected` if the operating system does not report free space.
+    /// The length of the file plus the free bytes, or `Disconnected` if the operating system does
+    /// not report free space.
     total_bytes: Option<u64>,
-    /// Half of what was free when the file was opened or rewritten, so that a node on a tight volume can append at all.
+    /// Half of what was free when the file was opened or rewritten, so that a node on a tight
+    /// volume can append at all.
     max_reserve_bytes: Option<u64>,
 }
 
@@ -23,7 +26,8 @@ impl DiskSpace {
     /// Whether the file may grow to this length.
     pub(super) fn can_grow_to(&self, file_bytes: u64) -> bool {
         let reserve = (file_bytes / 3).min(self.max_reserve_bytes.unwrap_or(0));
-        self.total_bytes.is_none_or(|total| file_bytes + reserve <= total)
+        self.total_bytes
+            .is_none_or(|total| file_bytes + reserve <= total)
     }
 }
 
@@ -37,7 +41,10 @@ mod tests {
             let mut space = DiskSpace::default();
             space.update(file, Some(free));
             space.update(longest, Some(file + free - longest));
-            assert!(space.can_grow_to(longest) && !space.can_grow_to(longest + 1), "{file}");
+            assert!(
+                space.can_grow_to(longest) && !space.can_grow_to(longest + 1),
+                "{file}"
+            );
         }
         assert!(DiskSpace::default().can_grow_to(u64::MAX / 2));
     }

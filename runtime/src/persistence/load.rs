@@ -1,4 +1,5 @@
-//! Loading the data file at startup. The file is modified only after all of it has been parsed successfully.
+//! Loading the data file at startup. The file is modified only after all of it has been parsed
+//! successfully.
 
 use bytes::Bytes;
 use headcount_cluster::ClusterConfig;
@@ -24,15 +25,33 @@ pub(crate) async fn read(
         let empty = [&header[..], &format::encode_block(header.len() as u64, &[])].concat();
         let length = empty.len() as u64;
         let write = StorageOp::Append(FileKind::Next, 0, empty);
-        let ops =
-            vec![StorageOp::Discard, write, StorageOp::Sync(FileKind::Next), StorageOp::Replace, StorageOp::SyncDir];
+        let ops = vec![
+            StorageOp::Discard,
+            write,
+            StorageOp::Sync(FileKind::Next),
+            StorageOp::Replace,
+            StorageOp::SyncDir,
+        ];
         storage.execute(ops).await.map_err(unusable)?;
         info!(%node, "this node is creating a new data file, {}", path.display());
-        return Ok(DataFile { storage, header, length, checkpoint_bytes: 0 });
+        return Ok(DataFile {
+            storage,
+            header,
+            length,
+            checkpoint_bytes: 0,
+        });
     };
-    let format::ParsedFile { blocks, complete_from, length } = format::parse(&file, &path, cluster, node.whole())?;
+    let format::ParsedFile {
+        blocks,
+        complete_from,
+        length,
+    } = format::parse(&file, &path, cluster, node.whole())?;
     for (at, records) in blocks {
-        let damaged = |_| DiskError::Damaged { path: path.clone(), at, is_whole_before: at >= complete_from };
+        let damaged = |_| DiskError::Damaged {
+            path: path.clone(),
+            at,
+            is_whole_before: at >= complete_from,
+        };
         restore.read(&records).map_err(damaged)?;
     }
     // The last writes of a killed process may still be only in the page cache.
@@ -49,5 +68,10 @@ pub(crate) async fn read(
             writes", file.len() - length, path.display());
     }
     info!(%node, "this node loaded {}: {length} bytes in {:.1?}", path.display(), started_at.elapsed());
-    Ok(DataFile { storage, header, length: length as u64, checkpoint_bytes: complete_from as u64 })
+    Ok(DataFile {
+        storage,
+        header,
+        length: length as u64,
+        checkpoint_bytes: complete_from as u64,
+    })
 }

@@ -1,12 +1,13 @@
 //! Persistence: a node's data file in `data_dir`.
 //!
-//! There is one file, which is append-only until a rewritten file replaces it, so a copy made at any time is a valid
-//! backup. The presence layer defines the records. This module decides when they reach the disk and whether a file is
-//! valid.
+//! There is one file, which is append-only until a rewritten file replaces it, so a copy made at
+//! any time is a valid backup. The presence layer defines the records. This module decides when
+//! they reach the disk and whether a file is valid.
 //!
 //! - `storage`: the storage interface; `file_system`: its file system implementation
 //! - `format`: version, blocks and checksums; `error`: startup errors
-//! - `load`: loading at startup; `writer`: appending and rewriting; `free_space`: the free space reserve
+//! - `load`: loading at startup; `writer`: appending and rewriting; `free_space`: the free space
+//!   reserve
 
 mod error;
 mod file_system;

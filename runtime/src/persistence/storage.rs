@@ -13,7 +13,8 @@ pub trait DiskStorage: Send + Sync {
     /// Reads the current file, if it exists.
     fn read(&self) -> LocalBoxFuture<'_, io::Result<Option<Vec<u8>>>>;
 
-    /// The bytes available to this user on the directory's volume, if the operating system reports them.
+    /// The bytes available to this user on the directory's volume, if the operating system reports
+    /// them.
     fn free_bytes(&self) -> LocalBoxFuture<'_, Option<u64>>;
 
     /// Executes the steps in order, stopping at the first failure.
@@ -32,7 +33,8 @@ pub enum FileKind {
 /// An operation on the data directory.
 #[derive(Debug)]
 pub enum StorageOp {
-    /// Appends to a file, and fails unless the file has the given length. Length zero creates the file.
+    /// Appends to a file, and fails unless the file has the given length. Length zero creates the
+    /// file.
     Append(FileKind, u64, Vec<u8>),
     /// Truncates the current file to this length.
     Truncate(u64),

@@ -1,8 +1,9 @@
 //! The background writer of the data file. Commands wait for it only if they request a sync.
 //!
-//! It appends the journal four times a second. When the file has grown by half, it rewrites the data into a second file
-//! while it continues to append to the first. After a failure it never appends to that file again, because the
-//! operating system may have discarded the failed write. Instead it retries the rewrite until it succeeds.
+//! It appends the journal four times a second. When the file has grown by half, it rewrites the
+//! data into a second file while it continues to append to the first. After a failure it never
+//! appends to that file again, because the operating system may have discarded the failed write.
+//! Instead it retries the rewrite until it succeeds.
 
 use std::io;
 use std::pin::pin;
@@ -60,7 +61,10 @@ pub(crate) struct DiskHandle {
     requests: mpsc::Sender<Waiter>,
     /// Set when the node has left with all data in its file.
     pub(crate) is_finalized: Arc<AtomicBool>,
-    #[cfg_attr(not(any(feature = "http", feature = "metrics", feature = "resp")), allow(dead_code))]
+    #[cfg_attr(
+        not(any(feature = "http", feature = "metrics", feature = "resp")),
+        allow(dead_code)
+    )]
     pub(crate) status: Arc<Mutex<DiskStatus>>,
 }
 
@@ -72,7 +76,9 @@ impl DiskHandle {
         }
         let (waiter, saved) = oneshot::channel();
         drop(self.requests.send(waiter).await);
-        saved.await.unwrap_or_else(|_| Err("the node stopped before its data file was up to date".to_owned()))
+        saved.await.unwrap_or_else(|_| {
+            Err("the node stopped before its data file was up to date".to_owned())
+        })
     }
 }
 
@@ -96,7 +102,11 @@ pub(crate) struct DiskWriter {
 
 impl DiskWriter {
     /// Runs the writer on this thread until the returned set is dropped.
-    pub(crate) fn spawn(node: NodeId, shared: Arc<Shared>, file: DataFile) -> (DiskHandle, JoinSet<()>) {
+    pub(crate) fn spawn(
+        node: NodeId,
+        shared: Arc<Shared>,
+        file: DataFile,
+    ) -> (DiskHandle, JoinSet<()>) {
         let (sender, receiver) = mpsc::channel(MAX_WAITERS);
         let status = Arc::default();
         let writer = Self {
@@ -115,11 +125,24 @@ impl DiskWriter {
         };
         let mut task = JoinSet::new();
         task.spawn_local(writer.run());
-        (DiskHandle { requests: sender, is_finalized: Arc::default(), status }, task)
+        (
+            DiskHandle {
+                requests: sender,
+                is_finalized: Arc::default(),
+                status,
+            },
+            task,
+        )
     }
 
     async fn run(mut self) {
-        while timeout_at(self.due_at, self.requests.recv_many(&mut self.waiters, MAX_WAITERS)).await != Ok(0) {
+        while timeout_at(
+            self.due_at,
+            self.requests.recv_many(&mut self.waiters, MAX_WAITERS),
+        )
+        .await
+            != Ok(0)
+        {
             let was_healthy = self.failure.is_none();
             self.write_once().await;
             // The append failed, but a rewrite may still succeed for the waiting callers.
@@ -135,8 +158,12 @@ impl DiskWriter {
             self.measure().await;
         }
         let needs_rewrite = self.needs_rewrite();
-        let (journal, checkpoint) =
-            self.shared.write(|state, _| (state.take_journal(), needs_rewrite.then(|| Checkpoint::begin(state))));
+        let (journal, checkpoint) = self.shared.write(|state, _| {
+            (
+                state.take_journal(),
+                needs_rewrite.then(|| Checkpoint::begin(state)),
+            )
+        });
         self.append(journal, drop).await;
         if let Some(checkpoint) = checkpoint.flatten() {
             self.rewrite(checkpoint).await;
@@ -151,14 +178,21 @@ impl DiskWriter {
     }
 
     fn needs_rewrite(&self) -> bool {
-        let DataFile { length, checkpoint_bytes, .. } = self.file;
-        let (memory_bytes, is_leaving) = self.shared.read(|state, _| (state.data_bytes() as u64, state.is_closed()));
+        let DataFile {
+            length,
+            checkpoint_bytes,
+            ..
+        } = self.file;
+        let (memory_bytes, is_leaving) = self
+            .shared
+            .read(|state, _| (state.data_bytes() as u64, state.is_closed()));
         if is_leaving {
             return self.failure.is_some();
         }
         let has_grown = length > checkpoint_bytes + checkpoint_bytes / 2 + SLACK_BYTES;
         let has_shrunk = memory_bytes + SLACK_BYTES < self.memory_bytes / 2;
-        (self.failure.is_some() || has_grown || has_shrunk) && self.retry_at.is_none_or(|at| at <= Instant::now())
+        (self.failure.is_some() || has_grown || has_shrunk)
+            && self.retry_at.is_none_or(|at| at <= Instant::now())
     }
 
     /// Appends a journal to the current file, and passes each block to `on_block`.
@@ -170,7 +204,10 @@ impl DiskWriter {
         let (mut records, before) = (journal.into_pages(), self.file.length);
         while let Some(block) = collect_block(&mut records).await {
             if self.failure.is_none() {
-                match self.write(FileKind::Current, self.file.length, &block).await {
+                match self
+                    .write(FileKind::Current, self.file.length, &block)
+                    .await
+                {
                     Ok(length) => self.file.length = length,
                     Err(error) => self.fail(&error),
                 }
@@ -181,7 +218,13 @@ impl DiskWriter {
         if self.failure.is_none()
             && self.file.length == before
             && !self.waiters.is_empty()
-            && let Err(error) = self.execute(vec![StorageOp::Append(FileKind::Current, before, Vec::new())]).await
+            && let Err(error) = self
+                .execute(vec![StorageOp::Append(
+                    FileKind::Current,
+                    before,
+                    Vec::new(),
+                )])
+                .await
         {
             self.fail(&error);
         }
@@ -192,7 +235,8 @@ impl DiskWriter {
 
     fn reply_to_waiters(&mut self) {
         if self.failure.is_none() {
-            self.shared.write(|state, _| state.handle_saved(self.file.length));
+            self.shared
+                .write(|state, _| state.handle_saved(self.file.length));
         }
         let mut status = self.status.lock();
         status.has_write_failed = self.failure.is_some();
@@ -207,7 +251,12 @@ impl DiskWriter {
         let path = self.file.storage.path();
         if let Err(error) = self.write_next(checkpoint).await {
             drop(self.file.storage.execute(vec![StorageOp::Discard]).await);
-            if self.retry_at.replace(Instant::now() + RETRY_INTERVAL).is_none() && self.failure.is_none() {
+            if self
+                .retry_at
+                .replace(Instant::now() + RETRY_INTERVAL)
+                .is_none()
+                && self.failure.is_none()
+            {
                 warn!(node = %self.node, "{} keeps growing, because this node cannot write a compacted file next to \
                     it: {error}. Free up space for four times the size of the data", path.display());
             }
@@ -221,8 +270,13 @@ impl DiskWriter {
         let memory_bytes = shared.read(|state, _| state.data_bytes() as u64);
         let header = self.file.header.clone();
         let (mut length, mut backlog) = (header.len() as u64, Vec::new());
-        self.execute(vec![StorageOp::Discard, StorageOp::Append(FileKind::Next, 0, header)]).await?;
-        let mut records = std::iter::from_fn(|| shared.read(|state, _| checkpoint.next_records(state)));
+        self.execute(vec![
+            StorageOp::Discard,
+            StorageOp::Append(FileKind::Next, 0, header),
+        ])
+        .await?;
+        let mut records =
+            std::iter::from_fn(|| shared.read(|state, _| checkpoint.next_records(state)));
         while let Some(block) = collect_block(&mut records).await {
             length = self.write(FileKind::Next, length, &block).await?;
             self.append_during_rewrite(&mut backlog).await?;
@@ -234,20 +288,32 @@ impl DiskWriter {
         }
         // The empty block marks the file as complete.
         length = self.write(FileKind::Next, length, &[]).await?;
-        self.execute(vec![StorageOp::Replace, StorageOp::SyncDir]).await.inspect_err(|error| self.fail(error))?;
-        (self.file.length, self.file.checkpoint_bytes, self.memory_bytes) = (length, checkpoint_bytes, memory_bytes);
+        self.execute(vec![StorageOp::Replace, StorageOp::SyncDir])
+            .await
+            .inspect_err(|error| self.fail(error))?;
+        (
+            self.file.length,
+            self.file.checkpoint_bytes,
+            self.memory_bytes,
+        ) = (length, checkpoint_bytes, memory_bytes);
         self.space = DiskSpace::default();
         self.measure_at = Instant::now();
         Ok(())
     }
 
-    /// Appends to the current file during a rewrite, and collects the same blocks for the next file.
+    /// Appends to the current file during a rewrite, and collects the same blocks for the next
+    /// file.
     async fn append_during_rewrite(&mut self, backlog: &mut Vec<Vec<u8>>) -> io::Result<()> {
-        self.waiters.extend(std::iter::from_fn(|| self.requests.try_recv().ok()).take(MAX_WAITERS));
+        self.waiters
+            .extend(std::iter::from_fn(|| self.requests.try_recv().ok()).take(MAX_WAITERS));
         let journal = self.shared.write(|state, _| state.take_journal());
         let has_gap = journal.has_gap();
         self.append(journal, |block| backlog.push(block)).await;
-        if has_gap { Err(too_slow_error()) } else { Ok(()) }
+        if has_gap {
+            Err(too_slow_error())
+        } else {
+            Ok(())
+        }
     }
 
     /// Writes and syncs a block. Returns the new length of the file.
@@ -259,7 +325,12 @@ impl DiskWriter {
                 "the volume is nearly full, and the remaining space is reserved for compaction",
             ));
         }
-        self.execute(vec![StorageOp::Append(file, at, block), StorageOp::Sync(file)]).await.map(|()| length)
+        self.execute(vec![
+            StorageOp::Append(file, at, block),
+            StorageOp::Sync(file),
+        ])
+        .await
+        .map(|()| length)
     }
 
     async fn execute(&self, ops: Vec<StorageOp>) -> io::Result<()> {
@@ -273,7 +344,10 @@ impl DiskWriter {
     }
 
     fn fail(&mut self, error: &io::Error) {
-        let message = format!("{} cannot be written: {error}", self.file.storage.path().display());
+        let message = format!(
+            "{} cannot be written: {error}",
+            self.file.storage.path().display()
+        );
         if self.failure.is_none() {
             error!(node = %self.node, "{message}. The node keeps serving from memory, and tries to write a new file \
                 every {RETRY_INTERVAL:?}. Do not stop all nodes until that succeeds; if the disk is full, delete data or free \
@@ -301,7 +375,10 @@ fn too_slow_error() -> io::Error {
 
 /// What the writer publishes about its disk, for `INFO` and the metrics.
 #[derive(Debug, Clone, Copy, Default)]
-#[cfg_attr(not(all(feature = "resp", any(feature = "http", feature = "metrics"))), allow(dead_code))]
+#[cfg_attr(
+    not(all(feature = "resp", any(feature = "http", feature = "metrics"))),
+    allow(dead_code)
+)]
 pub(crate) struct DiskStatus {
     /// The file lacks writes until a rewrite succeeds.
     pub(crate) has_write_failed: bool,

@@ -31,8 +31,9 @@ impl EntryOwner {
     pub(super) const NODE: Self = Self::Session(0);
 }
 
-/// Tracks the connection on which the lease was last verified. A new connection may lead to a Redis with older data, so
-/// no write script runs on it until that server's sequence numbers are above all those that this node has seen.
+/// Tracks the connection on which the lease was last verified. A new connection may lead to a Redis
+/// with older data, so no write script runs on it until that server's sequence numbers are above
+/// all those that this node has seen.
 #[derive(Debug, Default)]
 pub(super) struct LeaseCheck {
     /// The number of the latest verified connection.
@@ -47,7 +48,9 @@ impl LeaseCheck {
             _ if number <= self.verified => Some(Ok(())),
             // Removals still work when Redis is out of memory.
             Some((failed, fault)) if *failed == number && fault.has_code("OOM") => Some(Ok(())),
-            Some((failed, fault @ RedisFault::Rejected { .. })) if *failed == number => Some(Err(fault.clone())),
+            Some((failed, fault @ RedisFault::Rejected { .. })) if *failed == number => {
+                Some(Err(fault.clone()))
+            }
             Some(_) | None => None,
         }
     }
@@ -77,7 +80,8 @@ pub(super) struct Backend {
     pub(super) lease_expiry: Mutex<Option<Instant>>,
     /// The connection on which the lease was last verified.
     pub(super) lease_check: watch::Sender<LeaseCheck>,
-    /// Reports ended sessions to the lease task. Sending zero triggers an immediate heartbeat instead.
+    /// Reports ended sessions to the lease task. Sending zero triggers an immediate heartbeat
+    /// instead.
     pub(super) ended_sessions: mpsc::UnboundedSender<u32>,
     pub(super) closed: AtomicBool,
     pub(super) next_handle_id: AtomicU64,
@@ -103,7 +107,11 @@ impl Backend {
     }
 
     pub(super) fn check_open(&self) -> Result<(), Error> {
-        if self.closed.load(Ordering::Acquire) { Err(Error::Closed) } else { Ok(()) }
+        if self.closed.load(Ordering::Acquire) {
+            Err(Error::Closed)
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns a key with the prefix, as stored in Redis.
@@ -124,22 +132,37 @@ impl Backend {
             Ok(Ok(result)) => result.map_err(|fault| self.error(fault)),
             Ok(Err(_)) => Err(Error::Closed),
             Err(_) => {
-                let reason = "the pub/sub connection was lost, or Redis is not responding on it".into();
-                Err(self.error(RedisFault::Unreachable { reason, waited: self.timeouts.command }))
+                let reason =
+                    "the pub/sub connection was lost, or Redis is not responding on it".into();
+                Err(self.error(RedisFault::Unreachable {
+                    reason,
+                    waited: self.timeouts.command,
+                }))
             }
         }
     }
 
     /// Sends a command that works on keys of one type.
-    pub(super) async fn query_typed(&self, command: &Cmd, keys: &[&[u8]], needed: Type) -> Result<Value, Error> {
+    pub(super) async fn query_typed(
+        &self,
+        command: &Cmd,
+        keys: &[&[u8]],
+        needed: Type,
+    ) -> Result<Value, Error> {
         match self.link.query(command).await {
             Ok(value) => Ok(value),
             Err(fault) => Err(self.typed_error(fault, keys, needed).await),
         }
     }
 
-    /// Converts a command's fault into an error. For `WRONGTYPE`, it looks up the offending key and its type.
-    pub(super) async fn typed_error(&self, fault: RedisFault, keys: &[&[u8]], needed: Type) -> Error {
+    /// Converts a command's fault into an error. For `WRONGTYPE`, it looks up the offending key and
+    /// its type.
+    pub(super) async fn typed_error(
+        &self,
+        fault: RedisFault,
+        keys: &[&[u8]],
+        needed: Type,
+    ) -> Error {
         let is_wrong_type = matches!(&fault, RedisFault::Rejected { code, detail } if code == "WRONGTYPE" || detail.contains("WRONGTYPE"));
         if !is_wrong_type {
             return self.error(fault);
@@ -147,7 +170,11 @@ impl Backend {
         let wanted = needed.to_string();
         let mut offending = (keys.first().copied().unwrap_or_default(), "none".to_owned());
         for key in keys {
-            let found = match self.link.query(redis::cmd("TYPE").arg(self.prefixed(key))).await {
+            let found = match self
+                .link
+                .query(redis::cmd("TYPE").arg(self.prefixed(key)))
+                .await
+            {
                 Ok(Value::SimpleString(found)) => found,
                 Ok(_) => continue,
                 Err(fault) => return self.error(fault),
@@ -161,8 +188,15 @@ impl Backend {
     }
 
     /// Builds a call to a script that operates on a user's key.
-    pub(super) fn key_script(&self, script: &PreparedScript, owner: &str, key: &[u8]) -> ScriptCall {
-        script.call([&self.meta_prefix[..], &self.prefixed(key)]).arg(owner)
+    pub(super) fn key_script(
+        &self,
+        script: &PreparedScript,
+        owner: &str,
+        key: &[u8],
+    ) -> ScriptCall {
+        script
+            .call([&self.meta_prefix[..], &self.prefixed(key)])
+            .arg(owner)
     }
 
     /// Builds a call to a script that maintains leases and ownership records.
@@ -172,13 +206,29 @@ impl Backend {
 
     /// Runs a script.
     pub(super) async fn run(&self, call: &ScriptCall) -> Result<Value, RedisFault> {
-        self.run_on(self.link.connection(Instant::now() + self.timeouts.command).await?, call).await
+        self.run_on(
+            self.link
+                .connection(Instant::now() + self.timeouts.command)
+                .await?,
+            call,
+        )
+        .await
     }
 
     /// Runs a script on this specific connection.
-    pub(super) async fn run_on(&self, connection: LinkConnection, call: &ScriptCall) -> Result<Value, RedisFault> {
-        match self.link.query_on(connection.clone(), &call.evalsha()).await {
-            Err(fault) if fault.has_code("NOSCRIPT") => self.link.query_on(connection, &call.eval()).await,
+    pub(super) async fn run_on(
+        &self,
+        connection: LinkConnection,
+        call: &ScriptCall,
+    ) -> Result<Value, RedisFault> {
+        match self
+            .link
+            .query_on(connection.clone(), &call.evalsha())
+            .await
+        {
+            Err(fault) if fault.has_code("NOSCRIPT") => {
+                self.link.query_on(connection, &call.eval()).await
+            }
             result => result,
         }
     }
@@ -189,21 +239,30 @@ impl Backend {
         let mut lease_check = self.lease_check.subscribe();
         loop {
             let connection = self.link.connection(deadline).await?;
-            let writable = lease_check.borrow_and_update().check_writable(connection.generation);
+            let writable = lease_check
+                .borrow_and_update()
+                .check_writable(connection.generation);
             match writable {
                 Some(Ok(())) => return self.run_on(connection, call).await,
                 Some(Err(failure)) => return Err(failure),
                 None => {}
             }
-            if !matches!(timeout_at(deadline, lease_check.changed()).await, Ok(Ok(()))) {
-                let reason = "this node has not yet verified its lease on the new connection".into();
-                return Err(RedisFault::Unreachable { reason, waited: self.timeouts.command });
+            if !matches!(
+                timeout_at(deadline, lease_check.changed()).await,
+                Ok(Ok(()))
+            ) {
+                let reason =
+                    "this node has not yet verified its lease on the new connection".into();
+                return Err(RedisFault::Unreachable {
+                    reason,
+                    waited: self.timeouts.command,
+                });
             }
         }
     }
 
-    /// Runs a write script for an owner, and returns the origin used along with the result. If the lease turns out to
-    /// be lost, it waits for a new one and retries.
+    /// Runs a write script for an owner, and returns the origin used along with the result. If the
+    /// lease turns out to be lost, it waits for a new one and retries.
     pub(super) async fn write_owned(
         &self,
         session: u32,
@@ -237,9 +296,12 @@ impl Backend {
 
     /// Marks the lease of `origin` as lost and triggers a heartbeat.
     fn mark_lease_lost(&self, origin: &str) {
-        let lost = RedisLeaseState::Lost { reason: "it expired, and the node is acquiring a new one".into() };
+        let lost = RedisLeaseState::Lost {
+            reason: "it expired, and the node is acquiring a new one".into(),
+        };
         self.lease_state.send_if_modified(|lease_state| {
-            let is_current = matches!(lease_state, RedisLeaseState::Held { origin: held } if held == origin);
+            let is_current =
+                matches!(lease_state, RedisLeaseState::Held { origin: held } if held == origin);
             if is_current {
                 *lease_state = lost;
             }
@@ -255,20 +317,42 @@ mod tests {
     use super::*;
 
     fn refused(code: &str) -> RedisFault {
-        RedisFault::Rejected { code: code.into(), detail: String::new() }
+        RedisFault::Rejected {
+            code: code.into(),
+            detail: String::new(),
+        }
     }
 
     #[test]
     fn writes_wait_until_the_lease_is_verified_on_their_connection() {
         let writable = |failure: Option<(u64, RedisFault)>, number| {
-            let writable = LeaseCheck { verified: 2, failure }.check_writable(number);
+            let writable = LeaseCheck {
+                verified: 2,
+                failure,
+            }
+            .check_writable(number);
             writable.map(|allowed| allowed.is_ok())
         };
         assert_eq!(writable(None, 2), Some(true));
-        assert_eq!(writable(None, 3), None, "a new connection may reach a Redis with older data");
-        assert_eq!(writable(Some((3, refused("LOADING"))), 3), Some(false), "the failure is reported");
+        assert_eq!(
+            writable(None, 3),
+            None,
+            "a new connection may reach a Redis with older data"
+        );
+        assert_eq!(
+            writable(Some((3, refused("LOADING"))), 3),
+            Some(false),
+            "the failure is reported"
+        );
         assert_eq!(writable(Some((3, refused("LOADING"))), 4), None);
-        assert_eq!(writable(Some((3, refused("OOM"))), 3), Some(true), "removals still work");
-        assert_eq!(writable(Some((3, RedisFault::Disconnected(String::new()))), 3), None);
+        assert_eq!(
+            writable(Some((3, refused("OOM"))), 3),
+            Some(true),
+            "removals still work"
+        );
+        assert_eq!(
+            writable(Some((3, RedisFault::Disconnected(String::new()))), 3),
+            None
+        );
     }
 }

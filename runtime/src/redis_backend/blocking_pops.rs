@@ -1,9 +1,11 @@
-//! Blocking pops. Each uses its own connection, because a blocked Redis connection serves no other commands.
+//! Blocking pops. Each uses its own connection, because a blocked Redis connection serves no other
+//! commands.
 //!
-//! A limited number of idle connections are pooled and pinged before reuse. Each pop runs in its own task. If the
-//! caller cancels, the task unblocks Redis and pushes any undelivered element back to the end of the list that it came
-//! from. An element is lost only if the connection fails or the process exits after Redis has popped it and before the
-//! caller has received it, as with Redis's own commands.
+//! A limited number of idle connections are pooled and pinged before reuse. Each pop runs in its
+//! own task. If the caller cancels, the task unblocks Redis and pushes any undelivered element back
+//! to the end of the list that it came from. An element is lost only if the connection fails or the
+//! process exits after Redis has popped it and before the caller has received it, as with Redis's
+//! own commands.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,8 +25,8 @@ use super::connection::{ReconnectBackoff, RedisLink};
 use super::error::RedisFault;
 use super::{options, reply};
 
-/// The longest single blocking call, as a multiple of the command timeout. The call is then repeated, so that a missing
-/// reply reveals a dead connection.
+/// The longest single blocking call, as a multiple of the command timeout. The call is then
+/// repeated, so that a missing reply reveals a dead connection.
 const MAX_BLOCK_FACTOR: u32 = 10;
 
 /// How late Redis may notice that a pop has timed out.
@@ -88,15 +90,20 @@ struct PopConnection {
     connection: Connection,
     /// The connection's `CLIENT ID`.
     client_id: i64,
-    /// The number of the command connection when this one was opened. If that has changed, this one may lead to the
-    /// previous server.
+    /// The number of the command connection when this one was opened. If that has changed, this one
+    /// may lead to the previous server.
     link_generation: u64,
 }
 
 impl PopConnection {
     /// Whether Redis responds on this connection.
     async fn is_alive(&mut self, limit: Duration) -> bool {
-        match tokio::time::timeout(limit, redis::cmd("PING").query_async::<Value>(&mut self.connection)).await {
+        match tokio::time::timeout(
+            limit,
+            redis::cmd("PING").query_async::<Value>(&mut self.connection),
+        )
+        .await
+        {
             Ok(Ok(_)) => true,
             // A permission error is still a reply, so the connection is alive.
             Ok(Err(error)) => matches!(RedisFault::classify(&error), RedisFault::Rejected { .. }),
@@ -125,7 +132,11 @@ impl Drop for ActivePopGuard {
 
 impl PopPool {
     pub(super) fn new(dialer: Dialer) -> Self {
-        Self { dialer, idle: Mutex::new(Vec::new()), active: Arc::new(AtomicUsize::new(0)) }
+        Self {
+            dialer,
+            idle: Mutex::new(Vec::new()),
+            active: Arc::new(AtomicUsize::new(0)),
+        }
     }
 }
 
@@ -145,12 +156,21 @@ pub(super) async fn pop(
     let prefixed = keys.iter().map(|key| backend.prefixed(key)).collect();
     let grace = backend.timeouts.command;
     let (link, weak_backend) = (Arc::clone(&backend.link), Arc::downgrade(backend));
-    let pop = PopTask { backend: weak_backend, link, pooled, list_end, timeout, grace };
+    let pop = PopTask {
+        backend: weak_backend,
+        link,
+        pooled,
+        list_end,
+        timeout,
+        grace,
+    };
     tokio::spawn(pop.run(prefixed, sender));
     match receiver.await {
         Ok(Ok(delivery)) => {
             let unprefixed = |key: Bytes| key.slice(backend.prefix.len().min(key.len())..);
-            Ok(delivery.accept().map(|(key, element)| (unprefixed(key), element)))
+            Ok(delivery
+                .accept()
+                .map(|(key, element)| (unprefixed(key), element)))
         }
         Ok(Err(fault)) => {
             let keys: Vec<&[u8]> = keys.iter().map(AsRef::as_ref).collect();
@@ -181,16 +201,26 @@ async fn checkout(backend: &Backend) -> Result<PopConnection, Error> {
 async fn open_connection(backend: &Backend, generation: u64) -> Result<PopConnection, Error> {
     let opened = async {
         let mut connection = backend.pops.dialer.open().await?;
-        let client_id = redis::cmd("CLIENT").arg("ID").query_async(&mut connection).await?;
-        Ok(PopConnection { connection, client_id, link_generation: generation })
+        let client_id = redis::cmd("CLIENT")
+            .arg("ID")
+            .query_async(&mut connection)
+            .await?;
+        Ok(PopConnection {
+            connection,
+            client_id,
+            link_generation: generation,
+        })
     };
-    opened.await.map_err(|error| options::connect_error(&backend.description, &error))
+    opened
+        .await
+        .map_err(|error| options::connect_error(&backend.description, &error))
 }
 
 /// A pop in progress.
 struct PopTask {
     backend: Weak<Backend>,
-    /// Keeps the command connection open until the pop ends, even if the last handle is dropped first.
+    /// Keeps the command connection open until the pop ends, even if the last handle is dropped
+    /// first.
     link: Arc<RedisLink>,
     pooled: PopConnection,
     list_end: ListEnd,
@@ -205,9 +235,14 @@ impl PopTask {
     async fn run(self, keys: Vec<Vec<u8>>, mut sender: oneshot::Sender<PopResult>) {
         let started_at = Instant::now();
         loop {
-            let remaining =
-                if self.timeout.is_zero() { Duration::MAX } else { self.timeout.saturating_sub(started_at.elapsed()) };
-            let wait = remaining.min(self.grace * MAX_BLOCK_FACTOR).max(MIN_BLOCK_TIMEOUT);
+            let remaining = if self.timeout.is_zero() {
+                Duration::MAX
+            } else {
+                self.timeout.saturating_sub(started_at.elapsed())
+            };
+            let wait = remaining
+                .min(self.grace * MAX_BLOCK_FACTOR)
+                .max(MIN_BLOCK_TIMEOUT);
             let mut command = redis::cmd(self.list_end.pop_command());
             command.arg(&keys).arg(wait.as_secs_f64());
             let mut connection = self.pooled.connection.clone();
@@ -222,24 +257,33 @@ impl PopTask {
                 // Either Redis timed out, or the caller has cancelled and this error goes nowhere.
                 let _ = sender.send(Err(RedisFault::TimedOut { waited: self.grace }));
                 if let Some(response) = self.cancel(popping).await {
-                    self.finish(reply::popped(response).ok().flatten(), true).await;
+                    self.finish(reply::popped(response).ok().flatten(), true)
+                        .await;
                 }
                 return;
             };
-            let popped = result.map_err(|error| RedisFault::classify(&error)).and_then(reply::popped);
-            if matches!(popped, Ok(None)) && (self.timeout.is_zero() || started_at.elapsed() < self.timeout) {
+            let popped = result
+                .map_err(|error| RedisFault::classify(&error))
+                .and_then(reply::popped);
+            if matches!(popped, Ok(None))
+                && (self.timeout.is_zero() || started_at.elapsed() < self.timeout)
+            {
                 continue;
             }
-            // Do not reuse the connection after an error: it may be broken, or its server may have become a replica.
+            // Do not reuse the connection after an error: it may be broken, or its server may have
+            // become a replica.
             let is_reusable = popped.is_ok();
             let undelivered = deliver(sender, popped).await;
             return self.finish(undelivered, is_reusable).await;
         }
     }
 
-    /// Unblocks the pop and returns its reply. Returns `None` if Redis is unreachable or does not reply within
-    /// [`CANCEL_TIMEOUT`].
-    async fn cancel(&self, mut popping: Pin<&mut impl Future<Output = RedisResult<Value>>>) -> Option<Value> {
+    /// Unblocks the pop and returns its reply. Returns `None` if Redis is unreachable or does not
+    /// reply within [`CANCEL_TIMEOUT`].
+    async fn cancel(
+        &self,
+        mut popping: Pin<&mut impl Future<Output = RedisResult<Value>>>,
+    ) -> Option<Value> {
         let mut unblock = redis::cmd("CLIENT");
         unblock.arg("UNBLOCK").arg(self.pooled.client_id);
         let (mut backoff, started_at) = (ReconnectBackoff::new(), Instant::now());
@@ -250,7 +294,8 @@ impl PopTask {
                 unblocked = self.link.query(&unblock) => unblocked,
             };
             match unblocked {
-                // Only the pop's reply shows whether it worked: the pop or its reply may still be in flight.
+                // Only the pop's reply shows whether it worked: the pop or its reply may still be
+                // in flight.
                 Ok(_) | Err(RedisFault::TimedOut { .. } | RedisFault::Disconnected(_)) => {}
                 Err(
                     RedisFault::Unreachable { .. }
@@ -266,8 +311,8 @@ impl PopTask {
             }
         }
         tracing::warn!(
-            "the connection of a blocking pop is not responding and is being closed; any element that Redis has sent \
-             on it is lost"
+            "the connection of a blocking pop is not responding and is being closed; any element \
+             that Redis has sent on it is lost"
         );
         None
     }
@@ -277,7 +322,9 @@ impl PopTask {
         if let Some((key, element)) = undelivered {
             self.requeue(&key, &element).await;
         }
-        let Some(backend) = self.backend.upgrade() else { return };
+        let Some(backend) = self.backend.upgrade() else {
+            return;
+        };
         let mut idle = backend.pops.idle.lock();
         if is_reusable && idle.len() < MAX_IDLE_CONNECTIONS {
             idle.push(self.pooled);
@@ -304,5 +351,9 @@ async fn deliver(sender: oneshot::Sender<PopResult>, popped: Result<Popped, Redi
     let element = popped.as_ref().ok().cloned().flatten();
     let (ack, acked) = oneshot::channel();
     let sent = sender.send(popped.map(|popped| PopDelivery { popped, ack }));
-    if sent.is_ok() && acked.await.is_ok() { None } else { element }
+    if sent.is_ok() && acked.await.is_ok() {
+        None
+    } else {
+        element
+    }
 }

@@ -1,9 +1,9 @@
 //! Connection setup for Redis.
 //!
-//! This module opens the sockets itself, for three reasons: it learns immediately when a connection closes, it can
-//! enable TCP keepalive to detect a dead path, and TLS uses this crate's crypto provider regardless of what the program
-//! has installed. The exception is a caller-supplied client that uses TLS. It opens its own connections, because only
-//! it has its certificates.
+//! This module opens the sockets itself, for three reasons: it learns immediately when a connection
+//! closes, it can enable TCP keepalive to detect a dead path, and TLS uses this crate's crypto
+//! provider regardless of what the program has installed. The exception is a caller-supplied client
+//! that uses TLS. It opens its own connections, because only it has its certificates.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use std::time::Duration;
 use redis::aio::{ConnectionLike, MultiplexedConnection, PubSub};
 use redis::io::tcp::socket2::{SockRef, TcpKeepalive};
 use redis::{
-    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, Pipeline, RedisError, RedisFuture, RedisResult,
-    Value,
+    AsyncConnectionConfig, Client, Cmd, ConnectionAddr, ConnectionInfo, Pipeline, RedisError,
+    RedisFuture, RedisResult, Value,
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -25,8 +25,8 @@ use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// TCP keepalive: the idle time, the probe interval, and the number of failed probes that close the connection. This
-/// detects, for example, a firewall that has dropped the connection's state.
+/// TCP keepalive: the idle time, the probe interval, and the number of failed probes that close the
+/// connection. This detects, for example, a firewall that has dropped the connection's state.
 const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(10), Duration::from_secs(5), 3);
 
 /// How long sent bytes may stay unacknowledged.
@@ -70,14 +70,21 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    fn new(commands: MultiplexedConnection, driver: impl Future<Output = ()> + Send + 'static) -> Self {
+    fn new(
+        commands: MultiplexedConnection,
+        driver: impl Future<Output = ()> + Send + 'static,
+    ) -> Self {
         let closed = CancellationToken::new();
         let guard = closed.clone().drop_guard();
         let task = tokio::spawn(async move {
             driver.await;
             drop(guard);
         });
-        Self { commands, closed, _driver: Arc::new(AbortOnDropHandle::new(task)) }
+        Self {
+            commands,
+            closed,
+            _driver: Arc::new(AbortOnDropHandle::new(task)),
+        }
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -117,12 +124,20 @@ impl Dialer {
             ConnectionAddr::TcpTls { .. } => DialMode::Client(Box::new(client.clone())),
             _ => DialMode::Plain,
         };
-        Self { info, mode, timeout }
+        Self {
+            info,
+            mode,
+            timeout,
+        }
     }
 
-    /// Creates a dialer for an address. With TLS, certificates are verified against the system's roots and the PEM
-    /// certificates in `roots`.
-    pub(super) fn from_info(info: ConnectionInfo, roots: Option<&[u8]>, timeout: Duration) -> io::Result<Self> {
+    /// Creates a dialer for an address. With TLS, certificates are verified against the system's
+    /// roots and the PEM certificates in `roots`.
+    pub(super) fn from_info(
+        info: ConnectionInfo,
+        roots: Option<&[u8]>,
+        timeout: Duration,
+    ) -> io::Result<Self> {
         let mode = match info.addr() {
             ConnectionAddr::TcpTls { insecure: true, .. } => {
                 return Err(io::Error::new(
@@ -133,7 +148,11 @@ impl Dialer {
             ConnectionAddr::TcpTls { .. } => DialMode::Tls(tls_connector(roots)?),
             _ => DialMode::Plain,
         };
-        Ok(Self { info, mode, timeout })
+        Ok(Self {
+            info,
+            mode,
+            timeout,
+        })
     }
 
     /// Host and port, or a path.
@@ -148,15 +167,23 @@ impl Dialer {
     /// Opens a connection for commands.
     pub(super) async fn open(&self) -> RedisResult<Connection> {
         // Commands have their own timeouts.
-        let config = AsyncConnectionConfig::new().set_connection_timeout(Some(self.timeout)).set_response_timeout(None);
+        let config = AsyncConnectionConfig::new()
+            .set_connection_timeout(Some(self.timeout))
+            .set_response_timeout(None);
         self.with_timeout(async {
             if let DialMode::Client(client) = &self.mode {
-                let commands = client.get_multiplexed_async_connection_with_config(&config).await?;
-                return Ok(Connection::new(commands.clone(), ping_until_closed(commands)));
+                let commands = client
+                    .get_multiplexed_async_connection_with_config(&config)
+                    .await?;
+                return Ok(Connection::new(
+                    commands.clone(),
+                    ping_until_closed(commands),
+                ));
             }
             let settings = self.info.redis_settings();
             let (commands, driver) =
-                MultiplexedConnection::new_with_config(settings, self.open_stream().await?, config).await?;
+                MultiplexedConnection::new_with_config(settings, self.open_stream().await?, config)
+                    .await?;
             Ok(Connection::new(commands, driver))
         })
         .await
@@ -176,14 +203,20 @@ impl Dialer {
     }
 
     async fn with_timeout<T>(&self, open: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
-        timeout(self.timeout, open).await.unwrap_or_else(|_| Err(io::Error::from(ErrorKind::TimedOut).into()))
+        timeout(self.timeout, open)
+            .await
+            .unwrap_or_else(|_| Err(io::Error::from(ErrorKind::TimedOut).into()))
     }
 
     async fn open_stream(&self) -> io::Result<Box<dyn Stream>> {
         let (host, port) = match self.info.addr() {
-            ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => (host, *port),
+            ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => {
+                (host, *port)
+            }
             #[cfg(unix)]
-            ConnectionAddr::Unix(path) => return Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
+            ConnectionAddr::Unix(path) => {
+                return Ok(Box::new(tokio::net::UnixStream::connect(path).await?));
+            }
             other => {
                 return Err(io::Error::new(
                     ErrorKind::Unsupported,
@@ -193,9 +226,11 @@ impl Dialer {
         };
         let stream = TcpStream::connect((host.as_str(), port)).await?;
         configure_socket(&stream)?;
-        let DialMode::Tls(connector) = &self.mode else { return Ok(Box::new(stream)) };
-        let name =
-            ServerName::try_from(host.clone()).map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
+        let DialMode::Tls(connector) = &self.mode else {
+            return Ok(Box::new(stream));
+        };
+        let name = ServerName::try_from(host.clone())
+            .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
         Ok(Box::new(connector.connect(name, stream).await?))
     }
 }
@@ -209,7 +244,12 @@ fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let (idle, interval, retries) = KEEPALIVE;
     let socket = SockRef::from(stream);
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(retries))?;
+    socket.set_tcp_keepalive(
+        &TcpKeepalive::new()
+            .with_time(idle)
+            .with_interval(interval)
+            .with_retries(retries),
+    )?;
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
     Ok(())
@@ -232,10 +272,16 @@ fn tls_connector(roots: Option<&[u8]>) -> io::Result<TlsConnector> {
     // System certificates that cannot be parsed are skipped, and so not trusted.
     store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     for certificate in roots.into_iter().flat_map(CertificateDer::pem_slice_iter) {
-        let certificate = certificate.map_err(|error| io::Error::new(ErrorKind::InvalidInput, error.to_string()))?;
+        let certificate = certificate
+            .map_err(|error| io::Error::new(ErrorKind::InvalidInput, error.to_string()))?;
         store.add(certificate).map_err(invalid)?;
     }
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let config = config.with_safe_default_protocol_versions().map_err(invalid)?;
-    Ok(TlsConnector::from(Arc::new(config.with_root_certificates(store).with_no_client_auth())))
+    let config =
+        ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = config
+        .with_safe_default_protocol_versions()
+        .map_err(invalid)?;
+    Ok(TlsConnector::from(Arc::new(
+        config.with_root_certificates(store).with_no_client_auth(),
+    )))
 }

@@ -1,15 +1,16 @@
 //! Command connection with automatic reconnection.
 //!
-//! All handles share one pipelined connection, so Redis executes commands in the order in which they were sent. When it
-//! fails, a background task reconnects with exponential backoff. A command waits for a connection until its deadline
-//! and then reports why there is none. Commands that were in flight during a failure are not resent, because their
-//! outcome is unknown.
+//! All handles share one pipelined connection, so Redis executes commands in the order in which
+//! they were sent. When it fails, a background task reconnects with exponential backoff. A command
+//! waits for a connection until its deadline and then reports why there is none. Commands that were
+//! in flight during a failure are not resent, because their outcome is unknown.
 //!
-//! If Redis rejects writes because it has become a replica, the task opens a new connection, which reaches the primary
-//! once the address points to it. The old connection serves reads until it is replaced.
+//! If Redis rejects writes because it has become a replica, the task opens a new connection, which
+//! reaches the primary once the address points to it. The old connection serves reads until it is
+//! replaced.
 //!
-//! The `redis` crate's connection manager is not used because it gives up permanently on errors other than network
-//! errors, and a restarting Redis replies `LOADING` for a while.
+//! The `redis` crate's connection manager is not used because it gives up permanently on errors
+//! other than network errors, and a restarting Redis replies `LOADING` for a while.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,22 +33,25 @@ const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration
 /// A connection that closes within this time counts as rejected, and the next attempt is delayed.
 const MIN_CONNECTION_LIFETIME: Duration = Duration::from_millis(100);
 
-/// How long a connection may go without any reply before it counts as dead, as a multiple of the command timeout. The
-/// server may have disappeared without closing it.
+/// How long a connection may go without any reply before it counts as dead, as a multiple of the
+/// command timeout. The server may have disappeared without closing it.
 const IDLE_TIMEOUT_FACTOR: u32 = 3;
 
 /// The reason reported after a disconnect, until a reconnection attempt gives a more specific one.
 const LOST_REASON: &str = "the connection was lost";
 
-/// Attempts to reach a new primary within this interval belong to one search, which shares its backoff and is logged
-/// only once.
+/// Attempts to reach a new primary within this interval belong to one search, which shares its
+/// backoff and is logged only once.
 const PRIMARY_SEARCH_WINDOW: Duration = Duration::from_secs(10);
 
 /// The connection state.
 #[derive(Debug, Clone)]
 enum LinkState {
     /// Connected. `generation` counts the connections made so far.
-    Up { generation: u64, connection: Connection },
+    Up {
+        generation: u64,
+        connection: Connection,
+    },
     /// Disconnected, with the reason.
     Down { generation: u64, reason: String },
 }
@@ -65,7 +69,8 @@ pub(super) struct LinkConnection {
 pub(super) struct RedisLink {
     state: watch::Receiver<LinkState>,
     problems: mpsc::UnboundedSender<LinkProblem>,
-    /// The number of the latest connection found to be broken. The task may not have handled the report yet.
+    /// The number of the latest connection found to be broken. The task may not have handled the
+    /// report yet.
     latest_broken: AtomicU64,
     command_timeout: Duration,
     last_reply: parking_lot::Mutex<Instant>,
@@ -90,8 +95,8 @@ pub(super) struct Timeouts {
 }
 
 impl RedisLink {
-    /// Connects. When this link reconnects to leave a replica, it makes `companion` reconnect too, which cannot detect
-    /// a replica itself because replicas accept `PUBLISH`.
+    /// Connects. When this link reconnects to leave a replica, it makes `companion` reconnect too,
+    /// which cannot detect a replica itself because replicas accept `PUBLISH`.
     pub(super) async fn connect(
         dialer: Dialer,
         timeouts: Timeouts,
@@ -104,30 +109,66 @@ impl RedisLink {
         let task = AbortOnDropHandle::new(tokio::spawn(reconnector.run(reported)));
         let last_reply = parking_lot::Mutex::new(Instant::now());
         let latest_broken = AtomicU64::new(0);
-        Ok(Self { state, problems, latest_broken, command_timeout: timeouts.command, last_reply, _task: task })
+        Ok(Self {
+            state,
+            problems,
+            latest_broken,
+            command_timeout: timeouts.command,
+            last_reply,
+            _task: task,
+        })
     }
 
     /// Sends a command and waits for its reply.
     pub(super) async fn query(&self, command: &Cmd) -> Result<Value, RedisFault> {
-        let connection = self.connection(Instant::now() + self.command_timeout).await?;
+        let connection = self
+            .connection(Instant::now() + self.command_timeout)
+            .await?;
         self.query_on(connection, command).await
     }
 
     /// Sends a command on this specific connection.
-    pub(super) async fn query_on(&self, connection: LinkConnection, command: &Cmd) -> Result<Value, RedisFault> {
-        let LinkConnection { generation, mut connection, deadline } = connection;
-        self.handle_result(generation, timeout_at(deadline, command.query_async(&mut connection)).await)
+    pub(super) async fn query_on(
+        &self,
+        connection: LinkConnection,
+        command: &Cmd,
+    ) -> Result<Value, RedisFault> {
+        let LinkConnection {
+            generation,
+            mut connection,
+            deadline,
+        } = connection;
+        self.handle_result(
+            generation,
+            timeout_at(deadline, command.query_async(&mut connection)).await,
+        )
     }
 
     /// Sends a pipeline and waits for its replies.
-    pub(super) async fn query_pipeline(&self, commands: &Pipeline) -> Result<Vec<Value>, RedisFault> {
-        let connection = self.connection(Instant::now() + self.command_timeout).await?;
-        let LinkConnection { generation, mut connection, deadline } = connection;
-        self.handle_result(generation, timeout_at(deadline, commands.query_async(&mut connection)).await)
+    pub(super) async fn query_pipeline(
+        &self,
+        commands: &Pipeline,
+    ) -> Result<Vec<Value>, RedisFault> {
+        let connection = self
+            .connection(Instant::now() + self.command_timeout)
+            .await?;
+        let LinkConnection {
+            generation,
+            mut connection,
+            deadline,
+        } = connection;
+        self.handle_result(
+            generation,
+            timeout_at(deadline, commands.query_async(&mut connection)).await,
+        )
     }
 
     /// Converts a command's result, and reports any connection problem that it reveals.
-    fn handle_result<T>(&self, generation: u64, result: Result<RedisResult<T>, Elapsed>) -> Result<T, RedisFault> {
+    fn handle_result<T>(
+        &self,
+        generation: u64,
+        result: Result<RedisResult<T>, Elapsed>,
+    ) -> Result<T, RedisFault> {
         match result {
             Ok(Ok(value)) => {
                 *self.last_reply.lock() = Instant::now();
@@ -136,14 +177,18 @@ impl RedisLink {
             Ok(Err(error)) => {
                 let fault = RedisFault::classify(&error);
                 match fault {
-                    RedisFault::Disconnected(_) | RedisFault::UnexpectedReply(_) => self.report_broken(generation),
+                    RedisFault::Disconnected(_) | RedisFault::UnexpectedReply(_) => {
+                        self.report_broken(generation)
+                    }
                     RedisFault::Rejected { .. } => {
                         *self.last_reply.lock() = Instant::now();
                         if fault.is_read_only() {
                             self.report(LinkProblem::Replica(generation));
                         }
                     }
-                    RedisFault::Unreachable { .. } | RedisFault::TimedOut { .. } | RedisFault::NameInUse(_) => {}
+                    RedisFault::Unreachable { .. }
+                    | RedisFault::TimedOut { .. }
+                    | RedisFault::NameInUse(_) => {}
                 }
                 Err(fault)
             }
@@ -151,7 +196,9 @@ impl RedisLink {
                 if self.last_reply.lock().elapsed() > self.command_timeout * IDLE_TIMEOUT_FACTOR {
                     self.report_broken(generation);
                 }
-                Err(RedisFault::TimedOut { waited: self.command_timeout })
+                Err(RedisFault::TimedOut {
+                    waited: self.command_timeout,
+                })
             }
         }
     }
@@ -164,8 +211,7 @@ impl RedisLink {
     pub(super) fn wait_for_reconnect(&self, generation: u64) -> impl Future<Output = ()> + use<> {
         let mut state = self.state.clone();
         async move {
-            let is_later =
-                |state: &LinkState| matches!(state, LinkState::Up { generation: later, .. } if *later > generation);
+            let is_later = |state: &LinkState| matches!(state, LinkState::Up { generation: later, .. } if *later > generation);
             if state.wait_for(is_later).await.is_err() {
                 // The link has been dropped, so there will be no later connection.
                 std::future::pending::<()>().await;
@@ -185,7 +231,8 @@ impl RedisLink {
         self.report(LinkProblem::Replica(self.generation()));
     }
 
-    /// Returns the current connection, waiting for one until `deadline`. The same deadline applies to its use.
+    /// Returns the current connection, waiting for one until `deadline`. The same deadline applies
+    /// to its use.
     pub(super) async fn connection(&self, deadline: Instant) -> Result<LinkConnection, RedisFault> {
         let mut state = self.state.clone();
         let is_usable = |generation: u64, connection: &Connection| {
@@ -196,13 +243,23 @@ impl RedisLink {
         let _ = timeout_at(deadline, state.wait_for(is_up)).await;
         let state = state.borrow();
         let reason = match &*state {
-            LinkState::Up { generation, connection } if is_usable(*generation, connection) => {
-                return Ok(LinkConnection { generation: *generation, connection: connection.clone(), deadline });
+            LinkState::Up {
+                generation,
+                connection,
+            } if is_usable(*generation, connection) => {
+                return Ok(LinkConnection {
+                    generation: *generation,
+                    connection: connection.clone(),
+                    deadline,
+                });
             }
             LinkState::Up { .. } => LOST_REASON.to_owned(),
             LinkState::Down { reason, .. } => reason.clone(),
         };
-        Err(RedisFault::Unreachable { reason, waited: self.command_timeout })
+        Err(RedisFault::Unreachable {
+            reason,
+            waited: self.command_timeout,
+        })
     }
 
     fn report_broken(&self, generation: u64) {
@@ -211,13 +268,17 @@ impl RedisLink {
     }
 
     fn report(&self, problem: LinkProblem) {
-        // The task is gone only if its runtime has shut down, and then there is nothing to reconnect.
+        // The task is gone only if its runtime has shut down, and then there is nothing to
+        // reconnect.
         let _ = self.problems.send(problem);
     }
 }
 
 /// Connects for the first time.
-pub(super) async fn first_connection(dialer: &Dialer, wait: Duration) -> Result<Connection, RedisError> {
+pub(super) async fn first_connection(
+    dialer: &Dialer,
+    wait: Duration,
+) -> Result<Connection, RedisError> {
     let deadline = Instant::now() + wait;
     let (mut backoff, mut is_logged) = (ReconnectBackoff::new(), false);
     loop {
@@ -238,7 +299,8 @@ pub(super) async fn first_connection(dialer: &Dialer, wait: Duration) -> Result<
 struct Reconnector {
     dialer: Dialer,
     state: watch::Sender<LinkState>,
-    /// The number of the latest connection. It opened at `connected_at`, and `closed` resolves when it closes.
+    /// The number of the latest connection. It opened at `connected_at`, and `closed` resolves when
+    /// it closes.
     generation: u64,
     connected_at: Instant,
     closed: BoxFuture<'static, ()>,
@@ -252,9 +314,21 @@ struct Reconnector {
 impl Reconnector {
     fn new(dialer: Dialer, connection: Connection, companion: Option<Arc<RedisLink>>) -> Self {
         let closed = connection.wait_closed().boxed();
-        let state = watch::Sender::new(LinkState::Up { generation: 1, connection });
+        let state = watch::Sender::new(LinkState::Up {
+            generation: 1,
+            connection,
+        });
         let (connected_at, backoff) = (Instant::now(), ReconnectBackoff::new());
-        Self { dialer, state, generation: 1, connected_at, closed, backoff, companion, primary_search: None }
+        Self {
+            dialer,
+            state,
+            generation: 1,
+            connected_at,
+            closed,
+            backoff,
+            companion,
+            primary_search: None,
+        }
     }
 
     async fn run(mut self, mut reported: mpsc::UnboundedReceiver<LinkProblem>) {
@@ -280,9 +354,13 @@ impl Reconnector {
         } else {
             self.backoff = ReconnectBackoff::new();
         }
-        let (mut reason, mut backoff, mut is_logged) = (LOST_REASON.to_owned(), ReconnectBackoff::new(), false);
+        let (mut reason, mut backoff, mut is_logged) =
+            (LOST_REASON.to_owned(), ReconnectBackoff::new(), false);
         loop {
-            self.state.send_replace(LinkState::Down { generation: self.generation, reason });
+            self.state.send_replace(LinkState::Down {
+                generation: self.generation,
+                reason,
+            });
             match self.dialer.open().await {
                 Ok(connection) => {
                     if is_logged {
@@ -293,19 +371,25 @@ impl Reconnector {
                 Err(error) => reason = error.to_string(),
             }
             if !std::mem::replace(&mut is_logged, true) {
-                tracing::warn!(why = reason, "the connection to Redis was lost; this node keeps trying to reconnect");
+                tracing::warn!(
+                    why = reason,
+                    "the connection to Redis was lost; this node keeps trying to reconnect"
+                );
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
     async fn find_primary(&mut self) {
-        let search = self.primary_search.take().filter(|(latest, _)| latest.elapsed() < PRIMARY_SEARCH_WINDOW);
+        let search = self
+            .primary_search
+            .take()
+            .filter(|(latest, _)| latest.elapsed() < PRIMARY_SEARCH_WINDOW);
         let mut backoff = search.map_or_else(
             || {
                 tracing::warn!(
-                    "Redis refuses writes because it is a replica, possibly after a failover; this node keeps \
-                     reconnecting until the address points to a primary"
+                    "Redis refuses writes because it is a replica, possibly after a failover; \
+                     this node keeps reconnecting until the address points to a primary"
                 );
                 ReconnectBackoff::new()
             },
@@ -326,7 +410,10 @@ impl Reconnector {
     fn install(&mut self, connection: Connection) {
         self.generation += 1;
         (self.connected_at, self.closed) = (Instant::now(), connection.wait_closed().boxed());
-        self.state.send_replace(LinkState::Up { generation: self.generation, connection });
+        self.state.send_replace(LinkState::Up {
+            generation: self.generation,
+            connection,
+        });
     }
 }
 

@@ -1,7 +1,7 @@
 //! Errors of the Redis backend.
 //!
-//! Each error tells the caller what happened, whether the command may have been executed anyway, and what to do. Where
-//! a node has an equivalent of a Redis error, the node's error is returned.
+//! Each error tells the caller what happened, whether the command may have been executed anyway,
+//! and what to do. Where a node has an equivalent of a Redis error, the node's error is returned.
 
 use std::time::Duration;
 
@@ -39,7 +39,10 @@ impl RedisFault {
                 let detail = error.detail().unwrap_or_default();
                 let full_text = format!("{code} {detail}");
                 let (code, detail) = parse_script_error(&full_text).unwrap_or((code, detail));
-                Self::Rejected { code: code.to_owned(), detail: detail.to_owned() }
+                Self::Rejected {
+                    code: code.to_owned(),
+                    detail: detail.to_owned(),
+                }
             }
             None => Self::Disconnected(error.to_string()),
         }
@@ -62,10 +65,20 @@ impl RedisFault {
             Self::Rejected { code, .. } => {
                 matches!(
                     &code[..],
-                    "OOM" | "MISCONF" | "READONLY" | "LOADING" | "BUSY" | "TRYAGAIN" | "MASTERDOWN" | "NOREPLICAS"
+                    "OOM"
+                        | "MISCONF"
+                        | "READONLY"
+                        | "LOADING"
+                        | "BUSY"
+                        | "TRYAGAIN"
+                        | "MASTERDOWN"
+                        | "NOREPLICAS"
                 )
             }
-            Self::Disconnected(_) | Self::TimedOut { .. } | Self::UnexpectedReply(_) | Self::NameInUse(_) => false,
+            Self::Disconnected(_)
+            | Self::TimedOut { .. }
+            | Self::UnexpectedReply(_)
+            | Self::NameInUse(_) => false,
         }
     }
 
@@ -73,20 +86,26 @@ impl RedisFault {
     pub(super) fn into_error(self, description: &str) -> Error {
         let message = match self {
             Self::Unreachable { reason, waited } => format!(
-                "there was no connection to {description} within {waited:?}, so the command was not sent: {reason}; this node \
-                 keeps trying to connect; check that Redis is running and reachable from this machine"
+                "there was no connection to {description} within {waited:?}, so the command was \
+                 not sent: {reason}; this node keeps trying to connect; check that Redis is \
+                 running and reachable from this machine"
             ),
             Self::Disconnected(reason) => format!(
-                "the connection to {description} was lost ({reason}); Redis may or may not have executed the command; this \
-                 node reconnects automatically; check the stored data before you retry a command that is not idempotent"
+                "the connection to {description} was lost ({reason}); Redis may or may not have \
+                 executed the command; this node reconnects automatically; check the stored data \
+                 before you retry a command that is not idempotent"
             ),
             Self::TimedOut { waited } => format!(
-                "{description} did not reply within {waited:?} (command_timeout); it may have executed the command, or may \
-                 still do so; look for slow commands (SLOWLOG GET), or raise the timeout"
+                "{description} did not reply within {waited:?} (command_timeout); it may have \
+                 executed the command, or may still do so; look for slow commands (SLOWLOG GET), \
+                 or raise the timeout"
             ),
             Self::Rejected { code, detail } => return server_error(&code, &detail, description),
             Self::UnexpectedReply(what) => {
-                format!("{description} sent an unexpected reply: {what}; check that it is Redis 6.2 or later")
+                format!(
+                    "{description} sent an unexpected reply: {what}; check that it is Redis 6.2 \
+                     or later"
+                )
             }
             Self::NameInUse(reason) => reason,
         };
@@ -94,9 +113,9 @@ impl RedisFault {
     }
 }
 
-/// Extracts the error of a command inside a script. Redis before 7.0 puts it after the script location:
-/// `ERR Error running script (call to f_..): @user_script:1: -OOM command not allowed ..`, or
-/// `@user_script: 1: -OOM ..`.
+/// Extracts the error of a command inside a script. Redis before 7.0 puts it after the script
+/// location: `ERR Error running script (call to f_..): @user_script:1: -OOM command not allowed
+/// ..`, or `@user_script: 1: -OOM ..`.
 fn parse_script_error(message: &str) -> Option<(&str, &str)> {
     let (_, message) = message.split_once("@user_script")?.1.split_once(" -")?;
     let (code, detail) = message.split_once(' ')?;
@@ -106,39 +125,56 @@ fn parse_script_error(message: &str) -> Option<(&str, &str)> {
 
 /// Creates an error of this backend.
 pub(super) fn backend_error(message: impl Into<String>) -> Error {
-    Error::Backend { backend: BACKEND, message: message.into() }
+    Error::Backend {
+        backend: BACKEND,
+        message: message.into(),
+    }
 }
 
-const REDIS_CLUSTER_ADVICE: &str = "it is a node of a Redis Cluster, which headcount does not support; use the address of a \
-    standalone Redis, or of a proxy that hides the cluster";
+const REDIS_CLUSTER_ADVICE: &str = "it is a node of a Redis Cluster, which headcount does not \
+                                    support; use the address of a standalone Redis, or of a proxy \
+                                    that hides the cluster";
 
 fn server_error(code: &str, detail: &str, description: &str) -> Error {
     let mentions = |what: &str| detail.contains(what);
     let advice = match code {
         _ if mentions("hash value is not an integer") => return Error::HashValueNotAnInteger,
         _ if mentions("value is not an integer or out of range") => return Error::NotAnInteger,
-        _ if mentions("DB index is out of range") => "it has fewer databases; see its `databases` setting",
+        _ if mentions("DB index is out of range") => {
+            "it has fewer databases; see its `databases` setting"
+        }
         _ if mentions("increment or decrement would overflow") => return Error::Overflow,
         _ if mentions("SELECT is not allowed in cluster mode") => REDIS_CLUSTER_ADVICE,
         "MOVED" | "ASK" | "CLUSTERDOWN" | "CROSSSLOT" => REDIS_CLUSTER_ADVICE,
-        "NOAUTH" | "WRONGPASS" | "NOPERM" => "check the user and password, and the user's ACL permissions",
+        "NOAUTH" | "WRONGPASS" | "NOPERM" => {
+            "check the user and password, and the user's ACL permissions"
+        }
         "READONLY" => {
-            "it is a replica; use the address of the primary. After a failover this node keeps reconnecting until the \
-             address points to a primary"
+            "it is a replica; use the address of the primary. After a failover this node keeps \
+             reconnecting until the address points to a primary"
         }
         "OOM" => "it has reached its maxmemory; deletions and reads still work",
         "MISCONF" => "it cannot save to its disk and rejects writes until it can; see its log",
-        "LOADING" | "BUSY" | "TRYAGAIN" | "MASTERDOWN" => "it is temporarily unavailable; try again later",
+        "LOADING" | "BUSY" | "TRYAGAIN" | "MASTERDOWN" => {
+            "it is temporarily unavailable; try again later"
+        }
         _ => "the command was not executed",
     };
-    backend_error(format!("{description} returned an error: {code} {detail}; {advice}"))
+    backend_error(format!(
+        "{description} returned an error: {code} {detail}; {advice}"
+    ))
 }
 
-/// Whether a connection error is permanent, so that retrying is useless until the configuration changes.
+/// Whether a connection error is permanent, so that retrying is useless until the configuration
+/// changes.
 pub(super) fn is_permanent(error: &RedisError) -> bool {
-    let has_no_database = error.detail().is_some_and(|detail| detail.contains("DB index is out of range"));
+    let has_no_database = error
+        .detail()
+        .is_some_and(|detail| detail.contains("DB index is out of range"));
     let is_refused = match error.kind() {
-        ErrorKind::AuthenticationFailed | ErrorKind::InvalidClientConfig | ErrorKind::RESP3NotSupported => true,
+        ErrorKind::AuthenticationFailed
+        | ErrorKind::InvalidClientConfig
+        | ErrorKind::RESP3NotSupported => true,
         ErrorKind::Server(kind) => matches!(kind, ServerErrorKind::NoPerm),
         _ => matches!(error.code(), Some("NOAUTH" | "WRONGPASS")),
     };
@@ -153,8 +189,20 @@ pub(super) fn wrong_type(key: &[u8], found: &str, needed: Type) -> Error {
         "set" => Type::Set,
         "hash" => Type::Hash,
         "list" => Type::List,
-        "none" => return Error::ForeignType { key, found: "value that has since been deleted".into(), needed },
-        other => return Error::ForeignType { key, found: other.to_owned(), needed },
+        "none" => {
+            return Error::ForeignType {
+                key,
+                found: "value that has since been deleted".into(),
+                needed,
+            };
+        }
+        other => {
+            return Error::ForeignType {
+                key,
+                found: other.to_owned(),
+                needed,
+            };
+        }
     };
     Error::WrongType { key, found, needed }
 }
@@ -165,13 +213,23 @@ mod tests {
 
     #[test]
     fn the_inner_error_code_is_extracted_from_a_script_error() {
-        let full = "ERR Error running script (call to f_4a2267357833227dd98abdedb8cf24b15a986445): @user_script:1: @user_script: 1: -OOM command \
-                    not allowed when used memory > 'maxmemory'.";
-        assert_eq!(parse_script_error(full), Some(("OOM", "command not allowed when used memory > 'maxmemory'.")));
-        assert_eq!(parse_script_error("@user_script: 149: -OOM command"), Some(("OOM", "command")));
-        let broken =
-            "ERR Error running script (call to f_4a22): @user_script:1: attempt to index global 'x' - (a nil value)";
+        let full = "ERR Error running script (call to \
+                    f_4a2267357833227dd98abdedb8cf24b15a986445): @user_script:1: @user_script: 1: \
+                    -OOM command not allowed when used memory > 'maxmemory'.";
+        assert_eq!(
+            parse_script_error(full),
+            Some(("OOM", "command not allowed when used memory > 'maxmemory'."))
+        );
+        assert_eq!(
+            parse_script_error("@user_script: 149: -OOM command"),
+            Some(("OOM", "command"))
+        );
+        let broken = "ERR Error running script (call to f_4a22): @user_script:1: attempt to index \
+                      global 'x' - (a nil value)";
         assert_eq!(parse_script_error(broken), None);
-        assert_eq!(parse_script_error("ERR unknown command `EVAL` -OOM x"), None);
+        assert_eq!(
+            parse_script_error("ERR unknown command `EVAL` -OOM x"),
+            None
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Bounded queue of received pub/sub messages.
 //!
-//! The `redis` crate buffers messages without a limit, so a dedicated task drains its buffer into this queue. When the
-//! queue exceeds its size limit, the oldest messages are dropped and the reader receives a gap.
+//! The `redis` crate buffers messages without a limit, so a dedicated task drains its buffer into
+//! this queue. When the queue exceeds its size limit, the oldest messages are dropped and the
+//! reader receives a gap.
 
 use std::collections::VecDeque;
 
@@ -46,11 +47,15 @@ fn size(message: &Msg) -> usize {
 
 impl IncomingQueue {
     pub(super) fn new(max_bytes: usize) -> Self {
-        Self { state: Mutex::default(), max_bytes, notify: Notify::new() }
+        Self {
+            state: Mutex::default(),
+            max_bytes,
+            notify: Notify::new(),
+        }
     }
 
-    /// Drains `stream` until the connection ends. It opts out of cooperative yielding, which would leave messages in
-    /// the unbounded buffer.
+    /// Drains `stream` until the connection ends. It opts out of cooperative yielding, which would
+    /// leave messages in the unbounded buffer.
     pub(super) async fn fill(&self, mut stream: PubSubStream) {
         let fill = async {
             while let Some(message) = stream.next().await {
@@ -95,6 +100,8 @@ impl QueueState {
         if std::mem::take(&mut self.has_gap) {
             return Some(IncomingItem::Gap);
         }
-        self.pop().map(IncomingItem::Message).or_else(|| self.has_ended.then_some(IncomingItem::End))
+        self.pop()
+            .map(IncomingItem::Message)
+            .or_else(|| self.has_ended.then_some(IncomingItem::End))
     }
 }

@@ -1,15 +1,17 @@
-//! Lease management: acquisition, renewal, sweeping of failed nodes' entries, and recovery after losing the lease.
+//! Lease management: acquisition, renewal, sweeping of failed nodes' entries, and recovery after
+//! losing the lease.
 //!
-//! A lease expires if it is not renewed in time, as measured by Redis's clock. The first node to notice ends its origin
-//! atomically. From then on, writes for that origin are rejected and its entries are removed in batches, each exactly
-//! once, however many nodes sweep.
+//! A lease expires if it is not renewed in time, as measured by Redis's clock. The first node to
+//! notice ends its origin atomically. From then on, writes for that origin are rejected and its
+//! entries are removed in batches, each exactly once, however many nodes sweep.
 //!
-//! A node sweeps only after its own heartbeats have succeeded for a full lease duration, and only leases that had
-//! expired by its own last renewal. After an outage, all live nodes therefore renew before any node sweeps.
+//! A node sweeps only after its own heartbeats have succeeded for a full lease duration, and only
+//! leases that had expired by its own last renewal. After an outage, all live nodes therefore renew
+//! before any node sweeps.
 //!
-//! If a node's lease was ended, or Redis may have reverted to older data, the node acquires a new lease under a new
-//! origin and restores its entries. Entries that others removed or overwrote in the meantime are not restored. Work
-//! that needs many scripts pauses for each heartbeat.
+//! If a node's lease was ended, or Redis may have reverted to older data, the node acquires a new
+//! lease under a new origin and restores its entries. Entries that others removed or overwrote in
+//! the meantime are not restored. Work that needs many scripts pauses for each heartbeat.
 
 use std::collections::BTreeSet;
 use std::sync::Weak;
@@ -56,13 +58,15 @@ impl RedisLeaseState {
 pub(super) struct LeaseManager {
     lease: Duration,
     origin: String,
-    /// The origin of a pending lease request. Retries reuse it, because the lease may have been granted without the
-    /// reply arriving, in which case the node's name is already bound to it.
+    /// The origin of a pending lease request. Retries reuse it, because the lease may have been
+    /// granted without the reply arriving, in which case the node's name is already bound to it.
     pending_origin: Option<String>,
-    /// The last known epoch of Redis's data. `heartbeat_seq` is the sequence number of the latest heartbeat.
+    /// The last known epoch of Redis's data. `heartbeat_seq` is the sequence number of the latest
+    /// heartbeat.
     epoch: String,
     heartbeat_seq: i64,
-    /// The number of the latest connection on which a renewal was attempted, whether or not it succeeded.
+    /// The number of the latest connection on which a renewal was attempted, whether or not it
+    /// succeeded.
     tried_generation: u64,
     /// When the lease was last renewed, by the local clock and by Redis's clock in milliseconds.
     renewed: Option<(Instant, i64)>,
@@ -109,7 +113,8 @@ impl LeaseManager {
             let expiry = match manager.acquire(backend, &manager.origin).await {
                 Ok(None) => break,
                 Ok(Some(expiry)) => expiry,
-                // The lease may have been granted, in which case a retry with the same origin succeeds.
+                // The lease may have been granted, in which case a retry with the same origin
+                // succeeds.
                 Err(RedisFault::Disconnected(_)) if !was_lost => {
                     was_lost = true;
                     continue;
@@ -121,8 +126,8 @@ impl LeaseManager {
                 }
                 Err(fault) => return Err(backend.error(fault)),
             };
-            // If the expiry time changes, a live process is renewing the lease. Otherwise it belongs to a crashed
-            // predecessor and will expire.
+            // If the expiry time changes, a live process is renewing the lease. Otherwise it
+            // belongs to a crashed predecessor and will expire.
             if *first_expiry.get_or_insert_with(|| expiry.clone()) != expiry {
                 return Err(backend.error(RedisFault::NameInUse(name_in_use_message(backend))));
             }
@@ -131,43 +136,64 @@ impl LeaseManager {
         backend.owned_cache.lock().switch_origin(&manager.origin);
         // Renew once, because nothing may be written before the server's epoch is known.
         let next = Instant::now() + manager.heartbeat_interval();
-        manager.renew(backend, next).await.map_err(|fault| backend.error(fault))?;
+        manager
+            .renew(backend, next)
+            .await
+            .map_err(|fault| backend.error(fault))?;
         Ok(manager)
     }
 
     /// Requests the lease. If another process holds it, returns its expiry time.
     async fn acquire(&self, backend: &Backend, origin: &str) -> Result<Option<String>, RedisFault> {
-        let call = backend.meta_script(&backend.scripts.acquire).arg(&backend.name).arg(origin).arg(self.lease_ms());
+        let call = backend
+            .meta_script(&backend.scripts.acquire)
+            .arg(&backend.name)
+            .arg(origin)
+            .arg(self.lease_ms());
         let call = call.arg(backend.owned_cache.lock().origins().join(" "));
         let response = reply::array(backend.run(&call).await?)?;
         match response.as_slice() {
             [Value::Int(1), _] => Ok(None),
             [_, expiry] => Ok(Some(format!("{expiry:?}"))),
-            _ => Err(RedisFault::UnexpectedReply("in response to a lease request".into())),
+            _ => Err(RedisFault::UnexpectedReply(
+                "in response to a lease request".into(),
+            )),
         }
     }
 
     /// Maintains the lease until the backend is dropped.
-    pub(super) async fn run(mut self, backend: Weak<Backend>, mut ended: mpsc::UnboundedReceiver<u32>) {
+    pub(super) async fn run(
+        mut self,
+        backend: Weak<Backend>,
+        mut ended: mpsc::UnboundedReceiver<u32>,
+    ) {
         loop {
             let started_at = Instant::now();
             let (delay, reconnected) = {
-                let Some(backend) = backend.upgrade() else { return };
+                let Some(backend) = backend.upgrade() else {
+                    return;
+                };
                 let delay = if self.heartbeat(&backend, started_at).await {
                     self.heartbeat_interval()
                 } else {
                     self.heartbeat_interval().min(RETRY_DELAY)
                 };
-                (delay, backend.link.wait_for_reconnect(self.tried_generation))
+                (
+                    delay,
+                    backend.link.wait_for_reconnect(self.tried_generation),
+                )
             };
-            if !self.wait_for_next(&backend, started_at + delay, reconnected, &mut ended).await {
+            if !self
+                .wait_for_next(&backend, started_at + delay, reconnected, &mut ended)
+                .await
+            {
                 return;
             }
         }
     }
 
-    /// Waits until the next heartbeat is due or requested, removing the entries of sessions that end in the meantime.
-    /// Returns false if the backend has been dropped.
+    /// Waits until the next heartbeat is due or requested, removing the entries of sessions that
+    /// end in the meantime. Returns false if the backend has been dropped.
     async fn wait_for_next(
         &mut self,
         backend: &Weak<Backend>,
@@ -204,7 +230,8 @@ impl LeaseManager {
         self.lease / 3
     }
 
-    /// Sends a heartbeat, then does maintenance until the next one is due. Returns whether the lease is held.
+    /// Sends a heartbeat, then does maintenance until the next one is due. Returns whether the
+    /// lease is held.
     async fn heartbeat(&mut self, backend: &Backend, started_at: Instant) -> bool {
         let next = started_at + self.heartbeat_interval();
         let renewed = self.renew(backend, next).await;
@@ -223,7 +250,10 @@ impl LeaseManager {
             self.sweep(backend, next).await
         };
         if let Err(fault) = done.await {
-            tracing::debug!(?fault, "removing orphaned entries is deferred to the next heartbeat");
+            tracing::debug!(
+                ?fault,
+                "removing orphaned entries is deferred to the next heartbeat"
+            );
         }
         true
     }
@@ -232,34 +262,49 @@ impl LeaseManager {
     fn log_renewal(&mut self, backend: &Backend, fault: Option<&RedisFault>) {
         let was_logged = std::mem::replace(&mut self.is_failure_logged, fault.is_some());
         match fault.cloned().map(|fault| backend.error(fault)) {
-            None if was_logged => tracing::info!(name = backend.name, "renewal of this node's lease has resumed"),
+            None if was_logged => tracing::info!(
+                name = backend.name,
+                "renewal of this node's lease has resumed"
+            ),
             None => {}
             Some(error) if was_logged => tracing::debug!(%error, "the lease could not be renewed"),
             Some(error) => tracing::warn!(
                 name = backend.name,
-                "the lease of this node could not be renewed; retrying at the next heartbeat: {error}"
+                "the lease of this node could not be renewed; retrying at the next heartbeat: \
+                 {error}"
             ),
         }
     }
 
-    /// Renews the lease or acquires a new one. Returns whether all owned entries are stored under it; restoring them
-    /// can take several heartbeats.
+    /// Renews the lease or acquires a new one. Returns whether all owned entries are stored under
+    /// it; restoring them can take several heartbeats.
     async fn renew(&mut self, backend: &Backend, next: Instant) -> Result<bool, RedisFault> {
         let started_at = Instant::now();
-        let connection = backend.link.connection(started_at + backend.timeouts.command).await?;
+        let connection = backend
+            .link
+            .connection(started_at + backend.timeouts.command)
+            .await?;
         let generation = connection.generation;
         self.tried_generation = generation;
-        let call = backend.meta_script(&backend.scripts.renew).arg(&self.origin).arg(self.lease_ms());
+        let call = backend
+            .meta_script(&backend.scripts.renew)
+            .arg(&self.origin)
+            .arg(self.lease_ms());
         let max_seq = backend.owned_cache.lock().max_seq().max(self.heartbeat_seq);
-        let call = call.arg(self.heartbeat_seq.to_string()).arg(max_seq.to_string()).arg(format!(
-            "{} {}",
-            self.epoch,
-            new_origin()
-        ));
-        let renewal = match backend.run_on(connection, &call).await.and_then(Renewal::parse) {
+        let call = call
+            .arg(self.heartbeat_seq.to_string())
+            .arg(max_seq.to_string())
+            .arg(format!("{} {}", self.epoch, new_origin()));
+        let renewal = match backend
+            .run_on(connection, &call)
+            .await
+            .and_then(Renewal::parse)
+        {
             Ok(renewal) => renewal,
             Err(fault) => {
-                backend.lease_check.send_modify(|met| met.failure = Some((generation, fault.clone())));
+                backend
+                    .lease_check
+                    .send_modify(|met| met.failure = Some((generation, fault.clone())));
                 return Err(fault);
             }
         };
@@ -271,36 +316,51 @@ impl LeaseManager {
         if renewal.is_alive {
             renewal.apply(&mut backend.owned_cache.lock())?;
         } else {
-            mark_lost(backend, "it expired, and the node is acquiring a new one".into());
+            mark_lost(
+                backend,
+                "it expired, and the node is acquiring a new one".into(),
+            );
         }
-        backend.lease_check.send_replace(LeaseCheck { verified: generation, failure: None });
+        backend.lease_check.send_replace(LeaseCheck {
+            verified: generation,
+            failure: None,
+        });
         if !renewal.is_alive {
             self.reacquire(backend, is_new_epoch).await?;
         }
         if !self.restore_entries(backend, next).await? {
             return Ok(false);
         }
-        let held = RedisLeaseState::Held { origin: self.origin.clone() };
+        let held = RedisLeaseState::Held {
+            origin: self.origin.clone(),
+        };
         let is_regained = backend.lease_state.send_if_modified(|state| {
             let changed = *state != held;
             *state = held;
             changed
         });
         if is_regained && backend.owned_cache.lock().origins().len() > 1 {
-            tracing::info!(name = backend.name, "this node has restored its ephemeral entries");
+            tracing::info!(
+                name = backend.name,
+                "this node has restored its ephemeral entries"
+            );
         }
         Ok(true)
     }
 
-    /// Records whether this heartbeat was answered in time and Redis's clock advanced in step with the local one. After
-    /// a clock jump or a failover to another machine, live nodes' leases can look expired until they are renewed.
+    /// Records whether this heartbeat was answered in time and Redis's clock advanced in step with
+    /// the local one. After a clock jump or a failover to another machine, live nodes' leases can
+    /// look expired until they are renewed.
     fn update_health(&mut self, started_at: Instant, renewal: &Renewal) {
         let renewed = self.renewed.replace((started_at, renewal.now_ms));
         let drift = renewed.map_or(Duration::ZERO, |(then, then_ms)| {
             let elapsed_ms = i64::try_from((started_at - then).as_millis()).unwrap_or(i64::MAX);
             Duration::from_millis((renewal.now_ms - then_ms).abs_diff(elapsed_ms))
         });
-        if renewal.is_alive && started_at.elapsed() < self.heartbeat_interval() && drift < self.heartbeat_interval() {
+        if renewal.is_alive
+            && started_at.elapsed() < self.heartbeat_interval()
+            && drift < self.heartbeat_interval()
+        {
             self.healthy_since.get_or_insert(started_at);
         } else {
             self.healthy_since = None;
@@ -314,13 +374,13 @@ impl LeaseManager {
             let why = if is_new_epoch {
                 "Redis was restarted, lost data, or came back with older data"
             } else {
-                "this node did not renew it in time, because this process, Redis or the network between them stalled, \
-                 or Redis lost its record"
+                "this node did not renew it in time, because this process, Redis or the network \
+                 between them stalled, or Redis lost its record"
             };
             tracing::warn!(
                 name = backend.name,
-                "the lease of this node was lost: {why}; this node is acquiring a new one and rewriting its ephemeral \
-                 entries"
+                "the lease of this node was lost: {why}; this node is acquiring a new one and \
+                 rewriting its ephemeral entries"
             );
         }
         let origin = self.pending_origin.get_or_insert_with(new_origin).clone();
@@ -342,17 +402,28 @@ impl LeaseManager {
         loop {
             let (batch, origins) = {
                 let cache = backend.owned_cache.lock();
-                (cache.stale_batch(after.as_ref(), ENTRIES_PER_SCRIPT), cache.origins().join(" "))
+                (
+                    cache.stale_batch(after.as_ref(), ENTRIES_PER_SCRIPT),
+                    cache.origins().join(" "),
+                )
             };
-            let Some(last) = batch.last() else { return Ok(true) };
+            let Some(last) = batch.last() else {
+                return Ok(true);
+            };
             if after.is_some() && Instant::now() >= next {
                 return Ok(false);
             }
             after = Some(last.owned_key.clone());
-            let mut call = backend.meta_script(&backend.scripts.reassert).arg(origins).arg(&self.origin);
+            let mut call = backend
+                .meta_script(&backend.scripts.reassert)
+                .arg(origins)
+                .arg(&self.origin);
             for item in &batch {
                 let (entry_key, session) = &item.owned_key;
-                call = call.arg(session_suffix(*session)).arg(entry_key.encode()).arg(&item.share);
+                call = call
+                    .arg(session_suffix(*session))
+                    .arg(entry_key.encode())
+                    .arg(&item.share);
                 call = call.arg(item.seq.to_string());
                 let until = item.expiry.and_then(|deadline| deadline.at);
                 call = call.arg(until.map(|at| at.to_string()).unwrap_or_default());
@@ -365,7 +436,9 @@ impl LeaseManager {
                 cache.mark_restored(item);
             }
             for (index, why) in refused {
-                let Some(item) = batch.get(reply::count(index)?) else { continue };
+                let Some(item) = batch.get(reply::count(index)?) else {
+                    continue;
+                };
                 cache.forget(&item.owned_key, item.seq);
                 if let Some(why) = reply::bulk(why)?.filter(|why| !why.is_empty()) {
                     conflicts.push((&item.owned_key.0.key, why));
@@ -376,8 +449,8 @@ impl LeaseManager {
                     rows = conflicts.len(),
                     ?key,
                     ?why,
-                    "some ephemeral entries of this node were not restored, because their keys now hold something \
-                     else; it no longer owns them (the first is shown)"
+                    "some ephemeral entries of this node were not restored, because their keys \
+                     now hold something else; it no longer owns them (the first is shown)"
                 );
             }
         }
@@ -389,9 +462,16 @@ impl LeaseManager {
         if owned_keys.is_empty() {
             return Ok(());
         }
-        let mut call = backend.scripts.audit.call([&backend.meta_prefix[..]]).arg(&self.origin).arg(&self.epoch);
+        let mut call = backend
+            .scripts
+            .audit
+            .call([&backend.meta_prefix[..]])
+            .arg(&self.origin)
+            .arg(&self.epoch);
         for ((entry_key, session), _) in &owned_keys {
-            call = call.arg(format!("{}{}", self.origin, session_suffix(*session))).arg(entry_key.encode());
+            call = call
+                .arg(format!("{}{}", self.origin, session_suffix(*session)))
+                .arg(entry_key.encode());
         }
         let mut response = reply::array(backend.run(&call).await?)?.into_iter();
         let now = response.next().map_or(Ok(0), reply::integer)?;
@@ -409,11 +489,18 @@ impl LeaseManager {
     }
 
     /// Removes the entries of ended sessions.
-    async fn release_sessions(&mut self, backend: &Backend, next: Instant) -> Result<(), RedisFault> {
+    async fn release_sessions(
+        &mut self,
+        backend: &Backend,
+        next: Instant,
+    ) -> Result<(), RedisFault> {
         while let Some(session) = self.ended_sessions.first().copied() {
             backend.owned_cache.lock().forget_session(session);
             let owner = format!("{}{}", self.origin, session_suffix(session));
-            let call = backend.meta_script(&backend.scripts.release).arg(owner).arg(ENTRIES_PER_SCRIPT.to_string());
+            let call = backend
+                .meta_script(&backend.scripts.release)
+                .arg(owner)
+                .arg(ENTRIES_PER_SCRIPT.to_string());
             if !reply::flag(backend.run(&call).await?)? {
                 self.ended_sessions.remove(&session);
             }
@@ -424,13 +511,21 @@ impl LeaseManager {
         Ok(())
     }
 
-    /// Removes the entries of failed nodes, if this node has been healthy long enough to judge them.
+    /// Removes the entries of failed nodes, if this node has been healthy long enough to judge
+    /// them.
     async fn sweep(&self, backend: &Backend, next: Instant) -> Result<(), RedisFault> {
-        let Some((_, renewed_ms)) = self.renewed else { return Ok(()) };
-        if self.healthy_since.is_none_or(|since| since.elapsed() < self.lease) {
+        let Some((_, renewed_ms)) = self.renewed else {
+            return Ok(());
+        };
+        if self
+            .healthy_since
+            .is_none_or(|since| since.elapsed() < self.lease)
+        {
             return Ok(());
         }
-        let call = backend.meta_script(&backend.scripts.sweep).arg(ENTRIES_PER_SCRIPT.to_string());
+        let call = backend
+            .meta_script(&backend.scripts.sweep)
+            .arg(ENTRIES_PER_SCRIPT.to_string());
         let call = call.arg(&self.origin).arg(renewed_ms.to_string());
         while reply::flag(backend.run(&call).await?)? && Instant::now() < next {}
         Ok(())
@@ -468,13 +563,17 @@ impl Renewal {
 }
 
 fn mark_lost(backend: &Backend, reason: String) {
-    backend.lease_state.send_replace(RedisLeaseState::Lost { reason });
+    backend
+        .lease_state
+        .send_replace(RedisLeaseState::Lost { reason });
 }
 
 /// Releases the lease and removes this node's entries immediately.
 pub(super) async fn leave(backend: &Backend) -> Result<(), Error> {
     let deadline = Instant::now() + backend.timeouts.command * LEAVE_TIMEOUT_FACTOR;
-    let mut call = backend.meta_script(&backend.scripts.leave).arg(ENTRIES_PER_SCRIPT.to_string());
+    let mut call = backend
+        .meta_script(&backend.scripts.leave)
+        .arg(ENTRIES_PER_SCRIPT.to_string());
     for origin in backend.owned_cache.lock().origins() {
         call = call.arg(origin);
     }
@@ -500,12 +599,15 @@ pub(super) async fn leave(backend: &Backend) -> Result<(), Error> {
 /// The error for a leave that timed out, which says what remains and when it will be removed.
 fn leave_timeout_error(source: &Backend, has_ended: bool, why: Option<Error>) -> Error {
     let when = if has_ended {
-        "the other nodes remove them at their next heartbeats, or else the next node that starts does"
+        "the other nodes remove them at their next heartbeats, or else the next node that starts \
+         does"
     } else {
         "they are removed when its lease expires"
     };
-    let why = why
-        .map_or_else(|| "the graceful leave timed out before all were removed".to_owned(), |error| error.to_string());
+    let why = why.map_or_else(
+        || "the graceful leave timed out before all were removed".to_owned(),
+        |error| error.to_string(),
+    );
     backend_error(format!(
         "some of the {} ephemeral entries of {} may remain: {why}; {when}",
         source.owned_cache.lock().len(),
@@ -515,7 +617,8 @@ fn leave_timeout_error(source: &Backend, has_ended: bool, why: Option<Error>) ->
 
 fn name_in_use_message(backend: &Backend) -> String {
     format!(
-        "another live process has the name {} on {}; give each node a unique name (`RedisBuilder::name`)",
+        "another live process has the name {} on {}; give each node a unique name \
+         (`RedisBuilder::name`)",
         backend.name, backend.description
     )
 }
@@ -528,7 +631,8 @@ fn new_origin() -> String {
 mod tests {
     use super::*;
 
-    /// Whether a manager with a 9 s lease is healthy after heartbeats 3 s apart, given Redis's clock at each.
+    /// Whether a manager with a 9 s lease is healthy after heartbeats 3 s apart, given Redis's
+    /// clock at each.
     fn is_healthy_after(clock_ms: &[i64]) -> bool {
         let mut manager = LeaseManager::new(Duration::from_secs(9));
         let (now, interval) = (Instant::now(), manager.heartbeat_interval());
@@ -550,8 +654,17 @@ mod tests {
     fn a_redis_clock_jump_suspends_sweeping() {
         assert!(is_healthy_after(&[0, 3000, 6000]));
         assert!(is_healthy_after(&[0, 3900, 6000]), "a reply may be late");
-        assert!(!is_healthy_after(&[0, 3000, 3_606_000]), "all leases appear to have expired");
-        assert!(!is_healthy_after(&[3_600_000, 3000]), "the clock went backwards");
-        assert!(is_healthy_after(&[0, 3_603_000, 3_606_000]), "all leases have been renewed by then");
+        assert!(
+            !is_healthy_after(&[0, 3000, 3_606_000]),
+            "all leases appear to have expired"
+        );
+        assert!(
+            !is_healthy_after(&[3_600_000, 3000]),
+            "the clock went backwards"
+        );
+        assert!(
+            is_healthy_after(&[0, 3_603_000, 3_606_000]),
+            "all leases have been renewed by then"
+        );
     }
 }

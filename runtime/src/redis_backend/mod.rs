@@ -1,21 +1,22 @@
 //! Redis backend: the presence API for teams that already run Redis and want to keep it.
 //!
-//! Keys, values and topics are stored as ordinary Redis data, so other programs, such as Colyseus' `RedisPresence`, can
-//! use them. The backend adds what Redis lacks: ephemeral entries, which are removed with their node or session. They
-//! are recorded under a lease that the node renews. Any live node sweeps the entries of an expired lease, with one
-//! atomic script for each batch. Redis is a single server, so every command is already atomic and
-//! [`atomic`](crate::Presence::atomic) has no effect. It is also a single point of failure, so every operation has a
-//! timeout.
+//! Keys, values and topics are stored as ordinary Redis data, so other programs, such as Colyseus'
+//! `RedisPresence`, can use them. The backend adds what Redis lacks: ephemeral entries, which are
+//! removed with their node or session. They are recorded under a lease that the node renews. Any
+//! live node sweeps the entries of an expired lease, with one atomic script for each batch. Redis
+//! is a single server, so every command is already atomic and [`atomic`](crate::Presence::atomic)
+//! has no effect. It is also a single point of failure, so every operation has a timeout.
 //!
 //! # Layout
-//! - `options`: [`RedisBuilder`]; `presence`: [`RedisPresence`]; `commands`: its commands; `backend`: the state shared
-//!   by all handles
-//! - `connect`: opening connections; `server_checks`: startup checks; `connection`: the command connection; `pubsub`:
-//!   the pub/sub connection; `incoming`: its queue; `blocking_pops`: connections for blocking pops; `reply`: reply
-//!   parsing; `error`: errors
-//! - `scripts` and `lua/`: atomic updates of ephemeral entries; `owned_cache`: the ownership cache; `removal`: removals
-//!   from it; `lease`: renewal, recovery and sweeping
-//! - `node`: [`RedisNode`], a presence with membership; `members`: the member list; `transport`: the request transport
+//! - `options`: [`RedisBuilder`]; `presence`: [`RedisPresence`]; `commands`: its commands;
+//!   `backend`: the state shared by all handles
+//! - `connect`: opening connections; `server_checks`: startup checks; `connection`: the command
+//!   connection; `pubsub`: the pub/sub connection; `incoming`: its queue; `blocking_pops`:
+//!   connections for blocking pops; `reply`: reply parsing; `error`: errors
+//! - `scripts` and `lua/`: atomic updates of ephemeral entries; `owned_cache`: the ownership cache;
+//!   `removal`: removals from it; `lease`: renewal, recovery and sweeping
+//! - `node`: [`RedisNode`], a presence with membership; `members`: the member list; `transport`:
+//!   the request transport
 //! - `import`: [`Import`], which copies Redis data into any presence
 
 mod backend;
@@ -45,7 +46,8 @@ pub use self::node::{RedisNode, RedisNodeBuilder, RedisStats};
 pub use self::options::{RedisBuilder, RedisClients};
 pub use self::presence::RedisPresence;
 
-/// Returns a random value. This backend has no deterministic core, so there is no injected generator to use.
+/// Returns a random value. This backend has no deterministic core, so there is no injected
+/// generator to use.
 #[allow(clippy::disallowed_methods)]
 fn random<T>() -> T
 where

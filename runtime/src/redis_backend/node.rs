@@ -1,9 +1,10 @@
-//! Redis-backed node: the equivalent of a [`Node`](crate::Node) that uses Redis instead of a cluster.
+//! Redis-backed node: the equivalent of a [`Node`](crate::Node) that uses Redis instead of a
+//! cluster.
 //!
-//! It combines a presence that holds a lease with the list of other lease holders. Its presence has a different type
-//! from a cluster node's because it supports neither `track` nor `watch`. It has no digest and no links, because Redis
-//! holds the only copy of the data. As with a cluster node, dropping the last handle is equivalent to a crash, and
-//! [`RedisNode::leave`] leaves gracefully.
+//! It combines a presence that holds a lease with the list of other lease holders. Its presence has
+//! a different type from a cluster node's because it supports neither `track` nor `watch`. It has
+//! no digest and no links, because Redis holds the only copy of the data. As with a cluster node,
+//! dropping the last handle is equivalent to a crash, and [`RedisNode::leave`] leaves gracefully.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -27,8 +28,9 @@ use crate::rpc::{Dispatcher, Requests};
 use crate::{MemberState, NodeId};
 
 impl NodeBuilder {
-    /// Uses Redis instead of a cluster. Accepts a URL such as `redis://127.0.0.1:6379/0`, or a [`RedisBuilder`]. Of
-    /// this builder's settings, only the name and the limits listed at [`RedisBuilder::limits`] apply.
+    /// Uses Redis instead of a cluster. Accepts a URL such as `redis://127.0.0.1:6379/0`, or a
+    /// [`RedisBuilder`]. Of this builder's settings, only the name and the limits listed at
+    /// [`RedisBuilder::limits`] apply.
     ///
     /// ```no_run
     /// use headcount::{Node, Presence};
@@ -41,7 +43,10 @@ impl NodeBuilder {
     /// # }
     /// ```
     pub fn redis(self, redis: impl Into<RedisBuilder>) -> RedisNodeBuilder {
-        RedisNodeBuilder { config: self.config, options: redis.into() }
+        RedisNodeBuilder {
+            config: self.config,
+            options: redis.into(),
+        }
     }
 }
 
@@ -54,10 +59,12 @@ pub struct RedisNodeBuilder {
 }
 
 impl RedisNodeBuilder {
-    /// Connects and acquires the node's lease. Must be called within a tokio runtime, which then runs the connections.
+    /// Connects and acquires the node's lease. Must be called within a tokio runtime, which then
+    /// runs the connections.
     ///
     /// # Errors
-    /// [`NodeError::Config`], and [`NodeError::Backend`] with the errors of [`RedisBuilder::connect`].
+    /// [`NodeError::Config`], and [`NodeError::Backend`] with the errors of
+    /// [`RedisBuilder::connect`].
     pub async fn start(self) -> Result<RedisNode, NodeError> {
         let mut limits = self.config.presence_limits();
         if limits.max_blocked_pops == Limits::default().max_blocked_pops {
@@ -72,7 +79,11 @@ impl RedisNodeBuilder {
         let presence = Box::pin(options.connect()).await?;
         let member_list = MemberList::new();
         let backend = presence.backend();
-        member_list.update(members::fetch(backend).await.map_err(|fault| backend.error(fault))?);
+        member_list.update(
+            members::fetch(backend)
+                .await
+                .map_err(|fault| backend.error(fault))?,
+        );
         let polling = AbortOnDropHandle::new(tokio::spawn(poll_members(
             Arc::downgrade(backend),
             Arc::clone(&member_list),
@@ -94,24 +105,36 @@ impl RedisNodeBuilder {
             namespaces,
             _tasks: [polling, following],
         };
-        Ok(RedisNode { inner: Arc::new(inner) })
+        Ok(RedisNode {
+            inner: Arc::new(inner),
+        })
     }
 }
 
-async fn poll_members(backend: Weak<Backend>, member_list: Arc<MemberList>, poll_interval: Duration) {
+async fn poll_members(
+    backend: Weak<Backend>,
+    member_list: Arc<MemberList>,
+    poll_interval: Duration,
+) {
     let mut ticks = tokio::time::interval(poll_interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let Some(backend) = backend.upgrade() else { return };
+        let Some(backend) = backend.upgrade() else {
+            return;
+        };
         match members::fetch(&backend).await {
             Ok(members) => member_list.update(members),
-            Err(fault) => tracing::debug!(?fault, "the members cannot be read from Redis at the moment"),
+            Err(fault) => tracing::debug!(
+                ?fault,
+                "the members cannot be read from Redis at the moment"
+            ),
         }
     }
 }
 
-/// A node backed by Redis. Clones are handles to the same node, which stops when the last one is dropped.
+/// A node backed by Redis. Clones are handles to the same node, which stops when the last one is
+/// dropped.
 #[derive(Clone)]
 pub struct RedisNode {
     inner: Arc<Inner>,
@@ -145,7 +168,9 @@ impl Drop for Inner {
 
 impl fmt::Debug for RedisNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RedisNode").field("presence", &self.inner.presence).finish_non_exhaustive()
+        f.debug_struct("RedisNode")
+            .field("presence", &self.inner.presence)
+            .finish_non_exhaustive()
     }
 }
 
@@ -155,19 +180,26 @@ impl RedisNode {
         self.inner.presence.clone()
     }
 
-    /// Returns a handle for sending and serving requests. Clones are cheap and can be used from any thread.
+    /// Returns a handle for sending and serving requests. Clones are cheap and can be used from any
+    /// thread.
     pub fn requests(&self) -> Requests {
         Requests::new(&self.inner.exchange)
     }
 
-    /// Opens the rooms of a namespace, such as `"/"`. Must be called within a tokio runtime, which then delivers other
-    /// nodes' packets to the local sockets. Rooms are stored in the layout of socket.io-redis, under
-    /// [`RedisBuilder::key`].
+    /// Opens the rooms of a namespace, such as `"/"`. Must be called within a tokio runtime, which
+    /// then delivers other nodes' packets to the local sockets. Rooms are stored in the layout of
+    /// socket.io-redis, under [`RedisBuilder::key`].
     ///
     /// # Errors
     /// [`RoomsError::BadName`], [`RoomsError::Serve`].
     pub async fn rooms(&self, namespace: impl AsRef<str>) -> Result<Rooms, RoomsError> {
-        let Inner { me, rooms_prefix, exchange, namespaces, .. } = &*self.inner;
+        let Inner {
+            me,
+            rooms_prefix,
+            exchange,
+            namespaces,
+            ..
+        } = &*self.inner;
         namespaces
             .open(
                 namespace.as_ref(),
@@ -200,11 +232,13 @@ impl RedisNode {
     pub async fn ask_members(&self) -> Result<Vec<(RedisMember, MemberState)>, Error> {
         let backend = self.inner.presence.backend();
         backend.check_open()?;
-        members::fetch(backend).await.map_err(|fault| backend.error(fault))
+        members::fetch(backend)
+            .await
+            .map_err(|fault| backend.error(fault))
     }
 
-    /// Waits until this node holds its lease. A node holds it after starting, but can lose it if Redis loses its data
-    /// or the process pauses for longer than the lease duration.
+    /// Waits until this node holds its lease. A node holds it after starting, but can lose it if
+    /// Redis loses its data or the process pauses for longer than the lease duration.
     ///
     /// # Errors
     /// [`Error::Closed`] if the node has left.
@@ -213,24 +247,27 @@ impl RedisNode {
         backend.check_open()?;
         let mut lease_state = backend.lease_state.subscribe();
         // The sender is owned by the backend, which outlives this call.
-        lease_state.wait_for(super::lease::RedisLeaseState::is_held).await.map_err(|_| Error::Closed)?;
+        lease_state
+            .wait_for(super::lease::RedisLeaseState::is_held)
+            .await
+            .map_err(|_| Error::Closed)?;
         Ok(())
     }
 
-    /// Leaves gracefully. Further commands are rejected, subscriptions end, and the node's ephemeral entries are
-    /// removed before this returns.
+    /// Leaves gracefully. Further commands are rejected, subscriptions end, and the node's
+    /// ephemeral entries are removed before this returns.
     ///
     /// # Errors
-    /// [`Error::Backend`] if this did not finish within five command timeouts. The message says what remains and when
-    /// it will be removed.
+    /// [`Error::Backend`] if this did not finish within five command timeouts. The message says
+    /// what remains and when it will be removed.
     pub async fn leave(self) -> Result<(), Error> {
         self.inner.transport.announce_leave().await;
         self.inner.exchange.close();
         self.presence().leave().await
     }
 
-    /// Stops immediately without notifying anyone, like a crash. Dropping all handles has the same effect. The node's
-    /// ephemeral entries are removed when its lease expires.
+    /// Stops immediately without notifying anyone, like a crash. Dropping all handles has the same
+    /// effect. The node's ephemeral entries are removed when its lease expires.
     pub fn kill(self) {
         self.inner.stop();
     }
@@ -242,16 +279,23 @@ impl RedisNode {
         RedisStats {
             connected: backend.link.is_up(),
             lease_held: backend.lease_state.borrow().is_held()
-                && backend.lease_expiry.lock().is_some_and(|until| tokio::time::Instant::now() < until),
+                && backend
+                    .lease_expiry
+                    .lock()
+                    .is_some_and(|until| tokio::time::Instant::now() < until),
             owned_rows: backend.owned_cache.lock().len(),
             topics: backend.topics.subscribers.names().len(),
             blocked_pops: backend.pops.active.load(Ordering::Acquire),
-            members_up: members.iter().filter(|(_, state)| *state == MemberState::Up).count(),
+            members_up: members
+                .iter()
+                .filter(|(_, state)| *state == MemberState::Up)
+                .count(),
         }
     }
 }
 
-/// Metrics of a [`RedisNode`]. For the number of keys and their memory use, see Redis's `INFO` command.
+/// Metrics of a [`RedisNode`]. For the number of keys and their memory use, see Redis's `INFO`
+/// command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RedisStats {

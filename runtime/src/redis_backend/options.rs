@@ -100,8 +100,9 @@ impl From<String> for RedisBuilder {
 }
 
 impl RedisBuilder {
-    /// Sets the Redis URL: `redis://user:password@host:port/database`, `rediss://` for TLS, or `unix:///path?db=0`. The
-    /// default is `redis://127.0.0.1:6379/0`. The other methods override the corresponding parts of the URL.
+    /// Sets the Redis URL: `redis://user:password@host:port/database`, `rediss://` for TLS, or
+    /// `unix:///path?db=0`. The default is `redis://127.0.0.1:6379/0`. The other methods override
+    /// the corresponding parts of the URL.
     pub fn url(mut self, url: impl Into<String>) -> Self {
         self.url = url.into();
         self
@@ -138,14 +139,15 @@ impl RedisBuilder {
         self
     }
 
-    /// Sets the database number. Topics are shared by all databases; only a [`key_prefix`](Self::key_prefix) separates
-    /// them.
+    /// Sets the database number. Topics are shared by all databases; only a
+    /// [`key_prefix`](Self::key_prefix) separates them.
     pub fn database(mut self, number: i64) -> Self {
         self.database = Some(number);
         self
     }
 
-    /// Sets whether to use TLS, as `rediss://` does. Certificates are verified against the system's root certificates.
+    /// Sets whether to use TLS, as `rediss://` does. Certificates are verified against the system's
+    /// root certificates.
     pub fn tls(mut self, tls: bool) -> Self {
         self.tls = tls;
         self
@@ -163,28 +165,32 @@ impl RedisBuilder {
         self
     }
 
-    /// Sets a prefix for all keys and topics in Redis. It is not visible through the API. The default is no prefix.
+    /// Sets a prefix for all keys and topics in Redis. It is not visible through the API. The
+    /// default is no prefix.
     pub fn key_prefix(mut self, prefix: impl Into<Vec<u8>>) -> Self {
         self.key_prefix = prefix.into();
         self
     }
 
-    /// Sets the prefix for the keys of [rooms](crate::RedisNode::rooms), like the `key` option of socket.io-redis. It
-    /// follows the [`key_prefix`](Self::key_prefix). The default is `socket.io`.
+    /// Sets the prefix for the keys of [rooms](crate::RedisNode::rooms), like the `key` option of
+    /// socket.io-redis. It follows the [`key_prefix`](Self::key_prefix). The default is
+    /// `socket.io`.
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.key = key.into();
         self
     }
 
-    /// Sets this node's name, which must be unique among the live processes that use this Redis. The default is a
-    /// random name. A process that crashes and restarts with the same name waits until its old lease has expired.
+    /// Sets this node's name, which must be unique among the live processes that use this Redis.
+    /// The default is a random name. A process that crashes and restarts with the same name waits
+    /// until its old lease has expired.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// Sets the lease duration: how long this node may be unresponsive before other nodes remove its ephemeral entries.
-    /// The lease is renewed three times in this period. The minimum is 300 ms and the default is 10 s.
+    /// Sets the lease duration: how long this node may be unresponsive before other nodes remove
+    /// its ephemeral entries. The lease is renewed three times in this period. The minimum is 300
+    /// ms and the default is 10 s.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease.max(Duration::from_millis(300));
         self
@@ -196,33 +202,34 @@ impl RedisBuilder {
         self
     }
 
-    /// Sets the timeout for a command, including any wait for a connection. The default is 2 s. For a blocking pop, it
-    /// is added to the pop's own timeout.
+    /// Sets the timeout for a command, including any wait for a connection. The default is 2 s. For
+    /// a blocking pop, it is added to the pop's own timeout.
     pub fn command_timeout(mut self, timeout: Duration) -> Self {
         self.timeouts.command = timeout;
         self
     }
 
-    /// Sets how long [`connect`](Self::connect) retries while Redis is unavailable. The default is zero, which means no
-    /// retries.
+    /// Sets how long [`connect`](Self::connect) retries while Redis is unavailable. The default is
+    /// zero, which means no retries.
     pub fn wait_for_redis(mut self, wait: Duration) -> Self {
         self.timeouts.startup = wait;
         self
     }
 
-    /// Sets the API limits. With Redis, these apply: the limits on sizes and counts within one call,
-    /// `max_subscriptions`, `subscriber_queue`, `peer_queue_bytes` (for messages queued in this process) and
-    /// `max_blocked_pops` (256 by default, because each pop uses a connection).
+    /// Sets the API limits. With Redis, these apply: the limits on sizes and counts within one
+    /// call, `max_subscriptions`, `subscriber_queue`, `peer_queue_bytes` (for messages queued in
+    /// this process) and `max_blocked_pops` (256 by default, because each pop uses a connection).
     pub fn limits(mut self, limits: Limits) -> Self {
         self.limits = Some(limits);
         self
     }
 
-    /// Connects and acquires this node's lease. Must be called within a tokio runtime, which then runs the connections.
+    /// Connects and acquires this node's lease. Must be called within a tokio runtime, which then
+    /// runs the connections.
     ///
     /// # Errors
-    /// [`Error::Backend`] if Redis is unreachable, the password is wrong, a live process has the same name, or the
-    /// address is invalid.
+    /// [`Error::Backend`] if Redis is unreachable, the password is wrong, a live process has the
+    /// same name, or the address is invalid.
     pub async fn connect(self) -> Result<RedisPresence, Error> {
         if let Some(name) = &self.name {
             NodeId::new(name).map_err(|error| backend_error(error.to_string()))?;
@@ -233,38 +240,60 @@ impl RedisBuilder {
 
     /// Creates the dialers from the caller's clients, or else from the other settings.
     pub(super) fn dialers(&self) -> Result<Dialers, Error> {
-        if let Some(RedisClients { publish, subscribe, data }) = &self.clients {
-            let [publish, subscribe, data] =
-                [publish, subscribe, data].map(|client| Dialer::from_client(client, self.timeouts.connect));
-            return Ok(Dialers { publish: Some(publish), subscribe, data });
+        if let Some(RedisClients {
+            publish,
+            subscribe,
+            data,
+        }) = &self.clients
+        {
+            let [publish, subscribe, data] = [publish, subscribe, data]
+                .map(|client| Dialer::from_client(client, self.timeouts.connect));
+            return Ok(Dialers {
+                publish: Some(publish),
+                subscribe,
+                data,
+            });
         }
         let roots = self.root_certificates.as_deref();
-        if roots.is_some_and(|pem| !pem.windows(PEM_HEADER.len()).any(|window| window == PEM_HEADER)) {
+        if roots.is_some_and(|pem| {
+            !pem.windows(PEM_HEADER.len())
+                .any(|window| window == PEM_HEADER)
+        }) {
             return Err(backend_error(
-                "its root certificates contain no certificate in PEM format (-----BEGIN CERTIFICATE-----)",
+                "its root certificates contain no certificate in PEM format (-----BEGIN \
+                 CERTIFICATE-----)",
             ));
         }
         if self.host.as_deref().is_some_and(|host| !is_host(host)) {
             return Err(backend_error(
-                "its `host` is not a valid host name or IP address; omit the port, user and password, which have their \
-                 own settings",
+                "its `host` is not a valid host name or IP address; omit the port, user and \
+                 password, which have their own settings",
             ));
         }
         let info = self.connection_info().map_err(|error| {
             backend_error(format!(
-                "its address cannot be used: {error}; the format is redis://user:password@host:port/database, and in a \
-                 password `#` is %23, `/` %2F, `?` %3F, `@` %40 and `%` %25; or set the password separately \
-                 (`password`)"
+                "its address cannot be used: {error}; the format is \
+                 redis://user:password@host:port/database, and in a password `#` is %23, `/` %2F, \
+                 `?` %3F, `@` %40 and `%` %25; or set the password separately (`password`)"
             ))
         })?;
         let data = Dialer::from_info(info, roots, self.timeouts.connect);
-        let data = data.map_err(|error| backend_error(format!("its address cannot be used: {error}")))?;
-        Ok(Dialers { publish: None, subscribe: data.clone(), data })
+        let data =
+            data.map_err(|error| backend_error(format!("its address cannot be used: {error}")))?;
+        Ok(Dialers {
+            publish: None,
+            subscribe: data.clone(),
+            data,
+        })
     }
 
     fn connection_info(&self) -> redis::RedisResult<ConnectionInfo> {
-        // Reject an unescaped `?` or `#` in a password: the text before it would be taken for the host and shown.
-        let is_truncated = self.url.split_once(['?', '#']).is_some_and(|(_, rest)| rest.contains('@'));
+        // Reject an unescaped `?` or `#` in a password: the text before it would be taken for the
+        // host and shown.
+        let is_truncated = self
+            .url
+            .split_once(['?', '#'])
+            .is_some_and(|(_, rest)| rest.contains('@'));
         let url = if is_truncated { "" } else { self.url.as_str() };
         let info = url.into_connection_info()?;
         let mut settings = info.redis_settings().clone();
@@ -288,14 +317,24 @@ impl RedisBuilder {
         }
         let (tls, insecure, host, port) = match from_url {
             ConnectionAddr::Tcp(host, port) => (self.tls, false, host, port),
-            ConnectionAddr::TcpTls { host, port, insecure, .. } => (true, insecure, host, port),
+            ConnectionAddr::TcpTls {
+                host,
+                port,
+                insecure,
+                ..
+            } => (true, insecure, host, port),
             // Keep a socket path unless a host or port overrides it.
             other if self.host.is_none() && self.port.is_none() => return other,
             _ => (self.tls, false, "127.0.0.1".to_owned(), 6379),
         };
         let (host, port) = (self.host.clone().unwrap_or(host), self.port.unwrap_or(port));
         if tls {
-            ConnectionAddr::TcpTls { host, port, insecure, tls_params: None }
+            ConnectionAddr::TcpTls {
+                host,
+                port,
+                insecure,
+                tls_params: None,
+            }
         } else {
             ConnectionAddr::Tcp(host, port)
         }
@@ -305,7 +344,10 @@ impl RedisBuilder {
 /// Whether `text` is a host name or an IP address. Only an address may contain colons.
 fn is_host(text: &str) -> bool {
     let is_name = |text: &str| {
-        !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+        !text.is_empty()
+            && text
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
     };
     is_name(text) || text.parse::<std::net::IpAddr>().is_ok()
 }
@@ -314,12 +356,14 @@ fn is_host(text: &str) -> bool {
 pub(super) fn connect_error(description: &str, error: &redis::RedisError) -> Error {
     if error.is_io_error() {
         return backend_error(format!(
-            "{description} cannot be reached: {error}; start it, check the address (`rediss://` is TLS, `redis://` is \
-             not), or set `wait_for_redis` to wait for it"
+            "{description} cannot be reached: {error}; start it, check the address (`rediss://` \
+             is TLS, `redis://` is not), or set `wait_for_redis` to wait for it"
         ));
     }
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
-        return backend_error(format!("{description} rejected the user or password: {error}"));
+        return backend_error(format!(
+            "{description} rejected the user or password: {error}"
+        ));
     }
     RedisFault::classify(error).into_error(description)
 }
@@ -327,6 +371,9 @@ pub(super) fn connect_error(description: &str, error: &redis::RedisError) -> Err
 impl fmt::Debug for RedisBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Omit the URL, which may contain a password.
-        f.debug_struct("RedisBuilder").field("backend", &BACKEND).field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("RedisBuilder")
+            .field("backend", &BACKEND)
+            .field("name", &self.name)
+            .finish_non_exhaustive()
     }
 }

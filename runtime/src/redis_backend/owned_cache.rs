@@ -1,12 +1,13 @@
-//! Ownership cache: the ephemeral entries that this process owns in Redis, kept so that they can be restored if Redis
-//! loses them.
+//! Ownership cache: the ephemeral entries that this process owns in Redis, kept so that they can be
+//! restored if Redis loses them.
 //!
-//! Redis is authoritative. The cache is updated from replies to writes, from heartbeat replies, which list the entries
-//! that others removed, and from audits, which find entries that expired or that another program removed. Redis gives
-//! each write a monotonic sequence number (`seq` in the scripts), which prevents a late report of an old loss from
-//! undoing a newer write. Entries written under an earlier origin are *stale* and are rewritten, including those whose
-//! replies arrive late. An entry that is being removed is forgotten when Redis confirms the removal. Without a reply,
-//! an audit decides.
+//! Redis is authoritative. The cache is updated from replies to writes, from heartbeat replies,
+//! which list the entries that others removed, and from audits, which find entries that expired or
+//! that another program removed. Redis gives each write a monotonic sequence number (`seq` in the
+//! scripts), which prevents a late report of an old loss from undoing a newer write. Entries
+//! written under an earlier origin are *stale* and are rewritten, including those whose replies
+//! arrive late. An entry that is being removed is forgotten when Redis confirms the removal.
+//! Without a reply, an audit decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -22,19 +23,31 @@ pub(super) struct EntryKey {
 
 impl EntryKey {
     pub(super) fn new(key: &[u8], kind: u8, name: &[u8]) -> Self {
-        Self { key: Bytes::copy_from_slice(key), entry: [&[kind], name].concat().into() }
+        Self {
+            key: Bytes::copy_from_slice(key),
+            entry: [&[kind], name].concat().into(),
+        }
     }
 
     /// Encodes the entry key in the format that the scripts use.
     pub(super) fn encode(&self) -> Vec<u8> {
-        [self.key.len().to_string().as_bytes(), b":", &self.key, &self.entry].concat()
+        [
+            self.key.len().to_string().as_bytes(),
+            b":",
+            &self.key,
+            &self.entry,
+        ]
+        .concat()
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let colon = bytes.iter().position(|byte| *byte == b':')?;
         let length: usize = std::str::from_utf8(&bytes[..colon]).ok()?.parse().ok()?;
         let (key, entry) = bytes[colon + 1..].split_at_checked(length)?;
-        Some(Self { key: Bytes::copy_from_slice(key), entry: Bytes::copy_from_slice(entry) })
+        Some(Self {
+            key: Bytes::copy_from_slice(key),
+            entry: Bytes::copy_from_slice(entry),
+        })
     }
 }
 
@@ -59,7 +72,8 @@ impl OwnerShare {
 /// An entry key and the session that owns it. Session zero is the node.
 pub(super) type OwnedKey = (EntryKey, u32);
 
-/// How many former origins are remembered, because the reply to a write may arrive after its lease was lost.
+/// How many former origins are remembered, because the reply to a write may arrive after its lease
+/// was lost.
 const MAX_PREVIOUS_ORIGINS: usize = 8;
 
 #[derive(Debug)]
@@ -108,7 +122,8 @@ pub(super) enum RemovalOutcome {
 #[derive(Debug, Default)]
 pub(super) struct OwnedCache {
     entries: BTreeMap<OwnedKey, CachedEntry>,
-    /// An index of `entries` by session, because a node may have thousands of sessions with few entries each.
+    /// An index of `entries` by session, because a node may have thousands of sessions with few
+    /// entries each.
     by_session: BTreeSet<(u32, EntryKey)>,
     expiries: BTreeMap<Bytes, KeyExpiry>,
     /// The origins that this process has had. The last is the current one.
@@ -152,7 +167,10 @@ impl OwnedCache {
 
     /// Records the expiry of a key that has cached entries.
     pub(super) fn record_expiry(&mut self, key: &Bytes, expiry: KeyExpiry) {
-        let is_newer = self.expiries.get(key).is_none_or(|known| known.seq <= expiry.seq);
+        let is_newer = self
+            .expiries
+            .get(key)
+            .is_none_or(|known| known.seq <= expiry.seq);
         if is_newer && self.has_key(key) {
             self.expiries.insert(key.clone(), expiry);
         }
@@ -163,7 +181,8 @@ impl OwnedCache {
         self.entries.len()
     }
 
-    /// Starts a removal. Returns the affected entries, each with the sequence number of its last write.
+    /// Starts a removal. Returns the affected entries, each with the sequence number of its last
+    /// write.
     pub(super) fn begin_removal(&mut self, target: &RemovalTarget) -> BTreeMap<OwnedKey, i64> {
         let ids: BTreeMap<OwnedKey, i64> = self.keys_of_target(target).into_iter().collect();
         for id in ids.keys() {
@@ -190,8 +209,8 @@ impl OwnedCache {
             RemovalOutcome::Unknown => self.uncertain.extend(affected.keys().cloned()),
             RemovalOutcome::Done { seq } => {
                 for (id, _) in self.keys_of_target(target) {
-                    // Entries cached before the command was sent are gone regardless of their sequence numbers, because
-                    // Redis may have lost its data.
+                    // Entries cached before the command was sent are gone regardless of their
+                    // sequence numbers, because Redis may have lost its data.
                     let latest = affected.get(&id).map_or(seq, |affected| seq.max(*affected));
                     self.forget(&id, latest);
                 }
@@ -210,8 +229,17 @@ impl OwnedCache {
 
     /// Forgets a session's entries.
     pub(super) fn forget_session(&mut self, session: u32) {
-        let first = (session, EntryKey { key: Bytes::new(), entry: Bytes::new() });
-        let of_session = self.by_session.range(first..).take_while(|(owner, _)| *owner == session);
+        let first = (
+            session,
+            EntryKey {
+                key: Bytes::new(),
+                entry: Bytes::new(),
+            },
+        );
+        let of_session = self
+            .by_session
+            .range(first..)
+            .take_while(|(owner, _)| *owner == session);
         for (_, entry_key) in of_session.cloned().collect::<Vec<_>>() {
             self.remove(&(entry_key, session));
         }
@@ -219,8 +247,12 @@ impl OwnedCache {
 
     /// Forgets an entry that Redis reports as lost at `seq`. `lost` has the form `owner entry_key`.
     pub(super) fn forget_reported(&mut self, lost: &[u8], seq: i64) {
-        let Some(space) = lost.iter().position(|byte| *byte == b' ') else { return };
-        let Some(entry_key) = EntryKey::decode(&lost[space + 1..]) else { return };
+        let Some(space) = lost.iter().position(|byte| *byte == b' ') else {
+            return;
+        };
+        let Some(entry_key) = EntryKey::decode(&lost[space + 1..]) else {
+            return;
+        };
         self.forget(&(entry_key, parse_session(&lost[..space])), seq);
     }
 
@@ -236,7 +268,8 @@ impl OwnedCache {
         if self.origins.last().is_none_or(|current| current != origin) {
             self.origins.push(origin.to_owned());
         }
-        self.origins.drain(..self.origins.len().saturating_sub(MAX_PREVIOUS_ORIGINS + 1));
+        self.origins
+            .drain(..self.origins.len().saturating_sub(MAX_PREVIOUS_ORIGINS + 1));
         self.stale = self.entries.keys().cloned().collect();
     }
 
@@ -245,36 +278,65 @@ impl OwnedCache {
         &self.origins
     }
 
-    /// Returns up to `limit` stale entries following `after`, skipping those that are being removed.
+    /// Returns up to `limit` stale entries following `after`, skipping those that are being
+    /// removed.
     pub(super) fn stale_batch(&self, after: Option<&OwnedKey>, limit: usize) -> Vec<RestoreItem> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let stale = self.stale.range::<OwnedKey, _>((start, Bound::Unbounded));
         let item = |id: &OwnedKey| {
             let entry = self.entries.get(id)?;
             let expiry = self.expiries.get(&id.0.key).copied();
-            Some(RestoreItem { owned_key: id.clone(), share: entry.share.encode(), seq: entry.seq, expiry })
+            Some(RestoreItem {
+                owned_key: id.clone(),
+                share: entry.share.encode(),
+                seq: entry.seq,
+                expiry,
+            })
         };
-        stale.filter(|id| !self.removing.contains_key(*id)).filter_map(item).take(limit).collect()
+        stale
+            .filter(|id| !self.removing.contains_key(*id))
+            .filter_map(item)
+            .take(limit)
+            .collect()
     }
 
     /// Records that an entry was restored.
     pub(super) fn mark_restored(&mut self, item: &RestoreItem) {
-        if self.entries.get(&item.owned_key).is_some_and(|entry| entry.seq == item.seq) {
+        if self
+            .entries
+            .get(&item.owned_key)
+            .is_some_and(|entry| entry.seq == item.seq)
+        {
             self.stale.remove(&item.owned_key);
         }
     }
 
-    /// Returns the next entries to audit. Those in doubt come first, and the scan wraps around at the end.
+    /// Returns the next entries to audit. Those in doubt come first, and the scan wraps around at
+    /// the end.
     pub(super) fn next_audit(&mut self, limit: usize) -> Vec<(OwnedKey, i64)> {
         self.uncertain.retain(|id| self.entries.contains_key(id));
         if !self.uncertain.is_empty() {
             let with_seq = |id: &OwnedKey| Some((id.clone(), self.entries.get(id)?.seq));
-            return self.uncertain.iter().filter_map(with_seq).take(limit).collect();
+            return self
+                .uncertain
+                .iter()
+                .filter_map(with_seq)
+                .take(limit)
+                .collect();
         }
-        let start = self.audit_cursor.take().map_or(Bound::Unbounded, Bound::Excluded);
-        let found = self.entries.range::<OwnedKey, _>((start, Bound::Unbounded)).take(limit);
+        let start = self
+            .audit_cursor
+            .take()
+            .map_or(Bound::Unbounded, Bound::Excluded);
+        let found = self
+            .entries
+            .range::<OwnedKey, _>((start, Bound::Unbounded))
+            .take(limit);
         let ids: Vec<_> = found.map(|(id, entry)| (id.clone(), entry.seq)).collect();
-        self.audit_cursor = ids.last().filter(|_| ids.len() == limit).map(|(id, _)| id.clone());
+        self.audit_cursor = ids
+            .last()
+            .filter(|_| ids.len() == limit)
+            .map(|(id, _)| id.clone());
         ids
     }
 
@@ -285,29 +347,48 @@ impl OwnedCache {
 
     fn keys_of_target(&self, target: &RemovalTarget) -> Vec<(OwnedKey, i64)> {
         match target {
-            RemovalTarget::Keys(keys) => keys.iter().flat_map(|key| self.keys_of_key(key)).collect(),
-            RemovalTarget::Entries(entry_keys) => {
-                entry_keys.iter().flat_map(|entry_key| self.keys_of_entry(entry_key)).collect()
+            RemovalTarget::Keys(keys) => {
+                keys.iter().flat_map(|key| self.keys_of_key(key)).collect()
             }
+            RemovalTarget::Entries(entry_keys) => entry_keys
+                .iter()
+                .flat_map(|entry_key| self.keys_of_entry(entry_key))
+                .collect(),
         }
     }
 
     fn keys_of_key(&self, key: &Bytes) -> Vec<(OwnedKey, i64)> {
-        self.entries_of_key(key).map(|(id, entry)| (id.clone(), entry.seq)).collect()
+        self.entries_of_key(key)
+            .map(|(id, entry)| (id.clone(), entry.seq))
+            .collect()
     }
 
     fn has_key(&self, key: &Bytes) -> bool {
         self.entries_of_key(key).next().is_some()
     }
 
-    fn entries_of_key<'a>(&'a self, key: &'a Bytes) -> impl Iterator<Item = (&'a OwnedKey, &'a CachedEntry)> {
-        let first = (EntryKey { key: key.clone(), entry: Bytes::new() }, 0);
-        self.entries.range(first..).take_while(move |((entry_key, _), _)| entry_key.key == *key)
+    fn entries_of_key<'a>(
+        &'a self,
+        key: &'a Bytes,
+    ) -> impl Iterator<Item = (&'a OwnedKey, &'a CachedEntry)> {
+        let first = (
+            EntryKey {
+                key: key.clone(),
+                entry: Bytes::new(),
+            },
+            0,
+        );
+        self.entries
+            .range(first..)
+            .take_while(move |((entry_key, _), _)| entry_key.key == *key)
     }
 
     fn keys_of_entry(&self, entry_key: &EntryKey) -> Vec<(OwnedKey, i64)> {
         let all_sessions = (entry_key.clone(), 0)..=(entry_key.clone(), u32::MAX);
-        self.entries.range(all_sessions).map(|(id, entry)| (id.clone(), entry.seq)).collect()
+        self.entries
+            .range(all_sessions)
+            .map(|(id, entry)| (id.clone(), entry.seq))
+            .collect()
     }
 
     fn remove(&mut self, id: &OwnedKey) {
@@ -324,12 +405,18 @@ impl OwnedCache {
 /// Parses the session number that follows `#` in an owner's name. Zero for the node.
 fn parse_session(owner: &[u8]) -> u32 {
     let text = std::str::from_utf8(owner).unwrap_or_default();
-    text.split_once('#').and_then(|(_, session)| session.parse().ok()).unwrap_or_default()
+    text.split_once('#')
+        .and_then(|(_, session)| session.parse().ok())
+        .unwrap_or_default()
 }
 
 /// The suffix that turns an origin into the owner name of one of its sessions.
 pub(super) fn session_suffix(session: u32) -> String {
-    if session == 0 { String::new() } else { format!("#{session}") }
+    if session == 0 {
+        String::new()
+    } else {
+        format!("#{session}")
+    }
 }
 
 #[cfg(test)]
@@ -339,7 +426,10 @@ mod tests {
     const ORIGIN: &str = "origin";
 
     fn owned_key(key: &str, name: &str, session: u32) -> OwnedKey {
-        (EntryKey::new(key.as_bytes(), b's', name.as_bytes()), session)
+        (
+            EntryKey::new(key.as_bytes(), b's', name.as_bytes()),
+            session,
+        )
     }
 
     /// A cache with set members, each written at the given sequence number.
@@ -361,7 +451,11 @@ mod tests {
     }
 
     fn stale(cache: &OwnedCache) -> Vec<String> {
-        cache.stale_batch(None, 100).iter().map(|item| entry_name(&item.owned_key)).collect()
+        cache
+            .stale_batch(None, 100)
+            .iter()
+            .map(|item| entry_name(&item.owned_key))
+            .collect()
     }
 
     fn key(name: &'static str) -> RemovalTarget {
@@ -378,7 +472,8 @@ mod tests {
         let mut cache = cache_with(&[]);
         cache.record_write(owned_key("k", "old", 3), OwnerShare::Member, 5, ORIGIN);
         cache.record_write(owned_key("k", "new", 3), OwnerShare::Member, 9, ORIGIN);
-        let lost = |name: &str| [b"origin#3 ".to_vec(), owned_key("k", name, 3).0.encode()].concat();
+        let lost =
+            |name: &str| [b"origin#3 ".to_vec(), owned_key("k", name, 3).0.encode()].concat();
         cache.forget_reported(&lost("old"), 7);
         cache.forget_reported(&lost("new"), 7);
         assert_eq!(names(&cache), ["snew"]);
@@ -386,7 +481,11 @@ mod tests {
 
     #[test]
     fn removing_a_key_keeps_keys_that_share_its_prefix() {
-        let mut cache = cache_with(&[("room", "room", 1), ("room:1", "room:1", 2), ("roo", "roo", 3)]);
+        let mut cache = cache_with(&[
+            ("room", "room", 1),
+            ("room:1", "room:1", 2),
+            ("roo", "roo", 3),
+        ]);
         remove(&mut cache, &key("room"), RemovalOutcome::Done { seq: 9 });
         assert_eq!(names(&cache), ["sroo", "sroom:1"]);
     }
@@ -396,7 +495,12 @@ mod tests {
         let mut cache = cache_with(&[("k", "before", 100), ("k", "again", 100)]);
         let affected = cache.begin_removal(&key("k"));
         cache.record_write(owned_key("k", "again", 0), OwnerShare::Member, 105, ORIGIN);
-        cache.record_write(owned_key("k", "meanwhile", 0), OwnerShare::Member, 101, ORIGIN);
+        cache.record_write(
+            owned_key("k", "meanwhile", 0),
+            OwnerShare::Member,
+            101,
+            ORIGIN,
+        );
         cache.end_removal(&key("k"), &affected, RemovalOutcome::Done { seq: 3 });
         assert_eq!(names(&cache), ["sagain", "smeanwhile"]);
         remove(&mut cache, &key("k"), RemovalOutcome::Done { seq: 3 });
@@ -411,7 +515,11 @@ mod tests {
         assert_eq!(cache.next_audit(1)[0].0, owned_key("k", "a", 0));
         remove(&mut cache, &row, RemovalOutcome::Unknown);
         for _ in 0..2 {
-            assert_eq!(cache.next_audit(9), [(owned_key("k", "z", 0), 2)], "first until an audit confirms it");
+            assert_eq!(
+                cache.next_audit(9),
+                [(owned_key("k", "z", 0), 2)],
+                "first until an audit confirms it"
+            );
         }
         cache.confirm(&owned_key("k", "z", 0));
         assert_eq!(cache.next_audit(9).len(), 1, "the scan resumes");
@@ -426,7 +534,10 @@ mod tests {
         let affected = cache.begin_removal(&row);
         cache.switch_origin("next");
         cache.switch_origin("next");
-        assert_eq!((stale(&cache), cache.origins().len()), (vec!["sa".to_owned()], 2));
+        assert_eq!(
+            (stale(&cache), cache.origins().len()),
+            (vec!["sa".to_owned()], 2)
+        );
         for item in cache.stale_batch(None, 9) {
             cache.mark_restored(&item);
         }
@@ -450,14 +561,39 @@ mod tests {
     fn expiry_is_tracked_per_key_and_the_latest_observation_wins() {
         let mut cache = cache_with(&[("k", "a", 1), ("k", "b", 2)]);
         let k = Bytes::from_static(b"k");
-        cache.record_expiry(&k, KeyExpiry { at: Some(500), seq: 7 });
+        cache.record_expiry(
+            &k,
+            KeyExpiry {
+                at: Some(500),
+                seq: 7,
+            },
+        );
         cache.record_expiry(&k, KeyExpiry { at: None, seq: 6 });
-        cache.record_expiry(&Bytes::from_static(b"other"), KeyExpiry { at: Some(1), seq: 9 });
+        cache.record_expiry(
+            &Bytes::from_static(b"other"),
+            KeyExpiry {
+                at: Some(1),
+                seq: 9,
+            },
+        );
         cache.switch_origin("next");
-        let expiries: Vec<_> = cache.stale_batch(None, 9).iter().map(|item| item.expiry).collect();
-        assert_eq!(expiries, [Some(KeyExpiry { at: Some(500), seq: 7 }); 2]);
+        let expiries: Vec<_> = cache
+            .stale_batch(None, 9)
+            .iter()
+            .map(|item| item.expiry)
+            .collect();
+        assert_eq!(
+            expiries,
+            [Some(KeyExpiry {
+                at: Some(500),
+                seq: 7
+            }); 2]
+        );
         remove(&mut cache, &key("k"), RemovalOutcome::Done { seq: 9 });
-        assert!(cache.expiries.is_empty(), "the expiry is dropped with the last entry");
+        assert!(
+            cache.expiries.is_empty(),
+            "the expiry is dropped with the last entry"
+        );
     }
 
     #[test]

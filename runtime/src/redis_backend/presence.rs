@@ -1,9 +1,10 @@
 //! The `RedisPresence` handle and its lifecycle.
 //!
-//! Handles share one backend and differ in who owns the entries and subscriptions that they create. A session ends when
-//! its last handle is dropped: its subscriptions end immediately, and the lease task is told to remove its entries. The
-//! backend stops when the last handle of all is dropped, without notifying Redis. Only `leave` is graceful, because
-//! leaving takes time and can fail, which a destructor cannot handle.
+//! Handles share one backend and differ in who owns the entries and subscriptions that they create.
+//! A session ends when its last handle is dropped: its subscriptions end immediately, and the lease
+//! task is told to remove its entries. The backend stops when the last handle of all is dropped,
+//! without notifying Redis. Only `leave` is graceful, because leaving takes time and can fail,
+//! which a destructor cannot handle.
 
 use std::fmt;
 use std::sync::Arc;
@@ -28,15 +29,16 @@ use super::server_checks::check_server;
 #[cfg(doc)]
 use crate::Presence;
 
-/// An implementation of [`Presence`] backed by Redis. Clones are cheap and can be used from any thread of the tokio
-/// runtime on which it was connected.
+/// An implementation of [`Presence`] backed by Redis. Clones are cheap and can be used from any
+/// thread of the tokio runtime on which it was connected.
 ///
-/// It differs from a cluster node in four ways: [`acknowledged`](Presence::acknowledged) accepts only [`Ack::Local`],
-/// because there are no peers; list elements cannot be ephemeral; [`atomic`](Presence::atomic) has no effect; and
-/// [`Tracking`](crate::Tracking) and [`Watching`](crate::Watching) are not implemented.
+/// It differs from a cluster node in four ways: [`acknowledged`](Presence::acknowledged) accepts
+/// only [`Ack::Local`], because there are no peers; list elements cannot be ephemeral;
+/// [`atomic`](Presence::atomic) has no effect; and [`Tracking`](crate::Tracking) and
+/// [`Watching`](crate::Watching) are not implemented.
 ///
-/// Dropping the last clone looks like a crash to other nodes: this node's ephemeral entries remain until its lease
-/// expires. Call [`leave`](Self::leave) to remove them immediately.
+/// Dropping the last clone looks like a crash to other nodes: this node's ephemeral entries remain
+/// until its lease expires. Call [`leave`](Self::leave) to remove them immediately.
 #[derive(Clone)]
 pub struct RedisPresence {
     pub(super) scope: Arc<RedisScope>,
@@ -54,7 +56,8 @@ impl Drop for RedisScope {
     fn drop(&mut self) {
         if let EntryOwner::Session(session @ 1..) = self.owner {
             self.backend.topics.subscribers.end_session(session);
-            // If the lease task is gone, the presence has stopped and its entries are removed with its lease.
+            // If the lease task is gone, the presence has stopped and its entries are removed with
+            // its lease.
             let _ = self.backend.ended_sessions.send(session);
         }
     }
@@ -86,7 +89,8 @@ impl RedisPresence {
             let description = &description;
             async move {
                 let link = RedisLink::connect(dialer, timeouts, companion).await;
-                link.map(Arc::new).map_err(|error| connect_error(description, &error))
+                link.map(Arc::new)
+                    .map_err(|error| connect_error(description, &error))
             }
         };
         let publish_link = match dialers.publish {
@@ -96,15 +100,24 @@ impl RedisPresence {
         let link = connect_link(dialers.data.clone(), publish_link.clone()).await?;
         check_server(&link, &description, &dialers.data, &options.key_prefix).await?;
         let (ended_sessions, ended_receiver) = mpsc::unbounded_channel();
-        let no_lease = RedisLeaseState::Lost { reason: "the node has not acquired one yet".into() };
+        let no_lease = RedisLeaseState::Lost {
+            reason: "the node has not acquired one yet".into(),
+        };
         let backend = Arc::new(Backend {
             meta_prefix: [&options.key_prefix[..], b"headcount:"].concat(),
-            name: options.name.unwrap_or_else(|| format!("node-{:016x}", super::random::<u64>())),
+            name: options
+                .name
+                .unwrap_or_else(|| format!("node-{:016x}", super::random::<u64>())),
             timeouts,
             link,
             publish_link,
             scripts: Scripts::new(),
-            topics: RedisPubSub::start(dialers.subscribe, &options.key_prefix, limits.clone(), timeouts),
+            topics: RedisPubSub::start(
+                dialers.subscribe,
+                &options.key_prefix,
+                limits.clone(),
+                timeouts,
+            ),
             pops: PopPool::new(dialers.data),
             owned_cache: Mutex::new(OwnedCache::default()),
             lease_state: watch::Sender::new(no_lease),
@@ -121,9 +134,13 @@ impl RedisPresence {
             limits,
         });
         let lease_manager = LeaseManager::start(&backend, options.lease).await?;
-        *backend.lease_task.lock() =
-            Some(AbortOnDropHandle::new(tokio::spawn(lease_manager.run(Arc::downgrade(&backend), ended_receiver))));
-        Ok(Self { scope: RedisScope::new(&backend, EntryOwner::Shared), ack: Ack::Local })
+        *backend.lease_task.lock() = Some(AbortOnDropHandle::new(tokio::spawn(
+            lease_manager.run(Arc::downgrade(&backend), ended_receiver),
+        )));
+        Ok(Self {
+            scope: RedisScope::new(&backend, EntryOwner::Shared),
+            ack: Ack::Local,
+        })
     }
 
     /// Returns this node's name.
@@ -131,12 +148,12 @@ impl RedisPresence {
         &self.scope.backend.name
     }
 
-    /// Leaves gracefully. Further commands are rejected, subscriptions end, and the ephemeral entries of this node and
-    /// its sessions are removed before this returns.
+    /// Leaves gracefully. Further commands are rejected, subscriptions end, and the ephemeral
+    /// entries of this node and its sessions are removed before this returns.
     ///
     /// # Errors
-    /// [`Error::Backend`] if this did not finish within five command timeouts. The message says what remains and when
-    /// it will be removed.
+    /// [`Error::Backend`] if this did not finish within five command timeouts. The message says
+    /// what remains and when it will be removed.
     pub async fn leave(self) -> Result<()> {
         let backend = &self.scope.backend;
         if !backend.stop() {
@@ -156,7 +173,11 @@ pub(super) fn default_limits() -> Limits {
 impl RedisScope {
     fn new(backend: &Arc<Backend>, owner: EntryOwner) -> Arc<Self> {
         let handle_id = backend.next_handle_id.fetch_add(1, Ordering::Relaxed);
-        Arc::new(Self { backend: Arc::clone(backend), owner, handle_id })
+        Arc::new(Self {
+            backend: Arc::clone(backend),
+            owner,
+            handle_id,
+        })
     }
 }
 
@@ -173,13 +194,17 @@ impl RedisPresence {
     /// The error for an attempt to watch keys, which this backend does not support.
     pub(crate) fn watch_unsupported(&self) -> Error {
         backend_error(format!(
-            "{} does not report changes, so keys cannot be watched; poll them, or use the cluster backend",
+            "{} does not report changes, so keys cannot be watched; poll them, or use the cluster \
+             backend",
             self.backend().description
         ))
     }
 
     /// Returns a handle with a different owner.
     pub(super) fn with_scope(&self, owner: EntryOwner) -> Self {
-        Self { scope: RedisScope::new(self.backend(), owner), ack: self.ack }
+        Self {
+            scope: RedisScope::new(self.backend(), owner),
+            ack: self.ack,
+        }
     }
 }

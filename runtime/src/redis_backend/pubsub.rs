@@ -1,9 +1,10 @@
 //! Pub/sub connection, shared by all subscriptions of this process.
 //!
-//! Each topic or pattern has one subscription in Redis, and messages are fanned out locally. After a connection
-//! failure, the task reconnects, resubscribes, and sends every subscriber a [`Gap`](Event::Gap) of unknown size,
-//! because messages published in the meantime are lost. Subscribers also get a gap when the
-//! [`incoming`](super::incoming) queue overflows. A subscription is confirmed only after Redis has confirmed it.
+//! Each topic or pattern has one subscription in Redis, and messages are fanned out locally. After
+//! a connection failure, the task reconnects, resubscribes, and sends every subscriber a
+//! [`Gap`](Event::Gap) of unknown size, because messages published in the meantime are lost.
+//! Subscribers also get a gap when the [`incoming`](super::incoming) queue overflows. A
+//! subscription is confirmed only after Redis has confirmed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -58,7 +59,10 @@ impl RedisPubSub {
         let unsubscribe_sender = commands.clone();
         let subscribers = Subscribers::new(limits, super::random(), move |kind, name| {
             // If the task is gone, there is nothing to unsubscribe from.
-            let _ = unsubscribe_sender.send(PubSubCommand::Unsubscribe((kind, Bytes::copy_from_slice(name))));
+            let _ = unsubscribe_sender.send(PubSubCommand::Unsubscribe((
+                kind,
+                Bytes::copy_from_slice(name),
+            )));
         });
         let worker = PubSubTask {
             dialer,
@@ -74,7 +78,9 @@ impl RedisPubSub {
         Self {
             subscribers,
             commands,
-            task: Mutex::new(Some(AbortOnDropHandle::new(tokio::spawn(worker.run(receiver))))),
+            task: Mutex::new(Some(AbortOnDropHandle::new(tokio::spawn(
+                worker.run(receiver),
+            )))),
         }
     }
 
@@ -84,12 +90,19 @@ impl RedisPubSub {
         self.subscribers.close();
     }
 
-    /// Subscribes to a topic or pattern. The receiver resolves when Redis has confirmed or rejected it. Must be called
-    /// for every subscriber, in order.
-    pub(super) fn subscribe(&self, kind: SubscriptionKind, name: &[u8]) -> oneshot::Receiver<Result<(), RedisFault>> {
+    /// Subscribes to a topic or pattern. The receiver resolves when Redis has confirmed or rejected
+    /// it. Must be called for every subscriber, in order.
+    pub(super) fn subscribe(
+        &self,
+        kind: SubscriptionKind,
+        name: &[u8],
+    ) -> oneshot::Receiver<Result<(), RedisFault>> {
         let (confirm, confirmed) = oneshot::channel();
         // If the task is gone, the receiver reports the error.
-        let _ = self.commands.send(PubSubCommand::Subscribe((kind, Bytes::copy_from_slice(name)), confirm));
+        let _ = self.commands.send(PubSubCommand::Subscribe(
+            (kind, Bytes::copy_from_slice(name)),
+            confirm,
+        ));
         confirmed
     }
 
@@ -101,11 +114,14 @@ impl RedisPubSub {
         backend: &Backend,
     ) -> Result<(), Error> {
         // If the task is gone, the receivers below report the error.
-        let _ = self
-            .commands
-            .send(PubSubCommand::Listen(DirectListener { topics: topics.clone(), on_message: Box::new(on_message) }));
+        let _ = self.commands.send(PubSubCommand::Listen(DirectListener {
+            topics: topics.clone(),
+            on_message: Box::new(on_message),
+        }));
         for topic in &topics {
-            backend.await_subscribed(self.subscribe(SubscriptionKind::Topic, topic)).await?;
+            backend
+                .await_subscribed(self.subscribe(SubscriptionKind::Topic, topic))
+                .await?;
         }
         Ok(())
     }
@@ -134,11 +150,15 @@ impl PubSubTask {
             match self.connect().await {
                 Ok((sink, stream)) => {
                     backoff = ReconnectBackoff::new();
-                    let Err(error) = self.run_connection(sink, stream, &mut commands).await else { return };
+                    let Err(error) = self.run_connection(sink, stream, &mut commands).await else {
+                        return;
+                    };
                     tracing::warn!(%error, "the pub/sub connection was lost; this node is reconnecting and notifies \
                         its subscribers of a gap");
                 }
-                Err(error) => tracing::debug!(%error, "the pub/sub connection is not established yet"),
+                Err(error) => {
+                    tracing::debug!(%error, "the pub/sub connection is not established yet")
+                }
             }
             let delay = tokio::time::sleep(backoff.next_delay());
             tokio::pin!(delay);
@@ -160,7 +180,9 @@ impl PubSubTask {
     /// Connects and resubscribes to everything, then notifies the existing subscribers of a gap.
     async fn connect(&mut self) -> Result<(PubSubSink, PubSubStream), RedisError> {
         let (mut sink, stream) = self.dialer.open_pubsub().await?.split();
-        let Some(subscribers) = self.subscribers.upgrade() else { return Ok((sink, stream)) };
+        let Some(subscribers) = self.subscribers.upgrade() else {
+            return Ok((sink, stream));
+        };
         let mut names: BTreeSet<TopicKey> = subscribers.names().into_iter().collect();
         let direct = self.direct.iter().flat_map(|direct| &direct.topics);
         names.extend(direct.map(|topic| (SubscriptionKind::Topic, Bytes::copy_from_slice(topic))));
@@ -191,7 +213,8 @@ impl PubSubTask {
     ) -> Result<(), RedisError> {
         let incoming = Arc::new(IncomingQueue::new(self.queue_bytes));
         let queue = Arc::clone(&incoming);
-        let _filling = AbortOnDropHandle::new(tokio::spawn(async move { queue.fill(stream).await }));
+        let _filling =
+            AbortOnDropHandle::new(tokio::spawn(async move { queue.fill(stream).await }));
         let mut ping_interval = tokio::time::interval(self.timeouts.command * 2);
         loop {
             tokio::select! {
@@ -215,17 +238,25 @@ impl PubSubTask {
     /// Notifies the subscribers of these names that messages may have been lost.
     fn notify_gap(&self, names: &BTreeSet<TopicKey>) {
         if let Some(direct) = &self.direct
-            && names.iter().any(|(_, name)| name.starts_with(DIRECT_PREFIX))
+            && names
+                .iter()
+                .any(|(_, name)| name.starts_with(DIRECT_PREFIX))
         {
             (direct.on_message)(None);
         }
-        let Some(subscribers) = self.subscribers.upgrade() else { return };
+        let Some(subscribers) = self.subscribers.upgrade() else {
+            return;
+        };
         for (kind, name) in names {
             subscribers.deliver(*kind, name, &Event::Gap { missed: None });
         }
     }
 
-    async fn handle_command(&mut self, sink: &mut PubSubSink, command: PubSubCommand) -> Result<(), RedisError> {
+    async fn handle_command(
+        &mut self,
+        sink: &mut PubSubSink,
+        command: PubSubCommand,
+    ) -> Result<(), RedisError> {
         match command {
             PubSubCommand::Listen(direct) => self.direct = Some(direct),
             PubSubCommand::Subscribe(name, confirm) => {
@@ -264,12 +295,21 @@ impl PubSubTask {
         Ok(())
     }
 
-    /// Subscribes to a name. The inner error is an ACL rejection, and the outer one a connection failure.
-    async fn subscribe(&self, sink: &mut PubSubSink, name: &TopicKey) -> Result<Result<(), RedisFault>, RedisError> {
+    /// Subscribes to a name. The inner error is an ACL rejection, and the outer one a connection
+    /// failure.
+    async fn subscribe(
+        &self,
+        sink: &mut PubSubSink,
+        name: &TopicKey,
+    ) -> Result<Result<(), RedisFault>, RedisError> {
         let prefixed = self.prefixed(name);
         let result = match name.0 {
-            SubscriptionKind::Topic => with_timeout(self.timeouts.command * 3, sink.subscribe(prefixed)).await,
-            SubscriptionKind::Pattern => with_timeout(self.timeouts.command * 3, sink.psubscribe(prefixed)).await,
+            SubscriptionKind::Topic => {
+                with_timeout(self.timeouts.command * 3, sink.subscribe(prefixed)).await
+            }
+            SubscriptionKind::Pattern => {
+                with_timeout(self.timeouts.command * 3, sink.psubscribe(prefixed)).await
+            }
         };
         match result {
             Ok(()) => Ok(Ok(())),
@@ -287,7 +327,9 @@ impl PubSubTask {
     }
 
     fn deliver(&self, message: &Msg) {
-        let Some(subscribers) = self.subscribers.upgrade() else { return };
+        let Some(subscribers) = self.subscribers.upgrade() else {
+            return;
+        };
         let bytes = |value: redis::RedisResult<Vec<u8>>, skip: usize| {
             let bytes = Bytes::from(value.unwrap_or_default());
             bytes.slice(skip.min(bytes.len())..)
@@ -299,30 +341,53 @@ impl PubSubTask {
             if is_spurious_match(&pattern, &topic) || topic.starts_with(DIRECT_PREFIX) {
                 return;
             }
-            let event = Event::Message { topic, pattern: Some(pattern.clone()), payload };
+            let event = Event::Message {
+                topic,
+                pattern: Some(pattern.clone()),
+                payload,
+            };
             subscribers.deliver(SubscriptionKind::Pattern, &pattern, &event);
-        } else if let Some(direct) = self.direct.as_ref().filter(|_| topic.starts_with(DIRECT_PREFIX)) {
+        } else if let Some(direct) = self
+            .direct
+            .as_ref()
+            .filter(|_| topic.starts_with(DIRECT_PREFIX))
+        {
             (direct.on_message)(Some(payload));
         } else {
-            let event = Event::Message { topic: topic.clone(), pattern: None, payload };
+            let event = Event::Message {
+                topic: topic.clone(),
+                pattern: None,
+                payload,
+            };
             subscribers.deliver(SubscriptionKind::Topic, &topic, &event);
         }
     }
 }
 
-async fn with_timeout<T>(limit: Duration, work: impl Future<Output = Result<T, RedisError>>) -> Result<T, RedisError> {
-    timeout(limit, work).await.unwrap_or_else(|_| Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()))
+async fn with_timeout<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, RedisError>>,
+) -> Result<T, RedisError> {
+    timeout(limit, work)
+        .await
+        .unwrap_or_else(|_| Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()))
 }
 
-/// Whether a pattern can match a topic only because of the prefix. Without a prefix, an empty topic matches only the
-/// empty pattern.
+/// Whether a pattern can match a topic only because of the prefix. Without a prefix, an empty topic
+/// matches only the empty pattern.
 pub(super) fn is_spurious_match(pattern: &[u8], topic: &[u8]) -> bool {
     topic.is_empty() && !pattern.is_empty()
 }
 
 /// Escapes text so that it matches only itself in a glob pattern.
 pub(super) fn escape_glob(text: &[u8]) -> Vec<u8> {
-    text.iter().flat_map(|byte| [b'\\', *byte].into_iter().skip(usize::from(!b"*?[]^\\-".contains(byte)))).collect()
+    text.iter()
+        .flat_map(|byte| {
+            [b'\\', *byte]
+                .into_iter()
+                .skip(usize::from(!b"*?[]^\\-".contains(byte)))
+        })
+        .collect()
 }
 
 #[cfg(test)]

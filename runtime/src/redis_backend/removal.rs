@@ -1,8 +1,10 @@
-//! Removal guard: tracks a command that removes this process's ephemeral entries until its outcome is known.
+//! Removal guard: tracks a command that removes this process's ephemeral entries until its outcome
+//! is known.
 //!
-//! The ownership cache must neither forget an entry that may still exist nor restore one that was removed. It therefore
-//! forgets entries only when Redis confirms the removal, and does not restore them while the removal is in flight. If
-//! there is no reply, for example because the future was dropped, an audit decides.
+//! The ownership cache must neither forget an entry that may still exist nor restore one that was
+//! removed. It therefore forgets entries only when Redis confirms the removal, and does not restore
+//! them while the removal is in flight. If there is no reply, for example because the future was
+//! dropped, an audit decides.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +24,12 @@ pub(super) struct RemovalGuard<'a> {
 impl<'a> RemovalGuard<'a> {
     pub(super) fn begin(backend: &'a Backend, target: RemovalTarget) -> Self {
         let affected = backend.owned_cache.lock().begin_removal(&target);
-        Self { backend, target, affected, outcome: RemovalOutcome::Unknown }
+        Self {
+            backend,
+            target,
+            affected,
+            outcome: RemovalOutcome::Unknown,
+        }
     }
 
     /// Records that the removal was executed at or before `seq`.
@@ -37,16 +44,21 @@ impl<'a> RemovalGuard<'a> {
 
     pub(super) fn mark_failed(self, fault: &RedisFault) {
         match fault {
-            RedisFault::Unreachable { .. } | RedisFault::Rejected { .. } | RedisFault::NameInUse(_) => {
-                self.mark_rejected()
-            }
-            RedisFault::Disconnected(_) | RedisFault::TimedOut { .. } | RedisFault::UnexpectedReply(_) => {}
+            RedisFault::Unreachable { .. }
+            | RedisFault::Rejected { .. }
+            | RedisFault::NameInUse(_) => self.mark_rejected(),
+            RedisFault::Disconnected(_)
+            | RedisFault::TimedOut { .. }
+            | RedisFault::UnexpectedReply(_) => {}
         }
     }
 }
 
 impl Drop for RemovalGuard<'_> {
     fn drop(&mut self) {
-        self.backend.owned_cache.lock().end_removal(&self.target, &self.affected, self.outcome);
+        self.backend
+            .owned_cache
+            .lock()
+            .end_removal(&self.target, &self.affected, self.outcome);
     }
 }

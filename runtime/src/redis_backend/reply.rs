@@ -1,7 +1,7 @@
 //! Conversion of Redis replies to the API's types.
 //!
-//! The URL or the caller's client selects the protocol version, so both are accepted. RESP2 uses an array where RESP3
-//! uses a set or a map.
+//! The URL or the caller's client selects the protocol version, so both are accepted. RESP2 uses an
+//! array where RESP3 uses a set or a map.
 
 use bytes::Bytes;
 use redis::Value;
@@ -22,8 +22,12 @@ pub(super) fn integer(value: Value) -> Result<i64> {
         Value::Int(number) => Ok(number),
         Value::Boolean(flag) => Ok(flag.into()),
         Value::BulkString(text) => {
-            let number = std::str::from_utf8(&text).ok().and_then(|text| text.parse().ok());
-            number.ok_or_else(|| RedisFault::UnexpectedReply(String::from_utf8_lossy(&text).into_owned()))
+            let number = std::str::from_utf8(&text)
+                .ok()
+                .and_then(|text| text.parse().ok());
+            number.ok_or_else(|| {
+                RedisFault::UnexpectedReply(String::from_utf8_lossy(&text).into_owned())
+            })
         }
         other => unexpected(&other),
     }
@@ -32,7 +36,10 @@ pub(super) fn integer(value: Value) -> Result<i64> {
 /// Parses a key's expiry time, as observed at sequence number `seq`.
 pub(super) fn expiry(value: Value, seq: i64) -> Result<KeyExpiry> {
     let at = integer(value)?;
-    Ok(KeyExpiry { at: (at >= 0).then_some(at), seq })
+    Ok(KeyExpiry {
+        at: (at >= 0).then_some(at),
+        seq,
+    })
 }
 
 pub(super) fn count(value: Value) -> Result<usize> {
@@ -61,7 +68,10 @@ pub(super) fn array(value: Value) -> Result<Vec<Value>> {
 }
 
 pub(super) fn bulks(value: Value) -> Result<Vec<Bytes>> {
-    array(value)?.into_iter().filter_map(|value| bulk(value).transpose()).collect()
+    array(value)?
+        .into_iter()
+        .filter_map(|value| bulk(value).transpose())
+        .collect()
 }
 
 pub(super) fn pairs(value: Value) -> Result<Vec<(Bytes, Bytes)>> {

@@ -1,16 +1,19 @@
 //! Lua scripts that update an entry and its ownership records atomically.
 //!
-//! User keys are stored as ordinary Redis keys. Ownership records are stored separately, under `<prefix>headcount:`,
-//! and only the scripts write them:
+//! User keys are stored as ordinary Redis keys. Ownership records are stored separately, under
+//! `<prefix>headcount:`, and only the scripts write them:
 //!
 //! - `leases`: origins, scored by the expiry time of their lease
 //! - `names`, `nodes`: the mapping from node name to origin, and its inverse
 //! - `dead`: origins that are being swept
-//! - `owners:<origin>`, `owned:<owner>`, `rows:<key>`: who owns which entry, indexed in both directions
+//! - `owners:<origin>`, `owned:<owner>`, `rows:<key>`: who owns which entry, indexed in both
+//!   directions
 //! - `lost:<origin>`: lost entries that have not been reported to the origin yet
-//! - `deadlines`: keys with ephemeral entries, scored by the sequence number of their last expiry change
+//! - `deadlines`: keys with ephemeral entries, scored by the sequence number of their last expiry
+//!   change
 //! - `seq`: the latest sequence number, which is monotonic (`moment` in the scripts)
-//! - `run`: the Redis process's run id, the current epoch, and the sequence number at which that epoch began
+//! - `run`: the Redis process's run id, the current epoch, and the sequence number at which that
+//!   epoch began
 //!
 //! A key with only shared entries has no records.
 
@@ -37,8 +40,8 @@ macro_rules! scripts {
 }
 
 scripts!(
-    sadd, remove, hset, set, exchange, count, del, acquire, renew, sweep, release, leave, reassert, audit, expire,
-    members
+    sadd, remove, hset, set, exchange, count, del, acquire, renew, sweep, release, leave, reassert,
+    audit, expire, members
 );
 
 /// A script and its SHA-1 hash.
@@ -59,12 +62,20 @@ pub(super) struct ScriptCall {
 
 impl PreparedScript {
     fn new(text: &'static str) -> Self {
-        Self { text, hash: Script::new(text).get_hash().to_owned() }
+        Self {
+            text,
+            hash: Script::new(text).get_hash().to_owned(),
+        }
     }
 
     pub(super) fn call<'a>(&self, keys: impl IntoIterator<Item = &'a [u8]>) -> ScriptCall {
         let keys = keys.into_iter().map(<[u8]>::to_vec).collect();
-        ScriptCall { text: self.text, hash: self.hash.clone(), keys, args: Vec::new() }
+        ScriptCall {
+            text: self.text,
+            hash: self.hash.clone(),
+            keys,
+            args: Vec::new(),
+        }
     }
 }
 
@@ -91,7 +102,11 @@ impl ScriptCall {
 
     fn command(&self, name: &str, script: &[u8]) -> Cmd {
         let mut command = redis::cmd(name);
-        command.arg(script).arg(self.keys.len()).arg(&self.keys).arg(&self.args);
+        command
+            .arg(script)
+            .arg(self.keys.len())
+            .arg(&self.keys)
+            .arg(&self.args);
         command
     }
 }

@@ -1,12 +1,13 @@
 //! Request transport over Redis pub/sub, and discovery of the names that each node serves.
 //!
-//! There is one broadcast topic and one topic for each node. One task publishes and one connection receives, so a
-//! node's messages arrive in order across topics. When a node starts serving a name, it broadcasts all the names that
-//! it serves, and every other node replies with its own. Nodes thus discover each other without storing anything in
-//! Redis. They detect failed nodes through the leases.
+//! There is one broadcast topic and one topic for each node. One task publishes and one connection
+//! receives, so a node's messages arrive in order across topics. When a node starts serving a name,
+//! it broadcasts all the names that it serves, and every other node replies with its own. Nodes
+//! thus discover each other without storing anything in Redis. They detect failed nodes through the
+//! leases.
 //!
-//! Messages are lost if publishing fails or while the subscriber connection is down. Invariant: a node that may have
-//! missed a message is notified of a gap before it receives the next one.
+//! Messages are lost if publishing fails or while the subscriber connection is down. Invariant: a
+//! node that may have missed a message is notified of a gap before it receives the next one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -55,10 +56,17 @@ enum MessageKind {
     Data { topic: Vec<u8> },
     /// Messages from the sender were lost.
     Gap,
-    /// All topics that the sender serves. It expects replies tagged with `round`, unless that is zero.
-    Announce { topics: BTreeSet<Vec<u8>>, round: u64 },
+    /// All topics that the sender serves. It expects replies tagged with `round`, unless that is
+    /// zero.
+    Announce {
+        topics: BTreeSet<Vec<u8>>,
+        round: u64,
+    },
     /// The reply to `Announce`, with all topics that the sender serves.
-    AnnounceReply { topics: BTreeSet<Vec<u8>>, round: u64 },
+    AnnounceReply {
+        topics: BTreeSet<Vec<u8>>,
+        round: u64,
+    },
     /// The sender is leaving.
     Leave,
 }
@@ -116,10 +124,19 @@ impl RedisTransport {
         let link = Arc::clone(backend.publish_link.as_ref().unwrap_or(&backend.link));
         let gap = Outgoing {
             topic: backend.prefixed(BROADCAST_TOPIC),
-            payload: envelope::encode(&MessageHeader { node: me.clone(), origin, kind: MessageKind::Gap }),
+            payload: envelope::encode(&MessageHeader {
+                node: me.clone(),
+                origin,
+                kind: MessageKind::Gap,
+            }),
             on_published: None,
         };
-        let publishing = AbortOnDropHandle::new(tokio::spawn(run_publisher(link, queued, Arc::clone(&outbox), gap)));
+        let publishing = AbortOnDropHandle::new(tokio::spawn(run_publisher(
+            link,
+            queued,
+            Arc::clone(&outbox),
+            gap,
+        )));
         let transport = Arc::new(Self {
             me: me.clone(),
             origin,
@@ -130,7 +147,11 @@ impl RedisTransport {
             queue,
             _publishing: publishing,
         });
-        let exchange = Dispatcher::new(me, backend.limits.clone(), Arc::clone(&transport) as Arc<dyn Transport>);
+        let exchange = Dispatcher::new(
+            me,
+            backend.limits.clone(),
+            Arc::clone(&transport) as Arc<dyn Transport>,
+        );
         // Cannot fail: the transport was just created and nothing else sets this.
         let _ = transport.exchange.set(Arc::downgrade(&exchange));
         let weak = Arc::downgrade(&transport);
@@ -139,12 +160,21 @@ impl RedisTransport {
                 transport.receive(message);
             }
         };
-        let listening =
-            backend.topics.listen(vec![BROADCAST_TOPIC.to_vec(), node_topic(origin)], on_message, backend).await;
+        let listening = backend
+            .topics
+            .listen(
+                vec![BROADCAST_TOPIC.to_vec(), node_topic(origin)],
+                on_message,
+                backend,
+            )
+            .await;
         match listening.and(transport.announce().await) {
             Ok(()) => {}
-            // Not fatal: an ACL may restrict topics, and a node without rooms or requests does not need these.
-            Err(error) => tracing::warn!("this node cannot receive room packets or requests from other nodes: {error}"),
+            // Not fatal: an ACL may restrict topics, and a node without rooms or requests does not
+            // need these.
+            Err(error) => tracing::warn!(
+                "this node cannot receive room packets or requests from other nodes: {error}"
+            ),
         }
         (transport, exchange)
     }
@@ -152,14 +182,24 @@ impl RedisTransport {
     /// Tracks membership changes.
     pub(super) async fn follow_members(transport: Weak<Self>, mut members: RedisMembers) {
         while let Some(event) = members.recv().await {
-            let (Some(transport), Ok(node)) = (transport.upgrade(), NodeId::new(&event.member.name)) else { continue };
+            let (Some(transport), Ok(node)) =
+                (transport.upgrade(), NodeId::new(&event.member.name))
+            else {
+                continue;
+            };
             let is_known = transport.directory.lock().peers.contains_key(&node);
             // The node may already have a new lease.
-            let has_lease = members.current().iter().any(|(member, _)| member.name == event.member.name);
+            let has_lease = members
+                .current()
+                .iter()
+                .any(|(member, _)| member.name == event.member.name);
             match event.state {
                 MemberState::Gone if !has_lease => transport.remove_peer(&node),
-                // The node may have been forgotten after a long silence, so exchange served names again.
-                MemberState::Up if !is_known && node != transport.me => drop(transport.announce().await),
+                // The node may have been forgotten after a long silence, so exchange served names
+                // again.
+                MemberState::Up if !is_known && node != transport.me => {
+                    drop(transport.announce().await)
+                }
                 _ => {}
             }
         }
@@ -173,7 +213,8 @@ impl RedisTransport {
         let _ = timeout(self.backend.timeouts.command, published).await;
     }
 
-    /// Broadcasts the names that this node serves. Returns when all nodes have replied, or after `subscribe_wait`.
+    /// Broadcasts the names that this node serves. Returns when all nodes have replied, or after
+    /// `subscribe_wait`.
     async fn announce(&self) -> Result<(), Error> {
         self.backend.check_open()?;
         let (on_published, published) = oneshot::channel();
@@ -186,7 +227,10 @@ impl RedisTransport {
             directory.rounds.insert(round, reply_sender);
             self.send(
                 BROADCAST_TOPIC,
-                MessageKind::Announce { topics: directory.local_topics.clone(), round },
+                MessageKind::Announce {
+                    topics: directory.local_topics.clone(),
+                    round,
+                },
                 &[],
                 Some(on_published),
             );
@@ -197,8 +241,13 @@ impl RedisTransport {
                 replies.recv().await;
             }
         };
-        if timeout(self.backend.limits.subscribe_wait, all_replied).await.is_err() {
-            tracing::debug!("not every node confirmed in time that it knows which names this node serves");
+        if timeout(self.backend.limits.subscribe_wait, all_replied)
+            .await
+            .is_err()
+        {
+            tracing::debug!(
+                "not every node confirmed in time that it knows which names this node serves"
+            );
         }
         Ok(())
     }
@@ -211,7 +260,11 @@ impl RedisTransport {
         parts: &[&[u8]],
         on_published: Option<oneshot::Sender<usize>>,
     ) -> bool {
-        let mut payload = envelope::encode(&MessageHeader { node: self.me.clone(), origin: self.origin, kind });
+        let mut payload = envelope::encode(&MessageHeader {
+            node: self.me.clone(),
+            origin: self.origin,
+            kind,
+        });
         for part in parts {
             payload.extend_from_slice(part);
         }
@@ -223,27 +276,42 @@ impl RedisTransport {
             self.outbox.has_lost.store(true, Ordering::Release);
             return false;
         }
-        self.queue.send(Outgoing { topic: self.backend.prefixed(topic), payload, on_published }).is_ok()
+        self.queue
+            .send(Outgoing {
+                topic: self.backend.prefixed(topic),
+                payload,
+                on_published,
+            })
+            .is_ok()
     }
 
     /// Handles a received message, or a gap if `message` is `None`.
     fn receive(&self, message: Option<Bytes>) {
         let exchange = self.exchange.get().and_then(Weak::upgrade);
-        let (Some(exchange), Ok(())) = (exchange, self.backend.check_open()) else { return };
+        let (Some(exchange), Ok(())) = (exchange, self.backend.check_open()) else {
+            return;
+        };
         let Some(message) = message else {
             exchange.notify_gap();
             return self.reannounce(BROADCAST_TOPIC);
         };
         let (MessageHeader { node, origin, kind }, payload) = match envelope::decode(&message) {
             Ok(opened) => opened,
-            Err(error) => return tracing::warn!("a message from another node was ignored: {error}"),
+            Err(error) => {
+                return tracing::warn!("a message from another node was ignored: {error}");
+            }
         };
         if origin == self.origin {
             return;
         }
         match kind {
             MessageKind::Data { topic } => {
-                exchange.dispatch(DirectEvent::Message { node, from: origin, topic: topic.into(), payload });
+                exchange.dispatch(DirectEvent::Message {
+                    node,
+                    from: origin,
+                    topic: topic.into(),
+                    payload,
+                });
             }
             MessageKind::Gap => {
                 exchange.notify_gap();
@@ -255,7 +323,10 @@ impl RedisTransport {
                     let directory = self.directory.lock();
                     self.send(
                         &node_topic(origin),
-                        MessageKind::AnnounceReply { topics: directory.local_topics.clone(), round },
+                        MessageKind::AnnounceReply {
+                            topics: directory.local_topics.clone(),
+                            round,
+                        },
                         &[],
                         None,
                     );
@@ -272,11 +343,19 @@ impl RedisTransport {
         }
     }
 
-    /// Exchanges served names again after a gap, because either side's announcement may have been lost. Does not wait
-    /// for the replies.
+    /// Exchanges served names again after a gap, because either side's announcement may have been
+    /// lost. Does not wait for the replies.
     fn reannounce(&self, topic: &[u8]) {
         let directory = self.directory.lock();
-        self.send(topic, MessageKind::Announce { topics: directory.local_topics.clone(), round: u64::MAX }, &[], None);
+        self.send(
+            topic,
+            MessageKind::Announce {
+                topics: directory.local_topics.clone(),
+                round: u64::MAX,
+            },
+            &[],
+            None,
+        );
     }
 
     /// Records the topics that a node serves.
@@ -298,7 +377,10 @@ impl RedisTransport {
     /// Fails the requests in flight to this peer.
     fn report_loss(&self, peer: Origin) {
         if let Some(exchange) = self.exchange.get().and_then(Weak::upgrade) {
-            exchange.dispatch(DirectEvent::Lost { peer, losses: LossCount(1) });
+            exchange.dispatch(DirectEvent::Lost {
+                peer,
+                losses: LossCount(1),
+            });
         }
     }
 }
@@ -319,7 +401,10 @@ impl Transport for RedisTransport {
         if directory.local_topics.remove(&topic_of(name)) && self.backend.check_open().is_ok() {
             self.send(
                 BROADCAST_TOPIC,
-                MessageKind::Announce { topics: directory.local_topics.clone(), round: 0 },
+                MessageKind::Announce {
+                    topics: directory.local_topics.clone(),
+                    round: 0,
+                },
                 &[],
                 None,
             );
@@ -328,42 +413,88 @@ impl Transport for RedisTransport {
 
     fn nodes(&self, topic: &[u8]) -> Vec<NodeId> {
         let directory = self.directory.lock();
-        directory.peers.iter().filter(|(_, peer)| peer.topics.contains(topic)).map(|(node, _)| node.clone()).collect()
+        directory
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.topics.contains(topic))
+            .map(|(node, _)| node.clone())
+            .collect()
     }
 
-    fn send_request(&self, to: &Recipients, name: &str, topic: &[u8], payload: &[&[u8]]) -> SendReport<'_> {
+    fn send_request(
+        &self,
+        to: &Recipients,
+        name: &str,
+        topic: &[u8],
+        payload: &[&[u8]],
+    ) -> SendReport<'_> {
         if self.backend.check_open().is_err() {
-            return SendReport { nodes: Vec::new(), send_guard: None };
+            return SendReport {
+                nodes: Vec::new(),
+                send_guard: None,
+            };
         }
         let directory = self.directory.lock();
-        let message = || MessageKind::Data { topic: topic.to_vec() };
+        let message = || MessageKind::Data {
+            topic: topic.to_vec(),
+        };
         let in_flight = |is_sent: bool, node: &NodeId, peer: &Peer| {
-            let in_flight = InFlight { peer: peer.origin, since: LossCount::default() };
-            is_sent.then_some(in_flight).ok_or_else(|| RequestError::Congested { node: node.clone() })
+            let in_flight = InFlight {
+                peer: peer.origin,
+                since: LossCount::default(),
+            };
+            is_sent
+                .then_some(in_flight)
+                .ok_or_else(|| RequestError::Congested { node: node.clone() })
         };
         let nodes = match to {
             Recipients::All => {
                 let is_sent = self.send(BROADCAST_TOPIC, message(), payload, None);
-                let serving = directory.peers.iter().filter(|(_, peer)| peer.topics.contains(topic));
-                serving.map(|(node, peer)| (node.clone(), in_flight(is_sent, node, peer))).collect()
+                let serving = directory
+                    .peers
+                    .iter()
+                    .filter(|(_, peer)| peer.topics.contains(topic));
+                serving
+                    .map(|(node, peer)| (node.clone(), in_flight(is_sent, node, peer)))
+                    .collect()
             }
             Recipients::Nodes(nodes) => {
                 let send = |node: &NodeId| match directory.peers.get(node) {
-                    None => Err(RequestError::UnknownNode { node: node.to_string() }),
-                    Some(peer) if !peer.topics.contains(topic) => {
-                        Err(RequestError::NotServed { node: node.clone(), name: name.to_owned() })
-                    }
-                    Some(peer) => in_flight(self.send(&node_topic(peer.origin), message(), payload, None), node, peer),
+                    None => Err(RequestError::UnknownNode {
+                        node: node.to_string(),
+                    }),
+                    Some(peer) if !peer.topics.contains(topic) => Err(RequestError::NotServed {
+                        node: node.clone(),
+                        name: name.to_owned(),
+                    }),
+                    Some(peer) => in_flight(
+                        self.send(&node_topic(peer.origin), message(), payload, None),
+                        node,
+                        peer,
+                    ),
                 };
-                nodes.iter().map(|node| (node.clone(), send(node))).collect()
+                nodes
+                    .iter()
+                    .map(|node| (node.clone(), send(node)))
+                    .collect()
             }
         };
-        SendReport { nodes, send_guard: None }
+        SendReport {
+            nodes,
+            send_guard: None,
+        }
     }
 
     fn reply(&self, peer: Origin, payload: &[&[u8]]) -> Result<(), TooLong> {
         if self.backend.check_open().is_ok()
-            && !self.send(&node_topic(peer), MessageKind::Data { topic: REPLY_TOPIC.to_vec() }, payload, None)
+            && !self.send(
+                &node_topic(peer),
+                MessageKind::Data {
+                    topic: REPLY_TOPIC.to_vec(),
+                },
+                payload,
+                None,
+            )
         {
             tracing::warn!(%peer, "a reply was dropped: Redis cannot keep up with what this node sends \
                 (peer_queue_bytes)");
@@ -389,13 +520,22 @@ async fn run_publisher(
         let mut commands = redis::pipe();
         let sends_gap = outbox.has_lost.swap(false, Ordering::AcqRel);
         for outgoing in sends_gap.then_some(&gap).into_iter().chain(&batch) {
-            commands.cmd("PUBLISH").arg(&outgoing.topic).arg(&outgoing.payload);
+            commands
+                .cmd("PUBLISH")
+                .arg(&outgoing.topic)
+                .arg(&outgoing.payload);
         }
         let published = link.query_pipeline(&commands).await;
-        outbox.bytes.fetch_sub(batch.iter().map(|outgoing| outgoing.payload.len()).sum(), Ordering::AcqRel);
+        outbox.bytes.fetch_sub(
+            batch.iter().map(|outgoing| outgoing.payload.len()).sum(),
+            Ordering::AcqRel,
+        );
         match published {
             Ok(counts) => {
-                for (outgoing, count) in batch.drain(..).zip(counts.into_iter().skip(usize::from(sends_gap))) {
+                for (outgoing, count) in batch
+                    .drain(..)
+                    .zip(counts.into_iter().skip(usize::from(sends_gap)))
+                {
                     if let Some(on_published) = outgoing.on_published {
                         // The sender may have stopped waiting.
                         let _ = on_published.send(reply::count(count).unwrap_or_default());

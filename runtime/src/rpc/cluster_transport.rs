@@ -24,8 +24,15 @@ impl ClusterTransport {
             let version = state.register_receiver(&topic_of(name))?;
             Ok::<_, Error>((version, state.limits().subscribe_wait))
         })?;
-        if !self.0.wait_until(wait, |state| state.acked_interest_version() >= version).await {
-            tracing::debug!(name, "not every node confirmed in time that it knows this node serves the name");
+        if !self
+            .0
+            .wait_until(wait, |state| state.acked_interest_version() >= version)
+            .await
+        {
+            tracing::debug!(
+                name,
+                "not every node confirmed in time that it knows this node serves the name"
+            );
         }
         Ok(())
     }
@@ -37,30 +44,54 @@ impl Transport for ClusterTransport {
     }
 
     fn end_serving(&self, name: &str) {
-        self.0.write_topics(|state| state.unregister_receiver(&topic_of(name)));
+        self.0
+            .write_topics(|state| state.unregister_receiver(&topic_of(name)));
     }
 
     fn nodes(&self, topic: &[u8]) -> Vec<NodeId> {
-        self.0.read(|state, _| state.receivers(topic).map(|(node, _)| node.clone()).collect())
+        self.0.read(|state, _| {
+            state
+                .receivers(topic)
+                .map(|(node, _)| node.clone())
+                .collect()
+        })
     }
 
-    fn send_request(&self, to: &Recipients, name: &str, topic: &[u8], payload: &[&[u8]]) -> SendReport<'_> {
+    fn send_request(
+        &self,
+        to: &Recipients,
+        name: &str,
+        topic: &[u8],
+        payload: &[&[u8]],
+    ) -> SendReport<'_> {
         let message = DirectMessage::new(topic, payload);
         let (nodes, send_guard) = self.0.write_topics_and_send(|state| {
             let nodes: Vec<(NodeId, Option<Origin>)> = match to {
-                Recipients::All => state.receivers(topic).map(|(node, peer)| (node.clone(), Some(peer))).collect(),
-                Recipients::Nodes(nodes) => {
-                    nodes.iter().map(|node| (node.clone(), state.receiver(topic, node))).collect()
-                }
+                Recipients::All => state
+                    .receivers(topic)
+                    .map(|(node, peer)| (node.clone(), Some(peer)))
+                    .collect(),
+                Recipients::Nodes(nodes) => nodes
+                    .iter()
+                    .map(|node| (node.clone(), state.receiver(topic, node)))
+                    .collect(),
             };
             let send = |(node, peer): (NodeId, Option<Origin>)| {
                 let sent = match peer.map(|peer| (peer, state.publish_to(peer, &message))) {
                     Some((peer, SendOutcome::Queued(since))) => Ok(InFlight { peer, since }),
-                    Some((_, SendOutcome::NotLinked)) => Err(RequestError::Unreachable { node: node.clone() }),
-                    Some((_, SendOutcome::Full)) => Err(RequestError::Congested { node: node.clone() }),
+                    Some((_, SendOutcome::NotLinked)) => {
+                        Err(RequestError::Unreachable { node: node.clone() })
+                    }
+                    Some((_, SendOutcome::Full)) => {
+                        Err(RequestError::Congested { node: node.clone() })
+                    }
                     Some((_, SendOutcome::TooLong { limit })) => {
                         let bytes = payload.iter().map(|part| part.len()).sum();
-                        Err(RequestError::TooLargeForNode { node: node.clone(), bytes, limit })
+                        Err(RequestError::TooLargeForNode {
+                            node: node.clone(),
+                            bytes,
+                            limit,
+                        })
                     }
                     None => Err(not_served_error(state, &node, name)),
                 };
@@ -68,12 +99,19 @@ impl Transport for ClusterTransport {
             };
             nodes.into_iter().map(send).collect()
         });
-        SendReport { nodes, send_guard: Some(send_guard) }
+        SendReport {
+            nodes,
+            send_guard: Some(send_guard),
+        }
     }
 
     fn reply(&self, peer: Origin, payload: &[&[u8]]) -> Result<(), TooLong> {
         let message = DirectMessage::new(REPLY_TOPIC, payload);
-        match self.0.write_topics_and_send(|state| state.publish_to(peer, &message)).0 {
+        match self
+            .0
+            .write_topics_and_send(|state| state.publish_to(peer, &message))
+            .0
+        {
             SendOutcome::Full => {
                 tracing::warn!(%peer, "a reply was dropped: the requesting node cannot keep up with what it is sent \
                     (peer_queue_bytes)");
@@ -88,8 +126,13 @@ impl Transport for ClusterTransport {
 /// Returns the error for a node that is not known to serve a name.
 fn not_served_error(state: &State, node: &NodeId, name: &str) -> RequestError {
     match state.is_linked(node) {
-        None => RequestError::UnknownNode { node: node.to_string() },
+        None => RequestError::UnknownNode {
+            node: node.to_string(),
+        },
         Some(false) => RequestError::Unreachable { node: node.clone() },
-        Some(true) => RequestError::NotServed { node: node.clone(), name: name.to_owned() },
+        Some(true) => RequestError::NotServed {
+            node: node.clone(),
+            name: name.to_owned(),
+        },
     }
 }

@@ -1,9 +1,9 @@
 //! Request dispatcher: a node's pending requests and the names that it serves.
 //!
-//! Incoming messages are dispatched immediately and in order on the node's thread: a reply to the waiting task, a
-//! request to the receiver registered for its name. A receiver must return quickly, because it blocks the node. It is
-//! called with no lock held, so it may send requests and replies. A request to the local node bypasses the network, and
-//! its receiver runs on the caller's thread.
+//! Incoming messages are dispatched immediately and in order on the node's thread: a reply to the
+//! waiting task, a request to the receiver registered for its name. A receiver must return quickly,
+//! because it blocks the node. It is called with no lock held, so it may send requests and replies.
+//! A request to the local node bypasses the network, and its receiver runs on the caller's thread.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -83,15 +83,28 @@ impl Dispatcher {
     ) -> Result<RequestHandle, RequestError> {
         let (topic, timeout) = (topic_of(name), timeout.min(MAX_TIMEOUT));
         let (to, includes_self) = self.without_me(to, &topic);
-        let (number, replies) = self.pending.lock().register(name, self.limits.max_open_requests)?;
-        let header = RequestHeader { number, timeout_ms: timeout.as_micros().div_ceil(1000) as u64 };
+        let (number, replies) = self
+            .pending
+            .lock()
+            .register(name, self.limits.max_open_requests)?;
+        let header = RequestHeader {
+            number,
+            timeout_ms: timeout.as_micros().div_ceil(1000) as u64,
+        };
         let encoded = envelope::encode(&header);
-        // Hold the lock until the target nodes are recorded, because a reply may arrive immediately.
+        // Hold the lock until the target nodes are recorded, because a reply may arrive
+        // immediately.
         let mut pending = self.pending.lock();
-        let report = self.transport.send_request(&to, name, &topic, &[&encoded, &value]);
+        let report = self
+            .transport
+            .send_request(&to, name, &topic, &[&encoded, &value]);
         let local = includes_self.then(|| (self.me.clone(), Ok(None)));
-        let mut targets: Vec<_> =
-            report.nodes.into_iter().map(|(node, sent)| (node, sent.map(Some))).chain(local).collect();
+        let mut targets: Vec<_> = report
+            .nodes
+            .into_iter()
+            .map(|(node, sent)| (node, sent.map(Some)))
+            .chain(local)
+            .collect();
         targets.sort_by(|a, b| a.0.cmp(&b.0));
         let nodes = targets.iter().map(|(node, _)| node.clone()).collect();
         pending.record_sent(number, targets);
@@ -100,17 +113,29 @@ impl Dispatcher {
         if includes_self {
             self.handle_request(self.me.clone(), None, &topic, header, value);
         }
-        Ok(RequestHandle { dispatcher: Arc::clone(self), number, timeout, nodes, replies })
+        Ok(RequestHandle {
+            dispatcher: Arc::clone(self),
+            number,
+            timeout,
+            nodes,
+            replies,
+        })
     }
 
-    /// Sends a one-way message to other nodes, ordered with this node's requests. `value` is a list of parts to
-    /// concatenate. The message is dropped for a node that has no link or is congested, and drops are counted.
+    /// Sends a one-way message to other nodes, ordered with this node's requests. `value` is a list
+    /// of parts to concatenate. The message is dropped for a node that has no link or is congested,
+    /// and drops are counted.
     pub(crate) fn send_one_way(&self, to: &Recipients, name: &str, value: &[&[u8]]) {
         if matches!(to, Recipients::Nodes(nodes) if nodes.is_empty()) {
             return;
         }
-        let header = envelope::encode(&RequestHeader { number: 0, timeout_ms: MAX_TIMEOUT.as_millis() as u64 });
-        let parts: Vec<&[u8]> = std::iter::once(&header[..]).chain(value.iter().copied()).collect();
+        let header = envelope::encode(&RequestHeader {
+            number: 0,
+            timeout_ms: MAX_TIMEOUT.as_millis() as u64,
+        });
+        let parts: Vec<&[u8]> = std::iter::once(&header[..])
+            .chain(value.iter().copied())
+            .collect();
         let topic = topic_of(name);
         self.transport.send_request(to, name, &topic, &parts);
     }
@@ -121,7 +146,10 @@ impl Dispatcher {
             self.me.clone(),
             None,
             &topic_of(name),
-            RequestHeader { number: 0, timeout_ms: u64::MAX },
+            RequestHeader {
+                number: 0,
+                timeout_ms: u64::MAX,
+            },
             value,
         );
     }
@@ -138,7 +166,9 @@ impl Dispatcher {
             Recipients::Nodes(mut nodes) => {
                 nodes.sort();
                 nodes.dedup();
-                let me = nodes.binary_search(&self.me).map(|index| nodes.remove(index));
+                let me = nodes
+                    .binary_search(&self.me)
+                    .map(|index| nodes.remove(index));
                 (Recipients::Nodes(nodes), me.is_ok())
             }
         }
@@ -147,8 +177,17 @@ impl Dispatcher {
     /// All nodes that serve `name`, sorted.
     pub(super) fn nodes(&self, name: &str) -> Vec<NodeId> {
         let topic = topic_of(name);
-        let local = self.served.read().contains_key(&topic).then(|| self.me.clone());
-        let mut nodes: Vec<NodeId> = self.transport.nodes(&topic).into_iter().chain(local).collect();
+        let local = self
+            .served
+            .read()
+            .contains_key(&topic)
+            .then(|| self.me.clone());
+        let mut nodes: Vec<NodeId> = self
+            .transport
+            .nodes(&topic)
+            .into_iter()
+            .chain(local)
+            .collect();
         nodes.sort();
         nodes
     }
@@ -157,46 +196,72 @@ impl Dispatcher {
     ///
     /// # Errors
     /// [`ServeError`]; the receiver is not registered.
-    pub(crate) async fn serve(self: &Arc<Self>, name: &str, receiver: RequestReceiver) -> Result<Serving, ServeError> {
+    pub(crate) async fn serve(
+        self: &Arc<Self>,
+        name: &str,
+        receiver: RequestReceiver,
+    ) -> Result<Serving, ServeError> {
         let serving = self.register(name, receiver)?;
         match self.transport.serve(name).await {
             Ok(()) => Ok(serving),
             Err(Error::TooLarge { limit, .. }) => {
                 let prefix_len = topic_of("").len();
-                Err(ServeError::NameTooLong { bytes: name.len(), limit: limit.saturating_sub(prefix_len) })
+                Err(ServeError::NameTooLong {
+                    bytes: name.len(),
+                    limit: limit.saturating_sub(prefix_len),
+                })
             }
             Err(_) => Err(ServeError::Closed),
         }
     }
 
-    fn register(self: &Arc<Self>, name: &str, receiver: RequestReceiver) -> Result<Serving, ServeError> {
+    fn register(
+        self: &Arc<Self>,
+        name: &str,
+        receiver: RequestReceiver,
+    ) -> Result<Serving, ServeError> {
         let mut served = self.served.write();
         let topic = topic_of(name);
         if served.contains_key(&topic) {
-            return Err(ServeError::AlreadyServed { name: name.to_owned() });
+            return Err(ServeError::AlreadyServed {
+                name: name.to_owned(),
+            });
         }
         served.insert(topic, receiver);
-        Ok(Serving { dispatcher: Arc::clone(self), name: name.into() })
+        Ok(Serving {
+            dispatcher: Arc::clone(self),
+            name: name.into(),
+        })
     }
 
     pub(super) fn unregister(&self, name: &str) {
         self.transport.end_serving(name);
         let receiver = self.served.write().remove(&topic_of(name));
-        // Drop outside the lock: a receiver may own handles whose destructors call back into the dispatcher.
+        // Drop outside the lock: a receiver may own handles whose destructors call back into the
+        // dispatcher.
         drop(receiver);
     }
 
     /// Dispatches a message or event from other nodes.
     pub(crate) fn dispatch(self: &Arc<Self>, event: DirectEvent) {
         match event {
-            DirectEvent::Lost { peer, losses } => self.pending.lock().handle_peer_lost(peer, losses),
+            DirectEvent::Lost { peer, losses } => {
+                self.pending.lock().handle_peer_lost(peer, losses)
+            }
             DirectEvent::Gap => self.notify_gap(),
-            DirectEvent::Message { node, from, topic, payload } => {
+            DirectEvent::Message {
+                node,
+                from,
+                topic,
+                payload,
+            } => {
                 let handled = if topic == REPLY_TOPIC {
                     self.handle_reply(&node, &payload)
                 } else {
                     let opened = envelope::decode(&payload);
-                    opened.map(|(header, value)| self.handle_request(node.clone(), Some(from), &topic, header, value))
+                    opened.map(|(header, value)| {
+                        self.handle_request(node.clone(), Some(from), &topic, header, value)
+                    })
                 };
                 if let Err(error) = handled {
                     tracing::warn!(peer = %node, topic = %topic.escape_ascii(), "a request or reply from {node} was \
@@ -216,7 +281,9 @@ impl Dispatcher {
 
     fn handle_reply(&self, node: &NodeId, payload: &Bytes) -> Result<(), CodecError> {
         let (ReplyHeader { number, outcome }, value) = envelope::decode(payload)?;
-        self.pending.lock().handle_reply(number, node, outcome, value);
+        self.pending
+            .lock()
+            .handle_reply(number, node, outcome, value);
         Ok(())
     }
 
@@ -233,22 +300,39 @@ impl Dispatcher {
         let responder = Responder::new(Arc::clone(self), peer, header.number);
         let receiver = self.served.read().get(topic).cloned();
         match receiver {
-            Some(receiver) => receiver(ReceiverEvent::Request(IncomingRequest { from, deadline, value, responder })),
+            Some(receiver) => receiver(ReceiverEvent::Request(IncomingRequest {
+                from,
+                deadline,
+                value,
+                responder,
+            })),
             None => responder.reject(Outcome::NotServed),
         }
     }
 
-    /// Replies to a request from `peer`, or from this node. Number zero means that no reply is expected.
+    /// Replies to a request from `peer`, or from this node. Number zero means that no reply is
+    /// expected.
     pub(super) fn reply(&self, peer: Option<Origin>, number: u64, outcome: Outcome, value: Bytes) {
         match peer {
             _ if number == 0 => {}
             Some(peer) => {
                 let encoded = envelope::encode(&ReplyHeader { number, outcome });
                 if let Err(TooLong { limit }) = self.transport.reply(peer, &[&encoded, &value]) {
-                    self.reply(Some(peer), number, Outcome::TooLarge { bytes: value.len(), limit }, Bytes::new());
+                    self.reply(
+                        Some(peer),
+                        number,
+                        Outcome::TooLarge {
+                            bytes: value.len(),
+                            limit,
+                        },
+                        Bytes::new(),
+                    );
                 }
             }
-            None => self.pending.lock().handle_reply(number, &self.me, outcome, value),
+            None => self
+                .pending
+                .lock()
+                .handle_reply(number, &self.me, outcome, value),
         }
     }
 
@@ -262,12 +346,19 @@ impl Dispatcher {
         self.pending.lock().last_number
     }
 
-    /// Whether this node's requests up to number `last` have finished and it has answered all other nodes' requests.
+    /// Whether this node's requests up to number `last` have finished and it has answered all other
+    /// nodes' requests.
     pub(crate) fn has_finished(&self, last: u64) -> bool {
-        self.unanswered.load(Ordering::Acquire) == 0 && self.pending.lock().oldest().is_none_or(|oldest| oldest > last)
+        self.unanswered.load(Ordering::Acquire) == 0
+            && self
+                .pending
+                .lock()
+                .oldest()
+                .is_none_or(|oldest| oldest > last)
     }
 
-    /// Fails all pending requests and unregisters all receivers. Called when the node leaves or stops.
+    /// Fails all pending requests and unregisters all receivers. Called when the node leaves or
+    /// stops.
     pub(crate) fn close(&self) {
         self.pending.lock().close();
         let served = std::mem::take(&mut *self.served.write());
@@ -278,11 +369,14 @@ impl Dispatcher {
 
 impl fmt::Debug for Dispatcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Exchange").field("me", &self.me).finish_non_exhaustive()
+        f.debug_struct("Exchange")
+            .field("me", &self.me)
+            .finish_non_exhaustive()
     }
 }
 
-/// Handle to a pending request. It counts towards `max_open_requests` until it is dropped or all results have arrived.
+/// Handle to a pending request. It counts towards `max_open_requests` until it is dropped or all
+/// results have arrived.
 #[derive(Debug)]
 pub(super) struct RequestHandle {
     pub(super) dispatcher: Arc<Dispatcher>,
@@ -307,7 +401,8 @@ impl Drop for RequestHandle {
     }
 }
 
-/// A guard that keeps a name served on this node until it is dropped. Requests that arrived earlier are still answered.
+/// A guard that keeps a name served on this node until it is dropped. Requests that arrived earlier
+/// are still answered.
 #[must_use = "the name is served until this is dropped"]
 #[doc(alias = "HandlerGuard")]
 pub struct Serving {
@@ -323,6 +418,8 @@ impl Drop for Serving {
 
 impl fmt::Debug for Serving {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Serving").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("Serving")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
     }
 }

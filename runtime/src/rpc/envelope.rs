@@ -1,7 +1,8 @@
 //! Wire format of request and reply headers, and the topics that carry them.
 //!
-//! The topic determines the header's format, so a new format needs a new topic. Variants are encoded by position:
-//! append, never reorder. The value follows the header without a length prefix and is neither copied nor inspected.
+//! The topic determines the header's format, so a new format needs a new topic. Variants are
+//! encoded by position: append, never reorder. The value follows the header without a length prefix
+//! and is neither copied nor inspected.
 
 use bytes::Bytes;
 use headcount_cluster::codec::{self, CodecError};
@@ -78,10 +79,20 @@ mod tests {
             (Outcome::Value, 0),
             (Outcome::NotServed, 1),
             (Outcome::Busy { limit: 1 }, 2),
-            (Outcome::NotUnderstood { reason: String::new() }, 3),
+            (
+                Outcome::NotUnderstood {
+                    reason: String::new(),
+                },
+                3,
+            ),
             (Outcome::HandlerFailed, 4),
             (Outcome::TooLarge { bytes: 2, limit: 1 }, 5),
-            (Outcome::Unencodable { reason: String::new() }, 6),
+            (
+                Outcome::Unencodable {
+                    reason: String::new(),
+                },
+                6,
+            ),
         ];
         for (outcome, number) in outcomes {
             let header = ReplyHeader { number: 7, outcome };
@@ -90,12 +101,20 @@ mod tests {
             payload.extend(b"value");
             assert_eq!(decode(&payload.into()), Ok((header, Bytes::from("value"))));
         }
-        assert_eq!(encode(&RequestHeader { number: 7, timeout_ms: 250 }), [7, 250]);
+        assert_eq!(
+            encode(&RequestHeader {
+                number: 7,
+                timeout_ms: 250
+            }),
+            [7, 250]
+        );
     }
 
     #[test]
     fn request_and_reply_topics_are_distinct_direct_topics() {
-        assert!(REPLY_TOPIC.starts_with(DIRECT_PREFIX) && topic_of("reply").starts_with(DIRECT_PREFIX));
+        assert!(
+            REPLY_TOPIC.starts_with(DIRECT_PREFIX) && topic_of("reply").starts_with(DIRECT_PREFIX)
+        );
         assert_ne!(topic_of("reply"), REPLY_TOPIC);
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use headcount_cluster::NodeId;
 
-/// The reason why a request failed. Use [`may_have_been_executed`](Self::may_have_been_executed) to decide
-/// whether it is safe to retry.
+/// The reason why a request failed. Use [`may_have_been_executed`](Self::may_have_been_executed) to
+/// decide whether it is safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
@@ -30,7 +30,9 @@ pub enum RequestError {
         node: NodeId,
     },
     /// The send queue of the link to the node is full (`peer_queue_bytes`).
-    #[error("{node} cannot keep up, and its send queue is full (peer_queue_bytes); try again later")]
+    #[error(
+        "{node} cannot keep up, and its send queue is full (peer_queue_bytes); try again later"
+    )]
     Congested {
         /// The node.
         node: NodeId,
@@ -44,15 +46,19 @@ pub enum RequestError {
         limit: usize,
     },
     /// This node has reached its limit of pending requests (`max_open_requests`).
-    #[error("this node has reached its limit of {limit} open requests (max_open_requests); wait for some to complete")]
+    #[error(
+        "this node has reached its limit of {limit} open requests (max_open_requests); wait for \
+         some to complete"
+    )]
     TooManyOpen {
         /// The limit.
         limit: usize,
     },
-    /// The node has reached its limit of concurrent requests for this name (`max_handled_requests`).
+    /// The node has reached its limit of concurrent requests for this name
+    /// (`max_handled_requests`).
     #[error(
-        "{node} has reached its limit of {limit} concurrent requests for {name:?} (max_handled_requests); try again \
-         later"
+        "{node} has reached its limit of {limit} concurrent requests for {name:?} \
+         (max_handled_requests); try again later"
     )]
     Busy {
         /// The node.
@@ -69,7 +75,10 @@ pub enum RequestError {
         reason: String,
     },
     /// The node could not decode the value, because it expects a different type.
-    #[error("{node} could not decode the request, so the caller and the handler use different types: {reason}")]
+    #[error(
+        "{node} could not decode the request, so the caller and the handler use different types: \
+         {reason}"
+    )]
     NotUnderstood {
         /// The node.
         node: NodeId,
@@ -90,8 +99,8 @@ pub enum RequestError {
     },
     /// The node crashed, left or became unreachable before it replied, or this node has left.
     #[error(
-        "{node} crashed, left or became unreachable before it replied, or this node has left; the request may have \
-         been executed"
+        "{node} crashed, left or became unreachable before it replied, or this node has left; the \
+         request may have been executed"
     )]
     Lost {
         /// The node.
@@ -104,7 +113,9 @@ pub enum RequestError {
         node: NodeId,
     },
     /// The reply exceeds the replying node's size limit.
-    #[error("the reply from {node} has {bytes} bytes, over its limit of {limit} (max_message_bytes)")]
+    #[error(
+        "the reply from {node} has {bytes} bytes, over its limit of {limit} (max_message_bytes)"
+    )]
     ReplyTooLarge {
         /// The node.
         node: NodeId,
@@ -115,8 +126,8 @@ pub enum RequestError {
     },
     /// The reply could not be encoded, or does not have the expected type.
     #[error(
-        "the reply from {node} could not be encoded there or decoded here, so the caller and the handler use different \
-         types: {reason}"
+        "the reply from {node} could not be encoded there or decoded here, so the caller and the \
+         handler use different types: {reason}"
     )]
     ReplyNotUnderstood {
         /// The node.
@@ -126,7 +137,8 @@ pub enum RequestError {
     },
     /// The node is older than 0.1.2 and does not accept a request of this size.
     #[error(
-        "{node} runs an older release that accepts at most {limit} bytes, and the request has {bytes}; upgrade {node}"
+        "{node} runs an older release that accepts at most {limit} bytes, and the request has \
+         {bytes}; upgrade {node}"
     )]
     TooLargeForNode {
         /// The node.
@@ -139,7 +151,8 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    /// Whether a handler may have run, or may still run. If false, a retry cannot execute the request twice.
+    /// Whether a handler may have run, or may still run. If false, a retry cannot execute the
+    /// request twice.
     #[doc(alias = "may_have_been_carried_out")]
     pub fn may_have_been_executed(&self) -> bool {
         match self {
@@ -181,7 +194,8 @@ pub enum ServeError {
     },
     /// The name is too long.
     #[error(
-        "the name has {bytes} bytes, over the limit of {limit} (max_topic_bytes minus the prefix of request names)"
+        "the name has {bytes} bytes, over the limit of {limit} (max_topic_bytes minus the prefix \
+         of request names)"
     )]
     NameTooLong {
         /// The name's length, in bytes.

@@ -1,8 +1,9 @@
 //! Execution of user request handlers.
 //!
-//! One task calls the handler in order of arrival, and each returned future runs in its own task. All run on the
-//! runtime that registered the handler, so user code never runs on the node's thread. Queued requests count as being
-//! handled, so one limit bounds both the queue and the tasks.
+//! One task calls the handler in order of arrival, and each returned future runs in its own task.
+//! All run on the runtime that registered the handler, so user code never runs on the node's
+//! thread. Queued requests count as being handled, so one limit bounds both the queue and the
+//! tasks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -16,8 +17,8 @@ use super::dispatcher::{ReceiverEvent, RequestReceiver};
 use super::envelope::Outcome;
 use super::incoming::IncomingRequest;
 
-/// Returns a receiver that passes up to `limit` concurrent requests to `handler`. The handler returns an error for a
-/// value that it cannot decode.
+/// Returns a receiver that passes up to `limit` concurrent requests to `handler`. The handler
+/// returns an error for a value that it cannot decode.
 ///
 /// # Panics
 /// If called outside a tokio runtime.
@@ -33,7 +34,9 @@ where
     tokio::spawn(run_handler(queued, handler));
     Arc::new(move |event| {
         // Gaps can be ignored: the sender of a lost request times out.
-        let ReceiverEvent::Request(incoming) = event else { return };
+        let ReceiverEvent::Request(incoming) = event else {
+            return;
+        };
         match Arc::clone(&permits).try_acquire_owned() {
             // If the runtime has shut down, the request is dropped, which reports a failed handler.
             Ok(permit) => drop(queue.send((incoming, permit))),
@@ -49,15 +52,27 @@ async fn run_handler<F>(
     F: Future<Output = Result<Bytes, Outcome>> + Send + 'static,
 {
     while let Some((incoming, permit)) = queued.recv().await {
-        let IncomingRequest { from, deadline, value, responder } = incoming;
+        let IncomingRequest {
+            from,
+            deadline,
+            value,
+            responder,
+        } = incoming;
         if Instant::now() >= deadline {
             responder.discard();
             continue;
         }
-        match catch_unwind(AssertUnwindSafe(|| handler(Asked { value, from, deadline }))) {
+        match catch_unwind(AssertUnwindSafe(|| {
+            handler(Asked {
+                value,
+                from,
+                deadline,
+            })
+        })) {
             Ok(Ok(reply)) => drop(tokio::spawn(async move {
                 let reply = reply.await;
-                // Release the permit before replying, because the caller may send its next request immediately.
+                // Release the permit before replying, because the caller may send its next request
+                // immediately.
                 drop(permit);
                 match reply {
                     Ok(value) => responder.reply(value),

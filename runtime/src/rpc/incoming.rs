@@ -1,7 +1,7 @@
 //! Incoming requests and their responders.
 //!
-//! Invariant: every request that expects a reply gets exactly one result. Dropping a responder without replying reports
-//! that the handler failed.
+//! Invariant: every request that expects a reply gets exactly one result. Dropping a responder
+//! without replying reports that the handler failed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -42,7 +42,12 @@ impl Responder {
         if is_awaited {
             dispatcher.unanswered.fetch_add(1, Ordering::Relaxed);
         }
-        Self { dispatcher, peer, number, is_awaited }
+        Self {
+            dispatcher,
+            peer,
+            number,
+            is_awaited,
+        }
     }
 
     /// Sends the reply, or an error if it exceeds `max_message_bytes`.
@@ -73,7 +78,8 @@ impl Responder {
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        self.dispatcher.reply(self.peer, self.number, Outcome::HandlerFailed, Bytes::new());
+        self.dispatcher
+            .reply(self.peer, self.number, Outcome::HandlerFailed, Bytes::new());
         if self.is_awaited {
             self.dispatcher.unanswered.fetch_sub(1, Ordering::Release);
         }

@@ -1,15 +1,17 @@
 //! Request/reply calls between nodes, to one node or to all nodes that serve a name.
 //!
-//! [`Requests`], obtained from [`Node::requests`](crate::Node::requests), sends and serves requests. They are delivered
-//! like pub/sub messages: in order for each sender, through bounded queues, and after the sender's earlier writes. A
-//! handler therefore sees the caller's writes, and the caller sees the handler's. This module tracks pending replies
-//! and timeouts; the presence layer transports the bytes.
+//! [`Requests`], obtained from [`Node::requests`](crate::Node::requests), sends and serves
+//! requests. They are delivered like pub/sub messages: in order for each sender, through bounded
+//! queues, and after the sender's earlier writes. A handler therefore sees the caller's writes, and
+//! the caller sees the handler's. This module tracks pending replies and timeouts; the presence
+//! layer transports the bytes.
 //!
-//! Invariant: each target node yields exactly one result, either a reply or an error that indicates whether the request
-//! may have been executed.
+//! Invariant: each target node yields exactly one result, either a reply or an error that indicates
+//! whether the request may have been executed.
 //!
 //! # Layout
-//! - `dispatcher`: the dispatcher; `transport`: the transport trait; `cluster_transport`: its implementation for a cluster
+//! - `dispatcher`: the dispatcher; `transport`: the transport trait; `cluster_transport`: its
+//!   implementation for a cluster
 //! - `pending`: the table of pending requests; `replies`: the reply stream of one
 //! - `handler`: runs a user's handler; `incoming`: a received request
 //! - `envelope`: message headers; `error`: error types
@@ -50,7 +52,8 @@ use self::transport::Recipients;
 /// The default reply timeout. See [`Requests::timeout`].
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A handle for sending and serving requests between nodes. Clones are cheap and can be used from any thread.
+/// A handle for sending and serving requests between nodes. Clones are cheap and can be used from
+/// any thread.
 ///
 /// ```
 /// use headcount::{Asked, Node};
@@ -78,9 +81,10 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// # }
 /// ```
 ///
-/// The encoding is not self-describing, so both sides must use the same type. `serde_json::Value`, `flatten` and
-/// `untagged` are not supported. Write `&4_u64` where a `u64` is expected, because `&4` is an `i32`. Most mismatches
-/// result in [`RequestError::NotUnderstood`]. A handler that can fail should reply with a `Result`.
+/// The encoding is not self-describing, so both sides must use the same type. `serde_json::Value`,
+/// `flatten` and `untagged` are not supported. Write `&4_u64` where a `u64` is expected, because
+/// `&4` is an `i32`. Most mismatches result in [`RequestError::NotUnderstood`]. A handler that can
+/// fail should reply with a `Result`.
 #[derive(Debug, Clone)]
 #[doc(alias = "rpc")]
 pub struct Requests {
@@ -103,14 +107,20 @@ pub struct Asked<T> {
 
 impl Requests {
     pub(crate) fn new(dispatcher: &Arc<Dispatcher>) -> Self {
-        Self { dispatcher: Arc::clone(dispatcher), within: DEFAULT_TIMEOUT }
+        Self {
+            dispatcher: Arc::clone(dispatcher),
+            within: DEFAULT_TIMEOUT,
+        }
     }
 
     /// Returns a handle with a different reply timeout. The default is 5 seconds.
     #[must_use]
     #[doc(alias = "within")]
     pub fn timeout(&self, timeout: Duration) -> Self {
-        Self { within: timeout, ..self.clone() }
+        Self {
+            within: timeout,
+            ..self.clone()
+        }
     }
 
     /// The former name of [`timeout`](Self::timeout).
@@ -120,20 +130,22 @@ impl Requests {
         self.timeout(deadline)
     }
 
-    /// Returns the nodes that serve `name`, sorted by node name. This node is included if it serves `name`.
+    /// Returns the nodes that serve `name`, sorted by node name. This node is included if it serves
+    /// `name`.
     pub fn nodes(&self, name: &str) -> Vec<NodeId> {
         self.dispatcher.nodes(name)
     }
 
-    /// Registers a handler for `name` on this node until the [`Serving`] is dropped. Returns once all live nodes know
-    /// of it, so that later requests from any node reach the handler. This wait is limited to
-    /// [`subscribe_wait`](crate::Limits::subscribe_wait).
+    /// Registers a handler for `name` on this node until the [`Serving`] is dropped. Returns once
+    /// all live nodes know of it, so that later requests from any node reach the handler. This wait
+    /// is limited to [`subscribe_wait`](crate::Limits::subscribe_wait).
     ///
-    /// The handler is called in the order in which each node's requests arrive. Each future that it returns runs in its
-    /// own task, on the runtime that called this method. At most
-    /// [`max_handled_requests`](crate::Limits::max_handled_requests) requests for the name are handled concurrently,
-    /// and further callers get [`RequestError::Busy`]. A panic in the handler fails only that request. The handler
-    /// keeps running if the caller cancels. A request whose deadline passes while it is queued is not started.
+    /// The handler is called in the order in which each node's requests arrive. Each future that it
+    /// returns runs in its own task, on the runtime that called this method. At most
+    /// [`max_handled_requests`](crate::Limits::max_handled_requests) requests for the name are
+    /// handled concurrently, and further callers get [`RequestError::Busy`]. A panic in the handler
+    /// fails only that request. The handler keeps running if the caller cancels. A request whose
+    /// deadline passes while it is queued is not started.
     ///
     /// # Errors
     /// [`ServeError`]; the handler is not registered.
@@ -151,19 +163,33 @@ impl Requests {
         F: Future<Output = R> + Send + 'static,
     {
         let handler = move |request: Asked<Bytes>| {
-            let Asked { value, from, deadline } = request;
-            let value =
-                codec::decode_user(&value).map_err(|error| Outcome::NotUnderstood { reason: error.to_string() })?;
-            let reply = handler(Asked { value, from, deadline });
+            let Asked {
+                value,
+                from,
+                deadline,
+            } = request;
+            let value = codec::decode_user(&value).map_err(|error| Outcome::NotUnderstood {
+                reason: error.to_string(),
+            })?;
+            let reply = handler(Asked {
+                value,
+                from,
+                deadline,
+            });
             Ok(async move {
                 let encoded = codec::encode_user(&reply.await);
-                encoded.map(Bytes::from).map_err(|error| Outcome::Unencodable { reason: error.to_string() })
+                encoded
+                    .map(Bytes::from)
+                    .map_err(|error| Outcome::Unencodable {
+                        reason: error.to_string(),
+                    })
             })
         };
         self.serve_with(name, handler).await
     }
 
-    /// Like [`serve`](Self::serve), with raw bytes. Call such a handler with the methods that end in `_bytes`.
+    /// Like [`serve`](Self::serve), with raw bytes. Call such a handler with the methods that end
+    /// in `_bytes`.
     ///
     /// # Errors
     /// [`ServeError`]; the handler is not registered.
@@ -195,10 +221,13 @@ impl Requests {
         F: Future<Output = Result<Bytes, Outcome>> + Send + 'static,
     {
         let limit = self.dispatcher.limits().max_handled_requests;
-        self.dispatcher.serve(name, handler::receiver(limit, handler)).await
+        self.dispatcher
+            .serve(name, handler::receiver(limit, handler))
+            .await
     }
 
-    /// Sends a request to one node and waits for the reply. Dropping the future does not cancel the remote handler.
+    /// Sends a request to one node and waits for the reply. Dropping the future does not cancel the
+    /// remote handler.
     ///
     /// # Errors
     /// [`RequestError`], which indicates whether the request may have been executed.
@@ -226,10 +255,12 @@ impl Requests {
         single_reply(replies).await
     }
 
-    /// Sends a request to every node that serves `name`, including this one. It is sent before this method returns.
+    /// Sends a request to every node that serves `name`, including this one. It is sent before this
+    /// method returns.
     ///
     /// # Errors
-    /// [`RequestError`] if the request was not sent to any node. Errors of individual nodes appear in the stream.
+    /// [`RequestError`] if the request was not sent to any node. Errors of individual nodes appear
+    /// in the stream.
     pub fn ask_all<R: DeserializeOwned>(
         &self,
         name: &str,
@@ -242,22 +273,32 @@ impl Requests {
     ///
     /// # Errors
     /// [`RequestError`] if the request was not sent to any node.
-    pub fn ask_all_bytes(&self, name: &str, value: impl Into<Bytes>) -> Result<Replies<Bytes>, RequestError> {
+    pub fn ask_all_bytes(
+        &self,
+        name: &str,
+        value: impl Into<Bytes>,
+    ) -> Result<Replies<Bytes>, RequestError> {
         self.send(Recipients::All, name, value.into(), decode_raw)
     }
 
-    /// Sends a request to the given nodes. A node that does not serve `name` yields an error. The request is sent
-    /// before this method returns.
+    /// Sends a request to the given nodes. A node that does not serve `name` yields an error. The
+    /// request is sent before this method returns.
     ///
     /// # Errors
-    /// [`RequestError`] if the request was not sent to any node. Errors of individual nodes appear in the stream.
+    /// [`RequestError`] if the request was not sent to any node. Errors of individual nodes appear
+    /// in the stream.
     pub fn ask_each<R: DeserializeOwned>(
         &self,
         nodes: impl IntoIterator<Item = NodeId>,
         name: &str,
         value: &(impl Serialize + ?Sized),
     ) -> Result<Replies<R>, RequestError> {
-        self.send(Recipients::Nodes(nodes.into_iter().collect()), name, encode(value)?, decode)
+        self.send(
+            Recipients::Nodes(nodes.into_iter().collect()),
+            name,
+            encode(value)?,
+            decode,
+        )
     }
 
     /// Like [`ask_each`](Self::ask_each), with raw bytes.
@@ -270,18 +311,27 @@ impl Requests {
         name: &str,
         value: impl Into<Bytes>,
     ) -> Result<Replies<Bytes>, RequestError> {
-        self.send(Recipients::Nodes(nodes.into_iter().collect()), name, value.into(), decode_raw)
+        self.send(
+            Recipients::Nodes(nodes.into_iter().collect()),
+            name,
+            value.into(),
+            decode_raw,
+        )
     }
 
-    /// Like [`ask_all_bytes`](Self::ask_all_bytes) or [`ask_each_bytes`](Self::ask_each_bytes), without the size check,
-    /// for a value that starts with an internal header. The caller must have [checked](Self::check_size) the user's payload.
+    /// Like [`ask_all_bytes`](Self::ask_all_bytes) or [`ask_each_bytes`](Self::ask_each_bytes),
+    /// without the size check, for a value that starts with an internal header. The caller must
+    /// have [checked](Self::check_size) the user's payload.
     pub(crate) fn ask_unchecked(
         &self,
         to: Recipients,
         name: &str,
         value: Bytes,
     ) -> Result<Replies<Bytes>, RequestError> {
-        Ok(Replies::new(self.dispatcher.send_request(to, name, value, self.within)?, decode_raw))
+        Ok(Replies::new(
+            self.dispatcher.send_request(to, name, value, self.within)?,
+            decode_raw,
+        ))
     }
 
     /// Checks a value against `max_message_bytes`.
@@ -290,7 +340,11 @@ impl Requests {
     /// [`RequestError::TooLarge`].
     pub(crate) fn check_size(&self, value: &[u8]) -> Result<(), RequestError> {
         let (bytes, limit) = (value.len(), self.dispatcher.limits().max_message_bytes);
-        if bytes > limit { Err(RequestError::TooLarge { bytes, limit }) } else { Ok(()) }
+        if bytes > limit {
+            Err(RequestError::TooLarge { bytes, limit })
+        } else {
+            Ok(())
+        }
     }
 
     fn ask_node<R>(
@@ -300,7 +354,9 @@ impl Requests {
         value: Bytes,
         decode: fn(&Bytes) -> Result<R, CodecError>,
     ) -> Result<Replies<R>, RequestError> {
-        let node = NodeId::new(node).map_err(|_| RequestError::UnknownNode { node: node.to_owned() })?;
+        let node = NodeId::new(node).map_err(|_| RequestError::UnknownNode {
+            node: node.to_owned(),
+        })?;
         self.send(Recipients::Nodes(vec![node]), name, value, decode)
     }
 
@@ -312,19 +368,29 @@ impl Requests {
         decode: fn(&Bytes) -> Result<R, CodecError>,
     ) -> Result<Replies<R>, RequestError> {
         self.check_size(&value)?;
-        Ok(Replies::new(self.dispatcher.send_request(to, name, value, self.within)?, decode))
+        Ok(Replies::new(
+            self.dispatcher.send_request(to, name, value, self.within)?,
+            decode,
+        ))
     }
 }
 
 /// Returns the result of a request to a single node.
 async fn single_reply<R>(mut replies: Replies<R>) -> Result<R, RequestError> {
-    let (_, reply) = replies.recv().await.expect("every queried node yields one result");
+    let (_, reply) = replies
+        .recv()
+        .await
+        .expect("every queried node yields one result");
     reply
 }
 
 fn encode(value: &(impl Serialize + ?Sized)) -> Result<Bytes, RequestError> {
     let encoded = codec::encode_user(value);
-    encoded.map(Bytes::from).map_err(|error| RequestError::Unencodable { reason: error.to_string() })
+    encoded
+        .map(Bytes::from)
+        .map_err(|error| RequestError::Unencodable {
+            reason: error.to_string(),
+        })
 }
 
 fn decode<R: DeserializeOwned>(value: &Bytes) -> Result<R, CodecError> {

@@ -1,7 +1,8 @@
 //! Table of pending requests.
 //!
-//! It performs no I/O: it takes the replies of other nodes and puts each result into its request's queue. Invariant:
-//! unless the request is cancelled, its queue receives exactly one result for each target node and then ends.
+//! It performs no I/O: it takes the replies of other nodes and puts each result into its request's
+//! queue. Invariant: unless the request is cancelled, its queue receives exactly one result for
+//! each target node and then ends.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,8 @@ pub(super) struct PendingRequests {
 #[derive(Debug)]
 struct PendingRequest {
     name: Box<str>,
-    /// The nodes that have not replied yet. The local node has no [`InFlight`], because it cannot be lost.
+    /// The nodes that have not replied yet. The local node has no [`InFlight`], because it cannot
+    /// be lost.
     awaited: Vec<(NodeId, Option<InFlight>)>,
     replies: UnboundedSender<NodeReply>,
 }
@@ -51,17 +53,34 @@ impl PendingRequests {
         }
         self.last_number += 1;
         let (replies, queue) = mpsc::unbounded();
-        self.requests.insert(self.last_number, PendingRequest { name: name.into(), awaited: Vec::new(), replies });
+        self.requests.insert(
+            self.last_number,
+            PendingRequest {
+                name: name.into(),
+                awaited: Vec::new(),
+                replies,
+            },
+        );
         Ok((self.last_number, queue))
     }
 
     /// Records the nodes that a request was sent to.
-    pub(super) fn record_sent(&mut self, number: u64, to: Vec<(NodeId, Result<Option<InFlight>, RequestError>)>) {
-        let Some(request) = self.requests.get_mut(&number) else { return };
+    pub(super) fn record_sent(
+        &mut self,
+        number: u64,
+        to: Vec<(NodeId, Result<Option<InFlight>, RequestError>)>,
+    ) {
+        let Some(request) = self.requests.get_mut(&number) else {
+            return;
+        };
         for (node, sent) in to {
             match sent {
                 // This node may have stopped since the request was registered.
-                Ok(_) if self.closed => push_result(&request.replies, node.clone(), Err(RequestError::Lost { node })),
+                Ok(_) if self.closed => push_result(
+                    &request.replies,
+                    node.clone(),
+                    Err(RequestError::Lost { node }),
+                ),
                 Ok(in_flight) => request.awaited.push((node, in_flight)),
                 Err(error) => push_result(&request.replies, node, Err(error)),
             }
@@ -72,9 +91,23 @@ impl PendingRequests {
     }
 
     /// Records a node's reply. Late replies are ignored.
-    pub(super) fn handle_reply(&mut self, number: u64, node: &NodeId, outcome: Outcome, value: Bytes) {
-        let Some(request) = self.requests.get_mut(&number) else { return };
-        let Some(index) = request.awaited.iter().position(|(awaited, _)| awaited == node) else { return };
+    pub(super) fn handle_reply(
+        &mut self,
+        number: u64,
+        node: &NodeId,
+        outcome: Outcome,
+        value: Bytes,
+    ) {
+        let Some(request) = self.requests.get_mut(&number) else {
+            return;
+        };
+        let Some(index) = request
+            .awaited
+            .iter()
+            .position(|(awaited, _)| awaited == node)
+        else {
+            return;
+        };
         let (node, _) = request.awaited.swap_remove(index);
         let result = outcome_to_result(outcome, value, &node, &request.name);
         push_result(&request.replies, node, result);
@@ -110,8 +143,15 @@ impl PendingRequests {
         self.requests.retain(|_, request| {
             // Keep a request that is registered but not yet sent.
             let is_unsent = request.awaited.is_empty();
-            for (node, _) in request.awaited.extract_if(.., |(_, in_flight)| is_lost(*in_flight)) {
-                push_result(&request.replies, node.clone(), Err(RequestError::Lost { node }));
+            for (node, _) in request
+                .awaited
+                .extract_if(.., |(_, in_flight)| is_lost(*in_flight))
+            {
+                push_result(
+                    &request.replies,
+                    node.clone(),
+                    Err(RequestError::Lost { node }),
+                );
             }
             is_unsent || !request.awaited.is_empty()
         });
@@ -119,16 +159,29 @@ impl PendingRequests {
 }
 
 /// Queues a result. The request may just have been dropped, which is not an error.
-fn push_result(replies: &UnboundedSender<NodeReply>, node: NodeId, result: Result<Bytes, RequestError>) {
+fn push_result(
+    replies: &UnboundedSender<NodeReply>,
+    node: NodeId,
+    result: Result<Bytes, RequestError>,
+) {
     let _ = replies.unbounded_send((node, result));
 }
 
-fn outcome_to_result(outcome: Outcome, value: Bytes, node: &NodeId, name: &str) -> Result<Bytes, RequestError> {
+fn outcome_to_result(
+    outcome: Outcome,
+    value: Bytes,
+    node: &NodeId,
+    name: &str,
+) -> Result<Bytes, RequestError> {
     let (node, name) = (node.clone(), || name.to_owned());
     Err(match outcome {
         Outcome::Value => return Ok(value),
         Outcome::NotServed => RequestError::NotServed { node, name: name() },
-        Outcome::Busy { limit } => RequestError::Busy { node, name: name(), limit },
+        Outcome::Busy { limit } => RequestError::Busy {
+            node,
+            name: name(),
+            limit,
+        },
         Outcome::NotUnderstood { reason } => RequestError::NotUnderstood { node, reason },
         Outcome::HandlerFailed => RequestError::HandlerFailed { node },
         Outcome::TooLarge { bytes, limit } => RequestError::ReplyTooLarge { node, bytes, limit },
@@ -147,7 +200,10 @@ mod tests {
     }
 
     fn in_flight(peer: u64, since: u64) -> InFlight {
-        InFlight { peer: Origin(peer), since: LossCount(since) }
+        InFlight {
+            peer: Origin(peer),
+            since: LossCount(since),
+        }
     }
 
     /// Describes the results so far. The last is `end` if the queue is closed.
@@ -172,13 +228,25 @@ mod tests {
     fn each_node_has_one_result_and_the_last_ends_the_queue() {
         let mut pending = PendingRequests::default();
         let (number, mut queue) = pending.register("name", 1).unwrap();
-        assert_eq!(pending.register("name", 1).unwrap_err(), RequestError::TooManyOpen { limit: 1 });
+        assert_eq!(
+            pending.register("name", 1).unwrap_err(),
+            RequestError::TooManyOpen { limit: 1 }
+        );
         let unreachable = Err(RequestError::Unreachable { node: node("c") });
         pending.record_sent(
             number,
-            vec![(node("a"), Ok(None)), (node("b"), Ok(Some(in_flight(2, 0)))), (node("c"), unreachable)],
+            vec![
+                (node("a"), Ok(None)),
+                (node("b"), Ok(Some(in_flight(2, 0)))),
+                (node("c"), unreachable),
+            ],
         );
-        pending.handle_reply(number + 1, &node("a"), Outcome::Value, "of another request".into());
+        pending.handle_reply(
+            number + 1,
+            &node("a"),
+            Outcome::Value,
+            "of another request".into(),
+        );
         pending.handle_reply(number, &node("d"), Outcome::Value, "not asked".into());
         pending.handle_reply(number, &node("b"), Outcome::Value, "2".into());
         pending.handle_reply(number, &node("b"), Outcome::Value, "twice".into());
@@ -187,14 +255,22 @@ mod tests {
         let actual = results(&mut queue);
         assert!(actual[0].starts_with("c: there is no link"), "{actual:?}");
         assert_eq!(actual[1..], ["b: 2", "a: a does not serve \"name\"", "end"]);
-        assert!(pending.register("name", 1).is_ok(), "the finished request has freed its slot");
+        assert!(
+            pending.register("name", 1).is_ok(),
+            "the finished request has freed its slot"
+        );
     }
 
     #[test]
     fn losing_a_peer_fails_only_the_requests_sent_to_it_before_the_loss() {
         let mut pending = PendingRequests::default();
         let mut queues = Vec::new();
-        for sent in [Some(in_flight(1, 0)), Some(in_flight(1, 1)), Some(in_flight(2, 0)), None] {
+        for sent in [
+            Some(in_flight(1, 0)),
+            Some(in_flight(1, 1)),
+            Some(in_flight(2, 0)),
+            None,
+        ] {
             let (number, queue) = pending.register("name", 10).unwrap();
             pending.record_sent(number, vec![(node("n"), Ok(sent))]);
             queues.push(queue);
@@ -204,9 +280,15 @@ mod tests {
         let actual: Vec<Vec<String>> = queues.iter_mut().map(results).collect();
         assert_eq!(actual, [vec!["n: lost", "end"], vec![], vec![], vec![]]);
         pending.close();
-        assert_eq!(queues[1..].iter_mut().map(results).collect::<Vec<_>>(), vec![vec!["n: lost", "end"]; 3]);
+        assert_eq!(
+            queues[1..].iter_mut().map(results).collect::<Vec<_>>(),
+            vec![vec!["n: lost", "end"]; 3]
+        );
         pending.record_sent(number, vec![(node("n"), Ok(Some(in_flight(1, 1))))]);
         assert_eq!(results(&mut unsent), ["n: lost", "end"]);
-        assert_eq!(pending.register("name", 10).unwrap_err(), RequestError::Closed);
+        assert_eq!(
+            pending.register("name", 10).unwrap_err(),
+            RequestError::Closed
+        );
     }
 }

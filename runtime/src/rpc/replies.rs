@@ -13,13 +13,14 @@ use tokio::time::{Sleep, sleep};
 use super::RequestError;
 use super::dispatcher::RequestHandle;
 
-/// A stream with one result for each target node, in order of arrival. A node that does not reply yields an error at
-/// the timeout, or as soon as it is lost. Dropping the stream discards the outstanding replies but does not cancel the
-/// remote handlers.
+/// A stream with one result for each target node, in order of arrival. A node that does not reply
+/// yields an error at the timeout, or as soon as it is lost. Dropping the stream discards the
+/// outstanding replies but does not cancel the remote handlers.
 #[must_use = "dropping it abandons the request"]
 pub struct Replies<R> {
     request: RequestHandle,
-    /// The nodes that have not returned a value, sorted by name, and whether each one's result is still pending.
+    /// The nodes that have not returned a value, sorted by name, and whether each one's result is
+    /// still pending.
     missing: Vec<(NodeId, bool)>,
     deadline: Pin<Box<Sleep>>,
     decode: fn(&Bytes) -> Result<R, CodecError>,
@@ -27,9 +28,18 @@ pub struct Replies<R> {
 
 impl<R> Replies<R> {
     pub(super) fn new(request: RequestHandle, decode: fn(&Bytes) -> Result<R, CodecError>) -> Self {
-        let missing = request.nodes.iter().map(|node| (node.clone(), true)).collect();
+        let missing = request
+            .nodes
+            .iter()
+            .map(|node| (node.clone(), true))
+            .collect();
         let deadline = Box::pin(sleep(request.timeout));
-        Self { request, missing, deadline, decode }
+        Self {
+            request,
+            missing,
+            deadline,
+            decode,
+        }
     }
 
     /// Returns the number of target nodes.
@@ -37,8 +47,8 @@ impl<R> Replies<R> {
         self.request.nodes.len()
     }
 
-    /// Returns the nodes that have not replied with a value so far, sorted by name. After the stream has ended, these
-    /// are the nodes that failed.
+    /// Returns the nodes that have not replied with a value so far, sorted by name. After the
+    /// stream has ended, these are the nodes that failed.
     pub fn missing(&self) -> impl Iterator<Item = &NodeId> {
         self.missing.iter().map(|(node, _)| node)
     }
@@ -48,13 +58,22 @@ impl<R> Replies<R> {
         self.next().await
     }
 
-    fn decode_reply(&mut self, node: NodeId, reply: Result<Bytes, RequestError>) -> (NodeId, Result<R, RequestError>) {
+    fn decode_reply(
+        &mut self,
+        node: NodeId,
+        reply: Result<Bytes, RequestError>,
+    ) -> (NodeId, Result<R, RequestError>) {
         let value = reply.and_then(|value| {
-            let failed =
-                |error: CodecError| RequestError::ReplyNotUnderstood { node: node.clone(), reason: error.to_string() };
+            let failed = |error: CodecError| RequestError::ReplyNotUnderstood {
+                node: node.clone(),
+                reason: error.to_string(),
+            };
             (self.decode)(&value).map_err(failed)
         });
-        if let Ok(index) = self.missing.binary_search_by(|(missing, _)| missing.cmp(&node)) {
+        if let Ok(index) = self
+            .missing
+            .binary_search_by(|(missing, _)| missing.cmp(&node))
+        {
             if value.is_ok() {
                 self.missing.remove(index);
             } else {
@@ -66,9 +85,18 @@ impl<R> Replies<R> {
 
     /// Returns a timeout error for the next node that has no result.
     fn next_timeout(&mut self) -> Option<(NodeId, Result<R, RequestError>)> {
-        let (node, is_awaited) = self.missing.iter_mut().find(|(_, is_awaited)| *is_awaited)?;
+        let (node, is_awaited) = self
+            .missing
+            .iter_mut()
+            .find(|(_, is_awaited)| *is_awaited)?;
         *is_awaited = false;
-        Some((node.clone(), Err(RequestError::DeadlineOver { node: node.clone(), within: self.request.timeout })))
+        Some((
+            node.clone(),
+            Err(RequestError::DeadlineOver {
+                node: node.clone(),
+                within: self.request.timeout,
+            }),
+        ))
     }
 }
 
@@ -78,7 +106,9 @@ impl<R> Stream for Replies<R> {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
             match self.request.replies.poll_next_unpin(context) {
-                Poll::Ready(Some((node, reply))) => return Poll::Ready(Some(self.decode_reply(node, reply))),
+                Poll::Ready(Some((node, reply))) => {
+                    return Poll::Ready(Some(self.decode_reply(node, reply)));
+                }
                 Poll::Ready(None) => return Poll::Ready(self.next_timeout()),
                 Poll::Pending => {
                     ready!(self.deadline.as_mut().poll(context));

@@ -1,4 +1,5 @@
-//! Tests of the internal receiver API, which handles requests and one-way messages without a task for each.
+//! Tests of the internal receiver API, which handles requests and one-way messages without a task
+//! for each.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,17 +15,36 @@ const DEADLINE: Duration = Duration::from_mins(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_way_messages_and_requests_arrive_in_the_order_sent() {
-    let a = Node::builder("a").listen("127.0.0.1:0").start().await.unwrap();
-    let b = Node::builder("b").listen("127.0.0.1:0").seeds([a.me().addr.to_string()]).start().await.unwrap();
+    let a = Node::builder("a")
+        .listen("127.0.0.1:0")
+        .start()
+        .await
+        .unwrap();
+    let b = Node::builder("b")
+        .listen("127.0.0.1:0")
+        .seeds([a.me().addr.to_string()])
+        .start()
+        .await
+        .unwrap();
     b.ready().await.unwrap();
     let log: Arc<Mutex<Vec<Bytes>>> = Arc::default();
     let receiver_log = Arc::clone(&log);
     let receiver = Arc::new(move |event| {
-        let ReceiverEvent::Request(IncomingRequest { value, responder, .. }) = event else { panic!("unexpected gap") };
+        let ReceiverEvent::Request(IncomingRequest {
+            value, responder, ..
+        }) = event
+        else {
+            panic!("unexpected gap")
+        };
         receiver_log.lock().push(value.clone());
         responder.reply(value);
     });
-    let _serving = b.requests().dispatcher.serve("log", receiver).await.unwrap();
+    let _serving = b
+        .requests()
+        .dispatcher
+        .serve("log", receiver)
+        .await
+        .unwrap();
     let requests = a.requests().timeout(DEADLINE);
     let others = requests.dispatcher.other_nodes("log");
     assert_eq!(others, [b.me().node]);
@@ -32,9 +52,15 @@ async fn one_way_messages_and_requests_arrive_in_the_order_sent() {
     for n in 0..1_000_u32 {
         let value = n.to_be_bytes();
         if n % 3 == 0 {
-            pending.push(requests.ask_all_bytes("log", Bytes::copy_from_slice(&value)).unwrap());
+            pending.push(
+                requests
+                    .ask_all_bytes("log", Bytes::copy_from_slice(&value))
+                    .unwrap(),
+            );
         } else {
-            requests.dispatcher.send_one_way(&Recipients::All, "log", &[&value[..1], &value[1..]]);
+            requests
+                .dispatcher
+                .send_one_way(&Recipients::All, "log", &[&value[..1], &value[1..]]);
         }
     }
     for (n, mut replies) in (0..).step_by(3).zip(pending) {
@@ -42,5 +68,11 @@ async fn one_way_messages_and_requests_arrive_in_the_order_sent() {
         assert_eq!(reply.unwrap(), u32::to_be_bytes(n)[..]);
     }
     // The last one was a request, so everything has arrived.
-    assert!(log.lock().iter().eq((0..1_000_u32).map(u32::to_be_bytes).collect::<Vec<_>>().iter().map(|n| &n[..])));
+    assert!(
+        log.lock().iter().eq((0..1_000_u32)
+            .map(u32::to_be_bytes)
+            .collect::<Vec<_>>()
+            .iter()
+            .map(|n| &n[..]))
+    );
 }

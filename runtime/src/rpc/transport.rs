@@ -1,8 +1,8 @@
 //! Request transport: finds the nodes that serve a name and sends messages to them.
 //!
-//! A cluster uses its links, and the Redis backend uses pub/sub channels. Incoming messages are passed to
-//! [`Dispatcher::dispatch`](super::dispatcher::Dispatcher::dispatch). Messages to one node arrive in the order in which they were
-//! sent.
+//! A cluster uses its links, and the Redis backend uses pub/sub channels. Incoming messages are
+//! passed to [`Dispatcher::dispatch`](super::dispatcher::Dispatcher::dispatch). Messages to one
+//! node arrive in the order in which they were sent.
 
 use futures::future::BoxFuture;
 use headcount_cluster::{NodeId, Origin};
@@ -21,7 +21,8 @@ pub(crate) enum Recipients {
     Nodes(Vec<NodeId>),
 }
 
-/// Identifies a request in flight to a peer. The request fails if the peer is lost after it was sent.
+/// Identifies a request in flight to a peer. The request fails if the peer is lost after it was
+/// sent.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct InFlight {
     pub(crate) peer: Origin,
@@ -37,7 +38,8 @@ pub(crate) struct TooLong {
 
 /// The transport to other nodes.
 pub(crate) trait Transport: Send + Sync {
-    /// Announces that this node serves a name. Returns when all live nodes know it, or after `subscribe_wait`.
+    /// Announces that this node serves a name. Returns when all live nodes know it, or after
+    /// `subscribe_wait`.
     fn serve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>>;
 
     /// Withdraws the announcement.
@@ -46,11 +48,18 @@ pub(crate) trait Transport: Send + Sync {
     /// The other nodes that serve this topic's name.
     fn nodes(&self, topic: &[u8]) -> Vec<NodeId>;
 
-    /// Sends a request, given in parts, to other nodes. Returns for each node either the token for detecting its loss
-    /// or the reason why the request was not sent.
-    fn send_request(&self, to: &Recipients, name: &str, topic: &[u8], payload: &[&[u8]]) -> SendReport<'_>;
+    /// Sends a request, given in parts, to other nodes. Returns for each node either the token for
+    /// detecting its loss or the reason why the request was not sent.
+    fn send_request(
+        &self,
+        to: &Recipients,
+        name: &str,
+        topic: &[u8],
+        payload: &[&[u8]],
+    ) -> SendReport<'_>;
 
-    /// Sends a reply. An unreachable peer is not an error: it detects the loss itself and stops waiting.
+    /// Sends a reply. An unreachable peer is not an error: it detects the loss itself and stops
+    /// waiting.
     ///
     /// # Errors
     /// [`TooLong`]; nothing was sent.

@@ -11,11 +11,18 @@ const BACKLOG: u32 = 4096;
 /// Listens on the first free address. If none is free, returns the error for the last one.
 pub(crate) fn bind_first_free(addrs: &[SocketAddr]) -> io::Result<TcpListener> {
     let (last, others) = addrs.split_last().ok_or(io::ErrorKind::AddrNotAvailable)?;
-    others.iter().find_map(|addr| listen(*addr).ok()).map_or_else(|| listen(*last), Ok)
+    others
+        .iter()
+        .find_map(|addr| listen(*addr).ok())
+        .map_or_else(|| listen(*last), Ok)
 }
 
 fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    let socket = if addr.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
+    }?;
     // On Windows, `SO_REUSEADDR` would let two processes bind the same port.
     socket.set_reuseaddr(cfg!(unix))?;
     socket.bind(addr)?;

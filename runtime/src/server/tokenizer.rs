@@ -1,8 +1,9 @@
 //! The console tokenizer, which follows the quoting rules of `redis-cli`.
 //!
-//! Arguments are separated by whitespace. In double quotes, `\n \r \t \b \a \\ \"` and `\xHH` are escapes, and a
-//! backslash before any other character is dropped. In single quotes, only `\'` is an escape. A closing quote must be
-//! followed by whitespace or the end of the line. Bytes that are not valid UTF-8 pass through unchanged.
+//! Arguments are separated by whitespace. In double quotes, `\n \r \t \b \a \\ \"` and `\xHH` are
+//! escapes, and a backslash before any other character is dropped. In single quotes, only `\'` is
+//! an escape. A closing quote must be followed by whitespace or the end of the line. Bytes that are
+//! not valid UTF-8 pass through unchanged.
 
 use bytes::Bytes;
 
@@ -26,7 +27,8 @@ pub fn split(line: &[u8]) -> Result<Vec<Bytes>, UnbalancedQuotes> {
     Ok(args)
 }
 
-/// Splits off the first argument of input that has no leading whitespace. Returns it and the remaining input.
+/// Splits off the first argument of input that has no leading whitespace. Returns it and the
+/// remaining input.
 fn split_first_arg(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), UnbalancedQuotes> {
     let mut arg = Vec::new();
     while let Some((&byte, after)) = rest.split_first() {
@@ -54,7 +56,9 @@ fn double_quoted(mut rest: &[u8], mut arg: Vec<u8>) -> Result<(Vec<u8>, &[u8]), 
         let (byte, after) = match rest {
             [] => return Err(UnbalancedQuotes),
             [b'"', after @ ..] => return Ok((arg, after)),
-            [b'\\', b'x', high, low, after @ ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
+            [b'\\', b'x', high, low, after @ ..]
+                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
+            {
                 (hex_value(*high) << 4 | hex_value(*low), after)
             }
             [b'\\', escaped, after @ ..] => (unescape(*escaped), after),
@@ -109,7 +113,10 @@ mod tests {
             (b"  \t \r", &[]),
             (b"SADD lobby alice", &[b"SADD", b"lobby", b"alice"]),
             (b"  a   b\r", &[b"a", b"b"]),
-            (br#"publish chat "hello all""#, &[b"publish", b"chat", b"hello all"]),
+            (
+                br#"publish chat "hello all""#,
+                &[b"publish", b"chat", b"hello all"],
+            ),
             (br#""""#, &[b""]),
             (b"''", &[b""]),
             (br#"a "" b"#, &[b"a", b"", b"b"]),
@@ -133,10 +140,22 @@ mod tests {
 
     #[test]
     fn unbalanced_quotes_are_an_error() {
-        for line in
-            [&br#""open"#[..], b"'open", br#""a"b"#, b"'a'b", br#""a""b""#, br#""ends with \""#, br#""\"#, br"'\'"]
-        {
-            assert_eq!(split(line), Err(UnbalancedQuotes), "{}", line.escape_ascii());
+        for line in [
+            &br#""open"#[..],
+            b"'open",
+            br#""a"b"#,
+            b"'a'b",
+            br#""a""b""#,
+            br#""ends with \""#,
+            br#""\"#,
+            br"'\'",
+        ] {
+            assert_eq!(
+                split(line),
+                Err(UnbalancedQuotes),
+                "{}",
+                line.escape_ascii()
+            );
         }
     }
 }

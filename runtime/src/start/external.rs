@@ -1,4 +1,5 @@
-//! External interfaces of a node: the key file, HTTP, the Redis port, and warnings about unauthenticated access.
+//! External interfaces of a node: the key file, HTTP, the Redis port, and warnings about
+//! unauthenticated access.
 //!
 //! Only a node with its own thread has these, and their tasks end with that thread.
 
@@ -38,12 +39,21 @@ impl ExternalListeners {
 
 impl ExternalServices {
     pub(super) fn new(config: Config, cluster: &ClusterConfig) -> Self {
-        let is_exposed = !cluster.listen.ip().is_loopback() || !cluster.advertise.ip().is_loopback();
-        Self { config, is_exposed, keyring: cluster.keyring.clone(), heartbeat_interval: cluster.heartbeat_interval }
+        let is_exposed =
+            !cluster.listen.ip().is_loopback() || !cluster.advertise.ip().is_loopback();
+        Self {
+            config,
+            is_exposed,
+            keyring: cluster.keyring.clone(),
+            heartbeat_interval: cluster.heartbeat_interval,
+        }
     }
 
     /// Starts these services, once the node is listening.
-    #[cfg_attr(not(any(feature = "http", feature = "resp")), allow(clippy::unnecessary_wraps))]
+    #[cfg_attr(
+        not(any(feature = "http", feature = "resp")),
+        allow(clippy::unnecessary_wraps)
+    )]
     pub(super) fn start(self, node: &Node) -> Result<ExternalListeners, NodeError> {
         if self.is_exposed {
             self.warn_if_unauthenticated(&node.me());

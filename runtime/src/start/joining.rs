@@ -1,4 +1,5 @@
-//! Joining the cluster: bind the port, which may determine the node's name, load that name's data file, then join.
+//! Joining the cluster: bind the port, which may determine the node's name, load that name's data
+//! file, then join.
 
 use std::cmp::Reverse;
 use std::path::PathBuf;
@@ -39,16 +40,32 @@ impl JoinConfig {
     }
 
     /// Joins the cluster. A `simulated` folder replaces the directory in `data_dir`.
-    pub(super) async fn join(self, world: World, simulated: Option<Box<dyn DiskStorage>>) -> Result<Joined, NodeError> {
-        let (seed, now, detection_time) = (world.rng_seed, world.clock.now(), self.cluster.detection_time());
-        // Prefer the port with the newest data file: overlapping restarts leave it under a later port of the range.
+    pub(super) async fn join(
+        self,
+        world: World,
+        simulated: Option<Box<dyn DiskStorage>>,
+    ) -> Result<Joined, NodeError> {
+        let (seed, now, detection_time) = (
+            world.rng_seed,
+            world.clock.now(),
+            self.cluster.detection_time(),
+        );
+        // Prefer the port with the newest data file: overlapping restarts leave it under a later
+        // port of the range.
         let name = self.cluster.node.clone();
-        let modified_at = |port| FileStorage::modified_at(self.data_dir.as_deref()?, &format!("{name}:{port}"));
+        let modified_at =
+            |port| FileStorage::modified_at(self.data_dir.as_deref()?, &format!("{name}:{port}"));
         let bound = Cluster::bind(self.cluster, world, |port| Reverse(modified_at(port))).await?;
         let Some(data_dir) = self.data_dir else {
             let (cluster, events) = Cluster::join(bound).await?;
             let state = State::clustered(&cluster.me(), self.limits, cluster.clock().now(), seed);
-            return Ok(Joined { cluster, events, state, file: None, detection_time });
+            return Ok(Joined {
+                cluster,
+                events,
+                state,
+                file: None,
+                detection_time,
+            });
         };
         let storage = match simulated {
             Some(storage) => storage,
@@ -57,6 +74,12 @@ impl JoinConfig {
         let mut restore = Restore::new(bound.config.node.clone(), self.limits, now, seed);
         let file = persistence::read(storage, &bound.config, &mut restore).await?;
         let (cluster, events) = Cluster::join(bound).await?;
-        Ok(Joined { state: restore.finish(&cluster.me()), cluster, events, file: Some(file), detection_time })
+        Ok(Joined {
+            state: restore.finish(&cluster.me()),
+            cluster,
+            events,
+            file: Some(file),
+            detection_time,
+        })
     }
 }

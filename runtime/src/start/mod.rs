@@ -5,7 +5,8 @@
 //! - `joining`: binding the port, loading the data file and contacting the seeds
 //! - `runner`: the thread's main loop
 //! - `external`: the key file, HTTP and the Redis protocol, which a simulated node does not have
-//! - `keepalive`: link heartbeats while the node's thread is busy, which a simulated node does not have either
+//! - `keepalive`: link heartbeats while the node's thread is busy, which a simulated node does not
+//!   have either
 
 mod external;
 mod joining;
@@ -33,8 +34,8 @@ use crate::persistence::{DiskStorage, DiskWriter};
 use crate::rpc::{ClusterTransport, Dispatcher};
 
 impl NodeBuilder {
-    /// Starts the node on its own thread. Returns once the node is listening and has contacted its seeds once. Use
-    /// [`Node::ready`] to wait until it has caught up with the cluster.
+    /// Starts the node on its own thread. Returns once the node is listening and has contacted its
+    /// seeds once. Use [`Node::ready`] to wait until it has caught up with the cluster.
     ///
     /// # Errors
     /// [`NodeError`]. After an error, or if the future is dropped, nothing is left running.
@@ -42,27 +43,35 @@ impl NodeBuilder {
         let joining = JoinConfig::new(&self.config)?;
         let mut world = World::real();
         if self.config.resp.is_enabled() {
-            // The whole node uses this clock. Mixed with a coarser one, time would appear to go backwards, which ends a
-            // home node's lease.
+            // The whole node uses this clock. Mixed with a coarser one, time would appear to go
+            // backwards, which ends a home node's lease.
             world.clock = Arc::new(ExactClock);
         }
         let external = ExternalServices::new(self.config, &joining.cluster);
         let (started, start) = oneshot::channel();
         let name = format!("headcount-{}", joining.cluster.node);
         let thread = std::thread::Builder::new().name(name).spawn(move || {
-            let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+            let runtime = match tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+            {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(started.send(Err(NodeError::Thread(error.to_string())))),
             };
             let tasks = tokio::task::LocalSet::new();
-            tasks.block_on(&runtime, run(joining.join(world, None), Some(external), started));
+            tasks.block_on(
+                &runtime,
+                run(joining.join(world, None), Some(external), started),
+            );
         });
         thread.map_err(|error| NodeError::Thread(error.to_string()))?;
-        start.await.unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
+        start
+            .await
+            .unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
     }
 
-    /// Starts the node on the calling thread, in the current `LocalSet`, with the caller's network and clock. Intended
-    /// for simulations.
+    /// Starts the node on the calling thread, in the current `LocalSet`, with the caller's network
+    /// and clock. Intended for simulations.
     ///
     /// # Errors
     /// [`NodeError`]. After an error, nothing is left running.
@@ -75,11 +84,17 @@ impl NodeBuilder {
 
     /// Like [`start_on`](Self::start_on), with a folder that replaces the directory in `data_dir`.
     #[doc(hidden)] // for the simulations
-    pub async fn start_with(self, world: World, storage: Option<Box<dyn DiskStorage>>) -> Result<Node, NodeError> {
+    pub async fn start_with(
+        self,
+        world: World,
+        storage: Option<Box<dyn DiskStorage>>,
+    ) -> Result<Node, NodeError> {
         let joining = JoinConfig::new(&self.config)?;
         let (started, start) = oneshot::channel();
         tokio::task::spawn_local(run(joining.join(world, storage), None, started));
-        start.await.unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
+        start
+            .await
+            .unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
     }
 }
 
@@ -94,7 +109,13 @@ async fn run(
         () = started.closed() => return,
         starting = Box::pin(joining) => starting,
     };
-    let Joined { cluster, events, mut state, file, detection_time } = match starting {
+    let Joined {
+        cluster,
+        events,
+        mut state,
+        file,
+        detection_time,
+    } = match starting {
         Ok(joined) => joined,
         Err(error) => return drop(started.send(Err(error))),
     };
@@ -102,25 +123,43 @@ async fn run(
     let (me, limits) = (cluster.me(), state.limits().clone());
     let gossip_interval = limits.gossip_interval;
     let shared = Shared::with_actor(state, cluster.clock());
-    let keepalive =
-        external.as_ref().map(|external| Keepalive::start(Arc::clone(&shared), external.heartbeat_interval));
+    let keepalive = external
+        .as_ref()
+        .map(|external| Keepalive::start(Arc::clone(&shared), external.heartbeat_interval));
     let _keepalive = match keepalive.transpose() {
         Ok(keepalive) => keepalive,
         Err(error) => return drop(started.send(Err(NodeError::Thread(error.to_string())))),
     };
-    let (disk, _writing) = file.map(|file| DiskWriter::spawn(me.node.clone(), Arc::clone(&shared), file)).unzip();
+    let (disk, _writing) = file
+        .map(|file| DiskWriter::spawn(me.node.clone(), Arc::clone(&shared), file))
+        .unzip();
     let (event_tx, presence_events) = mpsc::unbounded_channel();
-    let exchange = Dispatcher::new(me.node.clone(), limits, Arc::new(ClusterTransport(Arc::clone(&shared))));
+    let exchange = Dispatcher::new(
+        me.node.clone(),
+        limits,
+        Arc::new(ClusterTransport(Arc::clone(&shared))),
+    );
     let receiver = Arc::clone(&exchange);
-    PresenceActor::new(Arc::clone(&shared), events, event_tx, move |direct_event| receiver.dispatch(direct_event))
-        .start();
+    PresenceActor::new(Arc::clone(&shared), events, event_tx, move |direct_event| {
+        receiver.dispatch(direct_event)
+    })
+    .start();
     shared.wake();
-    // Let the actor start. If it were dropped before its first poll, it would start during the drop, when the timers no
-    // longer exist.
+    // Let the actor start. If it were dropped before its first poll, it would start during the
+    // drop, when the timers no longer exist.
     tokio::task::yield_now().await;
     let (ready, stopped) = (watch::Sender::new(None), watch::Sender::new(None));
-    let (presence, threads) = (ClusterPresence::new(&shared), Threads::new(external.is_none()));
-    let site = Arc::new(NodeServices::new(&me, presence, Arc::clone(&exchange), threads, detection_time));
+    let (presence, threads) = (
+        ClusterPresence::new(&shared),
+        Threads::new(external.is_none()),
+    );
+    let site = Arc::new(NodeServices::new(
+        &me,
+        presence,
+        Arc::clone(&exchange),
+        threads,
+        detection_time,
+    ));
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {
         shared,
@@ -145,9 +184,25 @@ async fn run(
         Err(error) => drop(started.send(Err(error))),
         Ok(listeners) => {
             let (listeners, first_sync) = (listeners.unwrap_or_default(), JoinSet::new());
-            let runner = Runner { cluster, node: node.clone(), ready, stopped, clients: None, listeners, first_sync };
-            if started.send(Ok(Node { commands, ..node.clone() })).is_ok() {
-                runner.run(presence_events, command_rx, gossip_interval).await;
+            let runner = Runner {
+                cluster,
+                node: node.clone(),
+                ready,
+                stopped,
+                clients: None,
+                listeners,
+                first_sync,
+            };
+            if started
+                .send(Ok(Node {
+                    commands,
+                    ..node.clone()
+                }))
+                .is_ok()
+            {
+                runner
+                    .run(presence_events, command_rx, gossip_interval)
+                    .await;
             }
         }
     }

@@ -1,5 +1,5 @@
-//! The main loop of the node's thread. It forwards the presence actor's events to the handles, and executes their
-//! commands to leave or stop.
+//! The main loop of the node's thread. It forwards the presence actor's events to the handles, and
+//! executes their commands to leave or stop.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -14,11 +14,13 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::external::ExternalListeners;
 use crate::node::{
-    FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, NodeCommand, ReadyBy, StopReason,
+    FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, NodeCommand, ReadyBy,
+    StopReason,
 };
 use crate::server::admin::service::AdminService;
 
-/// How long a node waits for its first sync before it reports ready anyway. A disk failure is logged.
+/// How long a node waits for its first sync before it reports ready anyway. A disk failure is
+/// logged.
 const FIRST_SYNC_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The time allowed for the final sync if the graceful leave has used up its deadline.
@@ -75,16 +77,19 @@ impl Runner {
         match event {
             PresenceEvent::Ready(by) if self.node.disk.is_none() => self.set_ready(by),
             PresenceEvent::Ready(by) => {
-                // Sync first: after `ready`, an operator may stop the next node or copy this node's file.
+                // Sync first: after `ready`, an operator may stop the next node or copy this node's
+                // file.
                 let node = self.node.clone();
                 self.first_sync.spawn_local(async move {
                     drop(node.save(1, FIRST_SYNC_TIMEOUT).await);
                     by
                 });
             }
-            PresenceEvent::Member { member, state, reason } => {
-                self.node.member_cache.update_member(member, state, reason)
-            }
+            PresenceEvent::Member {
+                member,
+                state,
+                reason,
+            } => self.node.member_cache.update_member(member, state, reason),
             PresenceEvent::DeclareGone(origin, reason) => self.cluster.declare_gone(origin, reason),
             PresenceEvent::ClockAssumed => self.cluster.trust_clock(),
             PresenceEvent::Reincarnated(me) => self.node.member_cache.update_me(me),
@@ -101,27 +106,47 @@ impl Runner {
     /// Starts serving clients. Until the node has the cluster's data, it accepts only operators.
     fn serve_clients(&mut self) {
         self.cluster.admit_only_operators(!self.node.is_ready());
-        self.clients.get_or_insert_with(|| AdminService::start(self.cluster.clients(), self.node.clone()));
+        self.clients
+            .get_or_insert_with(|| AdminService::start(self.cluster.clients(), self.node.clone()));
     }
 
     async fn leave(mut self) -> LeaveReport {
-        let Node { shared, exchange, site, .. } = &self.node;
+        let Node {
+            shared,
+            exchange,
+            site,
+            ..
+        } = &self.node;
         site.leave().await;
-        let (finished_by, flushed_by) = (Instant::now() + FINISH_DEADLINE, Instant::now() + LEAVE_DEADLINE / 2);
+        let (finished_by, flushed_by) = (
+            Instant::now() + FINISH_DEADLINE,
+            Instant::now() + LEAVE_DEADLINE / 2,
+        );
         // Drain in this order, because clients make requests and request handlers make calls.
-        futures::join!(OptionFuture::from(self.clients.map(AdminService::shutdown)), self.listeners.drain());
-        let (withdrawn, last) = (shared.write_topics(State::unregister_all_receivers), exchange.last_request());
+        futures::join!(
+            OptionFuture::from(self.clients.map(AdminService::shutdown)),
+            self.listeners.drain()
+        );
+        let (withdrawn, last) = (
+            shared.write_topics(State::unregister_all_receivers),
+            exchange.last_request(),
+        );
         let is_withdrawn = || shared.read(|state, _| state.acked_interest_version() >= withdrawn);
         // Reserve some time for the calls in case a handler hangs.
-        wait_until(finished_by - FINISH_DEADLINE / 4, || is_withdrawn() && exchange.has_finished(last)).await;
+        wait_until(finished_by - FINISH_DEADLINE / 4, || {
+            is_withdrawn() && exchange.has_finished(last)
+        })
+        .await;
         wait_until(finished_by, || shared.write(|state, _| state.drain_calls())).await;
         exchange.close();
         shared.write(|state, _| state.close());
         wait_until(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
         let outcome = self.cluster.leave(LEAVE_DEADLINE / 2).await;
-        let has_data = shared.read(|state, _| state.limits().fleet_size > 1 && state.stats().rows > 0);
+        let has_data =
+            shared.read(|state, _| state.limits().fleet_size > 1 && state.stats().rows > 0);
         if let Some(disk) = &self.node.disk {
-            let timeout = (flushed_by + LEAVE_DEADLINE / 2 - Instant::now()).max(FINAL_SYNC_TIMEOUT);
+            let timeout =
+                (flushed_by + LEAVE_DEADLINE / 2 - Instant::now()).max(FINAL_SYNC_TIMEOUT);
             if let Err(error) = self.node.save(1, timeout).await {
                 tracing::error!(node = %self.node.me().node, "this node is leaving with a data file that lacks its \
                     last writes: {error}");
@@ -133,7 +158,11 @@ impl Runner {
                 is running, the data is lost when this node stops");
         }
         let unheard_writes = shared.read(|state, _| state.unreplicated_ops());
-        LeaveReport { confirmed: outcome.confirmed, unconfirmed: outcome.unconfirmed, unheard_writes }
+        LeaveReport {
+            confirmed: outcome.confirmed,
+            unconfirmed: outcome.unconfirmed,
+            unheard_writes,
+        }
     }
 }
 

@@ -1,4 +1,5 @@
-//! Actor failover across three processes. Each reruns this test executable and appends the actor's ticks to one file.
+//! Actor failover across three processes. Each reruns this test executable and appends the actor's
+//! ticks to one file.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -12,7 +13,8 @@ use rustix::process::Signal;
 
 use crate::process::{Node, Plan, free_address};
 
-/// If set, the test acts as a host. The value is its index, all addresses and the file, separated by spaces.
+/// If set, the test acts as a host. The value is its index, all addresses and the file, separated
+/// by spaces.
 const HOST_ENV: &str = "HOST_OF_A_CLOCK";
 
 struct Clock {
@@ -27,7 +29,10 @@ impl Actor for Clock {
         ctx.run_interval(Duration::from_millis(20), |Self { here, ticks }, _| {
             *ticks += 1;
             let line = format!("{} {} {ticks}\n", here.epoch(), here.node());
-            here.data::<File>().unwrap().write_all(line.as_bytes()).unwrap();
+            here.data::<File>()
+                .unwrap()
+                .write_all(line.as_bytes())
+                .unwrap();
             here.save();
         });
     }
@@ -40,7 +45,10 @@ impl Hosted for Clock {
     fn calls(_: &mut Calls<Self>) {}
 
     fn begin(here: Here<Self>, saved: Option<u64>) -> Self {
-        Self { here, ticks: saved.unwrap_or(0) }
+        Self {
+            here,
+            ticks: saved.unwrap_or(0),
+        }
     }
 
     fn save(&self) -> u64 {
@@ -55,7 +63,10 @@ async fn run_host(args: &str) {
     let node = headcount::Node::builder(name).listen(addresses[name.parse::<usize>().unwrap()]);
     let node = node.seeds(addresses.iter().copied()).start().await.unwrap();
     let clocks = node.actors::<Clock>("clock");
-    let _hosting = clocks.host_with(File::options().append(true).open(args[4]).unwrap()).await.unwrap();
+    let _hosting = clocks
+        .host_with(File::options().append(true).open(args[4]).unwrap())
+        .await
+        .unwrap();
     clocks.create("only").await.unwrap();
     eprintln!("it hosts");
     // Blocks until the parent test closes standard input.
@@ -64,12 +75,27 @@ async fn run_host(args: &str) {
 
 /// Waits for 100 more ticks. Returns the epoch, node and count of every tick so far.
 fn wait_for_ticks(file: &Path) -> Vec<[usize; 3]> {
-    let tick =
-        |line: &str| line.strip_suffix('\n')?.split(' ').flat_map(str::parse).collect::<Vec<_>>().try_into().ok();
-    let read = || fs::read_to_string(file).unwrap().split_inclusive('\n').filter_map(tick).collect::<Vec<_>>();
+    let tick = |line: &str| {
+        line.strip_suffix('\n')?
+            .split(' ')
+            .flat_map(str::parse)
+            .collect::<Vec<_>>()
+            .try_into()
+            .ok()
+    };
+    let read = || {
+        fs::read_to_string(file)
+            .unwrap()
+            .split_inclusive('\n')
+            .filter_map(tick)
+            .collect::<Vec<_>>()
+    };
     let (before, started) = (read().len(), Instant::now());
     while read().len() < before + 100 {
-        assert!(started.elapsed() < Duration::from_mins(1), "no process runs the actor");
+        assert!(
+            started.elapsed() < Duration::from_mins(1),
+            "no process runs the actor"
+        );
         std::thread::sleep(Duration::from_millis(50));
     }
     read()
@@ -80,11 +106,17 @@ fn an_actor_outlives_sigstop_and_sigkill_and_ticks_in_one_place() {
     if let Ok(args) = std::env::var(HOST_ENV) {
         return run_host(&args);
     }
-    let (file, addresses) = (tempfile::NamedTempFile::new().unwrap(), [(); 3].map(|()| free_address()).join(" "));
+    let (file, addresses) = (
+        tempfile::NamedTempFile::new().unwrap(),
+        [(); 3].map(|()| free_address()).join(" "),
+    );
     let hosts = ["0", "1", "2"].map(|name| {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["an_actor_outlives_sigstop", "--nocapture"]);
-        command.env(HOST_ENV, format!("{name} {addresses} {}", file.path().display()));
+        command.env(
+            HOST_ENV,
+            format!("{name} {addresses} {}", file.path().display()),
+        );
         Node::spawn(Plan::new(name), command)
     });
     for host in &hosts {
@@ -100,7 +132,13 @@ fn an_actor_outlives_sigstop_and_sigkill_and_ticks_in_one_place() {
     let ticks = wait_for_ticks(file.path());
     let runs: Vec<_> = ticks.chunk_by(|a, b| a[..2] == b[..2]).collect();
     // SIGSTOP may arrive in the middle of a tick, which the process finishes when it resumes.
-    let late = runs.windows(2).filter(|pair| pair[1][0][0] <= pair[0][0][0]).map(|pair| pair[1].len());
+    let late = runs
+        .windows(2)
+        .filter(|pair| pair[1][0][0] <= pair[0][0][0])
+        .map(|pair| pair[1].len());
     assert!(late.sum::<usize>() <= 1, "{runs:?}");
-    assert!(runs.len() >= 3 && runs[1..].iter().all(|run| run[0][2] > 1), "each resumes from a snapshot: {runs:?}");
+    assert!(
+        runs.len() >= 3 && runs[1..].iter().all(|run| run[0][2] > 1),
+        "each resumes from a snapshot: {runs:?}"
+    );
 }

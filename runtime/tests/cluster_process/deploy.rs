@@ -1,4 +1,5 @@
-//! The deployment files for systemd, Compose and Kubernetes, run with loopback addresses substituted.
+//! The deployment files for systemd, Compose and Kubernetes, run with loopback addresses
+//! substituted.
 
 use std::collections::HashMap;
 use std::process::Command;
@@ -40,7 +41,10 @@ fn the_systemd_unit_starts_a_node_that_leaves_on_sigterm() {
         .replace("fleet_size = 3", "fleet_size = 1")
         .replace("127.0.0.1:7948", &http_address);
     std::fs::write(&settings, text).unwrap();
-    let line = UNIT.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/headcount ")).unwrap();
+    let line = UNIT
+        .lines()
+        .find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/headcount "))
+        .unwrap();
     let line = line.replace("/etc/headcount/headcount.toml", settings.to_str().unwrap());
     let mut command = program();
     command.args(line.split(' '));
@@ -52,14 +56,19 @@ fn the_systemd_unit_starts_a_node_that_leaves_on_sigterm() {
 
 #[test]
 fn the_unit_reaches_its_start_limit_if_the_node_name_stays_taken() {
-    let number = |name: &str| UNIT.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok()).unwrap();
+    let number = |name: &str| {
+        UNIT.lines()
+            .find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok())
+            .unwrap()
+    };
     // The last request to the seeds may start just before the timeout expires.
     let start = 2 * headcount::Config::default().join_timeout.as_secs() + number("RestartSec=");
     assert!(start * number("StartLimitBurst=") < number("StartLimitIntervalSec="));
 }
 
 fn manifest() -> [Value; 4] {
-    let documents = Deserializer::from_str(MANIFEST).map(|document| Value::deserialize(document).unwrap());
+    let documents =
+        Deserializer::from_str(MANIFEST).map(|document| Value::deserialize(document).unwrap());
     documents.collect::<Vec<_>>().try_into().unwrap()
 }
 
@@ -69,16 +78,27 @@ fn the_manifest_uses_the_current_image_and_enough_memory_and_storage() {
     let container = &set["spec"]["template"]["spec"]["containers"][0];
     let image = format!("headcount:{}", headcount::VERSION);
     assert_eq!(container["image"], *image);
-    assert!([DOCKERFILE, MANIFEST].iter().all(|file| file.contains(&format!("--tag {image} ."))));
+    assert!(
+        [DOCKERFILE, MANIFEST]
+            .iter()
+            .all(|file| file.contains(&format!("--tag {image} .")))
+    );
     let mebibytes = |size: &Value| match size.as_str().unwrap().trim_end_matches('B') {
         size if let Some(number) = size.strip_suffix("Gi") => 1024 * number.parse::<u64>().unwrap(),
         size => size.strip_suffix("Mi").unwrap().parse().unwrap(),
     };
     let variables = container["env"].as_sequence().unwrap();
-    let data = variables.iter().find(|it| it["name"] == "HEADCOUNT_LIMITS_MAX_MEMORY_BYTES").unwrap();
-    let volume = &set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"];
+    let data = variables
+        .iter()
+        .find(|it| it["name"] == "HEADCOUNT_LIMITS_MAX_MEMORY_BYTES")
+        .unwrap();
+    let volume =
+        &set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"];
     for capacity in [&container["resources"]["limits"]["memory"], volume] {
-        assert!(mebibytes(capacity) >= 4 * mebibytes(&data["value"]), "{capacity:?}");
+        assert!(
+            mebibytes(capacity) >= 4 * mebibytes(&data["value"]),
+            "{capacity:?}"
+        );
     }
 }
 
@@ -89,32 +109,57 @@ fn the_services_of_the_compose_file_form_a_cluster_and_pass_their_health_check()
     let directory = tempfile::tempdir().unwrap();
     let plans = ["a", "b", "c"].map(Plan::new);
     let service = |plan: &Plan| &compose["services"][&plan.name];
-    let ip = |plan: &Plan| service(plan)["networks"]["cluster"]["ipv4_address"].as_str().unwrap();
+    let ip = |plan: &Plan| {
+        service(plan)["networks"]["cluster"]["ipv4_address"]
+            .as_str()
+            .unwrap()
+    };
     let start = |plan: &Plan| {
-        let mut substitutions: Vec<_> =
-            plans.iter().map(|peer| (format!("{}:7946", ip(peer)), peer.address.clone())).collect();
+        let mut substitutions: Vec<_> = plans
+            .iter()
+            .map(|peer| (format!("{}:7946", ip(peer)), peer.address.clone()))
+            .collect();
         substitutions.extend([
             (ip(plan).to_owned(), "127.0.0.1".to_owned()),
             ("0.0.0.0:7946".to_owned(), plan.address.clone()),
             ("0.0.0.0:7948".to_owned(), free_address()),
             ("0.0.0.0:6379".to_owned(), free_address()),
-            ("/var/lib/headcount".to_owned(), directory.path().to_str().unwrap().to_owned()),
+            (
+                "/var/lib/headcount".to_owned(),
+                directory.path().to_str().unwrap().to_owned(),
+            ),
         ]);
         let mut command = program();
-        let arguments = DOCKERFILE.lines().find_map(|line| line.strip_prefix("CMD ")).unwrap();
+        let arguments = DOCKERFILE
+            .lines()
+            .find_map(|line| line.strip_prefix("CMD "))
+            .unwrap();
         command.args(serde_json::from_str::<Vec<&str>>(arguments).unwrap());
         for (name, value) in service(plan)["environment"].as_mapping().unwrap() {
             let value = value.as_str().unwrap();
-            let value = value.split_once(":-").map_or(value, |(_, default)| default.trim_end_matches('}'));
-            let value =
-                substitutions.iter().fold(value.to_owned(), |value, (theirs, ours)| value.replace(theirs, ours));
+            let value = value
+                .split_once(":-")
+                .map_or(value, |(_, default)| default.trim_end_matches('}'));
+            let value = substitutions
+                .iter()
+                .fold(value.to_owned(), |value, (theirs, ours)| {
+                    value.replace(theirs, ours)
+                });
             command.env(name.as_str().unwrap(), value);
         }
         Node::spawn(plan.clone(), command)
     };
     let is_healthy = |plan: &Plan| {
-        let parts = service(plan)["healthcheck"]["test"].as_sequence().unwrap().iter().skip(2);
-        let parts = parts.map(|word| word.as_str().unwrap().replace("127.0.0.1:7946", &plan.address));
+        let parts = service(plan)["healthcheck"]["test"]
+            .as_sequence()
+            .unwrap()
+            .iter()
+            .skip(2);
+        let parts = parts.map(|word| {
+            word.as_str()
+                .unwrap()
+                .replace("127.0.0.1:7946", &plan.address)
+        });
         program().args(parts).output().unwrap().status.success()
     };
     let mut nodes = vec![start(&plans[0])];
@@ -137,9 +182,14 @@ fn each_alert_uses_metrics_that_a_node_exports() {
     assert!(rules.len() > 10);
     for expression in rules.iter().map(|rule| rule["expr"].as_str().unwrap()) {
         let parts = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        let names: Vec<_> = parts.filter(|word| word.starts_with("headcount_")).collect();
+        let names: Vec<_> = parts
+            .filter(|word| word.starts_with("headcount_"))
+            .collect();
         let is_exported = |name: &&str| metrics.contains(&format!("# TYPE {name} "));
-        assert!(!names.is_empty() && names.iter().all(is_exported), "{expression}");
+        assert!(
+            !names.is_empty() && names.iter().all(is_exported),
+            "{expression}"
+        );
     }
 }
 
@@ -149,13 +199,20 @@ struct Pod {
     http_address: String,
 }
 
-/// Starts a pod as the kubelet would, with the given values for the pod's fields and secret, and with the given
-/// substitutions for the manifest's addresses and paths.
-fn start_pod(container: &Value, plan: Plan, values: &HashMap<&str, String>, substitutions: &[(&str, &str)]) -> Node {
+/// Starts a pod as the kubelet would, with the given values for the pod's fields and secret, and
+/// with the given substitutions for the manifest's addresses and paths.
+fn start_pod(
+    container: &Value,
+    plan: Plan,
+    values: &HashMap<&str, String>,
+    substitutions: &[(&str, &str)],
+) -> Node {
     let mut variables: Vec<(String, String)> = Vec::new();
     for variable in container["env"].as_sequence().unwrap() {
         let from = &variable["valueFrom"];
-        let source = from["fieldRef"]["fieldPath"].as_str().or_else(|| from["secretKeyRef"]["key"].as_str());
+        let source = from["fieldRef"]["fieldPath"]
+            .as_str()
+            .or_else(|| from["secretKeyRef"]["key"].as_str());
         let mut value = match source {
             Some(source) => values[source].clone(),
             None => variable["value"].as_str().unwrap().to_owned(),
@@ -168,7 +225,12 @@ fn start_pod(container: &Value, plan: Plan, values: &HashMap<&str, String>, subs
         }
         variables.push((variable["name"].as_str().unwrap().to_owned(), value));
     }
-    let parts: Vec<&str> = container["command"].as_sequence().unwrap().iter().filter_map(Value::as_str).collect();
+    let parts: Vec<&str> = container["command"]
+        .as_sequence()
+        .unwrap()
+        .iter()
+        .filter_map(Value::as_str)
+        .collect();
     assert_eq!(parts[0], "/usr/local/bin/headcount");
     let mut command: Command = program();
     command.args(&parts[1..]).envs(variables);
@@ -178,22 +240,45 @@ fn start_pod(container: &Value, plan: Plan, values: &HashMap<&str, String>, subs
 #[test]
 fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
     let [service, redis_service, set, budget] = manifest();
-    assert_eq!(redis_service["spec"]["selector"], service["spec"]["selector"]);
+    assert_eq!(
+        redis_service["spec"]["selector"],
+        service["spec"]["selector"]
+    );
     let name = service["metadata"]["name"].as_str().unwrap();
-    assert_eq!(service["spec"]["selector"], set["spec"]["template"]["metadata"]["labels"]);
+    assert_eq!(
+        service["spec"]["selector"],
+        set["spec"]["template"]["metadata"]["labels"]
+    );
     let container = &set["spec"]["template"]["spec"]["containers"][0];
     assert_eq!(budget["spec"]["selector"], set["spec"]["selector"]);
-    let size = container["env"].as_sequence().unwrap().iter().find(|it| it["name"] == "HEADCOUNT_FLEET_SIZE").unwrap();
-    assert_eq!(size["value"].as_str().unwrap().parse().ok(), set["spec"]["replicas"].as_u64());
+    let size = container["env"]
+        .as_sequence()
+        .unwrap()
+        .iter()
+        .find(|it| it["name"] == "HEADCOUNT_FLEET_SIZE")
+        .unwrap();
+    assert_eq!(
+        size["value"].as_str().unwrap().parse().ok(),
+        set["spec"]["replicas"].as_u64()
+    );
     let directory = tempfile::tempdir().unwrap();
     let keys = directory.path().join("keys");
     std::fs::write(&keys, keygen()).unwrap();
     let claim = &set["spec"]["volumeClaimTemplates"][0]["metadata"]["name"];
-    let volume = container["volumeMounts"].as_sequence().unwrap().iter().find(|it| it["name"] == *claim).unwrap();
+    let volume = container["volumeMounts"]
+        .as_sequence()
+        .unwrap()
+        .iter()
+        .find(|it| it["name"] == *claim)
+        .unwrap();
     let token = keygen().trim().to_owned();
     let first = Plan::new("headcount-0");
     let mut pods = ["headcount-0", "headcount-1"].map(|pod| {
-        let plan = if pod == first.name { first.clone() } else { Plan::new(pod) };
+        let plan = if pod == first.name {
+            first.clone()
+        } else {
+            Plan::new(pod)
+        };
         let http_address = free_address();
         let redis = free_address();
         let values = HashMap::from([
@@ -208,25 +293,61 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
             (&format!("{name}:7946"), &first.address),
             ("0.0.0.0:7948", &http_address),
             ("0.0.0.0:6379", &redis),
-            (volume["mountPath"].as_str().unwrap(), directory.path().to_str().unwrap()),
+            (
+                volume["mountPath"].as_str().unwrap(),
+                directory.path().to_str().unwrap(),
+            ),
             ("/etc/headcount/keys", keys.to_str().unwrap()),
         ];
-        Pod { node: start_pod(container, plan.clone(), &values, &substitutions), http_address }
+        Pod {
+            node: start_pod(container, plan.clone(), &values, &substitutions),
+            http_address,
+        }
     });
     for pod in &mut pods {
-        let redis = pod.node.ready().split_once(" resp=").unwrap().1.parse().unwrap();
-        assert_eq!(crate::wire::Client::connect(redis).call("AUTH secret"), "+OK");
+        let redis = pod
+            .node
+            .ready()
+            .split_once(" resp=")
+            .unwrap()
+            .1
+            .parse()
+            .unwrap();
+        assert_eq!(
+            crate::wire::Client::connect(redis).call("AUTH secret"),
+            "+OK"
+        );
         for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
             let path = container[probe]["httpGet"]["path"].as_str().unwrap();
             assert_eq!(get(&pod.http_address, path, "").0, 200, "{path}");
         }
-        let (status, members) = get(&pod.http_address, "/members", &format!("Authorization: Bearer {token}\r\n"));
-        assert!(status == 200 && members.contains("headcount-0"), "{members}");
+        let (status, members) = get(
+            &pod.http_address,
+            "/members",
+            &format!("Authorization: Bearer {token}\r\n"),
+        );
+        assert!(
+            status == 200 && members.contains("headcount-0"),
+            "{members}"
+        );
     }
-    let (_, members) = get(&pods[1].http_address, "/members", &format!("Authorization: Bearer {token}\r\n"));
-    assert!(members.contains("headcount-0") && members.contains("headcount-1"), "{members}");
+    let (_, members) = get(
+        &pods[1].http_address,
+        "/members",
+        &format!("Authorization: Bearer {token}\r\n"),
+    );
+    assert!(
+        members.contains("headcount-0") && members.contains("headcount-1"),
+        "{members}"
+    );
     for pod in &mut pods {
         assert_leaves(&mut pod.node);
-        assert!(directory.path().join(&pod.node.plan.name).join("data").exists());
+        assert!(
+            directory
+                .path()
+                .join(&pod.node.plan.name)
+                .join("data")
+                .exists()
+        );
     }
 }

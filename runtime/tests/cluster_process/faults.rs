@@ -1,7 +1,8 @@
 //! Crashes, pauses, restarts and graceful leaves.
 //!
-//! While a test waits for the expected effect of a fault, it also checks for forbidden ones: a node that leaves
-//! gracefully is never seen as Down, and the entries of a Down node are hidden but not lost.
+//! While a test waits for the expected effect of a fault, it also checks for forbidden ones: a node
+//! that leaves gracefully is never seen as Down, and the entries of a Down node are hidden but not
+//! lost.
 
 use std::thread;
 use std::time::Duration;
@@ -27,7 +28,11 @@ fn after_sigkill_ephemeral_entries_disappear_and_shared_entries_remain() {
         node.eventually_shows("SMEMBERS lobby", &["\"carol\""]);
         node.eventually_shows("EXISTS player:chris", &["(integer) 0"]);
         assert_eq!(node.ask("GET games"), ["\"7\""]);
-        assert_eq!(state_of(&node.ask("MEMBERS"), "c"), Some("down"), "c is Down, not yet Gone");
+        assert_eq!(
+            state_of(&node.ask("MEMBERS"), "c"),
+            Some("down"),
+            "c is Down, not yet Gone"
+        );
     }
 }
 
@@ -43,9 +48,16 @@ fn a_restarted_node_catches_up_before_it_reports_ready() {
     b.eventually_shows("SCARD lobby", &["(integer) 500"]);
     let mut c = plan.spawn();
     let ready = c.ready();
-    assert!(ready.starts_with(&format!("ready c {} cluster=test members=", plan.address)), "{ready}");
+    assert!(
+        ready.starts_with(&format!("ready c {} cluster=test members=", plan.address)),
+        "{ready}"
+    );
     assert!(ready.contains("by=synchronised("), "{ready}");
-    assert_eq!(c.ask("SCARD lobby"), ["(integer) 500"], "readable as soon as it is ready");
+    assert_eq!(
+        c.ask("SCARD lobby"),
+        ["(integer) 500"],
+        "readable as soon as it is ready"
+    );
     assert_eq!(c.ask("GET games"), ["\"5\""]);
 }
 
@@ -74,11 +86,14 @@ fn a_paused_node_is_down_and_resumes_without_lost_or_duplicated_writes() {
     for _ in 0..100 {
         c.ask("INCR games");
     }
-    // Paused right after the last reply, so acknowledged writes may or may not have been replicated.
+    // Paused right after the last reply, so acknowledged writes may or may not have been
+    // replicated.
     c.pause();
     for node in [&mut a, &mut b] {
         node.eventually_shows("SMEMBERS online", &["(empty array)"]);
-        node.eventually("MEMBERS", "c is down", |lines| state_of(lines, "c") == Some("down"));
+        node.eventually("MEMBERS", "c is down", |lines| {
+            state_of(lines, "c") == Some("down")
+        });
         node.ask("INCRBY games 1000");
     }
     a.ask("SADD lobby while-away");
@@ -91,7 +106,9 @@ fn a_paused_node_is_down_and_resumes_without_lost_or_duplicated_writes() {
     c.ask("INCR games");
     for node in [&mut a, &mut b] {
         node.eventually_shows("GET games", &["\"2101\""]);
-        node.eventually("MEMBERS", "c is up", |lines| state_of(lines, "c") == Some("up"));
+        node.eventually("MEMBERS", "c is up", |lines| {
+            state_of(lines, "c") == Some("up")
+        });
     }
 }
 
@@ -127,16 +144,21 @@ fn repeated_signals_abort_a_leave_that_waits_for_a_paused_peer() {
     assert_eq!(a.exit().code(), Some(130));
 }
 
-/// Every write was confirmed, so such a log line would make an operator look for a loss that never happened.
+/// Every write was confirmed, so such a log line would make an operator look for a loss that never
+/// happened.
 #[test]
 fn simultaneous_leaves_beside_a_dead_node_log_no_false_timeout_or_loss() {
     let [mut a, mut b, c] = cluster(["a", "b", "c"]);
     a.ask("SADD lobby alice");
     b.eventually_shows("SMEMBERS lobby", &["\"alice\""]);
-    a.eventually("STATS", "b confirms the write", |lines| lines.contains(&"unconfirmed_ops:0".to_owned()));
+    a.eventually("STATS", "b confirms the write", |lines| {
+        lines.contains(&"unconfirmed_ops:0".to_owned())
+    });
     c.kill();
     for node in [&mut a, &mut b] {
-        node.eventually("MEMBERS", "c is down", |lines| state_of(lines, "c") == Some("down"));
+        node.eventually("MEMBERS", "c is down", |lines| {
+            state_of(lines, "c") == Some("down")
+        });
     }
     for node in [&a, &b] {
         node.signal(Signal::TERM);
@@ -145,7 +167,13 @@ fn simultaneous_leaves_beside_a_dead_node_log_no_false_timeout_or_loss() {
         assert!(node.exit().success());
         let log = node.log();
         assert!(log.contains("not confirmed: c"), "{log}");
-        for forbidden in ["this node Gone", "long silence", "new incarnation", "is rejoining", "may be lost"] {
+        for forbidden in [
+            "this node Gone",
+            "long silence",
+            "new incarnation",
+            "is rejoining",
+            "may be lost",
+        ] {
             assert!(!log.contains(forbidden), "{log}");
         }
     }
@@ -158,7 +186,12 @@ fn a_leave_beside_a_paused_peer_logs_the_unreplicated_writes() {
     a.ask("SADD lobby alice");
     a.signal(Signal::TERM);
     assert!(a.exit().success());
-    assert!(a.log().contains("the last writes of this node (1) may be lost"), "{}", a.log());
+    assert!(
+        a.log()
+            .contains("the last writes of this node (1) may be lost"),
+        "{}",
+        a.log()
+    );
 }
 
 #[test]
@@ -182,5 +215,7 @@ fn a_node_that_left_can_rejoin_under_the_same_name() {
     let plan = b.plan.clone();
     let mut b = plan.start();
     assert_eq!(b.ask("SMEMBERS lobby"), ["1) \"bob\""]);
-    a.eventually("MEMBERS", "b is up", |lines| state_of(lines, "b") == Some("up"));
+    a.eventually("MEMBERS", "b is up", |lines| {
+        state_of(lines, "b") == Some("up")
+    });
 }

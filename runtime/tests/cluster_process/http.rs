@@ -7,9 +7,15 @@ use crate::process::{Node, Plan, free_address};
 
 /// Sends a GET request and returns the response's status and body.
 pub(crate) fn get(address: &str, path: &str, header: &str) -> (u16, String) {
-    let response = send(address, &format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{header}\r\n"));
+    let response = send(
+        address,
+        &format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{header}\r\n"),
+    );
     let (head, body) = response.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+    (
+        head.split(' ').nth(1).unwrap().parse().unwrap(),
+        body.to_owned(),
+    )
 }
 
 fn send(address: &str, request: &str) -> String {
@@ -19,7 +25,10 @@ fn send(address: &str, request: &str) -> String {
 }
 
 fn start(name: &str, http: &str, seeds: &[&Plan]) -> Node {
-    Plan::new(name).seeds(seeds.iter().copied()).flags(&["--http", http]).start()
+    Plan::new(name)
+        .seeds(seeds.iter().copied())
+        .flags(&["--http", http])
+        .start()
 }
 
 #[test]
@@ -39,23 +48,43 @@ fn probes_metrics_and_json_routes_report_the_node_state() {
     let lines = text.lines().map(|line| Ok(line.to_owned()));
     let scrape = prometheus_parse::Scrape::parse(lines).unwrap();
     let value = |name: &str| {
-        let sample =
-            scrape.samples.iter().find(|sample| sample.metric == name).unwrap_or_else(|| panic!("{name} in {text}"));
+        let sample = scrape
+            .samples
+            .iter()
+            .find(|sample| sample.metric == name)
+            .unwrap_or_else(|| panic!("{name} in {text}"));
         match sample.value {
-            prometheus_parse::Value::Counter(value) | prometheus_parse::Value::Gauge(value) => value,
+            prometheus_parse::Value::Counter(value) | prometheus_parse::Value::Gauge(value) => {
+                value
+            }
             ref other => panic!("{name} is {other:?}"),
         }
     };
-    assert_eq!((value("headcount_rows"), value("headcount_ready"), value("headcount_member_up")), (2.0, 1.0, 1.0));
+    assert_eq!(
+        (
+            value("headcount_rows"),
+            value("headcount_ready"),
+            value("headcount_member_up")
+        ),
+        (2.0, 1.0, 1.0)
+    );
     assert!(value("headcount_remote_operations_total") >= 1.0);
     assert_eq!(text.matches("# HELP").count(), scrape.docs.len());
     let members: serde_json::Value = serde_json::from_str(&get(&other, "/members", "").1).unwrap();
     assert_eq!(
-        (&members[0]["name"], &members[1]["name"], &members[1]["state"]),
+        (
+            &members[0]["name"],
+            &members[1]["name"],
+            &members[1]["state"]
+        ),
         (&"b".into(), &"a".into(), &"up".into())
     );
-    let stats: serde_json::Value = serde_json::from_str(&get(&http_address, "/stats", "").1).unwrap();
-    assert_eq!((&stats["presence"]["rows"], &stats["presence"]["owned_rows"]), (&2.into(), &0.into()));
+    let stats: serde_json::Value =
+        serde_json::from_str(&get(&http_address, "/stats", "").1).unwrap();
+    assert_eq!(
+        (&stats["presence"]["rows"], &stats["presence"]["owned_rows"]),
+        (&2.into(), &0.into())
+    );
     let (status, message) = get(&http_address, "/metric", "");
     assert!(status == 404 && message.contains("/metrics"), "{message}");
     for element in 0..101 {
@@ -63,7 +92,13 @@ fn probes_metrics_and_json_routes_report_the_node_state() {
     }
     let found = |key: &str| json(&http_address, &format!("/key?name={key}"));
     let long = found("long");
-    assert_eq!((long["count"].as_u64(), long["items"].as_array().map(Vec::len)), (Some(101), Some(100)));
+    assert_eq!(
+        (
+            long["count"].as_u64(),
+            long["items"].as_array().map(Vec::len)
+        ),
+        (Some(101), Some(100))
+    );
     assert!(found("%00%ff+%26").is_null());
     assert_eq!(get(&http_address, "/key", "").0, 400);
 }
@@ -80,20 +115,36 @@ fn members_and_metrics_show_the_version_of_each_node() {
         lines.len() == 2 && lines.iter().all(|line| line.ends_with(&ending))
     });
     let members = json(&address, "/members");
-    assert_eq!([&members[0]["version"], &members[1]["version"]], [version; 2]);
+    assert_eq!(
+        [&members[0]["version"], &members[1]["version"]],
+        [version; 2]
+    );
     let metrics = get(&address, "/metrics", "").1;
-    assert!(metrics.contains(&format!("\nheadcount_build_info{{version=\"{version}\"}} 1\n")), "{metrics}");
+    assert!(
+        metrics.contains(&format!(
+            "\nheadcount_build_info{{version=\"{version}\"}} 1\n"
+        )),
+        "{metrics}"
+    );
 }
 
 #[test]
 fn metrics_include_resident_memory_and_with_a_data_dir_free_disk_space() {
     let data_dir = tempfile::tempdir().unwrap();
     let [with_disk, without] = [free_address(), free_address()];
-    let _a = Plan::new("a").flags(&["--http", &with_disk, "--data-dir", data_dir.path().to_str().unwrap()]).start();
+    let _a = Plan::new("a")
+        .flags(&[
+            "--http",
+            &with_disk,
+            "--data-dir",
+            data_dir.path().to_str().unwrap(),
+        ])
+        .start();
     let mut b = start("b", &without, &[]);
     let gauge = |address: &str, name: &str| {
         let text = get(address, "/metrics", "").1;
-        text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok())
+        text.lines()
+            .find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok())
     };
     assert!(gauge(&with_disk, "headcount_disk_free_bytes").unwrap() > 0);
     assert_eq!(gauge(&without, "headcount_disk_free_bytes"), None);
@@ -134,11 +185,21 @@ fn one_node_reports_on_all_nodes_that_are_up() {
     b.eventually_shows("SCARD lobby", &["(integer) 1"]);
     let found = json(&http_address, "/all/key?name=lobby");
     for node in ["a", "b"] {
-        assert_eq!(found[node]["answer"]["items"][0]["owners"][0], "a", "{found}");
+        assert_eq!(
+            found[node]["answer"]["items"][0]["owners"][0], "a",
+            "{found}"
+        );
     }
     let all = json(&http_address, "/all/overview");
-    assert_eq!(all["a"]["answer"]["busiest_keys"][0]["name"], "lobby", "{all}");
-    assert_eq!(all["b"]["answer"]["busiest_keys"], serde_json::json!([]), "only local writes are counted");
+    assert_eq!(
+        all["a"]["answer"]["busiest_keys"][0]["name"], "lobby",
+        "{all}"
+    );
+    assert_eq!(
+        all["b"]["answer"]["busiest_keys"],
+        serde_json::json!([]),
+        "only local writes are counted"
+    );
     assert_eq!(get(&http_address, "/all/key", "").0, 400);
     for path in ["/all", "/all/metrics", "/all/all/stats", "/allstats"] {
         assert_eq!(get(&http_address, path, "").0, 404, "{path}");
@@ -146,11 +207,20 @@ fn one_node_reports_on_all_nodes_that_are_up() {
     a.kill();
     b.eventually_shows("SCARD lobby", &["(integer) 0"]);
     let degraded = json(&http_address, "/all/overview");
-    assert_eq!(degraded["b"]["answer"]["troubles"]["a"], "silent", "{degraded}");
-    assert!(degraded["a"].is_null(), "a Down node is not queried: {degraded}");
+    assert_eq!(
+        degraded["b"]["answer"]["troubles"]["a"], "silent",
+        "{degraded}"
+    );
+    assert!(
+        degraded["a"].is_null(),
+        "a Down node is not queried: {degraded}"
+    );
     let warnings = degraded["b"]["answer"]["warnings"].as_array().unwrap();
     assert!(
-        warnings.iter().any(|warning| warning["text"].as_str().unwrap().contains("is not responding;")),
+        warnings.iter().any(|warning| warning["text"]
+            .as_str()
+            .unwrap()
+            .contains("is not responding;")),
         "{warnings:?}"
     );
 }
@@ -166,9 +236,13 @@ fn a_foreign_host_header_is_refused() {
         stream.read_to_string(&mut response).unwrap();
         response.split(' ').nth(1).unwrap().to_owned()
     };
-    for (host, status) in
-        [("localhost:1", "200"), ("[::1]:1", "200"), ("127.0.0.1", "200"), ("foreign.example", "403"), ("", "403")]
-    {
+    for (host, status) in [
+        ("localhost:1", "200"),
+        ("[::1]:1", "200"),
+        ("127.0.0.1", "200"),
+        ("foreign.example", "403"),
+        ("", "403"),
+    ] {
         assert_eq!(ask(host), status, "{host}");
     }
 }
@@ -180,32 +254,59 @@ fn routes_other_than_probes_require_the_configured_token() {
     let file = directory.path().join("h.toml");
     let start = |settings: &str| {
         std::fs::write(&file, settings).unwrap();
-        Plan::new("a").flags(&["--config", file.to_str().unwrap()]).spawn()
+        Plan::new("a")
+            .flags(&["--config", file.to_str().unwrap()])
+            .spawn()
     };
-    let mut node = start(&format!("http = {http_address:?}\nhttp_token = \"correct horse battery\\n\"\n"));
+    let mut node = start(&format!(
+        "http = {http_address:?}\nhttp_token = \"correct horse battery\\n\"\n"
+    ));
     node.ready();
     assert_eq!(get(&http_address, "/health", "").0, 200);
-    for header in ["", "Authorization: Bearer correct horse batterz\r\n", "Authorization: Bearer \r\n"] {
+    for header in [
+        "",
+        "Authorization: Bearer correct horse batterz\r\n",
+        "Authorization: Bearer \r\n",
+    ] {
         assert_eq!(get(&http_address, "/metrics", header).0, 401, "{header}");
     }
-    assert!(send(&http_address, "GET /stats HTTP/1.0\r\n\r\n").contains("\r\nwww-authenticate: Bearer "));
-    assert!(send(&http_address, "POST /health HTTP/1.0\r\n\r\n").contains("\r\nallow: GET, HEAD\r\n"));
+    assert!(
+        send(&http_address, "GET /stats HTTP/1.0\r\n\r\n")
+            .contains("\r\nwww-authenticate: Bearer ")
+    );
+    assert!(
+        send(&http_address, "POST /health HTTP/1.0\r\n\r\n").contains("\r\nallow: GET, HEAD\r\n")
+    );
     for scheme in ["Bearer", "bearer"] {
         assert_eq!(
-            get(&http_address, "/metrics", &format!("Authorization: {scheme} correct horse battery\r\n")).0,
+            get(
+                &http_address,
+                "/metrics",
+                &format!("Authorization: {scheme} correct horse battery\r\n")
+            )
+            .0,
             200
         );
     }
 
     for (settings, message) in [
-        ("http = \"0.0.0.0:1\"", "a loopback address, unless `http_token` is set"),
-        ("http = \"127.0.0.1:1\"\nhttp_token = \"short\"", "must be at least 16 bytes"),
+        (
+            "http = \"0.0.0.0:1\"",
+            "a loopback address, unless `http_token` is set",
+        ),
+        (
+            "http = \"127.0.0.1:1\"\nhttp_token = \"short\"",
+            "must be at least 16 bytes",
+        ),
         (&format!("http = {http_address:?}"), "(setting `http`): "),
     ] {
         let mut refused = start(settings);
         assert_eq!(refused.exit().code(), Some(1), "{settings}");
         let error = refused.error();
-        assert!(error.contains(message) && !error.contains("short\""), "{error}");
+        assert!(
+            error.contains(message) && !error.contains("short\""),
+            "{error}"
+        );
     }
 }
 
@@ -214,15 +315,29 @@ fn a_probe_does_not_wait_for_idle_connections_to_end() {
     let http_address = free_address();
     let _node = start("a", &http_address, &[]);
     let half = format!("GET /stats HTTP/1.1\r\nCookie: {}", "x".repeat(30_000));
-    let requests = ["", &half, "GET /metrics HTTP/1.0\r\n\r\n"].into_iter().cycle().take(600);
+    let requests = ["", &half, "GET /metrics HTTP/1.0\r\n\r\n"]
+        .into_iter()
+        .cycle()
+        .take(600);
     let connect = |sent: &str| {
         let mut stream = TcpStream::connect(&http_address).unwrap();
         stream.write_all(sent.as_bytes()).unwrap();
         stream
     };
     let mut others: Vec<TcpStream> = requests.map(connect).collect();
-    assert_eq!([get(&http_address, "/health", "").0, get(&http_address, "/ready", "").0], [200, 200]);
-    // This connection is still served, although 100 idle ones were opened between it and the probes.
+    assert_eq!(
+        [
+            get(&http_address, "/health", "").0,
+            get(&http_address, "/ready", "").0
+        ],
+        [200, 200]
+    );
+    // This connection is still served, although 100 idle ones were opened between it and the
+    // probes.
     write!(others[450], "GET /health HTTP/1.0\r\n\r\n").unwrap();
-    assert!(std::io::read_to_string(&others[450]).unwrap().ends_with("ok\n"));
+    assert!(
+        std::io::read_to_string(&others[450])
+            .unwrap()
+            .ends_with("ok\n")
+    );
 }

@@ -1,6 +1,7 @@
 //! Joining a cluster: reachable seeds, unreachable seeds, and refusals.
 //!
-//! A refused node exits with 1, and its error names the reason and the address. The refusing node is unaffected.
+//! A refused node exits with 1, and its error names the reason and the address. The refusing node
+//! is unaffected.
 
 use std::net::TcpListener;
 
@@ -12,7 +13,9 @@ fn wait_all_up(nodes: &mut [Node]) {
     let names: Vec<String> = nodes.iter().map(|node| node.plan.name.clone()).collect();
     for node in nodes {
         for name in &names {
-            node.eventually("MEMBERS", &format!("{name} is up"), |lines| state_of(lines, name) == Some("up"));
+            node.eventually("MEMBERS", &format!("{name} is up"), |lines| {
+                state_of(lines, name) == Some("up")
+            });
         }
     }
 }
@@ -21,10 +24,19 @@ fn wait_all_up(nodes: &mut [Node]) {
 fn a_node_without_seeds_is_ready_as_the_first() {
     let mut node = Plan::new("a").spawn();
     let line = node.ready();
-    assert_eq!(line, format!("ready a {} cluster=test members=1 by=first", node.plan.address));
+    assert_eq!(
+        line,
+        format!(
+            "ready a {} cluster=test members=1 by=first",
+            node.plan.address
+        )
+    );
     node.logs("no seeds are set");
     let logged = node.log_lines("no seeds are set");
-    assert!(logged[0].contains(" INFO ") && logged[0].contains("set the same `seeds` on every node"), "{logged:?}");
+    assert!(
+        logged[0].contains(" INFO ") && logged[0].contains("set the same `seeds` on every node"),
+        "{logged:?}"
+    );
 }
 
 /// Nodes that list only themselves as seeds form one-node clusters. The log must warn the operator.
@@ -34,11 +46,19 @@ fn a_node_whose_seeds_name_only_itself_warns_that_it_serves_alone() {
     let mut node = plan.clone().seeds([&plan]).start();
     node.logs("the seed list contains only this node");
     let logged = node.log_lines("the seed list contains only this node");
-    assert!(logged[0].contains(" WARN ") && logged[0].contains(&plan.address), "{logged:?}");
-    assert!(logged[0].contains("add other nodes to `seeds`"), "{logged:?}");
+    assert!(
+        logged[0].contains(" WARN ") && logged[0].contains(&plan.address),
+        "{logged:?}"
+    );
+    assert!(
+        logged[0].contains("add other nodes to `seeds`"),
+        "{logged:?}"
+    );
     let mut second = Plan::new("b").seeds([&plan]).start();
     wait_all_up(std::slice::from_mut(&mut second));
-    node.eventually("MEMBERS", "b is up", |lines| state_of(lines, "b") == Some("up"));
+    node.eventually("MEMBERS", "b is up", |lines| {
+        state_of(lines, "b") == Some("up")
+    });
 }
 
 /// A first node without seeds would be briefly empty after a restart.
@@ -56,26 +76,41 @@ fn nodes_with_identical_seeds_join_and_the_first_resynchronises_on_restart() {
     second.eventually_shows("SMEMBERS lobby", &["\"alice\""]);
     let mut first = first.kill().spawn();
     assert!(first.ready().ends_with(" by=synchronised(b)"));
-    assert_eq!(first.ask("SMEMBERS lobby"), ["1) \"alice\""], "readable as soon as it is ready");
+    assert_eq!(
+        first.ask("SMEMBERS lobby"),
+        ["1) \"alice\""],
+        "readable as soon as it is ready"
+    );
 }
 
 /// An operator can query a node to find out why it is not ready.
 #[test]
 fn members_and_stats_work_before_a_node_is_ready_and_data_commands_wait() {
     let dead = Plan::new("dead");
-    let mut node = Plan::new("a").seeds([&dead]).flags(&["--join-timeout", "5m"]).spawn();
+    let mut node = Plan::new("a")
+        .seeds([&dead])
+        .flags(&["--join-timeout", "5m"])
+        .spawn();
     assert!(node.ask("STATS").contains(&"keys:0".to_owned()));
     assert_eq!(state_of(&node.ask("MEMBERS"), "a"), Some("up"));
     node.send("SADD lobby alice\n");
     let _dead = dead.spawn();
     node.ready();
-    assert_eq!(node.message(), "(integer) 1", "the reply follows the ready line");
+    assert_eq!(
+        node.message(),
+        "(integer) 1",
+        "the reply follows the ready line"
+    );
 }
 
-/// A long name is shortened on the wire. Peers show the short form; the node itself shows the full name.
+/// A long name is shortened on the wire. Peers show the short form; the node itself shows the full
+/// name.
 #[test]
 fn nodes_with_long_pod_names_find_each_other() {
-    let names = ["game-server-eu-west-1-7d9f8b6c5d-x2x9k", "game-server-eu-west-1-7d9f8b6c5d-p7q4z"];
+    let names = [
+        "game-server-eu-west-1-7d9f8b6c5d-x2x9k",
+        "game-server-eu-west-1-7d9f8b6c5d-p7q4z",
+    ];
     let known_as = names.map(|name| NodeId::new(name).unwrap().as_str().to_owned());
     let mut nodes = plans(names).map(|plan| plan.spawn());
     for (node, name) in nodes.iter_mut().zip(names) {
@@ -84,8 +119,14 @@ fn nodes_with_long_pod_names_find_each_other() {
     }
     for (index, node) in nodes.iter_mut().enumerate() {
         let (me, peer) = (names[index], &known_as[1 - index]);
-        let lines = node.eventually("MEMBERS", "the other is up", |lines| state_of(lines, peer) == Some("up"));
-        assert_eq!((state_of(&lines, me), lines.len()), (Some("up"), 2), "{lines:?}");
+        let lines = node.eventually("MEMBERS", "the other is up", |lines| {
+            state_of(lines, peer) == Some("up")
+        });
+        assert_eq!(
+            (state_of(&lines, me), lines.len()),
+            (Some("up"), 2),
+            "{lines:?}"
+        );
         node.logs(&format!("peers show this node as {}", known_as[index]));
     }
     nodes[0].ask("SADD lobby alice");
@@ -120,12 +161,17 @@ fn two_nodes_started_at_once_with_each_other_as_the_only_seed_find_each_other() 
     }
     // When two nodes start together, one does not respond at first. That must not cause a warning.
     for node in &nodes {
-        let warned: Vec<String> = node.log_lines("seed ").into_iter().filter(|line| line.contains(" WARN ")).collect();
+        let warned: Vec<String> = node
+            .log_lines("seed ")
+            .into_iter()
+            .filter(|line| line.contains(" WARN "))
+            .collect();
         assert!(warned.is_empty(), "{warned:#?}");
     }
 }
 
-/// "No seed was reached" would make the operator check the firewall, although the seed has merely left.
+/// "No seed was reached" would make the operator check the firewall, although the seed has merely
+/// left.
 #[test]
 fn a_seed_that_left_is_logged_as_missing_rather_than_never_reached() {
     let b = Plan::new("b");
@@ -136,7 +182,10 @@ fn a_seed_that_left_is_logged_as_missing_rather_than_never_reached() {
     first.ready();
     second.send("QUIT\n");
     assert!(second.exit().success());
-    first.logs(&format!("seed {} has not been reached for 2s", second.plan.address));
+    first.logs(&format!(
+        "seed {} has not been reached for 2s",
+        second.plan.address
+    ));
     assert_eq!(first.log_lines("no seed was reached"), Vec::<String>::new());
 }
 
@@ -146,25 +195,39 @@ fn a_dead_seed_is_logged_once_and_does_not_block_joining() {
     let a = Plan::new("a");
     let mut first = a.start();
     first.ask("SADD lobby alice");
-    let mut second = Plan::new("b").seeds([&dead, &a]).flags(&["--join-timeout", "1s"]).start();
+    let mut second = Plan::new("b")
+        .seeds([&dead, &a])
+        .flags(&["--join-timeout", "1s"])
+        .start();
     assert_eq!(second.ask("SMEMBERS lobby"), ["1) \"alice\""]);
-    second.logs(&format!("seed {} has not been reached for 1s", dead.address));
+    second.logs(&format!(
+        "seed {} has not been reached for 1s",
+        dead.address
+    ));
     // Several gossip and probe rounds later, the warning has still been logged only once.
     first.ask("INCR later");
     second.eventually_shows("GET later", &["\"1\""]);
     let logged = second.log_lines(&dead.address);
     assert_eq!(logged.len(), 2, "{logged:#?}");
-    assert!(logged[0].contains(" INFO ") && logged[1].contains(" WARN "), "INFO first, then WARN: {logged:#?}");
+    assert!(
+        logged[0].contains(" INFO ") && logged[1].contains(" WARN "),
+        "INFO first, then WARN: {logged:#?}"
+    );
 }
 
 #[test]
 fn a_node_that_reaches_no_seed_warns_starts_alone_and_merges_later() {
     let late = Plan::new("late");
-    let mut alone = Plan::new("alone").seeds([&late]).flags(&["--join-timeout", "500ms"]).spawn();
+    let mut alone = Plan::new("alone")
+        .seeds([&late])
+        .flags(&["--join-timeout", "500ms"])
+        .spawn();
     assert!(alone.ready().ends_with("members=1 by=alone"));
     let logged = alone.log_lines(" WARN ");
     assert!(
-        logged.len() == 1 && logged[0].contains("no seed was reached") && logged[0].contains("Check that"),
+        logged.len() == 1
+            && logged[0].contains("no seed was reached")
+            && logged[0].contains("Check that"),
         "{logged:#?}"
     );
     alone.ask("SADD lobby alice");
@@ -178,11 +241,17 @@ fn a_node_that_reaches_no_seed_warns_starts_alone_and_merges_later() {
 #[test]
 fn with_require_join_unreachable_seeds_are_fatal_and_are_listed() {
     let [dead, other] = ["dead", "other"].map(Plan::new);
-    let plan = Plan::new("a").seeds([&dead, &other]).flags(&["--join-timeout", "500ms", "--require-join"]);
+    let plan =
+        Plan::new("a")
+            .seeds([&dead, &other])
+            .flags(&["--join-timeout", "500ms", "--require-join"]);
     let mut node = plan.spawn();
     assert_eq!(node.exit().code(), Some(1));
     let error = node.error();
-    assert!(error.contains(&dead.address) && error.contains(&other.address), "{error}");
+    assert!(
+        error.contains(&dead.address) && error.contains(&other.address),
+        "{error}"
+    );
 }
 
 #[test]
@@ -191,7 +260,11 @@ fn a_joiner_that_waits_for_a_dead_node_logs_this_under_its_own_name() {
     c.kill();
     let joiner = Plan::new("joiner").seeds([&a.plan]).start();
     let logged = joiner.log_lines("joining: waiting for c");
-    assert!(logged.len() == 1 && logged[0].contains("node=joiner"), "{logged:#?}\n{}", joiner.log());
+    assert!(
+        logged.len() == 1 && logged[0].contains("node=joiner"),
+        "{logged:#?}\n{}",
+        joiner.log()
+    );
 }
 
 #[test]
@@ -201,7 +274,10 @@ fn a_node_refused_by_another_cluster_reports_why() {
     let mut second = Plan::new("b").cluster("castle").seeds([&a]).spawn();
     assert_eq!(second.exit().code(), Some(1));
     let error = second.error();
-    assert!(error.contains(&a.address) && error.contains("\"arena\""), "{error}");
+    assert!(
+        error.contains(&a.address) && error.contains("\"arena\""),
+        "{error}"
+    );
     assert_eq!(first.ask("MEMBERS").len(), 1);
 }
 
@@ -212,7 +288,10 @@ fn a_node_with_a_weaker_home_requires_is_refused_with_the_reason() {
     let mut second = Plan::new("b").seeds([&a]).spawn();
     assert_eq!(second.exit().code(), Some(1));
     let error = second.error();
-    assert!(error.contains("its `home_requires` is majority, and this node's is any"), "{error}");
+    assert!(
+        error.contains("its `home_requires` is majority, and this node's is any"),
+        "{error}"
+    );
     assert_eq!(first.ask("MEMBERS").len(), 1);
 }
 
@@ -222,7 +301,10 @@ fn a_duplicate_node_name_is_refused_with_the_reason() {
     let b = Plan::new("b").seeds([&a]);
     let mut first = a.start();
     let mut second = b.start();
-    let mut same_name = Plan::new("b").seeds([&a]).flags(&["--join-timeout", "1s"]).spawn();
+    let mut same_name = Plan::new("b")
+        .seeds([&a])
+        .flags(&["--join-timeout", "1s"])
+        .spawn();
     assert_eq!(same_name.exit().code(), Some(1));
     let error = same_name.error();
     assert!(error.contains('b') && error.contains(&b.address), "{error}");

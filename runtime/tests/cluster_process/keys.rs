@@ -32,27 +32,49 @@ fn nodes_with_no_key_or_a_wrong_key_are_refused_with_the_reason() {
     nodes[2].eventually_shows("SMEMBERS lobby", &["\"alice\""]);
 
     let mut bare = Plan::new("bare").seeds(&members).spawn();
-    let mut wrong = with_config(Plan::new("wrong").seeds(&members), &format!("keys = [{other:?}]"), &directory).spawn();
+    let mut wrong = with_config(
+        Plan::new("wrong").seeds(&members),
+        &format!("keys = [{other:?}]"),
+        &directory,
+    )
+    .spawn();
     for (outsider, reason) in [
         (&mut bare, "its `keys` is set, and this node's is not set"),
-        (&mut wrong, "it does not have the key that this process encrypts with"),
+        (
+            &mut wrong,
+            "it does not have the key that this process encrypts with",
+        ),
     ] {
         assert_eq!(outsider.exit().code(), Some(1));
         let error = outsider.error();
-        assert!(error.contains("refused this node") && error.contains(reason), "{error}");
+        assert!(
+            error.contains("refused this node") && error.contains(reason),
+            "{error}"
+        );
     }
     nodes[0].logs("it has no cluster key");
     nodes[0].logs("it encrypts with a key that this node does not have");
     for node in &mut nodes {
         let members = node.ask("MEMBERS");
-        assert_eq!((state_of(&members, "bare"), state_of(&members, "wrong")), (None, None));
+        assert_eq!(
+            (state_of(&members, "bare"), state_of(&members, "wrong")),
+            (None, None)
+        );
         assert_eq!(state_of(&members, "b"), Some("up"));
     }
-    assert!(nodes.iter().all(|node| !node.log().contains(&key)), "no key is in a log");
+    assert!(
+        nodes.iter().all(|node| !node.log().contains(&key)),
+        "no key is in a log"
+    );
 }
 
 /// Performs a rolling restart with new settings.
-fn rolling_restart(nodes: Vec<Node>, plans: &[Plan], settings: &str, directory: &tempfile::TempDir) -> Vec<Node> {
+fn rolling_restart(
+    nodes: Vec<Node>,
+    plans: &[Plan],
+    settings: &str,
+    directory: &tempfile::TempDir,
+) -> Vec<Node> {
     let restarted = nodes.into_iter().zip(plans).map(|(mut node, plan)| {
         node.signal(rustix::process::Signal::TERM);
         node.exit();
@@ -79,8 +101,17 @@ fn three_rolling_restarts_enable_a_key_without_data_loss() {
     nodes[0].ask("SADD lobby alice");
     nodes[1].eventually_shows("SMEMBERS lobby", &["\"alice\""]);
     for mode in ["accept", "send", "require"] {
-        nodes = rolling_restart(nodes, &plans, &format!("keys = [{key:?}]\nkey_mode = {mode:?}"), &directory);
-        assert_eq!(values(&nodes[2].ask("SMEMBERS lobby")), ["\"alice\""], "{mode}");
+        nodes = rolling_restart(
+            nodes,
+            &plans,
+            &format!("keys = [{key:?}]\nkey_mode = {mode:?}"),
+            &directory,
+        );
+        assert_eq!(
+            values(&nodes[2].ask("SMEMBERS lobby")),
+            ["\"alice\""],
+            "{mode}"
+        );
     }
     let mut bare = Plan::new("bare").seeds(&plans).spawn();
     assert_eq!(bare.exit().code(), Some(1));
@@ -89,15 +120,28 @@ fn three_rolling_restarts_enable_a_key_without_data_loss() {
 #[test]
 fn key_files_accept_windows_encodings_and_warn_if_world_readable() {
     let directory = tempfile::tempdir().unwrap();
-    let (file, text) = (directory.path().join("keys"), format!("\u{feff}# ours\r\n{}\r\n", keygen().trim()));
+    let (file, text) = (
+        directory.path().join("keys"),
+        format!("\u{feff}# ours\r\n{}\r\n", keygen().trim()),
+    );
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for (bytes, mode) in [(text.into_bytes(), 0o640), (utf16, 0o644)] {
         fs::write(&file, bytes).unwrap();
         fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(mode)).unwrap();
-        let mut node = with_config(Plan::new("a"), &format!("keys_file = '{}'", file.display()), &directory).start();
+        let mut node = with_config(
+            Plan::new("a"),
+            &format!("keys_file = '{}'", file.display()),
+            &directory,
+        )
+        .start();
         node.send("QUIT\n");
         assert!(node.exit().success());
-        assert_eq!(node.log().contains("lets all users of this machine read"), mode == 0o644);
+        assert_eq!(
+            node.log().contains("lets all users of this machine read"),
+            mode == 0o644
+        );
     }
-    with_config(Plan::new("a"), "key_mode = 'send'", &directory).start().logs("`key_mode` has no effect without keys");
+    with_config(Plan::new("a"), "key_mode = 'send'", &directory)
+        .start()
+        .logs("`key_mode` has no effect without keys");
 }

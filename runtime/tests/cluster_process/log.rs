@@ -4,14 +4,29 @@ use rustix::process::Signal;
 
 use crate::process::{Node, Plan};
 
-const NETWORK_WARNINGS: [&str; 4] =
-    ["gossip is arriving", "links with live nodes are broken", "this node cannot connect to", "MTU"];
+const NETWORK_WARNINGS: [&str; 4] = [
+    "gossip is arriving",
+    "links with live nodes are broken",
+    "this node cannot connect to",
+    "MTU",
+];
 
 fn check_failure_logs(count: usize, killed: usize) {
-    let plans: Vec<Plan> = (0..count).map(|index| Plan::new(&format!("n{index}"))).collect();
-    let mut nodes: Vec<Node> = plans.iter().map(|plan| plan.clone().seeds(&plans[..2]).spawn()).collect();
+    let plans: Vec<Plan> = (0..count)
+        .map(|index| Plan::new(&format!("n{index}")))
+        .collect();
+    let mut nodes: Vec<Node> = plans
+        .iter()
+        .map(|plan| plan.clone().seeds(&plans[..2]).spawn())
+        .collect();
     let all_linked = |node: &mut Node, others: usize| {
-        let linked = |lines: &[String]| lines.iter().filter(|line| line.contains(" linked ")).count() == others;
+        let linked = |lines: &[String]| {
+            lines
+                .iter()
+                .filter(|line| line.contains(" linked "))
+                .count()
+                == others
+        };
         node.eventually("MEMBERS", "all are linked", linked);
     };
     for node in &mut nodes {
@@ -23,7 +38,10 @@ fn check_failure_logs(count: usize, killed: usize) {
     let (paused, others) = nodes.split_last().unwrap();
     paused.pause();
     for node in others {
-        node.logs(&format!("the link with {} ended: the peer sent nothing", paused.plan.name));
+        node.logs(&format!(
+            "the link with {} ended: the peer sent nothing",
+            paused.plan.name
+        ));
         for lost in &plans[others.len()..] {
             let silent = format!("{} is not responding", lost.name);
             node.logs(&silent);
@@ -34,7 +52,12 @@ fn check_failure_logs(count: usize, killed: usize) {
     for (node, before) in nodes.iter_mut().zip(before) {
         all_linked(node, count - killed - 1);
         let log = node.log().split_off(before);
-        assert_eq!(log.lines().find(|line| NETWORK_WARNINGS.iter().any(|warning| line.contains(warning))), None);
+        assert_eq!(
+            log.lines().find(|line| NETWORK_WARNINGS
+                .iter()
+                .any(|warning| line.contains(warning))),
+            None
+        );
     }
 }
 

@@ -1,7 +1,8 @@
-//! End-to-end tests of the CLI: real processes on loopback, commands on standard input, replies on standard output.
+//! End-to-end tests of the CLI: real processes on loopback, commands on standard input, replies on
+//! standard output.
 //!
-//! No test relies on a fixed delay: each polls for its condition and checks every intermediate reply for forbidden
-//! states. A failing test prints the logs of all its processes.
+//! No test relies on a fixed delay: each polls for its condition and checks every intermediate
+//! reply for forbidden states. A failing test prints the logs of all its processes.
 //!
 //! - `process`: the harness for one `headcount node` process
 //! - `actors`: actor failover when hosts are killed or paused

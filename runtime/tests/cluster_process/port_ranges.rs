@@ -1,4 +1,5 @@
-//! Port ranges: processes with identical settings on one machine, each on the first free port of the range.
+//! Port ranges: processes with identical settings on one machine, each on the first free port of
+//! the range.
 
 use std::net::{TcpListener, UdpSocket};
 
@@ -18,7 +19,9 @@ fn shared_plan(host: &str, count: u16) -> (Plan, u16) {
 
 fn wait_for_state(node: &mut Node, port: u16, state: Option<&str>) {
     let name = format!("game:{port}");
-    node.eventually("MEMBERS", &format!("{name} is {state:?}"), |lines| state_of(lines, &name) == state);
+    node.eventually("MEMBERS", &format!("{name} is {state:?}"), |lines| {
+        state_of(lines, &name) == state
+    });
 }
 
 fn assert_no_warnings(node: &Node) {
@@ -33,7 +36,11 @@ fn simultaneous_processes_take_one_port_each_and_find_each_other() {
         let ready = nodes.each_mut().map(Node::ready);
         for port in first..first + 4 {
             let start = format!("ready game:{port} {host}:{port} cluster=test ");
-            assert_eq!(ready.iter().filter(|line| line.starts_with(&start)).count(), 1, "{ready:?}");
+            assert_eq!(
+                ready.iter().filter(|line| line.starts_with(&start)).count(),
+                1,
+                "{ready:?}"
+            );
         }
         for node in &mut nodes {
             (first..first + 4).for_each(|port| wait_for_state(node, port, Some("up")));
@@ -52,7 +59,10 @@ fn a_replacement_starts_beside_its_predecessor_and_freed_ports_are_reused() {
     for port in [first + 1, first, first + 1] {
         let mut next = plan.spawn();
         let line = next.ready();
-        assert!(line.starts_with(&format!("ready game:{port} ")) && line.contains("by=synchronised"), "{line}");
+        assert!(
+            line.starts_with(&format!("ready game:{port} ")) && line.contains("by=synchronised"),
+            "{line}"
+        );
         assert_eq!(next.ask("SMEMBERS lobby"), ["1) \"alice\""]);
         running.signal(Signal::TERM);
         assert!(running.exit().success());
@@ -71,7 +81,10 @@ fn a_port_in_use_for_only_tcp_or_only_udp_is_skipped() {
     let mut late = plan.spawn();
     assert_eq!(late.exit().code(), Some(1));
     let error = late.error();
-    assert!(error.contains(&plan.address) && error.contains("a larger range"), "{error}");
+    assert!(
+        error.contains(&plan.address) && error.contains("a larger range"),
+        "{error}"
+    );
     drop(udp);
     let mut last = plan.start();
     wait_for_state(&mut last, first + 2, Some("up"));
@@ -97,11 +110,19 @@ fn each_process_serves_http_on_its_own_port() {
     let plan = shared_plan("127.0.0.1", 3).0.flags(&["--http", &flag]);
     let _nodes = [plan.start(), plan.start()];
     for port in [http_port, http_port + 1] {
-        assert_eq!(crate::http::get(&format!("127.0.0.1:{port}"), "/ready", "").0, 200);
+        assert_eq!(
+            crate::http::get(&format!("127.0.0.1:{port}"), "/ready", "").0,
+            200
+        );
     }
     let mut late = plan.spawn();
     assert_eq!(late.exit().code(), Some(1));
-    assert!(late.error().contains(&format!("ports up to {}", http_port + 1)), "{}", late.error());
+    assert!(
+        late.error()
+            .contains(&format!("ports up to {}", http_port + 1)),
+        "{}",
+        late.error()
+    );
 }
 
 /// A client accepts the same port range as a node.
@@ -111,8 +132,15 @@ fn a_client_finds_any_running_node_in_the_range() {
     let (first, _second) = (plan.start(), plan.start());
     first.kill();
     let mut ask = crate::process::program();
-    let output = ask.args(["ask", "--cluster", "test", &plan.address, "PING"]).output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&output.stdout), "PONG\n", "{output:?}");
+    let output = ask
+        .args(["ask", "--cluster", "test", &plan.address, "PING"])
+        .output()
+        .unwrap();
+    assert_eq!(
+        String::from_utf8_lossy(&output.stdout),
+        "PONG\n",
+        "{output:?}"
+    );
 }
 
 #[test]

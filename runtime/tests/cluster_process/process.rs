@@ -1,7 +1,9 @@
-//! The harness for one `headcount node` process: started with flags, driven through standard input, killed on drop.
+//! The harness for one `headcount node` process: started with flags, driven through standard input,
+//! killed on drop.
 //!
-//! Replies have no length prefix and pub/sub messages may be interleaved, so each command is followed by a `PING` with
-//! a unique marker, whose echo ends the reply. A failing test prints the log of each of its processes.
+//! Replies have no length prefix and pub/sub messages may be interleaved, so each command is
+//! followed by a `PING` with a unique marker, whose echo ends the reply. A failing test prints the
+//! log of each of its processes.
 //!
 //! The frozen tests in `released/` include this file, so the names that they use cannot change.
 
@@ -39,25 +41,40 @@ impl Plan {
     pub(crate) fn new(name: &str) -> Self {
         let address = free_address();
         let (cluster, seeds) = ("test".to_owned(), Vec::new());
-        Self { name: name.to_owned(), address, cluster, seeds, redis: None, flags: Vec::new(), binary: None }
+        Self {
+            name: name.to_owned(),
+            address,
+            cluster,
+            seeds,
+            redis: None,
+            flags: Vec::new(),
+            binary: None,
+        }
     }
 
     /// A node with the Redis backend.
     #[cfg(feature = "redis")]
     pub(crate) fn over(name: &str, url: &str) -> Self {
-        Self { redis: Some(url.to_owned()), ..Self::new(name) }
+        Self {
+            redis: Some(url.to_owned()),
+            ..Self::new(name)
+        }
     }
 
     /// Adds the addresses of other plans as seeds.
     pub(crate) fn seeds<'a>(mut self, others: impl IntoIterator<Item = &'a Plan>) -> Self {
-        self.seeds.extend(others.into_iter().map(|plan| plan.address.clone()));
+        self.seeds
+            .extend(others.into_iter().map(|plan| plan.address.clone()));
         self
     }
 
     /// Removes all seeds.
     #[cfg(feature = "http")]
     pub(crate) fn without_seeds(self) -> Self {
-        Self { seeds: Vec::new(), ..self }
+        Self {
+            seeds: Vec::new(),
+            ..self
+        }
     }
 
     /// Sets the cluster name.
@@ -68,7 +85,8 @@ impl Plan {
 
     /// Appends flags.
     pub(crate) fn flags(mut self, flags: &[&str]) -> Self {
-        self.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
+        self.flags
+            .extend(flags.iter().map(|flag| (*flag).to_owned()));
         self
     }
 
@@ -80,7 +98,10 @@ impl Plan {
 
     /// Starts the process and does not wait for anything.
     pub(crate) fn spawn(&self) -> Node {
-        let mut command = self.binary.as_ref().map_or_else(program, |path| without_settings(Command::new(path)));
+        let mut command = self
+            .binary
+            .as_ref()
+            .map_or_else(program, |path| without_settings(Command::new(path)));
         command.args(["node", "--name", &self.name]);
         match &self.redis {
             Some(url) => command.args(["--backend", url]),
@@ -105,7 +126,10 @@ impl Plan {
 pub(crate) fn plans<const N: usize>(names: [&str; N]) -> [Plan; N] {
     let bare = names.map(Plan::new);
     bare.clone().map(|plan| {
-        let others: Vec<&Plan> = bare.iter().filter(|other| other.name != plan.name).collect();
+        let others: Vec<&Plan> = bare
+            .iter()
+            .filter(|other| other.name != plan.name)
+            .collect();
         plan.clone().seeds(others)
     })
 }
@@ -118,7 +142,9 @@ pub(crate) fn cluster<const N: usize>(names: [&str; N]) -> [Node; N] {
     }
     for node in &mut nodes {
         for name in names {
-            node.eventually("MEMBERS", &format!("{name} is up"), |lines| state_of(lines, name) == Some("up"));
+            node.eventually("MEMBERS", &format!("{name} is up"), |lines| {
+                state_of(lines, name) == Some("up")
+            });
         }
     }
     nodes
@@ -140,7 +166,9 @@ fn without_settings(mut command: Command) -> Command {
 
 /// A node's state in the output of `MEMBERS`. Of two incarnations, the later one counts.
 pub(crate) fn state_of<'a>(lines: &'a [String], name: &str) -> Option<&'a str> {
-    let line = lines.iter().rfind(|line| line.split_whitespace().next() == Some(name))?;
+    let line = lines
+        .iter()
+        .rfind(|line| line.split_whitespace().next() == Some(name))?;
     line.split_whitespace().nth(2)
 }
 
@@ -160,18 +188,28 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn spawn(plan: Plan, mut command: Command) -> Self {
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let (lines, stdout) = channel();
         let out = BufReader::new(child.stdout.take().unwrap());
-        thread::spawn(move || out.lines().map_while(Result::ok).try_for_each(|line| lines.send(line)));
+        thread::spawn(move || {
+            out.lines()
+                .map_while(Result::ok)
+                .try_for_each(|line| lines.send(line))
+        });
         let log = Arc::new(Mutex::new(String::new()));
         let shared_log = Arc::clone(&log);
         let mut err = child.stderr.take().unwrap();
         let log_reader = thread::spawn(move || {
             let mut bytes = [0; 4096];
             while let Ok(1..) = err.read(&mut bytes).inspect(|&read| {
-                shared_log.lock().unwrap().push_str(&String::from_utf8_lossy(&bytes[..read]));
+                shared_log
+                    .lock()
+                    .unwrap()
+                    .push_str(&String::from_utf8_lossy(&bytes[..read]));
             }) {}
         });
         let stdin = child.stdin.take();
@@ -196,7 +234,11 @@ impl Node {
     /// Waits for the `ready` line and returns it.
     pub(crate) fn ready(&mut self) -> String {
         let line = self.next_line();
-        assert!(line.starts_with("ready "), "{line:?} is not a ready line\n{}", self.labelled_log());
+        assert!(
+            line.starts_with("ready "),
+            "{line:?} is not a ready line\n{}",
+            self.labelled_log()
+        );
         line
     }
 
@@ -212,7 +254,10 @@ impl Node {
             if line == end {
                 return reply;
             }
-            if ["message ", "pmessage ", "gap "].iter().any(|kind| line.starts_with(kind)) {
+            if ["message ", "pmessage ", "gap "]
+                .iter()
+                .any(|kind| line.starts_with(kind))
+            {
                 self.messages.push_back(line);
             } else {
                 reply.push(line);
@@ -247,7 +292,9 @@ impl Node {
     pub(crate) fn eventually_shows(&mut self, command: &str, expected: &[&str]) {
         let mut sorted: Vec<&str> = expected.to_vec();
         sorted.sort_unstable();
-        self.eventually(command, &format!("shows {sorted:?}"), |lines| values(lines) == sorted);
+        self.eventually(command, &format!("shows {sorted:?}"), |lines| {
+            values(lines) == sorted
+        });
     }
 
     /// Returns the next pub/sub message, or else the next line of output.
@@ -260,9 +307,19 @@ impl Node {
 
     /// Writes to standard input.
     pub(crate) fn send(&mut self, text: &str) {
-        let stdin = self.stdin.as_mut().expect("standard input was not closed by the test");
-        if let Err(reason) = stdin.write_all(text.as_bytes()).and_then(|()| stdin.flush()) {
-            panic!("cannot write to {}: {reason}\n{}", self.plan.name, self.labelled_log());
+        let stdin = self
+            .stdin
+            .as_mut()
+            .expect("standard input was not closed by the test");
+        if let Err(reason) = stdin
+            .write_all(text.as_bytes())
+            .and_then(|()| stdin.flush())
+        {
+            panic!(
+                "cannot write to {}: {reason}\n{}",
+                self.plan.name,
+                self.labelled_log()
+            );
         }
     }
 
@@ -308,7 +365,12 @@ impl Node {
                 self.log_reader.take().map(JoinHandle::join);
                 return status;
             }
-            assert!(started.elapsed() < PATIENCE, "{} did not exit\n{}", self.plan.name, self.labelled_log());
+            assert!(
+                started.elapsed() < PATIENCE,
+                "{} did not exit\n{}",
+                self.plan.name,
+                self.labelled_log()
+            );
             thread::sleep(Duration::from_millis(5));
         }
     }
@@ -317,7 +379,12 @@ impl Node {
     pub(crate) fn logs(&self, text: &str) {
         let started = Instant::now();
         while !self.log.lock().unwrap().contains(text) {
-            assert!(started.elapsed() < PATIENCE, "{} never logged {text:?}\n{}", self.plan.name, self.labelled_log());
+            assert!(
+                started.elapsed() < PATIENCE,
+                "{} never logged {text:?}\n{}",
+                self.plan.name,
+                self.labelled_log()
+            );
             thread::sleep(Duration::from_millis(5));
         }
     }
@@ -334,21 +401,33 @@ impl Node {
 
     /// The log lines that contain `text`.
     pub(crate) fn log_lines(&self, text: &str) -> Vec<String> {
-        self.log().lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
+        self.log()
+            .lines()
+            .filter(|line| line.contains(text))
+            .map(str::to_owned)
+            .collect()
     }
 
     /// The error message of an exited process: its log from `error:` onwards.
     pub(crate) fn error(&self) -> String {
         let log = self.log();
-        let at = log.find("error: ").unwrap_or_else(|| panic!("no error was logged\n{}", self.labelled_log()));
+        let at = log
+            .find("error: ")
+            .unwrap_or_else(|| panic!("no error was logged\n{}", self.labelled_log()));
         log[at..].to_owned()
     }
 
     fn next_line(&mut self) -> String {
         match self.stdout.recv_timeout(PATIENCE) {
             Ok(line) => line,
-            Err(RecvTimeoutError::Timeout) => panic!("{} printed nothing\n{}", self.plan.name, self.labelled_log()),
-            Err(RecvTimeoutError::Disconnected) => panic!("{} has exited\n{}", self.plan.name, self.labelled_log()),
+            Err(RecvTimeoutError::Timeout) => panic!(
+                "{} printed nothing\n{}",
+                self.plan.name,
+                self.labelled_log()
+            ),
+            Err(RecvTimeoutError::Disconnected) => {
+                panic!("{} has exited\n{}", self.plan.name, self.labelled_log())
+            }
         }
     }
 
@@ -371,9 +450,16 @@ impl Drop for Node {
 pub(crate) fn values(lines: &[String]) -> Vec<&str> {
     let value = |line: &'_ str| -> Option<usize> {
         let (index, _) = line.split_once(") ")?;
-        index.trim_start().parse::<u32>().is_ok().then_some(index.len() + 2)
+        index
+            .trim_start()
+            .parse::<u32>()
+            .is_ok()
+            .then_some(index.len() + 2)
     };
-    let mut values: Vec<&str> = lines.iter().map(|line| &line[value(line).unwrap_or(0)..]).collect();
+    let mut values: Vec<&str> = lines
+        .iter()
+        .map(|line| &line[value(line).unwrap_or(0)..])
+        .collect();
     values.sort_unstable();
     values
 }

@@ -1,4 +1,5 @@
-//! The CLI with the Redis backend: the console, lease-based membership, and failures of nodes or of Redis.
+//! The CLI with the Redis backend: the console, lease-based membership, and failures of nodes or of
+//! Redis.
 
 use rustix::process::Signal;
 
@@ -13,7 +14,9 @@ const LEASE: (&str, &str) = ("HEADCOUNT_REDIS_LEASE", "900ms");
 fn spawn(name: &str, server: &Server) -> Node {
     let plan = Plan::over(name, &url(server));
     let mut command = program();
-    command.args(["node", "--name", name, "--backend", &url(server)]).env(LEASE.0, LEASE.1);
+    command
+        .args(["node", "--name", name, "--backend", &url(server)])
+        .env(LEASE.0, LEASE.1);
     Node::spawn(plan, command)
 }
 
@@ -38,54 +41,114 @@ async fn sigkill_removes_only_the_killed_nodes_ephemeral_entries() {
         node.ask("OWNED INCRBY players 10");
     }
     b.ask("SADD lobby shared");
-    a.eventually_shows("SMEMBERS lobby", &["\"alice\"", "\"bob\"", "\"both\"", "\"shared\""]);
+    a.eventually_shows(
+        "SMEMBERS lobby",
+        &["\"alice\"", "\"bob\"", "\"both\"", "\"shared\""],
+    );
     b.kill();
     // The entries of `a` and the shared entries must be present in every intermediate reply.
     a.eventually("SMEMBERS lobby", "bob is gone", |lines| {
         let lobby = values(lines);
-        assert!(["\"alice\"", "\"both\"", "\"shared\""].iter().all(|player| lobby.contains(player)), "{lobby:?}");
+        assert!(
+            ["\"alice\"", "\"both\"", "\"shared\""]
+                .iter()
+                .all(|player| lobby.contains(player)),
+            "{lobby:?}"
+        );
         !lobby.contains(&"\"bob\"")
     });
     a.eventually_shows("HGETALL at", &["\"alice\"", "\"here\""]);
     a.eventually_shows("GET players", &["\"10\""]);
-    a.eventually("MEMBERS", "b is gone", |lines| state_of(lines, "b").is_none());
+    a.eventually("MEMBERS", "b is gone", |lines| {
+        state_of(lines, "b").is_none()
+    });
     assert_eq!(state_of(&a.ask("MEMBERS"), "a"), Some("up"));
     let mut again = start("b", &server);
     again.ask("OWNED SADD lobby bob");
-    a.eventually_shows("SMEMBERS lobby", &["\"alice\"", "\"bob\"", "\"both\"", "\"shared\""]);
+    a.eventually_shows(
+        "SMEMBERS lobby",
+        &["\"alice\"", "\"bob\"", "\"both\"", "\"shared\""],
+    );
 }
 
 #[tokio::test]
 async fn the_console_works_over_redis_and_reports_unsupported_commands() {
     let server = Server::start().await;
     let mut a = spawn("a", &server);
-    assert_eq!(a.ready(), format!("ready a 127.0.0.1:{} backend=redis members=1 by=lease", server.port));
+    assert_eq!(
+        a.ready(),
+        format!(
+            "ready a 127.0.0.1:{} backend=redis members=1 by=lease",
+            server.port
+        )
+    );
     let mut b = start("b", &server);
-    assert_eq!(b.ask("SUBSCRIBE chat"), ["1) \"subscribe\"", "2) \"chat\"", "3) (integer) 1"]);
+    assert_eq!(
+        b.ask("SUBSCRIBE chat"),
+        ["1) \"subscribe\"", "2) \"chat\"", "3) (integer) 1"]
+    );
     b.ask("PSUBSCRIBE ch*");
     assert_eq!(a.ask("PUBLISH chat \"hello all\""), ["(integer) 2"]);
     let mut received = [b.message(), b.message()];
     received.sort();
-    assert_eq!(received, ["message chat \"hello all\"", "pmessage ch* chat \"hello all\""]);
+    assert_eq!(
+        received,
+        [
+            "message chat \"hello all\"",
+            "pmessage ch* chat \"hello all\""
+        ]
+    );
     assert_eq!(a.ask("RPUSH jobs one two"), ["(integer) 2"]);
     assert_eq!(b.ask("BLPOP empty jobs 2.5"), ["1) \"jobs\"", "2) \"one\""]);
     assert_eq!(a.ask("HOMED INCR ticket"), ["(integer) 1"]);
     assert_eq!(b.ask("HOMED INCR ticket"), ["(integer) 2"]);
-    assert!(a.ask("OWNED RPUSH jobs x").concat().starts_with("(error) ERR redis: "));
-    assert!(a.ask("DIGEST").concat().starts_with("(error) ERR redis: a digest compares replicas"));
-    assert_eq!(a.ask("MGET a b"), ["(error) ERR unknown command 'mget'"], "only a cluster node has the command table");
+    assert!(
+        a.ask("OWNED RPUSH jobs x")
+            .concat()
+            .starts_with("(error) ERR redis: ")
+    );
+    assert!(
+        a.ask("DIGEST")
+            .concat()
+            .starts_with("(error) ERR redis: a digest compares replicas")
+    );
+    assert_eq!(
+        a.ask("MGET a b"),
+        ["(error) ERR unknown command 'mget'"],
+        "only a cluster node has the command table"
+    );
     a.ask("OWNED HSET at alice a");
     let stats = a.ask("STATS");
     for line in ["connected:1", "lease_held:1", "owned_rows:1", "topics:0"] {
-        assert!(stats.iter().any(|stat| stat == line), "{line} is not in {stats:?}");
+        assert!(
+            stats.iter().any(|stat| stat == line),
+            "{line} is not in {stats:?}"
+        );
     }
     let members = a.ask("MEMBERS");
-    assert_eq!((state_of(&members, "a"), state_of(&members, "b")), (Some("up"), Some("up")), "{members:?}");
-    assert_eq!(members.iter().filter(|line| line.ends_with("(this node)")).count(), 1, "{members:?}");
+    assert_eq!(
+        (state_of(&members, "a"), state_of(&members, "b")),
+        (Some("up"), Some("up")),
+        "{members:?}"
+    );
+    assert_eq!(
+        members
+            .iter()
+            .filter(|line| line.ends_with("(this node)"))
+            .count(),
+        1,
+        "{members:?}"
+    );
     a.send("QUIT\n");
     assert!(a.exit().success());
-    assert_eq!(b.ask("EXISTS at"), ["(integer) 0"], "leaving removes ephemeral entries");
-    b.eventually("MEMBERS", "a is gone", |lines| state_of(lines, "a").is_none());
+    assert_eq!(
+        b.ask("EXISTS at"),
+        ["(integer) 0"],
+        "leaving removes ephemeral entries"
+    );
+    b.eventually("MEMBERS", "a is gone", |lines| {
+        state_of(lines, "a").is_none()
+    });
 }
 
 #[tokio::test]
@@ -96,7 +159,10 @@ async fn a_duplicate_node_name_is_refused_and_the_first_node_continues() {
     let mut second = spawn("a", &server);
     assert_eq!(second.exit().code(), Some(1));
     let error = second.error();
-    assert!(error.contains("another live process has the name a on Redis at 127.0.0.1:"), "{error}");
+    assert!(
+        error.contains("another live process has the name a on Redis at 127.0.0.1:"),
+        "{error}"
+    );
     assert_eq!(first.ask("SMEMBERS lobby"), ["1) \"alice\""]);
     assert_eq!(first.ask("OWNED SADD lobby bob"), ["(integer) 1"]);
 }
@@ -109,12 +175,23 @@ async fn without_redis_a_node_exits_with_an_error_or_waits_as_configured() {
     assert_eq!(failing.exit().code(), Some(1));
     let error = failing.error();
     assert!(
-        error.contains(&format!("127.0.0.1:{port} cannot be reached")) && error.contains("wait_for_redis"),
+        error.contains(&format!("127.0.0.1:{port} cannot be reached"))
+            && error.contains("wait_for_redis"),
         "{error}"
     );
-    assert!(!failing.log().contains("hidden"), "a password is in the log: {}", failing.log());
+    assert!(
+        !failing.log().contains("hidden"),
+        "a password is in the log: {}",
+        failing.log()
+    );
     let mut command = program();
-    command.args(["node", "--name", "a", "--backend", &format!("redis://127.0.0.1:{port}")]);
+    command.args([
+        "node",
+        "--name",
+        "a",
+        "--backend",
+        &format!("redis://127.0.0.1:{port}"),
+    ]);
     command.env("HEADCOUNT_REDIS_WAIT_FOR_REDIS", "10m");
     let mut waiting = Node::spawn(Plan::over("a", "waits"), command);
     waiting.logs("cannot be reached yet; retrying");
@@ -127,7 +204,10 @@ async fn without_redis_a_node_exits_with_an_error_or_waits_as_configured() {
 async fn a_wrong_password_or_invalid_url_is_a_fatal_error() {
     let server = Server::start_with(&["--requirepass", "secret"]).await;
     let table = [
-        (format!("redis://:wrong@127.0.0.1:{}/0", server.port), "rejected the user or password"),
+        (
+            format!("redis://:wrong@127.0.0.1:{}/0", server.port),
+            "rejected the user or password",
+        ),
         (url(&server), "password"),
         (
             "http://me:wrong@host".to_owned(),
@@ -139,9 +219,17 @@ async fn a_wrong_password_or_invalid_url_is_a_fatal_error() {
         assert_eq!(node.exit().code(), Some(1), "{address}");
         let error = node.error();
         assert!(error.contains(reason), "{address}: {error}");
-        assert!(!node.log().contains("wrong@"), "a password is in the log: {}", node.log());
+        assert!(
+            !node.log().contains("wrong@"),
+            "a password is in the log: {}",
+            node.log()
+        );
     }
-    let mut right = Plan::over("a", &format!("redis://default:secret@127.0.0.1:{}/0", server.port)).start();
+    let mut right = Plan::over(
+        "a",
+        &format!("redis://default:secret@127.0.0.1:{}/0", server.port),
+    )
+    .start();
     assert_eq!(right.ask("INCR n"), ["(integer) 1"]);
 }
 
@@ -156,7 +244,10 @@ async fn ephemeral_entries_and_subscriptions_are_restored_after_redis_restarts()
     let reply = a.ask("SADD lobby nobody").concat();
     assert!(reply.starts_with("(error) ERR redis: "), "{reply}");
     let members = a.ask("MEMBERS").concat();
-    assert!(members.starts_with("(error) ERR redis: "), "membership is unknown: {members}");
+    assert!(
+        members.starts_with("(error) ERR redis: "),
+        "membership is unknown: {members}"
+    );
     server.restart().await;
     a.eventually_shows("SMEMBERS lobby", &["\"alice\"", "\"bob\""]);
     assert_eq!(b.message(), "gap chat unknown");
@@ -170,7 +261,9 @@ async fn ephemeral_entries_and_subscriptions_are_restored_after_redis_restarts()
 #[tokio::test]
 async fn settings_without_effect_over_redis_are_logged() {
     let server = Server::start().await;
-    let mut node = Plan::over("a", &url(&server)).flags(&["--seeds", "127.0.0.1:1", "--require-join"]).start();
+    let mut node = Plan::over("a", &url(&server))
+        .flags(&["--seeds", "127.0.0.1:1", "--require-join"])
+        .start();
     node.logs("these settings have no effect: seeds, require_join");
     assert_eq!(node.ask("PING"), ["PONG"]);
 }
@@ -178,17 +271,43 @@ async fn settings_without_effect_over_redis_are_logged() {
 #[tokio::test]
 async fn only_a_policy_known_to_evict_leases_causes_a_startup_warning() {
     const WARNING: &str = "maxmemory-policy noeviction";
-    let server = Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]).await;
+    let server =
+        Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]).await;
     let node = start("a", &server);
     node.logs(WARNING);
     assert_eq!(node.log().matches(WARNING).count(), 1);
-    server.other(&["ACL", "SETUSER", "player", "on", ">pw", "~*", "&*", "+@all", "-info", "-config"]).await;
-    let player = Plan::over("b", &format!("redis://player:pw@127.0.0.1:{}/0", server.port)).start();
+    server
+        .other(&[
+            "ACL", "SETUSER", "player", "on", ">pw", "~*", "&*", "+@all", "-info", "-config",
+        ])
+        .await;
+    let player = Plan::over(
+        "b",
+        &format!("redis://player:pw@127.0.0.1:{}/0", server.port),
+    )
+    .start();
     assert!(!player.log().contains("WARN"), "{}", player.log());
-    for (policy, maxmemory) in [("noeviction", "100mb"), ("volatile-lru", "100mb"), ("allkeys-lru", "0")] {
-        server.other(&["CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", maxmemory]).await;
+    for (policy, maxmemory) in [
+        ("noeviction", "100mb"),
+        ("volatile-lru", "100mb"),
+        ("allkeys-lru", "0"),
+    ] {
+        server
+            .other(&[
+                "CONFIG",
+                "SET",
+                "maxmemory-policy",
+                policy,
+                "maxmemory",
+                maxmemory,
+            ])
+            .await;
         let mut node = start("c", &server);
-        assert!(!node.log().contains("WARN"), "{policy} {maxmemory}: {}", node.log());
+        assert!(
+            !node.log().contains("WARN"),
+            "{policy} {maxmemory}: {}",
+            node.log()
+        );
         node.signal(Signal::TERM);
         node.exit();
     }
@@ -203,7 +322,9 @@ async fn a_failing_lease_renewal_is_logged_once_with_the_reason() {
     node.logs("it has reached its maxmemory");
     crate::server::until("several heartbeats were refused", async || {
         let stats = server.info("errorstats").await;
-        let refused = stats.lines().find_map(|line| line.strip_prefix("errorstat_OOM:count="));
+        let refused = stats
+            .lines()
+            .find_map(|line| line.strip_prefix("errorstat_OOM:count="));
         refused.is_some_and(|refused| refused.parse::<u32>().unwrap() >= 4)
     })
     .await;
@@ -222,13 +343,28 @@ async fn a_node_whose_name_was_taken_logs_once_and_refuses_only_owned_writes() {
     server.other(&["EVAL", take, "0"]).await;
     node.logs("another live process has the name a");
     let calls_before = server.call_count("evalsha").await;
-    crate::server::until("several heartbeats", async || server.call_count("evalsha").await >= calls_before + 12).await;
-    assert_eq!(node.log().matches("another live process").count(), 1, "{}", node.log());
+    crate::server::until("several heartbeats", async || {
+        server.call_count("evalsha").await >= calls_before + 12
+    })
+    .await;
+    assert_eq!(
+        node.log().matches("another live process").count(),
+        1,
+        "{}",
+        node.log()
+    );
     let refused = node.ask("OWNED SADD lobby alice").concat();
-    assert!(refused.contains("nothing was written") && refused.contains("has the name a"), "{refused}");
+    assert!(
+        refused.contains("nothing was written") && refused.contains("has the name a"),
+        "{refused}"
+    );
     assert_eq!(node.ask("SADD lobby shared"), ["(integer) 1"]);
-    server.other(&["DEL", "headcount:names", "headcount:leases"]).await;
-    node.eventually("OWNED SADD lobby alice", "owned writes succeed", |lines| lines.concat().starts_with("(integer)"));
+    server
+        .other(&["DEL", "headcount:names", "headcount:leases"])
+        .await;
+    node.eventually("OWNED SADD lobby alice", "owned writes succeed", |lines| {
+        lines.concat().starts_with("(integer)")
+    });
 }
 
 #[tokio::test]
@@ -237,7 +373,9 @@ async fn a_nonzero_database_without_a_key_prefix_warns_that_topics_are_shared() 
     let log = |prefix: &str| {
         let mut command = program();
         let backend = format!("redis://127.0.0.1:{}/3", server.port);
-        command.args(["node", "--name", "a", "--backend", &backend]).env("HEADCOUNT_REDIS_KEY_PREFIX", prefix);
+        command
+            .args(["node", "--name", "a", "--backend", &backend])
+            .env("HEADCOUNT_REDIS_KEY_PREFIX", prefix);
         let mut node = Node::spawn(Plan::over("a", &backend), command);
         node.ready();
         node.signal(Signal::TERM);

@@ -14,7 +14,15 @@ fn spawn(variables: &[(&str, &str)]) -> (Node, SocketAddr) {
     let plan = Plan::new("a");
     let port = free_address();
     let mut command = program();
-    command.args(["node", "--name", "a", "--listen", &plan.address, "--resp-listen", &port]);
+    command.args([
+        "node",
+        "--name",
+        "a",
+        "--listen",
+        &plan.address,
+        "--resp-listen",
+        &port,
+    ]);
     command.envs(variables.iter().copied());
     (Node::spawn(plan, command), port.parse().unwrap())
 }
@@ -27,21 +35,37 @@ fn each_kind_of_refusal_is_logged_once_with_the_clients_name_and_all_are_counted
     client.call("CLIENT SETNAME shop");
     client.call("SET text a");
     // Unknown, failed under the lock, and failed after a wait.
-    let refused = ["EVAL x 0", "eval y 0", "AUHT secret", "SADD text a", "SADD text b", "SAVE", "SAVE"];
+    let refused = [
+        "EVAL x 0",
+        "eval y 0",
+        "AUHT secret",
+        "SADD text a",
+        "SADD text b",
+        "SAVE",
+        "SAVE",
+    ];
     for command in refused {
         assert!(client.call(command).starts_with('-'), "{command}");
     }
     node.logs("SAVE from the client");
     let lines = node.log_lines("a Redis command was refused");
     assert_eq!(lines.len(), 4, "{lines:#?}");
-    assert!(lines.iter().all(|line| line.contains(" name=shop ") && !line.contains("secret")), "{lines:#?}");
+    assert!(
+        lines
+            .iter()
+            .all(|line| line.contains(" name=shop ") && !line.contains("secret")),
+        "{lines:#?}"
+    );
 
     for first in 'a'..='z' {
         for second in 'a'..='z' {
             client.call(&format!("no\x1b{first}{second}"));
         }
     }
-    assert!(node.ask("STATS").contains(&format!("resp_refused:{}", refused.len() + 26 * 26)));
+    assert!(
+        node.ask("STATS")
+            .contains(&format!("resp_refused:{}", refused.len() + 26 * 26))
+    );
     node.send("QUIT\n");
     node.exit();
     assert_eq!(node.log_lines("a Redis command was refused").len(), 256);
@@ -53,17 +77,26 @@ fn each_kind_of_refusal_is_logged_once_with_the_clients_name_and_all_are_counted
 fn setting_the_backend_password_logs_a_hint_about_resp_password() {
     let (node, _) = spawn(&[("HEADCOUNT_REDIS_PASSWORD", "secret")]);
     node.logs("`resp.password`");
-    assert_eq!(node.log_lines("redis.password"), node.log_lines("`resp.password`"));
+    assert_eq!(
+        node.log_lines("redis.password"),
+        node.log_lines("`resp.password`")
+    );
 }
 
 /// A client that trusts only this certificate. The handshake must succeed.
-fn connect_with_tls(port: SocketAddr, trusted: &rcgen::Certificate) -> Client<impl Read + Write + use<>> {
+fn connect_with_tls(
+    port: SocketAddr,
+    trusted: &rcgen::Certificate,
+) -> Client<impl Read + Write + use<>> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(trusted.der().clone()).unwrap();
-    let config = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = rustls::ClientConfig::builder_with_provider(Arc::new(
+        rustls::crypto::ring::default_provider(),
+    ));
     let config = config.with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();
-    let mut tls = rustls::ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
+    let mut tls =
+        rustls::ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     let mut stream = TcpStream::connect(port).unwrap();
     tls.complete_io(&mut stream).unwrap();
     Client(BufReader::new(rustls::StreamOwned::new(tls, stream)))
@@ -72,11 +105,16 @@ fn connect_with_tls(port: SocketAddr, trusted: &rcgen::Certificate) -> Client<im
 #[test]
 fn sighup_reloads_a_usable_certificate_and_open_connections_continue() {
     let files = tempfile::tempdir().unwrap();
-    let [certificate, key] = ["certificate.pem", "key.pem"].map(|name| files.path().join(name).display().to_string());
-    let [old, new] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap());
+    let [certificate, key] =
+        ["certificate.pem", "key.pem"].map(|name| files.path().join(name).display().to_string());
+    let [old, new] =
+        [(); 2].map(|()| rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap());
     std::fs::write(&certificate, old.cert.pem()).unwrap();
     std::fs::write(&key, old.signing_key.serialize_pem()).unwrap();
-    let (mut node, port) = spawn(&[("HEADCOUNT_RESP_TLS_CERTIFICATE", &certificate), ("HEADCOUNT_RESP_TLS_KEY", &key)]);
+    let (mut node, port) = spawn(&[
+        ("HEADCOUNT_RESP_TLS_CERTIFICATE", &certificate),
+        ("HEADCOUNT_RESP_TLS_KEY", &key),
+    ]);
     node.ready();
     let mut first = connect_with_tls(port, &old.cert);
     assert_eq!(first.call("INCR n"), ":1");
@@ -95,7 +133,11 @@ fn sighup_reloads_a_usable_certificate_and_open_connections_continue() {
 
     let mut expired = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
     expired.not_after = rcgen::date_time_ymd(2001, 1, 1);
-    std::fs::write(&certificate, expired.self_signed(&new.signing_key).unwrap().pem()).unwrap();
+    std::fs::write(
+        &certificate,
+        expired.self_signed(&new.signing_key).unwrap().pem(),
+    )
+    .unwrap();
     node.signal(Signal::HUP);
     node.logs("is not valid at this time");
 }

@@ -1,4 +1,5 @@
-//! Rolling restarts of a five-node cluster while remote consoles, an emitter and an embedded node use it.
+//! Rolling restarts of a five-node cluster while remote consoles, an emitter and an embedded node
+//! use it.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -13,16 +14,31 @@ use crate::process::{Node, plans};
 const PAUSE: Duration = Duration::from_millis(2);
 
 async fn rolling_restart(requires: HomeRequires, restarts: usize) {
-    let flags = ["--fleet-size", "5", "--home-requires", &requires.to_string()];
-    let mut nodes: [Node; 5] = plans(["a", "b", "c", "d", "e"]).map(|plan| plan.flags(&flags).spawn());
+    let flags = [
+        "--fleet-size",
+        "5",
+        "--home-requires",
+        &requires.to_string(),
+    ];
+    let mut nodes: [Node; 5] =
+        plans(["a", "b", "c", "d", "e"]).map(|plan| plan.flags(&flags).spawn());
     for node in &mut nodes {
         node.ready();
     }
     let addresses = nodes.each_ref().map(|node| node.address().to_owned());
-    let game = headcount::Node::builder("game").cluster("test").listen("127.0.0.1:0").seeds(&addresses);
+    let game = headcount::Node::builder("game")
+        .cluster("test")
+        .listen("127.0.0.1:0")
+        .seeds(&addresses);
     let game = game.home_requires(requires).start().await.unwrap();
     game.ready().await.unwrap();
-    let mut socket = game.rooms("/").await.unwrap().connect("alice", "").await.unwrap();
+    let mut socket = game
+        .rooms("/")
+        .await
+        .unwrap()
+        .connect("alice", "")
+        .await
+        .unwrap();
     let emitter = Emitter::connect_to("test", &addresses[..]).await.unwrap();
 
     let is_over = Cell::new(false);
@@ -31,20 +47,32 @@ async fn rolling_restart(requires: HomeRequires, restarts: usize) {
         let order = [&addresses[first..], &addresses[..first]].concat();
         let console = RemoteConsole::connect("test", None, order).await.unwrap();
         for turn in turns() {
-            assert_eq!(console.ask(format!("HOMED INCR n{first}")).await, Ok(format!("(integer) {turn}\n")));
+            assert_eq!(
+                console.ask(format!("HOMED INCR n{first}")).await,
+                Ok(format!("(integer) {turn}\n"))
+            );
             tokio::time::sleep(PAUSE).await;
         }
     }));
     let popping = join_all(["x", "y", "z"].map(async |list| {
         let presence = game.presence();
         for turn in turns() {
-            let (popped, _) = tokio::join!(presence.blpop([list], Duration::ZERO), presence.rpush(list, turn));
+            let (popped, _) = tokio::join!(
+                presence.blpop([list], Duration::ZERO),
+                presence.rpush(list, turn)
+            );
             assert_eq!(popped.unwrap().unwrap().1, turn.to_string());
             tokio::time::sleep(PAUSE).await;
         }
     }));
     let emitting = async {
-        while emitter.to("alice").fetch_sockets().await.unwrap().is_empty() {}
+        while emitter
+            .to("alice")
+            .fetch_sockets()
+            .await
+            .unwrap()
+            .is_empty()
+        {}
         for turn in turns() {
             assert_eq!(emitter.to("alice").broadcast(turn.to_string()).await, Ok(1));
             let received = socket.recv().await;

@@ -8,7 +8,9 @@ use crate::process::{Node, Plan, state_of};
 
 /// The released binary, which `./test --long` builds.
 fn released_binary() -> PathBuf {
-    std::env::var_os("HEADCOUNT_RELEASED").expect("HEADCOUNT_RELEASED is the released binary").into()
+    std::env::var_os("HEADCOUNT_RELEASED")
+        .expect("HEADCOUNT_RELEASED is the released binary")
+        .into()
 }
 
 /// Asserts that every node sees all members, has all entries and receives every node's messages.
@@ -16,12 +18,18 @@ fn assert_healthy(nodes: &mut [Node], entries: &[String], ticket: &mut u64) {
     let names: Vec<String> = nodes.iter().map(|node| node.plan.name.clone()).collect();
     for node in &mut *nodes {
         for name in &names {
-            node.eventually("MEMBERS", &format!("{name} is up"), |lines| state_of(lines, name) == Some("up"));
+            node.eventually("MEMBERS", &format!("{name} is up"), |lines| {
+                state_of(lines, name) == Some("up")
+            });
         }
         let entries: Vec<&str> = entries.iter().map(String::as_str).collect();
         node.eventually_shows("SMEMBERS rows", &entries);
         *ticket += 1;
-        assert_eq!(node.ask("HOMED INCR ticket"), [format!("(integer) {ticket}")], "each result is unique");
+        assert_eq!(
+            node.ask("HOMED INCR ticket"),
+            [format!("(integer) {ticket}")],
+            "each result is unique"
+        );
     }
     for publisher in 0..nodes.len() {
         let payload = format!("\"from-{publisher}\"");
@@ -42,7 +50,10 @@ fn assert_healthy(nodes: &mut [Node], entries: &[String], ticket: &mut u64) {
 fn a_rolling_upgrade_loses_no_entries_or_messages() {
     let bare = ["a", "b", "c"].map(Plan::new);
     let plans = bare.clone().map(|plan| plan.seeds(&bare));
-    let mut nodes: Vec<Node> = plans.iter().map(|plan| plan.clone().binary(released_binary()).spawn()).collect();
+    let mut nodes: Vec<Node> = plans
+        .iter()
+        .map(|plan| plan.clone().binary(released_binary()).spawn())
+        .collect();
     for node in &mut nodes {
         node.ready();
         node.ask("SUBSCRIBE chat");
@@ -58,9 +69,13 @@ fn a_rolling_upgrade_loses_no_entries_or_messages() {
         assert_healthy(&mut nodes, &entries, &mut ticket);
         nodes[index].signal(Signal::TERM);
         assert!(nodes[index].exit().success());
-        // The first node gets no `data_dir`, so that released, in-memory and persistent nodes all meet.
+        // The first node gets no `data_dir`, so that released, in-memory and persistent nodes all
+        // meet.
         let disk = ["--data-dir", directory.path().to_str().unwrap()];
-        nodes[index] = plan.clone().flags(if index == 0 { &[] } else { &disk }).start();
+        nodes[index] = plan
+            .clone()
+            .flags(if index == 0 { &[] } else { &disk })
+            .start();
         nodes[index].ask("SUBSCRIBE chat");
         assert_healthy(&mut nodes, &entries, &mut ticket);
     }
@@ -75,12 +90,20 @@ fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
         plan.start().ask("INCRBY total 10\nSAVE");
     }
     let mut new = plan.start();
-    new.eventually("STATS", "old origins are forgotten", |lines| lines.contains(&"origins:1".to_owned()));
-    let mut old = Plan::new("old").seeds([&plan]).binary(released_binary()).start();
+    new.eventually("STATS", "old origins are forgotten", |lines| {
+        lines.contains(&"origins:1".to_owned())
+    });
+    let mut old = Plan::new("old")
+        .seeds([&plan])
+        .binary(released_binary())
+        .start();
     assert_eq!(old.ask("GET total"), ["\"30\""]);
     new.ask("INCR total");
     old.eventually_shows("GET total", &["\"31\""]);
-    assert!(old.ask("STATS").contains(&"rows:3".to_owned()), "sum, increment and persistent node name");
+    assert!(
+        old.ask("STATS").contains(&"rows:3".to_owned()),
+        "sum, increment and persistent node name"
+    );
     assert_eq!(old.ask("DIGEST"), new.ask("DIGEST"));
 }
 
@@ -90,12 +113,19 @@ fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
 fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
     let plan = Plan::new("old").binary(released_binary());
     let mut old = plan.start();
-    let mut new = Plan::new("new").seeds([&plan]).flags(&["--resp-listen", "127.0.0.1:0"]).spawn();
-    let mut client = crate::wire::Client::connect(new.ready().split_once(" resp=").unwrap().1.parse().unwrap());
+    let mut new = Plan::new("new")
+        .seeds([&plan])
+        .flags(&["--resp-listen", "127.0.0.1:0"])
+        .spawn();
+    let mut client =
+        crate::wire::Client::connect(new.ready().split_once(" resp=").unwrap().1.parse().unwrap());
     let mut refused = 0;
     for key in 0..20 {
         assert_eq!(client.call(&format!("INCR n{key}")), ":1");
-        assert_eq!(client.call(&format!("SET lock{key} me NX PX 600000")), "+OK");
+        assert_eq!(
+            client.call(&format!("SET lock{key} me NX PX 600000")),
+            "+OK"
+        );
         assert_eq!(client.call(&format!("DELEX lock{key} IFEQ me")), ":1");
         let appended = client.call(&format!("APPEND s{key} x"));
         refused += usize::from(appended.contains("it runs an older release"));
@@ -104,8 +134,15 @@ fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
         }
     }
     // From 0.1.2 on, a node serves the Redis protocol and knows all of these commands.
-    let help = std::process::Command::new(released_binary()).args(["node", "--help"]).output().unwrap();
-    let expected = if String::from_utf8_lossy(&help.stdout).contains("--resp-listen") { 0..1 } else { 1..20 };
+    let help = std::process::Command::new(released_binary())
+        .args(["node", "--help"])
+        .output()
+        .unwrap();
+    let expected = if String::from_utf8_lossy(&help.stdout).contains("--resp-listen") {
+        0..1
+    } else {
+        1..20
+    };
     assert!(expected.contains(&refused), "{refused}");
     for line in ["RPUSH l a b c", "LTRIM l 1 -1", "ZADD z 1 m"] {
         client.call(line);

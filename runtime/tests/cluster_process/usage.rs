@@ -1,7 +1,7 @@
 //! Invalid settings and arguments, and the standard streams.
 //!
-//! An invalid setting exits with 1 and one line that locates the mistake; invalid usage exits with 2. Closed input,
-//! unread output and garbage from the network do not stop a node.
+//! An invalid setting exits with 1 and one line that locates the mistake; invalid usage exits with 2.
+//! Closed input, unread output and garbage from the network do not stop a node.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -18,7 +18,12 @@ use crate::process::{Node, PATIENCE, Plan, free_address, program};
 /// Runs the CLI until it exits.
 fn run(args: &[&str], environment: &[(&str, &str)]) -> Output {
     let mut command = program();
-    command.args(args).envs(environment.iter().copied()).stdin(Stdio::null()).output().unwrap()
+    command
+        .args(args)
+        .envs(environment.iter().copied())
+        .stdin(Stdio::null())
+        .output()
+        .unwrap()
 }
 
 fn stderr(output: &Output) -> String {
@@ -72,13 +77,21 @@ fn an_unknown_key_is_reported_with_file_line_and_a_suggestion() {
     let path = file.to_str().unwrap();
     let output = run(&["node", "--config", path], &[]);
     assert_eq!(output.status.code(), Some(1));
-    let expected = format!("error: {path}, line 3: there is no setting `require-join`; did you mean `require_join`?\n");
+    let expected = format!(
+        "error: {path}, line 3: there is no setting `require-join`; did you mean `require_join`?\n"
+    );
     assert_eq!(stderr(&output), expected);
 }
 
 #[test]
 fn wrong_usage_exits_with_2() {
-    for args in [&["nod"][..], &[], &["node", "--nmae", "a"], &["demo", "--nodes", "1"], &["node", "--log", "loud"]] {
+    for args in [
+        &["nod"][..],
+        &[],
+        &["node", "--nmae", "a"],
+        &["demo", "--nodes", "1"],
+        &["node", "--log", "loud"],
+    ] {
         assert_eq!(run(args, &[]).status.code(), Some(2), "{args:?}");
     }
 }
@@ -87,10 +100,18 @@ fn wrong_usage_exits_with_2() {
 fn flags_override_the_environment_which_overrides_the_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("node.toml");
-    std::fs::write(&file, "name = \"file\"\ncluster = \"file\"\nlisten = \"127.0.0.1:0\"\n").unwrap();
+    std::fs::write(
+        &file,
+        "name = \"file\"\ncluster = \"file\"\nlisten = \"127.0.0.1:0\"\n",
+    )
+    .unwrap();
     let mut command = program();
-    command.args(["node", "--name", "flag", "--config"]).arg(&file);
-    command.env("HEADCOUNT_NAME", "environment").env("HEADCOUNT_CLUSTER", "environment");
+    command
+        .args(["node", "--name", "flag", "--config"])
+        .arg(&file);
+    command
+        .env("HEADCOUNT_NAME", "environment")
+        .env("HEADCOUNT_CLUSTER", "environment");
     let mut node = Node::spawn(Plan::new("flag"), command);
     let ready = node.ready();
     assert!(ready.starts_with("ready flag 127.0.0.1:"), "{ready}");
@@ -106,7 +127,10 @@ fn the_default_node_name_is_host_and_port() {
     let mut node = Node::spawn(Plan::new("nameless"), command);
     let ready = node.ready();
     let name = ready.split(' ').nth(1).unwrap();
-    assert!(name.ends_with(&format!(":{port}")) && name.len() > port.len() + 1, "{ready}");
+    assert!(
+        name.ends_with(&format!(":{port}")) && name.len() > port.len() + 1,
+        "{ready}"
+    );
 }
 
 #[test]
@@ -142,12 +166,25 @@ fn without_a_console_standard_input_is_not_read() {
 fn a_closed_standard_output_does_not_end_the_node() {
     let a = Plan::new("a");
     let mut command = program();
-    command.args(["node", "--name", "a", "--listen", &a.address, "--cluster", "test"]);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+    command.args([
+        "node",
+        "--name",
+        "a",
+        "--listen",
+        &a.address,
+        "--cluster",
+        "test",
+    ]);
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null());
     let mut child = command.spawn().unwrap();
     let mut stdin = child.stdin.take().unwrap();
     drop(child.stdout.take());
-    stdin.write_all(b"SADD lobby alice\nSMEMBERS lobby\nSADD lobby bob\n").unwrap();
+    stdin
+        .write_all(b"SADD lobby alice\nSMEMBERS lobby\nSADD lobby bob\n")
+        .unwrap();
     let mut b = Plan::new("b").seeds([&a]).start();
     b.eventually_shows("SMEMBERS lobby", &["\"alice\"", "\"bob\""]);
     assert!(child.try_wait().unwrap().is_none());
@@ -162,19 +199,33 @@ fn ctrl_d_on_a_terminal_leaves_also_while_a_command_waits() {
         grantpt(&terminal).unwrap();
         unlockpt(&terminal).unwrap();
         let name = ptsname(&terminal, Vec::new()).unwrap();
-        let keyboard = File::options().read(true).write(true).open(name.to_str().unwrap()).unwrap();
+        let keyboard = File::options()
+            .read(true)
+            .write(true)
+            .open(name.to_str().unwrap())
+            .unwrap();
         let mut command = program();
         command.args(["node", "--name", "a", "--listen", &free_address()]);
-        let mut child = command.stdin(keyboard).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        let mut child = command
+            .stdin(keyboard)
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
         let mut terminal = File::from(terminal);
-        terminal.write_all(format!("{typed}\x04").as_bytes()).unwrap();
+        terminal
+            .write_all(format!("{typed}\x04").as_bytes())
+            .unwrap();
         let started = Instant::now();
         while child.try_wait().unwrap().is_none() && started.elapsed() < PATIENCE {
             thread::sleep(Duration::from_millis(5));
         }
         let status = child.try_wait().unwrap();
         let _ = child.kill();
-        assert!(status.is_some_and(|status| status.success()), "{typed:?}: {status:?}");
+        assert!(
+            status.is_some_and(|status| status.success()),
+            "{typed:?}: {status:?}"
+        );
     }
 }
 
@@ -182,7 +233,11 @@ fn ctrl_d_on_a_terminal_leaves_also_while_a_command_waits() {
 fn garbage_on_the_port_leaves_the_node_alive() {
     let a = Plan::new("a");
     let mut node = a.start();
-    for garbage in [&b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"[..], &[0xff; 4096], &[0; 64]] {
+    for garbage in [
+        &b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"[..],
+        &[0xff; 4096],
+        &[0; 64],
+    ] {
         let mut stream = TcpStream::connect(&a.address).unwrap();
         let _ = stream.write_all(garbage);
         let _ = stream.shutdown(std::net::Shutdown::Write);

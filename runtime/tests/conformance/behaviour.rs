@@ -1,6 +1,7 @@
 //! The documented differences between backends: the cells of the table in `docs/redis.md`.
 //!
-//! Cases branch on these values, so a wrong cell fails a case, and an undocumented difference cannot be tested.
+//! Cases branch on these values, so a wrong cell fails a case, and an undocumented difference
+//! cannot be tested.
 
 /// Defines an enum for each aspect, with the manual's text for each variant.
 macro_rules! answers {

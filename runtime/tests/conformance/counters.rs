@@ -26,7 +26,11 @@ async fn an_increment_returns_the_new_value<B: Backend>() {
     assert_eq!(fixture.any().incrby("n", 0).await, Ok(-59));
     assert_eq!(fixture.any().get("n").await, Ok(some("-59")));
     assert_eq!(fixture.any().incrby("zero", 0).await, Ok(0));
-    assert_eq!(fixture.any().get("zero").await, Ok(some("0")), "the key now exists");
+    assert_eq!(
+        fixture.any().get("zero").await,
+        Ok(some("0")),
+        "the key now exists"
+    );
     fixture.any().set("text", "-7").await.unwrap();
     assert_eq!(fixture.any().decr("text").await, Ok(-8));
     fixture.any().del("n").await.unwrap();
@@ -47,18 +51,50 @@ async fn hash_fields_are_incremented_like_keys<B: Backend>() {
     assert_eq!(fixture.any().hincrby("h", b"\xff\0", 1).await, Ok(1));
     assert_eq!(fixture.any().hlen("h").await, Ok(4));
     assert_eq!(fixture.any().hdel("h", "f").await, Ok(1));
-    assert_eq!(fixture.any().hincrby("h", "f", 1).await, Ok(1), "it restarts from zero");
+    assert_eq!(
+        fixture.any().hincrby("h", "f", 1).await,
+        Ok(1),
+        "it restarts from zero"
+    );
 }
 
 async fn a_non_integer_cannot_be_incremented<B: Backend>() {
     let fixture = Fixture::<B>::start().await;
-    for text in ["", " 1", "1 ", "+1", "01", "1.0", "x", "0x1", "-", "9223372036854775808", "-9223372036854775809"] {
+    for text in [
+        "",
+        " 1",
+        "1 ",
+        "+1",
+        "01",
+        "1.0",
+        "x",
+        "0x1",
+        "-",
+        "9223372036854775808",
+        "-9223372036854775809",
+    ] {
         fixture.any().set("n", text).await.unwrap();
         fixture.any().hset("h", "f", text).await.unwrap();
-        assert_eq!(fixture.any().incr("n").await, Err(Error::NotAnInteger), "{text:?}");
-        assert_eq!(fixture.any().atomic().incrby("n", 1).await, Err(Error::NotAnInteger), "{text:?}");
-        assert_eq!(fixture.any().hincrby("h", "f", 1).await, Err(Error::HashValueNotAnInteger), "{text:?}");
-        assert_eq!(fixture.any().hincrbyex("h", "f", 1, 100).await, Err(Error::HashValueNotAnInteger), "{text:?}");
+        assert_eq!(
+            fixture.any().incr("n").await,
+            Err(Error::NotAnInteger),
+            "{text:?}"
+        );
+        assert_eq!(
+            fixture.any().atomic().incrby("n", 1).await,
+            Err(Error::NotAnInteger),
+            "{text:?}"
+        );
+        assert_eq!(
+            fixture.any().hincrby("h", "f", 1).await,
+            Err(Error::HashValueNotAnInteger),
+            "{text:?}"
+        );
+        assert_eq!(
+            fixture.any().hincrbyex("h", "f", 1, 100).await,
+            Err(Error::HashValueNotAnInteger),
+            "{text:?}"
+        );
         assert_eq!(fixture.any().get("n").await.unwrap().unwrap(), text);
         assert_eq!(fixture.any().hget("h", "f").await.unwrap().unwrap(), text);
     }
@@ -68,18 +104,47 @@ async fn an_overflow_is_refused_and_changes_nothing<B: Backend>() {
     let fixture = Fixture::<B>::start().await;
     for (start, over, back) in [(i64::MAX, 1, i64::MIN + 1), (i64::MIN, -1, i64::MAX)] {
         fixture.any().set("n", start.to_string()).await.unwrap();
-        fixture.any().hset("h", "f", start.to_string()).await.unwrap();
+        fixture
+            .any()
+            .hset("h", "f", start.to_string())
+            .await
+            .unwrap();
         for by in [over, start] {
-            assert_eq!(fixture.any().incrby("n", by).await, Err(Error::Overflow), "{start} {by}");
-            assert_eq!(fixture.any().atomic().incrby("n", by).await, Err(Error::Overflow), "{start} {by}");
-            assert_eq!(fixture.any().hincrby("h", "f", by).await, Err(Error::Overflow), "{start} {by}");
-            assert_eq!(fixture.any().hincrbyex("h", "f", by, 9).await, Err(Error::Overflow), "{start} {by}");
+            assert_eq!(
+                fixture.any().incrby("n", by).await,
+                Err(Error::Overflow),
+                "{start} {by}"
+            );
+            assert_eq!(
+                fixture.any().atomic().incrby("n", by).await,
+                Err(Error::Overflow),
+                "{start} {by}"
+            );
+            assert_eq!(
+                fixture.any().hincrby("h", "f", by).await,
+                Err(Error::Overflow),
+                "{start} {by}"
+            );
+            assert_eq!(
+                fixture.any().hincrbyex("h", "f", by, 9).await,
+                Err(Error::Overflow),
+                "{start} {by}"
+            );
         }
-        assert_eq!(fixture.any().get("n").await.unwrap().unwrap(), start.to_string());
+        assert_eq!(
+            fixture.any().get("n").await.unwrap().unwrap(),
+            start.to_string()
+        );
         assert_eq!(fixture.any().incrby("n", back).await, Ok(start + back));
-        assert_eq!(fixture.any().hincrby("h", "f", back).await, Ok(start + back));
+        assert_eq!(
+            fixture.any().hincrby("h", "f", back).await,
+            Ok(start + back)
+        );
     }
-    assert_eq!(fixture.any().incrby("counted", i64::MAX).await, Ok(i64::MAX));
+    assert_eq!(
+        fixture.any().incrby("counted", i64::MAX).await,
+        Ok(i64::MAX)
+    );
     assert_eq!(fixture.any().incr("counted").await, Err(Error::Overflow));
     assert_eq!(fixture.any().decr("counted").await, Ok(i64::MAX - 1));
 }
@@ -112,11 +177,15 @@ async fn no_concurrent_increment_is_lost<B: Backend>() {
     let (n, twice) = (total.to_string(), (2 * total).to_string());
     fixture
         .until_on_all_nodes("all increments are applied", async |node| {
-            node.get("n").await.unwrap().unwrap() == n && node.hget("h", "f").await.unwrap().unwrap() == twice
+            node.get("n").await.unwrap().unwrap() == n
+                && node.hget("h", "f").await.unwrap().unwrap() == twice
         })
         .await;
     match B::BEHAVIOUR.increments {
-        Increments::Atomic => assert_eq!(sums.into_iter().collect::<BTreeSet<_>>(), (1..=total).collect()),
+        Increments::Atomic => assert_eq!(
+            sums.into_iter().collect::<BTreeSet<_>>(),
+            (1..=total).collect()
+        ),
         Increments::LocalSum => assert!(sums.iter().all(|sum| (1..=total).contains(sum))),
     }
 }
@@ -125,16 +194,29 @@ async fn atomic_increments_return_unique_values<B: Backend>() {
     let fixture = Fixture::<B>::start().await;
     let sums = increment_concurrently(fixture.backend.nodes().iter().map(Presence::atomic)).await;
     let total = sums.len() as i64;
-    assert_eq!(sums.into_iter().collect::<BTreeSet<_>>(), (1..=total).collect());
+    assert_eq!(
+        sums.into_iter().collect::<BTreeSet<_>>(),
+        (1..=total).collect()
+    );
     let before = fixture.any().atomic().incr("n").await.unwrap();
     assert_eq!(before, total + 1);
     let own = fixture.any().owned().atomic();
     match B::BEHAVIOUR.atomic_mode {
         AtomicMode::AtomicCounters => {
-            assert_eq!(own.incr("n").await, Err(Error::HomedOwned), "it cannot also be owned")
+            assert_eq!(
+                own.incr("n").await,
+                Err(Error::HomedOwned),
+                "it cannot also be owned"
+            )
         }
         AtomicMode::NoEffect | AtomicMode::AlreadyAtomic => {}
     }
-    assert_eq!(fixture.any().atomic().hincrbyex("x", "f", 2, 100).await, Ok(2));
-    assert_eq!(fixture.any().atomic().decr("n").await.unwrap(), fixture.any().incrby("n", 0).await.unwrap());
+    assert_eq!(
+        fixture.any().atomic().hincrbyex("x", "f", 2, 100).await,
+        Ok(2)
+    );
+    assert_eq!(
+        fixture.any().atomic().decr("n").await.unwrap(),
+        fixture.any().incrby("n", 0).await.unwrap()
+    );
 }

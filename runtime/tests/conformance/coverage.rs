@@ -1,4 +1,5 @@
-//! Checks that the suite covers every method and error, and that the manual's table matches the suite.
+//! Checks that the suite covers every method and error, and that the manual's table matches the
+//! suite.
 
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
@@ -29,7 +30,10 @@ const TESTED_ELSEWHERE: [(&str, &str); 5] = [
     ("ForeignType", include_str!("../redis/commands.rs")),
     ("NotConfirmed", include_str!("../nodes/acknowledgement.rs")),
     ("TryAgain", include_str!("../nodes/atomic.rs")),
-    ("OutcomeUnknown", include_str!("../../../presence-actor/src/core/tests/atomic/views.rs")),
+    (
+        "OutcomeUnknown",
+        include_str!("../../../presence-actor/src/core/tests/atomic/views.rs"),
+    ),
     ("RefusedByHome", include_str!("../nodes/atomic.rs")),
 ];
 
@@ -42,20 +46,36 @@ struct Row {
 }
 
 const fn row(methods: &'static str, cell: fn(&Behaviour) -> &'static str) -> Row {
-    Row { methods, qualifier: "", cell }
+    Row {
+        methods,
+        qualifier: "",
+        cell,
+    }
 }
 
 const TABLE: [Row; 14] = [
-    row("exists del expire persist ttl", |behaviour| behaviour.writes.told()),
-    row("set setex get", |behaviour| behaviour.writes.told()),
-    row("sadd srem smembers sismember scard sinter", |behaviour| behaviour.writes.told()),
-    row("hset hset_multiple hget hgetall hexists hdel hlen", |behaviour| behaviour.writes.told()),
-    row("rpush lpush llen lrange", |behaviour| behaviour.writes.told()),
-    row("incr decr incrby hincrby hincrbyex", |behaviour| behaviour.increments.told()),
-    row("homed", |behaviour| behaviour.atomic_mode.told()),
-    row("rpop lpop set_nx set_nx_ex getset compare_and_set compare_and_set_ex", |behaviour| {
-        behaviour.atomic_commands.told()
+    row("exists del expire persist ttl", |behaviour| {
+        behaviour.writes.told()
     }),
+    row("set setex get", |behaviour| behaviour.writes.told()),
+    row("sadd srem smembers sismember scard sinter", |behaviour| {
+        behaviour.writes.told()
+    }),
+    row(
+        "hset hset_multiple hget hgetall hexists hdel hlen",
+        |behaviour| behaviour.writes.told(),
+    ),
+    row("rpush lpush llen lrange", |behaviour| {
+        behaviour.writes.told()
+    }),
+    row("incr decr incrby hincrby hincrbyex", |behaviour| {
+        behaviour.increments.told()
+    }),
+    row("homed", |behaviour| behaviour.atomic_mode.told()),
+    row(
+        "rpop lpop set_nx set_nx_ex getset compare_and_set compare_and_set_ex",
+        |behaviour| behaviour.atomic_commands.told(),
+    ),
     row("brpop blpop", |behaviour| behaviour.blocking_pops.told()),
     row("acknowledged", |behaviour| behaviour.ack_levels.told()),
     row("subscribe psubscribe unsubscribe channels", |_| "yes"),
@@ -77,27 +97,43 @@ const WATCH_ROW: Row = row("track watch", |behaviour| behaviour.watches.told());
 
 /// The methods that a trait's source declares.
 fn methods(source: &str) -> BTreeSet<&str> {
-    let (_, body) = source.split_once("pub trait Presence").expect("the source has the trait");
+    let (_, body) = source
+        .split_once("pub trait Presence")
+        .expect("the source has the trait");
     let declared = body.lines().filter_map(|line| line.strip_prefix("    fn "));
-    declared.map(|rest| rest.split(['(', '<']).next().unwrap_or_default()).collect()
+    declared
+        .map(|rest| rest.split(['(', '<']).next().unwrap_or_default())
+        .collect()
 }
 
 fn trait_methods() -> BTreeSet<&'static str> {
     let methods = methods(include_str!("../../../presence-actor/src/api.rs"));
-    assert!(methods.len() > 40 && methods.contains("hset_multiple"), "{methods:?}");
+    assert!(
+        methods.len() > 40 && methods.contains("hset_multiple"),
+        "{methods:?}"
+    );
     methods
 }
 
 #[test]
 fn every_method_of_the_trait_is_in_a_case() {
     let in_a_case = |method: &&str| CASES.iter().any(|cases| calls(cases, method));
-    let missing: Vec<&str> = trait_methods().into_iter().filter(|method| !in_a_case(method)).collect();
+    let missing: Vec<&str> = trait_methods()
+        .into_iter()
+        .filter(|method| !in_a_case(method))
+        .collect();
     assert_eq!(missing, Vec::<&str>::new(), "in no case of the suite");
 }
 
 /// Whether the source calls a method, directly or through the macros of `types` and `limits`.
 fn calls(text: &str, method: &str) -> bool {
-    [format!(".{method}("), format!(", {method}("), format!("::{method})")].iter().any(|call| text.contains(call))
+    [
+        format!(".{method}("),
+        format!(", {method}("),
+        format!("::{method})"),
+    ]
+    .iter()
+    .any(|call| text.contains(call))
 }
 
 #[test]
@@ -105,26 +141,40 @@ fn every_error_is_in_a_case_or_tested_elsewhere() {
     let source = include_str!("../../../presence-actor/src/error.rs");
     let (_, body) = source.split_once("pub enum Error {").unwrap();
     let (body, _) = body.split_once("\n}").unwrap();
-    let variants =
-        body.lines().filter_map(|line| line.strip_prefix("    ")).filter(|line| line.starts_with(char::is_uppercase));
-    let variants: Vec<&str> = variants.map(|line| line.split(|c: char| !c.is_alphanumeric()).next().unwrap()).collect();
-    assert!(variants.len() > 15 && variants.contains(&"Overflow"), "{variants:?}");
+    let variants = body
+        .lines()
+        .filter_map(|line| line.strip_prefix("    "))
+        .filter(|line| line.starts_with(char::is_uppercase));
+    let variants: Vec<&str> = variants
+        .map(|line| line.split(|c: char| !c.is_alphanumeric()).next().unwrap())
+        .collect();
+    assert!(
+        variants.len() > 15 && variants.contains(&"Overflow"),
+        "{variants:?}"
+    );
     for variant in variants {
         let name = format!("Error::{variant}");
         let named = |text: &str| {
-            text.match_indices(&name).any(|(at, _)| !text[at + name.len()..].starts_with(char::is_alphanumeric))
+            text.match_indices(&name)
+                .any(|(at, _)| !text[at + name.len()..].starts_with(char::is_alphanumeric))
         };
         let elsewhere = TESTED_ELSEWHERE.iter().find(|(error, _)| *error == variant);
         match elsewhere {
             Some((_, test)) => assert!(named(test), "{name} is not tested where it is said to be"),
-            None => assert!(CASES.iter().any(|cases| named(cases)), "{name} is in no case"),
+            None => assert!(
+                CASES.iter().any(|cases| named(cases)),
+                "{name} is in no case"
+            ),
         }
     }
 }
 
 #[test]
 fn every_method_has_a_row_in_the_table() {
-    let documented: BTreeSet<&str> = TABLE.iter().flat_map(|row| row.methods.split(' ')).collect();
+    let documented: BTreeSet<&str> = TABLE
+        .iter()
+        .flat_map(|row| row.methods.split(' '))
+        .collect();
     assert_eq!(documented, trait_methods());
 }
 
@@ -145,18 +195,39 @@ fn the_manuals_table_matches_the_suite() {
     let page = include_str!("../../../docs/redis.md");
     let backends = backends();
     let names: Vec<&str> = backends.iter().map(|(name, _)| *name).collect();
-    let head = format!("| method | {} |\n|---|{}\n", names.join(" | "), "---|".repeat(names.len()));
-    let (_, table) = page.split_once(&head).unwrap_or_else(|| panic!("the page has no table with header\n{head}"));
-    let documented: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
+    let head = format!(
+        "| method | {} |\n|---|{}\n",
+        names.join(" | "),
+        "---|".repeat(names.len())
+    );
+    let (_, table) = page
+        .split_once(&head)
+        .unwrap_or_else(|| panic!("the page has no table with header\n{head}"));
+    let documented: Vec<&str> = table
+        .lines()
+        .take_while(|line| line.starts_with('|'))
+        .collect();
     let rows = TABLE.iter().chain([&WATCH_ROW]).map(|row| {
-        let methods: Vec<String> = row.methods.split(' ').map(|method| format!("`{method}`")).collect();
-        let cells: Vec<&str> = backends.iter().map(|(_, behaviour)| (row.cell)(behaviour)).collect();
-        format!("| {} | {} |", [&methods.join(", "), row.qualifier].join(" ").trim(), cells.join(" | "))
+        let methods: Vec<String> = row
+            .methods
+            .split(' ')
+            .map(|method| format!("`{method}`"))
+            .collect();
+        let cells: Vec<&str> = backends
+            .iter()
+            .map(|(_, behaviour)| (row.cell)(behaviour))
+            .collect();
+        format!(
+            "| {} | {} |",
+            [&methods.join(", "), row.qualifier].join(" ").trim(),
+            cells.join(" | ")
+        )
     });
     assert_eq!(documented, rows.collect::<Vec<String>>());
 }
 
-/// Detects whether a type has `track` and `watch`: if so, the inherent constant shadows the trait's.
+/// Detects whether a type has `track` and `watch`: if so, the inherent constant shadows the
+/// trait's.
 struct WatchProbe<T>(PhantomData<T>);
 
 trait WatchFallback {
@@ -173,7 +244,10 @@ impl<T: Tracking + Watching> WatchProbe<T> {
 fn tracking_and_watching_are_implemented_as_the_table_says() {
     macro_rules! check {
         ($module:ident, $backend:ty;) => {
-            assert_eq!(WatchProbe::<<$backend as Backend>::Presence>::SUPPORT, <$backend>::BEHAVIOUR.watches);
+            assert_eq!(
+                WatchProbe::<<$backend as Backend>::Presence>::SUPPORT,
+                <$backend>::BEHAVIOUR.watches
+            );
         };
     }
     backends! { check! {} }

@@ -1,6 +1,7 @@
 //! The test fixture: a running backend, and the random choice of a node for each command.
 //!
-//! The choices derive from a seed, which a failing test prints. Set `HEADCOUNT_CONFORMANCE_SEED` to replay them.
+//! The choices derive from a seed, which a failing test prints. Set `HEADCOUNT_CONFORMANCE_SEED` to
+//! replay them.
 
 use std::time::Duration;
 
@@ -30,17 +31,27 @@ impl<B: Backend> Fixture<B> {
     pub(crate) async fn with_limits(limits: Limits) -> Self {
         let seed = seed();
         println!("nodes are chosen by HEADCOUNT_CONFORMANCE_SEED={seed}");
-        Self { backend: B::start(limits).await, rng: Mutex::new(SmallRng::seed_from_u64(seed)) }
+        Self {
+            backend: B::start(limits).await,
+            rng: Mutex::new(SmallRng::seed_from_u64(seed)),
+        }
     }
 
     /// A handle to a random node. A write through it is on all nodes when the call returns.
     pub(crate) fn any(&self) -> B::Presence {
         let nodes = self.backend.nodes();
-        nodes.choose(&mut *self.rng.lock()).expect("a node is running").clone()
+        nodes
+            .choose(&mut *self.rng.lock())
+            .expect("a node is running")
+            .clone()
     }
 
     /// Waits until a condition holds on every node.
-    pub(crate) async fn until_on_all_nodes(&self, what: &str, holds: impl AsyncFn(&B::Presence) -> bool) {
+    pub(crate) async fn until_on_all_nodes(
+        &self,
+        what: &str,
+        holds: impl AsyncFn(&B::Presence) -> bool,
+    ) {
         for node in self.backend.nodes() {
             until(what, async || holds(&node).await).await;
         }
@@ -50,14 +61,18 @@ impl<B: Backend> Fixture<B> {
 #[allow(clippy::disallowed_methods)] // this is where the seed comes from
 fn seed() -> u64 {
     match std::env::var("HEADCOUNT_CONFORMANCE_SEED") {
-        Ok(seed) => seed.parse().expect("HEADCOUNT_CONFORMANCE_SEED is a number"),
+        Ok(seed) => seed
+            .parse()
+            .expect("HEADCOUNT_CONFORMANCE_SEED is a number"),
         Err(_) => rand::random(),
     }
 }
 
 /// The subscription's next event.
 pub(crate) async fn next(subscription: &mut Subscription) -> Option<Event> {
-    tokio::time::timeout(TIMEOUT, subscription.recv()).await.expect("an event arrives")
+    tokio::time::timeout(TIMEOUT, subscription.recv())
+        .await
+        .expect("an event arrives")
 }
 
 /// Sorts values whose order is unspecified.

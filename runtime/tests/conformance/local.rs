@@ -7,8 +7,8 @@ use headcount_cluster::SystemClock;
 
 use crate::backend::Backend;
 use crate::behaviour::{
-    AckLevels, AtomicCommands, AtomicMode, Behaviour, BlockingPops, Increments, Owned, OwnedElements, PublishCount,
-    Watches, Writes,
+    AckLevels, AtomicCommands, AtomicMode, Behaviour, BlockingPops, Increments, Owned,
+    OwnedElements, PublishCount, Watches, Writes,
 };
 
 pub(crate) struct Local(LocalPresence);

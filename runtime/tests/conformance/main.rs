@@ -1,9 +1,10 @@
 //! The conformance suite: the behaviour of [`Presence`](headcount::Presence) on every backend.
 //!
-//! A case is written once, generic over the trait, and becomes a test for each backend. If a backend has several nodes,
-//! each command goes to a random one, and writes wait until all nodes have them. To add a backend, implement
-//! [`backend::Backend`] and add a line to `backends!`. Its documented differences ([`behaviour`]) drive both the cases
-//! and the manual's table. `coverage` fails if a method or error of the trait appears in no case.
+//! A case is written once, generic over the trait, and becomes a test for each backend. If a
+//! backend has several nodes, each command goes to a random one, and writes wait until all nodes
+//! have them. To add a backend, implement [`backend::Backend`] and add a line to `backends!`. Its
+//! documented differences ([`behaviour`]) drive both the cases and the manual's table. `coverage`
+//! fails if a method or error of the trait appears in no case.
 
 #![allow(clippy::unwrap_used)] // The helpers are test code too.
 

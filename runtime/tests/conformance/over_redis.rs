@@ -4,8 +4,8 @@ use headcount::{Limits, RedisPresence};
 
 use crate::backend::Backend;
 use crate::behaviour::{
-    AckLevels, AtomicCommands, AtomicMode, Behaviour, BlockingPops, Increments, Owned, OwnedElements, PublishCount,
-    Watches, Writes,
+    AckLevels, AtomicCommands, AtomicMode, Behaviour, BlockingPops, Increments, Owned,
+    OwnedElements, PublishCount, Watches, Writes,
 };
 use crate::server::Server;
 
@@ -38,10 +38,18 @@ impl Backend for OverRedis {
         let (server, options) = Server::with_minimal_acl().await;
         let mut nodes = Vec::new();
         for name in NAMES {
-            let node = options.clone().name(name).limits(limits.clone()).connect().await;
+            let node = options
+                .clone()
+                .name(name)
+                .limits(limits.clone())
+                .connect()
+                .await;
             nodes.push(node.expect("it connects"));
         }
-        Self { nodes, _server: server }
+        Self {
+            nodes,
+            _server: server,
+        }
     }
 
     fn nodes(&self) -> Vec<RedisPresence> {

@@ -21,7 +21,10 @@ cases![
 async fn dropping_a_sessions_last_handle_removes_only_its_own_entries<B: Backend>() {
     let fixture = Fixture::<B>::start().await;
     let (first, second) = (fixture.any().session(), fixture.any().session());
-    first.sadd("lobby", ["alice", "both", "shared"]).await.unwrap();
+    first
+        .sadd("lobby", ["alice", "both", "shared"])
+        .await
+        .unwrap();
     second.sadd("lobby", ["both", "bob"]).await.unwrap();
     fixture.any().owned().sadd("lobby", "node's").await.unwrap();
     fixture.any().sadd("lobby", "shared").await.unwrap();
@@ -35,7 +38,11 @@ async fn dropping_a_sessions_last_handle_removes_only_its_own_entries<B: Backend
     assert_eq!(fixture.any().scard("lobby").await, Ok(5), "others see them");
     let clone = first.clone();
     drop(first);
-    assert_eq!(fixture.any().get("string").await, Ok(some("v")), "there is another handle");
+    assert_eq!(
+        fixture.any().get("string").await,
+        Ok(some("v")),
+        "there is another handle"
+    );
     drop(clone);
     fixture
         .until_on_all_nodes("the session's entries are removed", async |node| {
@@ -45,14 +52,26 @@ async fn dropping_a_sessions_last_handle_removes_only_its_own_entries<B: Backend
                 && node.get("n").await == Ok(some("3"))
         })
         .await;
-    assert_eq!(sorted(fixture.any().smembers("lobby").await.unwrap()), ["bob", "both", "node's", "shared"]);
-    assert_eq!(fixture.any().hget("at", "taken over").await, Ok(some("2")), "overwriting takes ownership");
+    assert_eq!(
+        sorted(fixture.any().smembers("lobby").await.unwrap()),
+        ["bob", "both", "node's", "shared"]
+    );
+    assert_eq!(
+        fixture.any().hget("at", "taken over").await,
+        Ok(some("2")),
+        "overwriting takes ownership"
+    );
     drop(second);
-    let left = async |node: &B::Presence| sorted(node.smembers("lobby").await.unwrap()) == ["node's", "shared"];
-    fixture.until_on_all_nodes("the other session's entries are removed", left).await;
+    let left = async |node: &B::Presence| {
+        sorted(node.smembers("lobby").await.unwrap()) == ["node's", "shared"]
+    };
+    fixture
+        .until_on_all_nodes("the other session's entries are removed", left)
+        .await;
 }
 
-/// Writes ephemeral entries on the last node, stops it, and checks that the other nodes remove them.
+/// Writes ephemeral entries on the last node, stops it, and checks that the other nodes remove
+/// them.
 async fn assert_owned_entries_removed<B: Backend>(end: impl AsyncFn(&mut B)) {
     let mut fixture = Fixture::<B>::start().await;
     if B::BEHAVIOUR.owned == Owned::SingleNode {
@@ -61,7 +80,10 @@ async fn assert_owned_entries_removed<B: Backend>(end: impl AsyncFn(&mut B)) {
     {
         let nodes = fixture.backend.nodes();
         let (last, other) = (&nodes[2], &nodes[0]);
-        last.owned().sadd("lobby", ["its own", "both"]).await.unwrap();
+        last.owned()
+            .sadd("lobby", ["its own", "both"])
+            .await
+            .unwrap();
         other.owned().sadd("lobby", "both").await.unwrap();
         last.owned().hset("at", "f", "v").await.unwrap();
         last.owned().set("leader", "last").await.unwrap();
@@ -115,10 +137,19 @@ async fn atomic_commands_cannot_be_owned<B: Backend>() {
     let fixture = Fixture::<B>::start().await;
     for handle in [fixture.any().owned(), fixture.any().session()] {
         assert_eq!(handle.set_nx("k", "v").await, Err(Error::HomedOwned));
-        assert_eq!(handle.set_nx_ex("k", "v", 100).await, Err(Error::HomedOwned));
+        assert_eq!(
+            handle.set_nx_ex("k", "v", 100).await,
+            Err(Error::HomedOwned)
+        );
         assert_eq!(handle.getset("k", "v").await, Err(Error::HomedOwned));
-        assert_eq!(handle.compare_and_set("k", None, Some(b"v")).await, Err(Error::HomedOwned));
-        assert_eq!(handle.compare_and_set_ex("k", None, "v", 100).await, Err(Error::HomedOwned));
+        assert_eq!(
+            handle.compare_and_set("k", None, Some(b"v")).await,
+            Err(Error::HomedOwned)
+        );
+        assert_eq!(
+            handle.compare_and_set_ex("k", None, "v", 100).await,
+            Err(Error::HomedOwned)
+        );
     }
     assert_eq!(fixture.any().exists("k").await, Ok(0));
 }
@@ -131,12 +162,21 @@ async fn list_elements_can_be_owned_if_the_backend_supports_it<B: Backend>() {
             assert_eq!(session.rpush("l", ["own", "same"]).await, Ok(2));
             assert_eq!(fixture.any().lpush("l", "same").await, Ok(3));
             drop(session);
-            let left = async |node: &B::Presence| node.lrange("l", 0, -1).await.unwrap() == ["same"];
-            fixture.until_on_all_nodes("the session's elements are removed", left).await;
+            let left =
+                async |node: &B::Presence| node.lrange("l", 0, -1).await.unwrap() == ["same"];
+            fixture
+                .until_on_all_nodes("the session's elements are removed", left)
+                .await;
         }
         OwnedElements::Refused => {
-            assert!(matches!(session.rpush("l", "own").await, Err(Error::Backend { .. })));
-            assert!(matches!(fixture.any().owned().lpush("l", "own").await, Err(Error::Backend { .. })));
+            assert!(matches!(
+                session.rpush("l", "own").await,
+                Err(Error::Backend { .. })
+            ));
+            assert!(matches!(
+                fixture.any().owned().lpush("l", "own").await,
+                Err(Error::Backend { .. })
+            ));
             assert_eq!(fixture.any().exists("l").await, Ok(0));
         }
     }
@@ -149,22 +189,56 @@ async fn a_write_waits_for_the_requested_acknowledgements<B: Backend>() {
     let peers = fixture.backend.nodes().len() - 1;
     match B::BEHAVIOUR.ack_levels {
         AckLevels::NoReplicas | AckLevels::Peers => {
-            fixture.until_on_all_nodes("it is replicated", async |node| node.get("n").await == Ok(some("1"))).await;
-            for (n, ack) in [Ack::Peers(peers), Ack::Majority, Ack::All].into_iter().enumerate() {
-                assert_eq!(with_ack(ack).incr("n").await.map(|sum| sum > 1), Ok(true), "{ack:?}");
-                assert_eq!(with_ack(ack).sadd("s", n.to_string()).await, Ok(1), "{ack:?}");
+            fixture
+                .until_on_all_nodes("it is replicated", async |node| {
+                    node.get("n").await == Ok(some("1"))
+                })
+                .await;
+            for (n, ack) in [Ack::Peers(peers), Ack::Majority, Ack::All]
+                .into_iter()
+                .enumerate()
+            {
+                assert_eq!(
+                    with_ack(ack).incr("n").await.map(|sum| sum > 1),
+                    Ok(true),
+                    "{ack:?}"
+                );
+                assert_eq!(
+                    with_ack(ack).sadd("s", n.to_string()).await,
+                    Ok(1),
+                    "{ack:?}"
+                );
             }
-            let too_many = Error::TooFewPeers { wanted: peers + 1, known: peers };
-            assert_eq!(with_ack(Ack::Peers(peers + 1)).set("k", "v").await, Err(too_many.clone()));
-            assert_eq!(with_ack(Ack::Peers(peers + 1)).set_nx("k", "v").await, Err(too_many));
+            let too_many = Error::TooFewPeers {
+                wanted: peers + 1,
+                known: peers,
+            };
+            assert_eq!(
+                with_ack(Ack::Peers(peers + 1)).set("k", "v").await,
+                Err(too_many.clone())
+            );
+            assert_eq!(
+                with_ack(Ack::Peers(peers + 1)).set_nx("k", "v").await,
+                Err(too_many)
+            );
         }
         AckLevels::LocalOnly => {
             for ack in [Ack::Peers(1), Ack::Majority, Ack::All] {
                 let presence = fixture.any().acknowledged(ack, Duration::from_millis(1));
-                assert!(matches!(presence.set("k", "v").await, Err(Error::Backend { .. })), "{ack:?}");
-                assert!(matches!(presence.set_nx("k", "v").await, Err(Error::Backend { .. })), "{ack:?}");
+                assert!(
+                    matches!(presence.set("k", "v").await, Err(Error::Backend { .. })),
+                    "{ack:?}"
+                );
+                assert!(
+                    matches!(presence.set_nx("k", "v").await, Err(Error::Backend { .. })),
+                    "{ack:?}"
+                );
             }
         }
     }
-    assert_eq!(fixture.any().exists("k").await, Ok(0), "a refused write has no effect");
+    assert_eq!(
+        fixture.any().exists("k").await,
+        Ok(0),
+        "a refused write has no effect"
+    );
 }

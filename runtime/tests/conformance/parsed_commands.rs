@@ -1,4 +1,5 @@
-//! Commands parsed from argument lists, as the console sends them: the replies are the same on every backend.
+//! Commands parsed from argument lists, as the console sends them: the replies are the same on
+//! every backend.
 
 use bytes::Bytes;
 use headcount::{Command, Error, Reply};
@@ -6,10 +7,15 @@ use headcount::{Command, Error, Reply};
 use crate::backend::Backend;
 use crate::fixture::Fixture;
 
-cases![parsed_commands_return_redis_reply_types, invalid_commands_are_refused];
+cases![
+    parsed_commands_return_redis_reply_types,
+    invalid_commands_are_refused
+];
 
 fn split_args(line: &str) -> Vec<Bytes> {
-    line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
+    line.split(' ')
+        .map(|word| Bytes::copy_from_slice(word.as_bytes()))
+        .collect()
 }
 
 fn bulk(text: &'static str) -> Reply {
@@ -75,11 +81,18 @@ async fn parsed_commands_return_redis_reply_types<B: Backend>() {
 
 async fn invalid_commands_are_refused<B: Backend>() {
     let fixture = Fixture::<B>::start().await;
-    let arity = |command: &str| Error::WrongArity { command: command.into() };
+    let arity = |command: &str| Error::WrongArity {
+        command: command.into(),
+    };
     for (line, error) in [
         ("GET", arity("get")),
         ("HSET h f", arity("hset")),
-        ("SADDLE s a", Error::UnknownCommand { command: "saddle".into() }),
+        (
+            "SADDLE s a",
+            Error::UnknownCommand {
+                command: "saddle".into(),
+            },
+        ),
         ("SET k v XX", Error::Syntax),
         ("INCRBY n one", Error::NotAnInteger),
         ("DECRBY n -9223372036854775808", Error::Overflow),

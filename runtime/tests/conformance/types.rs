@@ -12,8 +12,12 @@ cases![
     commands_for_lists_refuse_other_types,
 ];
 
-const KEYS_BY_TYPE: [(&str, Type); 4] =
-    [("string", Type::String), ("set", Type::Set), ("hash", Type::Hash), ("list", Type::List)];
+const KEYS_BY_TYPE: [(&str, Type); 4] = [
+    ("string", Type::String),
+    ("set", Type::Set),
+    ("hash", Type::Hash),
+    ("list", Type::List),
+];
 
 /// A fixture with one key of each type.
 async fn populated<B: Backend>() -> Fixture<B> {
@@ -28,11 +32,15 @@ async fn populated<B: Backend>() -> Fixture<B> {
 async fn assert_unchanged<B: Backend>(fixture: &Fixture<B>) {
     assert_eq!(fixture.any().get("string").await, Ok(some("1")));
     assert_eq!(fixture.any().smembers("set").await.unwrap(), ["1"]);
-    assert_eq!(fixture.any().hgetall("hash").await.unwrap(), [("f".into(), "1".into())]);
+    assert_eq!(
+        fixture.any().hgetall("hash").await.unwrap(),
+        [("f".into(), "1".into())]
+    );
     assert_eq!(fixture.any().lrange("list", 0, -1).await.unwrap(), ["1"]);
 }
 
-/// Asserts that each command fails on a key of every other type, with an error that names both types.
+/// Asserts that each command fails on a key of every other type, with an error that names both
+/// types.
 macro_rules! refused {
     ($stage:ident, $needed:expr, $key:ident, $($command:ident($($arg:expr),*)),+ $(,)?) => {
         for ($key, found) in KEYS_BY_TYPE.into_iter().filter(|(_, found)| *found != $needed) {
@@ -48,19 +56,58 @@ macro_rules! refused {
 
 async fn commands_for_strings_refuse_other_types<B: Backend>() {
     let fixture = populated::<B>().await;
-    refused!(fixture, Type::String, key, get(key), incr(key), decr(key), incrby(key, 5));
-    refused!(fixture, Type::String, key, getset(key, "v"), compare_and_set(key, None, None));
-    refused!(fixture, Type::String, key, compare_and_set(key, Some(b"1"), Some(b"v")));
-    refused!(fixture, Type::String, key, compare_and_set_ex(key, None, "v", 100));
+    refused!(
+        fixture,
+        Type::String,
+        key,
+        get(key),
+        incr(key),
+        decr(key),
+        incrby(key, 5)
+    );
+    refused!(
+        fixture,
+        Type::String,
+        key,
+        getset(key, "v"),
+        compare_and_set(key, None, None)
+    );
+    refused!(
+        fixture,
+        Type::String,
+        key,
+        compare_and_set(key, Some(b"1"), Some(b"v"))
+    );
+    refused!(
+        fixture,
+        Type::String,
+        key,
+        compare_and_set_ex(key, None, "v", 100)
+    );
     for key in ["set", "hash", "list"] {
-        assert!(matches!(fixture.any().owned().incr(key).await, Err(Error::WrongType { .. })));
-        assert!(matches!(fixture.any().atomic().incr(key).await, Err(Error::WrongType { .. })));
+        assert!(matches!(
+            fixture.any().owned().incr(key).await,
+            Err(Error::WrongType { .. })
+        ));
+        assert!(matches!(
+            fixture.any().atomic().incr(key).await,
+            Err(Error::WrongType { .. })
+        ));
     }
 }
 
 async fn commands_for_sets_refuse_other_types<B: Backend>() {
     let fixture = populated::<B>().await;
-    refused!(fixture, Type::Set, key, sadd(key, "m"), srem(key, "1"), smembers(key), sismember(key, "1"), scard(key));
+    refused!(
+        fixture,
+        Type::Set,
+        key,
+        sadd(key, "m"),
+        srem(key, "1"),
+        smembers(key),
+        sismember(key, "1"),
+        scard(key)
+    );
     refused!(
         fixture,
         Type::Set,
@@ -70,7 +117,10 @@ async fn commands_for_sets_refuse_other_types<B: Backend>() {
         sinter([key, "set"]),
         sinter(["missing", key])
     );
-    assert!(matches!(fixture.any().owned().sadd("hash", "m").await, Err(Error::WrongType { .. })));
+    assert!(matches!(
+        fixture.any().owned().sadd("hash", "m").await,
+        Err(Error::WrongType { .. })
+    ));
 }
 
 async fn commands_for_hashes_refuse_other_types<B: Backend>() {
@@ -83,13 +133,47 @@ async fn commands_for_hashes_refuse_other_types<B: Backend>() {
         hset_multiple(key, &[("f", "v"), ("g", "w")]),
         hget(key, "f")
     );
-    refused!(fixture, Type::Hash, key, hgetall(key), hexists(key, "f"), hdel(key, "f"), hlen(key));
-    refused!(fixture, Type::Hash, key, hincrby(key, "f", 1), hincrbyex(key, "f", 1, 100), hincrbyex(key, "f", 1, 0));
-    assert!(matches!(fixture.any().owned().hset("set", "f", "v").await, Err(Error::WrongType { .. })));
+    refused!(
+        fixture,
+        Type::Hash,
+        key,
+        hgetall(key),
+        hexists(key, "f"),
+        hdel(key, "f"),
+        hlen(key)
+    );
+    refused!(
+        fixture,
+        Type::Hash,
+        key,
+        hincrby(key, "f", 1),
+        hincrbyex(key, "f", 1, 100),
+        hincrbyex(key, "f", 1, 0)
+    );
+    assert!(matches!(
+        fixture.any().owned().hset("set", "f", "v").await,
+        Err(Error::WrongType { .. })
+    ));
 }
 
 async fn commands_for_lists_refuse_other_types<B: Backend>() {
     let fixture = populated::<B>().await;
-    refused!(fixture, Type::List, key, rpush(key, "e"), lpush(key, "e"), rpop(key), lpop(key), llen(key));
-    refused!(fixture, Type::List, key, lrange(key, 0, -1), brpop(key, TIMEOUT), blpop(["missing", key], TIMEOUT));
+    refused!(
+        fixture,
+        Type::List,
+        key,
+        rpush(key, "e"),
+        lpush(key, "e"),
+        rpop(key),
+        lpop(key),
+        llen(key)
+    );
+    refused!(
+        fixture,
+        Type::List,
+        key,
+        lrange(key, 0, -1),
+        brpop(key, TIMEOUT),
+        blpop(["missing", key], TIMEOUT)
+    );
 }

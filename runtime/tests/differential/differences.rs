@@ -5,12 +5,19 @@ use crate::reference::Redis;
 use crate::reply::NormalisedReply;
 use crate::sequence::Step;
 
-/// Whether the two replies to the last step differ as the first row below documents: the sum of the increments may
-/// exceed 64 bits.
-pub(crate) fn is_documented(steps: &[&Step], ours: &NormalisedReply, theirs: &NormalisedReply) -> bool {
-    let is_overflow = matches!(ours, NormalisedReply::Error(kind) if kind.ends_with("would overflow"));
-    let counted =
-        steps.iter().filter_map(|step| step.increment()).try_fold(0_i64, |all, by| all.checked_add(by.checked_abs()?));
+/// Whether the two replies to the last step differ as the first row below documents: the sum of the
+/// increments may exceed 64 bits.
+pub(crate) fn is_documented(
+    steps: &[&Step],
+    ours: &NormalisedReply,
+    theirs: &NormalisedReply,
+) -> bool {
+    let is_overflow =
+        matches!(ours, NormalisedReply::Error(kind) if kind.ends_with("would overflow"));
+    let counted = steps
+        .iter()
+        .filter_map(|step| step.increment())
+        .try_fold(0_i64, |all, by| all.checked_add(by.checked_abs()?));
     is_overflow && matches!(theirs, NormalisedReply::Integer(_)) && counted.is_none()
 }
 
@@ -25,7 +32,8 @@ struct Difference {
 
 const DIFFERENCES: [Difference; 4] = [
     Difference {
-        command: "one node's increments overflow 64 bits, although the total fits: `SET a -1`, `INCRBY a 9223372036854775807`, `INCRBY a 1`",
+        command: "one node's increments overflow 64 bits, although the total fits: `SET a -1`, \
+                  `INCRBY a 9223372036854775807`, `INCRBY a 1`",
         headcount: "`ERR increment or decrement would overflow`",
         redis: "succeeds",
         cases: &[
@@ -35,7 +43,11 @@ const DIFFERENCES: [Difference; 4] = [
                 "9223372036854775807",
             ),
             (
-                &["HSET a f 2", "HINCRBY a f -9223372036854775808", "HINCRBY a f -1"],
+                &[
+                    "HSET a f 2",
+                    "HINCRBY a f -9223372036854775808",
+                    "HINCRBY a f -1",
+                ],
                 "ERR increment or decrement would overflow",
                 "-9223372036854775807",
             ),
@@ -46,9 +58,17 @@ const DIFFERENCES: [Difference; 4] = [
         headcount: "`ERR invalid expire time`",
         redis: "accepted",
         cases: &[
-            (&["SET a v EX 999999999999"], "ERR invalid expire time", "OK"),
+            (
+                &["SET a v EX 999999999999"],
+                "ERR invalid expire time",
+                "OK",
+            ),
             (&["SETEX a 999999999999 v"], "ERR invalid expire time", "OK"),
-            (&["SET a v", "EXPIRE a 999999999999"], "ERR invalid expire time", "1"),
+            (
+                &["SET a v", "EXPIRE a 999999999999"],
+                "ERR invalid expire time",
+                "1",
+            ),
         ],
     },
     Difference {
@@ -58,22 +78,35 @@ const DIFFERENCES: [Difference; 4] = [
         cases: &[
             (&["SET a v XX"], "ERR syntax error", "nil"),
             (&["SET a v PX 5000"], "ERR syntax error", "OK"),
-            (&["EXPIRE a 9 NX"], "ERR wrong number of arguments for 'expire' command", "0"),
-            (&["RPUSH a 1 2 3", "LPOP a 2"], "ERR wrong number of arguments for 'lpop' command", "[\"1\", \"2\"]"),
+            (
+                &["EXPIRE a 9 NX"],
+                "ERR wrong number of arguments for 'expire' command",
+                "0",
+            ),
+            (
+                &["RPUSH a 1 2 3", "LPOP a 2"],
+                "ERR wrong number of arguments for 'lpop' command",
+                "[\"1\", \"2\"]",
+            ),
         ],
     },
     Difference {
         command: "`HINCRBYEX` and `CHANNELS`",
         headcount: "supported, as in Colyseus",
         redis: "`ERR unknown command`",
-        cases: &[(&["HINCRBYEX a f 1 9"], "1", "ERR unknown command"), (&["CHANNELS"], "[]", "ERR unknown command")],
+        cases: &[
+            (&["HINCRBYEX a f 1 9"], "1", "ERR unknown command"),
+            (&["CHANNELS"], "[]", "ERR unknown command"),
+        ],
     },
 ];
 
 #[test]
 fn each_difference_behaves_as_documented() {
     let redis = Redis::start();
-    for (steps, expected_ours, expected_theirs) in DIFFERENCES.iter().flat_map(|difference| difference.cases) {
+    for (steps, expected_ours, expected_theirs) in
+        DIFFERENCES.iter().flat_map(|difference| difference.cases)
+    {
         let steps: Vec<Step> = steps.iter().copied().map(Step::command).collect();
         let mut local = Local::new();
         let ours = steps.iter().map(|step| local.execute(step)).last().unwrap();
@@ -90,9 +123,15 @@ fn each_difference_behaves_as_documented() {
 #[test]
 fn the_manual_lists_every_difference() {
     let page = include_str!("../../../docs/redis.md");
-    let (_, table) =
-        page.split_once("| case | API and console | Redis |\n|---|---|---|\n").expect("the page has the table");
-    let documented: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
-    let known = DIFFERENCES.iter().map(|line| format!("| {} | {} | {} |", line.command, line.headcount, line.redis));
+    let (_, table) = page
+        .split_once("| case | API and console | Redis |\n|---|---|---|\n")
+        .expect("the page has the table");
+    let documented: Vec<&str> = table
+        .lines()
+        .take_while(|line| line.starts_with('|'))
+        .collect();
+    let known = DIFFERENCES
+        .iter()
+        .map(|line| format!("| {} | {} | {} |", line.command, line.headcount, line.redis));
     assert_eq!(documented, known.collect::<Vec<String>>());
 }

@@ -1,4 +1,5 @@
-//! The headcount side: a `LocalPresence` with a manual clock, on a runtime whose timers fire without waiting.
+//! The headcount side: a `LocalPresence` with a manual clock, on a runtime whose timers fire
+//! without waiting.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,9 +29,17 @@ pub(crate) struct Local {
 impl Local {
     pub(crate) fn new() -> Self {
         let clock = Arc::new(ManualClock(AtomicU64::new(1_700_000_000_000)));
-        let presence = LocalPresence::with_limits(Limits::default(), Arc::clone(&clock) as Arc<dyn WallClock>);
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        Self { presence, clock, runtime: runtime.unwrap() }
+        let presence =
+            LocalPresence::with_limits(Limits::default(), Arc::clone(&clock) as Arc<dyn WallClock>);
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build();
+        Self {
+            presence,
+            clock,
+            runtime: runtime.unwrap(),
+        }
     }
 
     pub(crate) fn presence(&self) -> &LocalPresence {

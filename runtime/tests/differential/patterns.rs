@@ -27,22 +27,36 @@ fn a_pattern_matches_what_it_matches_in_redis() {
         let mut local = Local::new();
         let mut subscriptions = Vec::new();
         for topic in &topics {
-            let subscription =
-                local.presence().subscribe(topic).now_or_never().expect("there are no peers to wait for");
+            let subscription = local
+                .presence()
+                .subscribe(topic)
+                .now_or_never()
+                .expect("there are no peers to wait for");
             subscriptions.push(subscription.unwrap());
             subscriber.pipeline(&[vec![b"SUBSCRIBE".to_vec(), topic.clone()]]);
         }
         let listing: Vec<_> = patterns
             .iter()
-            .map(|pattern| [&b"PUBSUB"[..], b"CHANNELS", pattern].map(<[u8]>::to_vec).to_vec())
+            .map(|pattern| {
+                [&b"PUBSUB"[..], b"CHANNELS", pattern]
+                    .map(<[u8]>::to_vec)
+                    .to_vec()
+            })
             .collect();
         let theirs = client.pipeline(&listing);
         for topic in &topics {
             subscriber.pipeline(&[vec![b"UNSUBSCRIBE".to_vec(), topic.clone()]]);
         }
         for (pattern, theirs) in patterns.iter().zip(theirs) {
-            let step = Step::Command([&b"PUBSUB"[..], b"CHANNELS", pattern].map(Bytes::copy_from_slice).to_vec());
-            let (ours, theirs) = (local.execute(&step), NormalisedReply::from_redis(&step, theirs));
+            let step = Step::Command(
+                [&b"PUBSUB"[..], b"CHANNELS", pattern]
+                    .map(Bytes::copy_from_slice)
+                    .to_vec(),
+            );
+            let (ours, theirs) = (
+                local.execute(&step),
+                NormalisedReply::from_redis(&step, theirs),
+            );
             prop_assert_eq!(ours, theirs, "{}", step);
         }
         Ok(())

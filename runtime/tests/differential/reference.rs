@@ -1,7 +1,8 @@
 //! The reference side: a real Redis on a plain connection.
 //!
-//! Time is advanced by shifting all expiry times. The real time that a sequence takes adds to that, but is normally far
-//! below the half second that would change a reply. If the machine stalls for longer, the sequence is rerun.
+//! Time is advanced by shifting all expiry times. The real time that a sequence takes adds to that,
+//! but is normally far below the half second that would change a reply. If the machine stalls for
+//! longer, the sequence is rerun.
 
 #![allow(clippy::disallowed_methods)] // real elapsed time matters here
 
@@ -47,16 +48,25 @@ impl Connection {
         let packed: Vec<u8> = packed.collect();
         let (mut reader, mut parser) = (self.reader.borrow_mut(), Parser::new());
         reader.get_mut().write_all(&packed).unwrap();
-        commands.iter().map(|_| parser.parse_value(&mut *reader).unwrap()).collect()
+        commands
+            .iter()
+            .map(|_| parser.parse_value(&mut *reader).unwrap())
+            .collect()
     }
 }
 
 impl Redis {
     pub(crate) fn start() -> Self {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
         // How often Redis checks blocked pops for timeouts.
         let server = runtime.block_on(Server::start_with(&["--hz", "500"]));
-        Self { connection: connect(server.port), server }
+        Self {
+            connection: connect(server.port),
+            server,
+        }
     }
 
     pub(crate) fn port(&self) -> u16 {
@@ -69,10 +79,15 @@ impl Redis {
     }
 
     /// Runs the steps on an empty database and returns the reply to each.
-    pub(crate) fn execute<'a>(&self, steps: impl IntoIterator<Item = &'a Step>) -> Vec<NormalisedReply> {
+    pub(crate) fn execute<'a>(
+        &self,
+        steps: impl IntoIterator<Item = &'a Step>,
+    ) -> Vec<NormalisedReply> {
         let steps: Vec<&Step> = steps.into_iter().collect();
         let flush = vec![b"FLUSHDB".to_vec()];
-        let commands: Vec<Vec<Vec<u8>>> = std::iter::once(flush).chain(steps.iter().copied().map(redis_args)).collect();
+        let commands: Vec<Vec<Vec<u8>>> = std::iter::once(flush)
+            .chain(steps.iter().copied().map(redis_args))
+            .collect();
         loop {
             let start = Instant::now();
             let replies = self.connection.pipeline(&commands);
@@ -91,14 +106,21 @@ impl Redis {
 fn connect(port: u16) -> Connection {
     let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
     stream.set_nodelay(true).unwrap();
-    Connection { reader: RefCell::new(BufReader::new(stream)) }
+    Connection {
+        reader: RefCell::new(BufReader::new(stream)),
+    }
 }
 
 fn redis_args(step: &Step) -> Vec<Vec<u8>> {
     match step {
         Step::Command(args) => args.iter().map(|word| word.to_vec()).collect(),
-        Step::AdvanceTime { seconds } => ["EVAL", ADVANCE_TIME_SCRIPT, "0", &(seconds * 1_000).to_string()]
-            .map(|word| word.as_bytes().to_vec())
-            .to_vec(),
+        Step::AdvanceTime { seconds } => [
+            "EVAL",
+            ADVANCE_TIME_SCRIPT,
+            "0",
+            &(seconds * 1_000).to_string(),
+        ]
+        .map(|word| word.as_bytes().to_vec())
+        .to_vec(),
     }
 }

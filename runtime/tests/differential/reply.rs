@@ -26,7 +26,10 @@ impl fmt::Display for NormalisedReply {
             Self::Value(value) => write!(f, "\"{}\"", value.escape_ascii()),
             Self::Nil => f.write_str("nil"),
             Self::Values(values) => {
-                let values: Vec<String> = values.iter().map(|value| format!("\"{}\"", value.escape_ascii())).collect();
+                let values: Vec<String> = values
+                    .iter()
+                    .map(|value| format!("\"{}\"", value.escape_ascii()))
+                    .collect();
                 write!(f, "[{}]", values.join(", "))
             }
             Self::Error(kind) => f.write_str(kind),
@@ -41,9 +44,13 @@ impl NormalisedReply {
             Ok(Reply::Integer(number)) => Self::Integer(number),
             Ok(Reply::Bulk(value)) => Self::Value(value.to_vec()),
             Ok(Reply::Nil) => Self::Nil,
-            Ok(Reply::Array(values)) => Self::values(step, values.iter().map(|value| value.to_vec()).collect()),
+            Ok(Reply::Array(values)) => {
+                Self::values(step, values.iter().map(|value| value.to_vec()).collect())
+            }
             Ok(Reply::Map(pairs)) => {
-                let items = pairs.into_iter().flat_map(|(field, value)| [field.to_vec(), value.to_vec()]);
+                let items = pairs
+                    .into_iter()
+                    .flat_map(|(field, value)| [field.to_vec(), value.to_vec()]);
                 Self::values(step, items.collect())
             }
             Err(error) => Self::from_error(&error.to_string()),
@@ -57,12 +64,20 @@ impl NormalisedReply {
             Value::BulkString(value) => Self::Value(value),
             Value::Nil => Self::Nil,
             Value::Array(values) => {
-                let text = |value| if let Value::BulkString(text) = value { text } else { panic!("{value:?}") };
+                let text = |value| {
+                    if let Value::BulkString(text) = value {
+                        text
+                    } else {
+                        panic!("{value:?}")
+                    }
+                };
                 Self::values(step, values.into_iter().map(text).collect())
             }
-            Value::ServerError(error) => {
-                Self::from_error(&format!("{} {}", error.code(), error.details().unwrap_or_default()))
-            }
+            Value::ServerError(error) => Self::from_error(&format!(
+                "{} {}",
+                error.code(),
+                error.details().unwrap_or_default()
+            )),
             unexpected => panic!("{unexpected:?} to {step}"),
         }
     }
@@ -72,7 +87,8 @@ impl NormalisedReply {
         match step.name().as_str() {
             "SMEMBERS" | "SINTER" | "PUBSUB" => values.sort(),
             "HGETALL" => {
-                let mut pairs: Vec<Vec<Vec<u8>>> = values.chunks(2).map(<[Vec<u8>]>::to_vec).collect();
+                let mut pairs: Vec<Vec<Vec<u8>>> =
+                    values.chunks(2).map(<[Vec<u8>]>::to_vec).collect();
                 pairs.sort();
                 values = pairs.concat();
             }
@@ -83,10 +99,18 @@ impl NormalisedReply {
 
     /// Reduces an error to its kind by dropping the explanatory text.
     pub(crate) fn from_error(text: &str) -> Self {
-        const EXPLAINED: [&str; 4] = ["WRONGTYPE", "ERR invalid expire time", "ERR timeout is", "ERR unknown command"];
+        const EXPLAINED: [&str; 4] = [
+            "WRONGTYPE",
+            "ERR invalid expire time",
+            "ERR timeout is",
+            "ERR unknown command",
+        ];
         let kind = match text {
             "ERR decrement would overflow" => "ERR increment or decrement would overflow",
-            _ => EXPLAINED.into_iter().find(|kind| text.starts_with(kind)).unwrap_or(text),
+            _ => EXPLAINED
+                .into_iter()
+                .find(|kind| text.starts_with(kind))
+                .unwrap_or(text),
         };
         Self::Error(kind.to_owned())
     }

@@ -1,4 +1,5 @@
-//! Random command sequences: few keys of all types, short TTLs, almost-numeric values and missing arguments.
+//! Random command sequences: few keys of all types, short TTLs, almost-numeric values and missing
+//! arguments.
 
 use std::fmt;
 
@@ -13,10 +14,33 @@ const SEQUENCE_LENGTH: usize = 50;
 const KEYS: [&[u8]; 4] = [b"a", b"b", b"c", b""];
 const VALUES: [&[u8]; 6] = [b"v", b"\xff\0", b"\r\n", b"a", b"b", b"0"];
 const NUMBERS: [&str; 4] = ["1", "-1", "0", "7"];
-const LARGE_NUMBERS: [&str; 4] =
-    ["9223372036854775807", "-9223372036854775808", "9223372036854775800", "-9223372036854775806"];
-const INVALID_NUMBERS: [&str; 9] = ["", "x", "+1", "01", " 1", "1.0", "-", "9223372036854775808", "-0"];
-const SECONDS: [&str; 8] = ["1", "2", "3", "100", "0", "-1", "9223372036854775807", "-9223372036854775808"];
+const LARGE_NUMBERS: [&str; 4] = [
+    "9223372036854775807",
+    "-9223372036854775808",
+    "9223372036854775800",
+    "-9223372036854775806",
+];
+const INVALID_NUMBERS: [&str; 9] = [
+    "",
+    "x",
+    "+1",
+    "01",
+    " 1",
+    "1.0",
+    "-",
+    "9223372036854775808",
+    "-0",
+];
+const SECONDS: [&str; 8] = [
+    "1",
+    "2",
+    "3",
+    "100",
+    "0",
+    "-1",
+    "9223372036854775807",
+    "-9223372036854775808",
+];
 const TIMEOUTS: [&str; 6] = ["0.001", "0.002", "1e-3", "-1", "x", ""];
 
 /// One step of a sequence.
@@ -40,7 +64,9 @@ impl Step {
 
     /// The amount of an increment or decrement command.
     pub(crate) fn increment(&self) -> Option<i64> {
-        let Self::Command(args) = self else { return None };
+        let Self::Command(args) = self else {
+            return None;
+        };
         let by = match self.name().as_str() {
             "INCR" | "DECR" => return Some(1),
             "INCRBY" | "DECRBY" => args.get(2)?,
@@ -51,7 +77,11 @@ impl Step {
     }
 
     pub(crate) fn command(line: &str) -> Self {
-        Self::Command(line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
+        Self::Command(
+            line.split(' ')
+                .map(|word| Bytes::copy_from_slice(word.as_bytes()))
+                .collect(),
+        )
     }
 }
 
@@ -59,8 +89,13 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Command(args) => {
-                let quoted =
-                    |word: &Bytes| if word.is_empty() { "\"\"".into() } else { word.escape_ascii().to_string() };
+                let quoted = |word: &Bytes| {
+                    if word.is_empty() {
+                        "\"\"".into()
+                    } else {
+                        word.escape_ascii().to_string()
+                    }
+                };
                 f.write_str(&args.iter().map(quoted).collect::<Vec<String>>().join(" "))
             }
             Self::AdvanceTime { seconds } => write!(f, "({seconds} s pass)"),
@@ -83,7 +118,10 @@ impl Sequence {
 
 impl fmt::Debug for Sequence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.random.iter().flatten().try_for_each(|step| write!(f, "\n    {step}"))
+        self.random
+            .iter()
+            .flatten()
+            .try_for_each(|step| write!(f, "\n    {step}"))
     }
 }
 
@@ -92,8 +130,16 @@ fn final_reads() -> Vec<Step> {
     let reads = |key: &&'static [u8]| {
         let key = Bytes::from_static(key);
         let plain = ["EXISTS", "TTL", "GET", "SMEMBERS", "HGETALL"];
-        let mut steps: Vec<_> = plain.iter().map(|name| Step::Command(vec![(*name).into(), key.clone()])).collect();
-        steps.push(Step::Command(vec!["LRANGE".into(), key, "0".into(), "-1".into()]));
+        let mut steps: Vec<_> = plain
+            .iter()
+            .map(|name| Step::Command(vec![(*name).into(), key.clone()]))
+            .collect();
+        steps.push(Step::Command(vec![
+            "LRANGE".into(),
+            key,
+            "0".into(),
+            "-1".into(),
+        ]));
         steps
     };
     KEYS.iter().flat_map(reads).collect()
@@ -102,7 +148,10 @@ fn final_reads() -> Vec<Step> {
 pub(crate) fn sequences() -> impl Strategy<Value = Sequence> {
     // A step is almost always `Some`, and shrinks to `None`.
     let random = prop::collection::vec(weighted(1.0 - f64::EPSILON, step()), SEQUENCE_LENGTH);
-    random.prop_map(|random| Sequence { random, final_reads: final_reads() })
+    random.prop_map(|random| Sequence {
+        random,
+        final_reads: final_reads(),
+    })
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -121,7 +170,8 @@ fn arg(text: impl AsRef<[u8]>) -> Bytes {
 }
 
 fn key() -> impl Strategy<Value = Bytes> {
-    prop_oneof![6 => Just(KEYS[0]), 3 => Just(KEYS[1]), 1 => Just(KEYS[2]), 1 => Just(KEYS[3])].prop_map(arg)
+    prop_oneof![6 => Just(KEYS[0]), 3 => Just(KEYS[1]), 1 => Just(KEYS[2]), 1 => Just(KEYS[3])]
+        .prop_map(arg)
 }
 
 fn number() -> impl Strategy<Value = Bytes> {
@@ -201,8 +251,22 @@ fn strings() -> BoxedStrategy<Vec<Bytes>> {
         words!("SET", key(), value(), literal("EX"), seconds()),
         words!("SETEX", key(), seconds(), value()),
         words!("SET", key(), value(), literal("NX")),
-        words!("SET", key(), value(), literal("NX"), literal("EX"), seconds()),
-        words!("SET", key(), value(), literal("EX"), seconds(), literal("NX")),
+        words!(
+            "SET",
+            key(),
+            value(),
+            literal("NX"),
+            literal("EX"),
+            seconds()
+        ),
+        words!(
+            "SET",
+            key(),
+            value(),
+            literal("EX"),
+            seconds(),
+            literal("NX")
+        ),
         words!("SETNX", key(), value()),
         words!("GETSET", key(), value()),
         words!("GET", key()),
@@ -228,7 +292,12 @@ fn sets() -> BoxedStrategy<Vec<Bytes>> {
 
 fn hashes() -> BoxedStrategy<Vec<Bytes>> {
     let pairs = prop::collection::vec((value(), value()), 1..4);
-    let pairs = pairs.prop_map(|pairs| pairs.into_iter().flat_map(|(f, v)| [f, v]).collect::<Vec<Bytes>>());
+    let pairs = pairs.prop_map(|pairs| {
+        pairs
+            .into_iter()
+            .flat_map(|(f, v)| [f, v])
+            .collect::<Vec<Bytes>>()
+    });
     prop_oneof![
         3 => words!("HSET", key(), pairs),
         2 => words!("HINCRBY", key(), value(), number()),

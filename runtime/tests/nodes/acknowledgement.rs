@@ -7,8 +7,16 @@ use headcount::{Ack, Error, Node, Presence};
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 async fn start(name: &str, seeds: &[&Node]) -> Node {
-    let seeds: Vec<String> = seeds.iter().map(|seed| seed.me().addr.to_string()).collect();
-    let node = Node::builder(name).listen("127.0.0.1:0").seeds(seeds).start().await.expect("a node starts");
+    let seeds: Vec<String> = seeds
+        .iter()
+        .map(|seed| seed.me().addr.to_string())
+        .collect();
+    let node = Node::builder(name)
+        .listen("127.0.0.1:0")
+        .seeds(seeds)
+        .start()
+        .await
+        .expect("a node starts");
     node.ready().await.expect("it is ready");
     node
 }
@@ -20,7 +28,9 @@ async fn wait_for_peers(node: &Node, others: usize) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, met).await.expect("the nodes meet");
+    tokio::time::timeout(TIMEOUT, met)
+        .await
+        .expect("the nodes meet");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,7 +48,13 @@ async fn an_acknowledged_write_is_on_the_others_when_the_call_returns() {
     let majority = a.presence().acknowledged(Ack::Majority, TIMEOUT);
     assert_eq!(majority.sadd("s", ["x", "y"]).await, Ok(2));
     let too_many = a.presence().acknowledged(Ack::Peers(3), TIMEOUT);
-    assert_eq!(too_many.incr("n").await, Err(Error::TooFewPeers { wanted: 3, known: 2 }));
+    assert_eq!(
+        too_many.incr("n").await,
+        Err(Error::TooFewPeers {
+            wanted: 3,
+            known: 2
+        })
+    );
     assert_eq!(a.presence().get("n").await, Ok(None), "nothing was written");
 }
 
@@ -48,7 +64,15 @@ async fn an_unconfirmed_write_is_kept_and_returns_an_error() {
     let b = start("b", &[&a]).await;
     wait_for_peers(&a, 1).await;
     b.kill();
-    let both = a.presence().acknowledged(Ack::Majority, Duration::from_millis(300));
-    assert_eq!(both.set("k", "v").await, Err(Error::NotConfirmed { confirmed: 0, wanted: 1 }));
+    let both = a
+        .presence()
+        .acknowledged(Ack::Majority, Duration::from_millis(300));
+    assert_eq!(
+        both.set("k", "v").await,
+        Err(Error::NotConfirmed {
+            confirmed: 0,
+            wanted: 1
+        })
+    );
     assert_eq!(a.presence().get("k").await.unwrap().unwrap(), "v");
 }

@@ -8,8 +8,14 @@ use headcount::{Config, Error, HomeRequires, LocalPresence, Node, Presence, TryA
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 async fn start(name: &str, seeds: &[&Node], requires: HomeRequires) -> Node {
-    let seeds: Vec<String> = seeds.iter().map(|seed| seed.me().addr.to_string()).collect();
-    let builder = Node::builder(name).listen("127.0.0.1:0").seeds(seeds).home_requires(requires);
+    let seeds: Vec<String> = seeds
+        .iter()
+        .map(|seed| seed.me().addr.to_string())
+        .collect();
+    let builder = Node::builder(name)
+        .listen("127.0.0.1:0")
+        .seeds(seeds)
+        .home_requires(requires);
     let node = builder.start().await.expect("a node starts");
     node.ready().await.expect("it is ready");
     node
@@ -26,7 +32,9 @@ async fn three_nodes(requires: HomeRequires) -> [Node; 3] {
             }
         }
     };
-    tokio::time::timeout(TIMEOUT, met).await.expect("the nodes meet");
+    tokio::time::timeout(TIMEOUT, met)
+        .await
+        .expect("the nodes meet");
     [a, b, c]
 }
 
@@ -36,7 +44,9 @@ async fn retry_ok<T, F: Future<Output = Result<T, Error>>>(call: impl FnMut() ->
 }
 
 /// Retries while the result is `TryAgain`, and returns any other result.
-async fn retry<T, F: Future<Output = Result<T, Error>>>(mut call: impl FnMut() -> F) -> Result<T, Error> {
+async fn retry<T, F: Future<Output = Result<T, Error>>>(
+    mut call: impl FnMut() -> F,
+) -> Result<T, Error> {
     let tried = async {
         loop {
             match call().await {
@@ -45,7 +55,9 @@ async fn retry<T, F: Future<Output = Result<T, Error>>>(mut call: impl FnMut() -
             }
         }
     };
-    tokio::time::timeout(TIMEOUT, tried).await.expect("a result in time")
+    tokio::time::timeout(TIMEOUT, tried)
+        .await
+        .expect("a result in time")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -53,7 +65,10 @@ async fn each_job_is_popped_once_although_a_node_crashes() {
     const JOBS: usize = 3_000;
     let [a, b, c] = three_nodes(HomeRequires::Any).await;
     for job in 0..JOBS {
-        a.presence().rpush(format!("jobs-{}", job % 10), job.to_string()).await.unwrap();
+        a.presence()
+            .rpush(format!("jobs-{}", job % 10), job.to_string())
+            .await
+            .unwrap();
     }
     let workers: Vec<_> = [&a, &b]
         .into_iter()
@@ -83,7 +98,11 @@ async fn each_job_is_popped_once_although_a_node_crashes() {
         taken.extend(worker.await.unwrap());
     }
     let distinct: BTreeSet<_> = taken.iter().collect();
-    assert_eq!((taken.len(), distinct.len()), (JOBS, JOBS), "each once, none lost");
+    assert_eq!(
+        (taken.len(), distinct.len()),
+        (JOBS, JOBS),
+        "each once, none lost"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -112,17 +131,30 @@ async fn a_blocked_pop_receives_a_remote_push_and_survives_its_home_node() {
     let waiting: Vec<_> = (0..8)
         .map(|queue| {
             let presence = b.presence();
-            tokio::spawn(async move { presence.brpop([format!("q{queue}"), format!("r{queue}")], TIMEOUT).await })
+            tokio::spawn(async move {
+                presence
+                    .brpop([format!("q{queue}"), format!("r{queue}")], TIMEOUT)
+                    .await
+            })
         })
         .collect();
-    assert_eq!(b.presence().blpop("empty", Duration::from_millis(50)).await, Ok(None));
+    assert_eq!(
+        b.presence().blpop("empty", Duration::from_millis(50)).await,
+        Ok(None)
+    );
     c.kill(); // the home of some of them
     for queue in 0..8 {
-        a.presence().lpush(format!("r{queue}"), queue.to_string()).await.unwrap();
+        a.presence()
+            .lpush(format!("r{queue}"), queue.to_string())
+            .await
+            .unwrap();
     }
     for (queue, waiting) in waiting.into_iter().enumerate() {
         let (key, job) = waiting.await.unwrap().unwrap().expect("an element");
-        assert_eq!((key, job), (format!("r{queue}").into(), queue.to_string().into()));
+        assert_eq!(
+            (key, job),
+            (format!("r{queue}").into(), queue.to_string().into())
+        );
     }
 }
 
@@ -144,7 +176,9 @@ async fn a_lock_is_refused_without_the_required_majority() {
             a.presence().del("other").await.unwrap();
         }
     };
-    tokio::time::timeout(TIMEOUT, refused).await.expect("the missing majority is reported");
+    tokio::time::timeout(TIMEOUT, refused)
+        .await
+        .expect("the missing majority is reported");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -161,7 +195,10 @@ async fn a_refusal_by_a_home_with_lower_limits_names_the_node_and_the_limit() {
         match retry(|| presence.set_nx(format!("lock-{n}"), "too large there")).await {
             Ok(set) => assert!(set),
             Err(Error::RefusedByHome { home, reason }) => {
-                assert!(home == "small" && reason.contains("max_value_bytes"), "{home}: {reason}");
+                assert!(
+                    home == "small" && reason.contains("max_value_bytes"),
+                    "{home}: {reason}"
+                );
                 assert_eq!(presence.exists(format!("lock-{n}")).await, Ok(0));
                 return;
             }
@@ -175,10 +212,16 @@ async fn a_presence_without_a_cluster_is_its_own_home() {
     let presence = LocalPresence::new();
     assert_eq!(presence.set_nx("lock", "me").await, Ok(true));
     assert_eq!(presence.set_nx("lock", "you").await, Ok(false));
-    assert_eq!(presence.compare_and_set("lock", Some(b"me"), None).await, Ok(true));
+    assert_eq!(
+        presence.compare_and_set("lock", Some(b"me"), None).await,
+        Ok(true)
+    );
     assert_eq!(presence.getset("k", "1").await, Ok(None));
     assert_eq!(presence.atomic().incr("k").await, Ok(2));
-    assert_eq!(presence.owned().set_nx("x", "y").await, Err(Error::HomedOwned));
+    assert_eq!(
+        presence.owned().set_nx("x", "y").await,
+        Err(Error::HomedOwned)
+    );
     let waiting = {
         tokio::spawn({
             let presence = presence.clone();
@@ -188,6 +231,14 @@ async fn a_presence_without_a_cluster_is_its_own_home() {
     tokio::task::yield_now().await;
     presence.rpush("q", ["a", "b"]).await.unwrap();
     assert_eq!(waiting.await.unwrap(), Ok(Some(("q".into(), "b".into()))));
-    assert_eq!(presence.blpop(["none", "q"], Duration::from_millis(1)).await, Ok(Some(("q".into(), "a".into()))));
-    assert_eq!(presence.blpop("q", Duration::from_millis(1)).await, Ok(None));
+    assert_eq!(
+        presence
+            .blpop(["none", "q"], Duration::from_millis(1))
+            .await,
+        Ok(Some(("q".into(), "a".into())))
+    );
+    assert_eq!(
+        presence.blpop("q", Duration::from_millis(1)).await,
+        Ok(None)
+    );
 }

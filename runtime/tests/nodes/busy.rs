@@ -1,4 +1,5 @@
-//! A node whose state is locked for longer than `detection_time`, as by a command on a very large key.
+//! A node whose state is locked for longer than `detection_time`, as by a command on a very large
+//! key.
 
 use std::time::Duration;
 
@@ -11,8 +12,14 @@ async fn start(name: &str, key: &Key, seed: Option<&Node>) -> Node {
     config.name = Some(name.to_owned());
     config.gossip_interval = Duration::from_millis(100);
     config.detection_time = Duration::from_secs(1);
-    let builder = NodeBuilder::from(config).listen("127.0.0.1:0").keys([key.clone()]);
-    let node = builder.seeds(seed.map(|seed| seed.me().addr.to_string())).start().await.unwrap();
+    let builder = NodeBuilder::from(config)
+        .listen("127.0.0.1:0")
+        .keys([key.clone()]);
+    let node = builder
+        .seeds(seed.map(|seed| seed.me().addr.to_string()))
+        .start()
+        .await
+        .unwrap();
     node.ready().await.unwrap();
     node
 }
@@ -31,7 +38,10 @@ async fn peers_keep_a_node_up_and_linked_while_its_state_is_locked() {
     let key = Key::generate();
     let observer = start("observer", &key, None).await;
     let busy = start("busy", &key, Some(&observer)).await;
-    let victims = [start("c", &key, Some(&observer)).await, start("d", &key, Some(&observer)).await];
+    let victims = [
+        start("c", &key, Some(&observer)).await,
+        start("d", &key, Some(&observer)).await,
+    ];
     until(async || observer.linked().len() == 3 && busy.linked().len() == 3).await;
     let mut members = observer.members();
     let links_lost = observer.stats().cluster.links_lost;
@@ -39,13 +49,21 @@ async fn peers_keep_a_node_up_and_linked_while_its_state_is_locked() {
     let (locked, is_locked) = tokio::sync::oneshot::channel();
     let (release, released) = std::sync::mpsc::channel::<()>();
     let presence = busy.presence();
-    let holder = std::thread::spawn(move || presence.shared().write(|_, _| (locked.send(()), released.recv())));
+    let holder = std::thread::spawn(move || {
+        presence
+            .shared()
+            .write(|_, _| (locked.send(()), released.recv()))
+    });
     is_locked.await.unwrap();
-    // Two crashes are detected one after the other, so the lock is held for twice as long as a detection takes.
+    // Two crashes are detected one after the other, so the lock is held for twice as long as a
+    // detection takes.
     for victim in victims {
         let crashed = victim.me();
         drop(victim);
-        let event = tokio::time::timeout(DEADLINE, members.recv()).await.unwrap().unwrap();
+        let event = tokio::time::timeout(DEADLINE, members.recv())
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!((event.member, event.state), (crashed, MemberState::Down));
     }
     assert_eq!(observer.stats().cluster.links_lost, links_lost + 2);

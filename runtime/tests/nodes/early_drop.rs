@@ -9,7 +9,8 @@ use tokio::time::Instant;
 
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
-/// An early `?` in a `main` drops a node right after its start. The node's thread must not panic then.
+/// An early `?` in a `main` drops a node right after its start. The node's thread must not panic
+/// then.
 #[tokio::test]
 async fn a_node_dropped_right_after_starting_does_not_panic() {
     let before = panic::take_hook();
@@ -18,7 +19,11 @@ async fn a_node_dropped_right_after_starting_does_not_panic() {
         before(panicked);
     }));
     for _ in 0..20 {
-        let node = Node::builder("brief").listen("127.0.0.1:0").start().await.unwrap();
+        let node = Node::builder("brief")
+            .listen("127.0.0.1:0")
+            .start()
+            .await
+            .unwrap();
         let presence = node.presence();
         drop(node);
         let deadline = Instant::now() + Duration::from_mins(1);

@@ -19,13 +19,17 @@ fn write_keys(file: &Path, keys: &[&ClusterKey]) {
 async fn until_accepted(nodes: &[Node], key: &ClusterKey, is_accepted: bool) {
     for node in nodes {
         let settled = async {
-            while Emitter::connect_with_key("headcount", key.clone(), node.me().addr.to_string()).await.is_ok()
+            while Emitter::connect_with_key("headcount", key.clone(), node.me().addr.to_string())
+                .await
+                .is_ok()
                 != is_accepted
             {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(TIMEOUT, settled).await.expect("the node reloads its keys");
+        tokio::time::timeout(TIMEOUT, settled)
+            .await
+            .expect("the node reloads its keys");
     }
 }
 
@@ -40,7 +44,13 @@ async fn key_rotation_under_load_loses_no_message() {
         let mut config = Config::default();
         config.keys_file = Some(file.to_str().unwrap().to_owned());
         let seeds = nodes.first().map(|node| node.me().addr.to_string());
-        let node = Node::builder(name).config(config).listen("127.0.0.1:0").seeds(seeds).start().await.unwrap();
+        let node = Node::builder(name)
+            .config(config)
+            .listen("127.0.0.1:0")
+            .seeds(seeds)
+            .start()
+            .await
+            .unwrap();
         node.ready().await.unwrap();
         nodes.push(node);
     }
@@ -61,7 +71,10 @@ async fn key_rotation_under_load_loses_no_message() {
         async move {
             let mut published = 0_u32;
             while !*stopped.borrow() {
-                assert_eq!(presence.publish("ticks", published.to_string()).await, Ok(1));
+                assert_eq!(
+                    presence.publish("ticks", published.to_string()).await,
+                    Ok(1)
+                );
                 published += 1;
                 tokio::time::sleep(Duration::from_micros(200)).await;
             }
@@ -76,7 +89,10 @@ async fn key_rotation_under_load_loses_no_message() {
     stop.send(true).unwrap();
     let published = publishing.await.unwrap();
     nodes[0].presence().publish("ticks", "end").await.unwrap();
-    let received = tokio::time::timeout(TIMEOUT, subscriber).await.expect("all messages arrive").unwrap();
+    let received = tokio::time::timeout(TIMEOUT, subscriber)
+        .await
+        .expect("all messages arrive")
+        .unwrap();
     assert_eq!(received, published);
     assert_eq!(nodes[0].members().current().len(), 5);
 }

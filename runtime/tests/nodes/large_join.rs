@@ -8,11 +8,20 @@ use headcount_cluster::World;
 #[tokio::test]
 async fn other_tasks_run_between_the_slices_of_a_snapshot() {
     const ENTRIES: usize = 50_000;
-    let old = Node::builder("old").listen("127.0.0.1:0").start().await.unwrap();
+    let old = Node::builder("old")
+        .listen("127.0.0.1:0")
+        .start()
+        .await
+        .unwrap();
     for entry in 0..ENTRIES {
-        old.presence().sadd("players", entry.to_string()).await.unwrap();
+        old.presence()
+            .sadd("players", entry.to_string())
+            .await
+            .unwrap();
     }
-    let joiner = Node::builder("joiner").listen("127.0.0.1:0").seeds([old.me().addr.to_string()]);
+    let joiner = Node::builder("joiner")
+        .listen("127.0.0.1:0")
+        .seeds([old.me().addr.to_string()]);
     let mut seen = BTreeSet::new();
     let observing = async {
         let joiner = joiner.start_on(World::real()).await.unwrap();

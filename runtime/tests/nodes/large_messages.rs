@@ -1,5 +1,5 @@
-//! Maximum-size messages, requests, replies and packets: between nodes with and without a cluster key, and from an
-//! emitter.
+//! Maximum-size messages, requests, replies and packets: between nodes with and without a cluster
+//! key, and from an emitter.
 
 use std::time::Duration;
 
@@ -9,15 +9,28 @@ use headcount::{Asked, ClusterKey, Emitter, Event, Limits, Node, Presence as _, 
 const TIMEOUT: Duration = Duration::from_mins(2);
 
 async fn nodes(key: Option<ClusterKey>) -> [Node; 2] {
-    let first = Node::builder("n0").listen("127.0.0.1:0").keys(key.clone()).start().await.unwrap();
+    let first = Node::builder("n0")
+        .listen("127.0.0.1:0")
+        .keys(key.clone())
+        .start()
+        .await
+        .unwrap();
     let seeds = [first.me().addr.to_string()];
-    let second = Node::builder("n1").listen("127.0.0.1:0").seeds(seeds).keys(key).start().await.unwrap();
+    let second = Node::builder("n1")
+        .listen("127.0.0.1:0")
+        .seeds(seeds)
+        .keys(key)
+        .start()
+        .await
+        .unwrap();
     second.ready().await.unwrap();
     [first, second]
 }
 
 async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(TIMEOUT, future).await.expect("in time")
+    tokio::time::timeout(TIMEOUT, future)
+        .await
+        .expect("in time")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,7 +46,12 @@ async fn the_longest_message_reaches_other_nodes_and_longer_ones_are_refused() {
             panic!("a message comes")
         };
         assert!(payload == large);
-        assert!(a.presence().publish(&topic, [&large[..], b"+"].concat()).await.is_err());
+        assert!(
+            a.presence()
+                .publish(&topic, [&large[..], b"+"].concat())
+                .await
+                .is_err()
+        );
         assert!(a.presence().publish(format!("{topic}+"), "").await.is_err());
     }
 }
@@ -41,14 +59,25 @@ async fn the_longest_message_reaches_other_nodes_and_longer_ones_are_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_longest_request_and_its_reply_travel_beside_small_ones() {
     let [a, b] = nodes(None).await;
-    let _serving = b.requests().serve_bytes("echo", async |request: Asked<Bytes>| request.value).await.unwrap();
-    let _small = b.requests().serve_bytes("small", async |request: Asked<Bytes>| request.value).await.unwrap();
+    let _serving = b
+        .requests()
+        .serve_bytes("echo", async |request: Asked<Bytes>| request.value)
+        .await
+        .unwrap();
+    let _small = b
+        .requests()
+        .serve_bytes("small", async |request: Asked<Bytes>| request.value)
+        .await
+        .unwrap();
     let large = Bytes::from(vec![7; Limits::default().max_message_bytes]);
     let requests = a.requests().timeout(TIMEOUT);
     let echo = requests.ask_bytes("n1", "echo", large.clone());
     let small = async {
         for _ in 0..100 {
-            assert_eq!(requests.ask_bytes("n1", "small", "ping").await.unwrap(), "ping");
+            assert_eq!(
+                requests.ask_bytes("n1", "small", "ping").await.unwrap(),
+                "ping"
+            );
         }
     };
     let (echoed, ()) = tokio::join!(echo, small);
@@ -58,10 +87,19 @@ async fn the_longest_request_and_its_reply_travel_beside_small_ones() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_longest_packet_reaches_sockets_from_any_node_and_from_an_emitter() {
     let [a, b] = nodes(None).await;
-    let mut alice = b.rooms("/").await.unwrap().connect("alice", "").await.unwrap();
+    let mut alice = b
+        .rooms("/")
+        .await
+        .unwrap()
+        .connect("alice", "")
+        .await
+        .unwrap();
     let large = Bytes::from(vec![7; Limits::default().max_message_bytes]);
     let rooms = a.rooms("/").await.unwrap();
-    let emitter = Emitter::connect([a.me().addr.to_string()]).await.unwrap().timeout(TIMEOUT);
+    let emitter = Emitter::connect([a.me().addr.to_string()])
+        .await
+        .unwrap()
+        .timeout(TIMEOUT);
     with_timeout(async {
         while rooms.sockets("alice").await.unwrap().is_empty() {
             tokio::task::yield_now().await;
@@ -74,7 +112,9 @@ async fn the_longest_packet_reaches_sockets_from_any_node_and_from_an_emitter() 
         } else {
             rooms.all().broadcast(large.clone()).await.unwrap();
         }
-        let Some(SocketEvent::Packet(packet)) = with_timeout(alice.recv()).await else { panic!("a packet comes") };
+        let Some(SocketEvent::Packet(packet)) = with_timeout(alice.recv()).await else {
+            panic!("a packet comes")
+        };
         assert!(packet.payload == large);
     }
 }

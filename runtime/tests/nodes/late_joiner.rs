@@ -1,4 +1,5 @@
-//! A node that joins a large cluster state gets an exact copy in chunks, while the other nodes keep serving.
+//! A node that joins a large cluster state gets an exact copy in chunks, while the other nodes keep
+//! serving.
 
 use std::time::Duration;
 
@@ -12,18 +13,30 @@ async fn start(name: &str, seeds: &[&Node]) -> Node {
     let mut config = Config::default();
     config.name = Some(name.to_owned());
     "127.0.0.1:0".clone_into(&mut config.listen);
-    config.seeds = seeds.iter().map(|seed| seed.me().addr.to_string()).collect();
+    config.seeds = seeds
+        .iter()
+        .map(|seed| seed.me().addr.to_string())
+        .collect();
     config.limits.oplog_bytes = 4 << 20;
-    Node::builder(name).config(config).start().await.expect("a node starts")
+    Node::builder(name)
+        .config(config)
+        .start()
+        .await
+        .expect("a node starts")
 }
 
 async fn wait_for_convergence(nodes: &[&Node]) {
     let agreed = async {
-        while nodes.windows(2).any(|pair| pair[0].digest() != pair[1].digest()) {
+        while nodes
+            .windows(2)
+            .any(|pair| pair[0].digest() != pair[1].digest())
+        {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, agreed).await.expect("the digests converge");
+    tokio::time::timeout(TIMEOUT, agreed)
+        .await
+        .expect("the digests converge");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -34,7 +47,9 @@ async fn a_late_joiner_gets_an_exact_copy_of_200_000_entries_while_peers_serve()
     b.ready().await.unwrap();
     let (on_a, on_b) = (a.presence(), b.presence());
     for n in 0..ENTRIES / 2 {
-        on_a.sadd(format!("lobby-{}", n % 100), n.to_string()).await.unwrap();
+        on_a.sadd(format!("lobby-{}", n % 100), n.to_string())
+            .await
+            .unwrap();
         on_b.hset("rooms", n.to_string(), "{}").await.unwrap();
     }
     wait_for_convergence(&[&a, &b]).await;
@@ -52,20 +67,39 @@ async fn a_late_joiner_gets_an_exact_copy_of_200_000_entries_while_peers_serve()
                 () = tokio::time::sleep(Duration::from_millis(1)) => {}
             }
             // Both serving nodes keep reading and writing, and see their own writes.
-            assert_eq!(on_a.incr("answered").await.unwrap(), i64::from(answered) + 1);
-            assert_eq!(on_b.hget("rooms", "7").await.unwrap().as_deref(), Some(&b"{}"[..]));
+            assert_eq!(
+                on_a.incr("answered").await.unwrap(),
+                i64::from(answered) + 1
+            );
+            assert_eq!(
+                on_b.hget("rooms", "7").await.unwrap().as_deref(),
+                Some(&b"{}"[..])
+            );
             assert_eq!(on_b.scard("lobby-1").await.unwrap(), ENTRIES / 200);
             answered += 1;
         }
     };
-    let ready = tokio::time::timeout(TIMEOUT, caught_up).await.expect("the joiner catches up").unwrap();
-    assert!(matches!(ready.how, headcount::ReadyBy::Synchronised { .. }), "{ready}");
+    let ready = tokio::time::timeout(TIMEOUT, caught_up)
+        .await
+        .expect("the joiner catches up")
+        .unwrap();
+    assert!(
+        matches!(ready.how, headcount::ReadyBy::Synchronised { .. }),
+        "{ready}"
+    );
     assert!(answered > 0);
-    assert_eq!(c.presence().scard("lobby-1").await.unwrap(), ENTRIES / 200, "a ready node has the cluster's data");
+    assert_eq!(
+        c.presence().scard("lobby-1").await.unwrap(),
+        ENTRIES / 200,
+        "a ready node has the cluster's data"
+    );
     assert_eq!(c.presence().hlen("rooms").await.unwrap(), ENTRIES / 2);
     wait_for_convergence(&[&a, &b, &c]).await;
     let stats = c.stats().presence;
     assert_eq!((stats.rows, stats.snapshots_loaded), (ENTRIES + 1, 1));
     let served = [&a, &b].map(|node| node.stats().presence.snapshot_bytes_served);
-    assert!(served.iter().sum::<u64>() > ENTRIES as u64, "it came as a snapshot: {served:?}");
+    assert!(
+        served.iter().sum::<u64>() > ENTRIES as u64,
+        "it came as a snapshot: {served:?}"
+    );
 }

@@ -1,4 +1,5 @@
-//! Real nodes on loopback, through the library API. These tests share one binary because each takes seconds to build.
+//! Real nodes on loopback, through the library API. These tests share one binary because each takes
+//! seconds to build.
 
 #![allow(clippy::unwrap_used)] // The helpers are test code too.
 

@@ -7,20 +7,41 @@ use headcount::{MemberState, Members, Node};
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 async fn next(members: &mut Members) -> Option<(String, MemberState)> {
-    let event = tokio::time::timeout(TIMEOUT, members.recv()).await.expect("a member event arrives");
+    let event = tokio::time::timeout(TIMEOUT, members.recv())
+        .await
+        .expect("a member event arrives");
     event.map(|event| (event.member.node.to_string(), event.state))
 }
 
 #[tokio::test]
 async fn membership_events_arrive_until_the_node_stops() {
-    let a = Node::builder("a").listen("127.0.0.1:0").start().await.unwrap();
+    let a = Node::builder("a")
+        .listen("127.0.0.1:0")
+        .start()
+        .await
+        .unwrap();
     let mut members = a.members();
-    let b = Node::builder("b").listen("127.0.0.1:0").seeds([a.me().addr.to_string()]).start().await.unwrap();
-    assert_eq!(next(&mut members).await, Some(("b".into(), MemberState::Up)));
+    let b = Node::builder("b")
+        .listen("127.0.0.1:0")
+        .seeds([a.me().addr.to_string()])
+        .start()
+        .await
+        .unwrap();
+    assert_eq!(
+        next(&mut members).await,
+        Some(("b".into(), MemberState::Up))
+    );
     b.leave().await;
-    assert_eq!(next(&mut members).await, Some(("b".into(), MemberState::Gone)));
+    assert_eq!(
+        next(&mut members).await,
+        Some(("b".into(), MemberState::Gone))
+    );
     let clone = a.clone();
     a.leave().await;
     assert_eq!(next(&mut members).await, None);
-    assert_eq!(next(&mut clone.members()).await, None, "the node has already stopped");
+    assert_eq!(
+        next(&mut clone.members()).await,
+        None,
+        "the node has already stopped"
+    );
 }

@@ -2,19 +2,32 @@
 
 use std::time::Duration;
 
-use headcount::{ChangeKind, Diff, Node, NodeId, Presence, PresenceDiffs, Tracking, WatchEvent, Watching};
+use headcount::{
+    ChangeKind, Diff, Node, NodeId, Presence, PresenceDiffs, Tracking, WatchEvent, Watching,
+};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 async fn start(name: &str, seeds: &[&Node]) -> Node {
-    let seeds: Vec<String> = seeds.iter().map(|seed| seed.me().addr.to_string()).collect();
-    let node = Node::builder(name).listen("127.0.0.1:0").seeds(seeds).start().await.expect("a node starts");
+    let seeds: Vec<String> = seeds
+        .iter()
+        .map(|seed| seed.me().addr.to_string())
+        .collect();
+    let node = Node::builder(name)
+        .listen("127.0.0.1:0")
+        .seeds(seeds)
+        .start()
+        .await
+        .expect("a node starts");
     node.ready().await.expect("it is ready");
     node
 }
 
 async fn next(room: &mut PresenceDiffs) -> Diff {
-    tokio::time::timeout(TIMEOUT, room.recv()).await.expect("an event arrives").expect("the node runs")
+    tokio::time::timeout(TIMEOUT, room.recv())
+        .await
+        .expect("an event arrives")
+        .expect("the node runs")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -26,7 +39,10 @@ async fn users_tracked_on_a_crashed_node_leave_on_the_other_nodes() {
     let tracked = b.presence().track("room", "bob", "here").await.unwrap();
     let joined = next(&mut room).await;
     let bob = &joined.joins["bob".as_bytes()];
-    assert_eq!((bob[0].reference, &bob[0].meta[..]), (tracked.reference(), &b"here"[..]));
+    assert_eq!(
+        (bob[0].reference, &bob[0].meta[..]),
+        (tracked.reference(), &b"here"[..])
+    );
     assert_eq!(bob[0].node, Some(NodeId::new("b").unwrap()));
     assert_eq!(a.presence().presences("room").await.unwrap(), joined.joins);
     b.kill();
@@ -42,12 +58,23 @@ async fn a_change_has_its_node_as_author_and_an_expiry_has_none() {
     b.presence().setex("k", "v", 1).await.unwrap();
     let mut received = Vec::new();
     while received.len() < 3 {
-        let event = tokio::time::timeout(TIMEOUT, watch.recv()).await.expect("an event arrives");
-        let Some(WatchEvent::Change(change)) = event else { panic!("{event:?}") };
+        let event = tokio::time::timeout(TIMEOUT, watch.recv())
+            .await
+            .expect("an event arrives");
+        let Some(WatchEvent::Change(change)) = event else {
+            panic!("{event:?}")
+        };
         received.push((change.kind, change.author.and_then(|author| author.node)));
     }
     let by_b = Some(NodeId::new("b").unwrap());
-    assert_eq!(received, [(ChangeKind::Set, by_b.clone()), (ChangeKind::Deadline, by_b), (ChangeKind::Expired, None)]);
+    assert_eq!(
+        received,
+        [
+            (ChangeKind::Set, by_b.clone()),
+            (ChangeKind::Deadline, by_b),
+            (ChangeKind::Expired, None)
+        ]
+    );
     assert_eq!(a.stats().presence.watches, 1);
     a.leave().await;
     assert_eq!(watch.recv().await, None, "it ends with its node");

@@ -1,9 +1,11 @@
-//! Command behaviour that is specific to Redis: other clients, ways to connect, and blocked connections.
-//! `tests/conformance` covers what all backends share.
+//! Command behaviour that is specific to Redis: other clients, ways to connect, and blocked
+//! connections. `tests/conformance` covers what all backends share.
 
 use std::time::Duration;
 
-use headcount::{Ack, Error, Event, Import, LocalPresence, Presence, RedisClients, RedisPresence, Type};
+use headcount::{
+    Ack, Error, Event, Import, LocalPresence, Presence, RedisClients, RedisPresence, Type,
+};
 
 use crate::server::{DEADLINE, Server, next};
 
@@ -13,20 +15,42 @@ async fn a_foreign_key_type_is_named_in_the_error() {
     let redis = server.presence("a").await;
     server.other(&["ZADD", "ranks", "1", "alice"]).await;
     let error = redis.sadd("ranks", "bob").await.unwrap_err();
-    assert_eq!(error, Error::ForeignType { key: "ranks".into(), found: "zset".into(), needed: Type::Set });
-    assert!(error.to_string().starts_with("WRONGTYPE ") && error.to_string().contains("zset"), "{error}");
-    assert_eq!((redis.exists("ranks").await, redis.set("ranks", "v").await), (Ok(1), Ok(())), "SET replaces any type");
+    assert_eq!(
+        error,
+        Error::ForeignType {
+            key: "ranks".into(),
+            found: "zset".into(),
+            needed: Type::Set
+        }
+    );
+    assert!(
+        error.to_string().starts_with("WRONGTYPE ") && error.to_string().contains("zset"),
+        "{error}"
+    );
+    assert_eq!(
+        (redis.exists("ranks").await, redis.set("ranks", "v").await),
+        (Ok(1), Ok(())),
+        "SET replaces any type"
+    );
 }
 
 #[tokio::test]
 async fn other_clients_see_plain_keys_and_a_prefix_isolates_deployments() {
     let server = Server::start().await;
     let plain = server.presence("a").await;
-    let prefixed = server.options().key_prefix("eu[1]:").connect().await.unwrap();
+    let prefixed = server
+        .options()
+        .key_prefix("eu[1]:")
+        .connect()
+        .await
+        .unwrap();
     plain.hset("roomcaches", "r1", "{}").await.unwrap();
     server.other(&["SADD", "lobby", "alice"]).await;
     assert_eq!(plain.smembers("lobby").await.unwrap(), ["alice"]);
-    assert_eq!(server.other(&["HGET", "roomcaches", "r1"]).await, redis::Value::BulkString(b"{}".to_vec()));
+    assert_eq!(
+        server.other(&["HGET", "roomcaches", "r1"]).await,
+        redis::Value::BulkString(b"{}".to_vec())
+    );
     assert_eq!(prefixed.exists(["lobby", "roomcaches"]).await, Ok(0));
     let mut all = prefixed.psubscribe("c*").await.unwrap();
     let mut unprefixed = plain.subscribe("chat").await.unwrap();
@@ -42,23 +66,46 @@ async fn other_clients_see_plain_keys_and_a_prefix_isolates_deployments() {
     let _own = prefixed.subscribe("chat").await.unwrap();
     assert_eq!(prefixed.channels(None).await.unwrap(), ["chat"]);
     prefixed.rpush("jobs", "one").await.unwrap();
-    assert_eq!(prefixed.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "one".into()))));
-    assert_eq!(server.other(&["EXISTS", "eu[1]:jobs"]).await, redis::Value::Int(0));
+    assert_eq!(
+        prefixed.blpop("jobs", DEADLINE).await,
+        Ok(Some(("jobs".into(), "one".into())))
+    );
+    assert_eq!(
+        server.other(&["EXISTS", "eu[1]:jobs"]).await,
+        redis::Value::Int(0)
+    );
 }
 
 #[tokio::test]
 async fn connects_by_unix_socket_database_number_and_supplied_clients() {
     let server = Server::start().await;
-    let by_socket = RedisPresence::builder().unix_socket(server.socket()).database(3).connect().await.unwrap();
+    let by_socket = RedisPresence::builder()
+        .unix_socket(server.socket())
+        .database(3)
+        .connect()
+        .await
+        .unwrap();
     by_socket.set("k", "in 3").await.unwrap();
     let client = redis::Client::open(format!("redis://127.0.0.1:{}/3", server.port)).unwrap();
-    let clients = RedisClients { publish: client.clone(), subscribe: client.clone(), data: client };
-    let supplied = RedisPresence::builder().clients(clients).connect().await.unwrap();
+    let clients = RedisClients {
+        publish: client.clone(),
+        subscribe: client.clone(),
+        data: client,
+    };
+    let supplied = RedisPresence::builder()
+        .clients(clients)
+        .connect()
+        .await
+        .unwrap();
     assert_eq!(supplied.get("k").await.unwrap().unwrap(), "in 3");
     let mut subscription = by_socket.subscribe("t").await.unwrap();
     assert_eq!(supplied.publish("t", "m").await, Ok(1));
     assert!(next(&mut subscription).await.is_some());
-    assert_eq!(server.presence("a").await.get("k").await, Ok(None), "another database");
+    assert_eq!(
+        server.presence("a").await.get("k").await,
+        Ok(None),
+        "another database"
+    );
 }
 
 #[tokio::test]
@@ -66,12 +113,33 @@ async fn an_unsupported_guarantee_is_a_backend_error_and_writes_nothing() {
     let server = Server::start().await;
     let redis = server.presence("a").await;
     for ack in [Ack::Peers(1), Ack::Majority, Ack::All] {
-        let error = redis.acknowledged(ack, DEADLINE).incr("n").await.unwrap_err();
-        assert!(matches!(error, Error::Backend { backend: "redis", .. }), "{error}");
+        let error = redis
+            .acknowledged(ack, DEADLINE)
+            .incr("n")
+            .await
+            .unwrap_err();
+        assert!(
+            matches!(
+                error,
+                Error::Backend {
+                    backend: "redis",
+                    ..
+                }
+            ),
+            "{error}"
+        );
     }
-    assert_eq!(redis.acknowledged(Ack::Local, DEADLINE).incr("n").await, Ok(1));
+    assert_eq!(
+        redis.acknowledged(Ack::Local, DEADLINE).incr("n").await,
+        Ok(1)
+    );
     let error = redis.owned().rpush("l", "v").await.unwrap_err();
-    assert!(error.to_string().starts_with("ERR redis: list elements cannot be owned"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .starts_with("ERR redis: list elements cannot be owned"),
+        "{error}"
+    );
     assert_eq!(redis.exists("l").await, Ok(0));
     assert_eq!(redis.atomic().incr("n").await, Ok(2));
 }
@@ -84,15 +152,29 @@ async fn a_blocked_pop_gets_a_later_push_and_a_cancelled_pop_takes_nothing() {
         let redis = redis.clone();
         async move { redis.brpop(["x", "jobs"], Duration::ZERO).await }
     });
-    crate::server::until("it waits", || async { server.clients().await.contains("cmd=brpop") }).await;
+    crate::server::until("it waits", || async {
+        server.clients().await.contains("cmd=brpop")
+    })
+    .await;
     redis.rpush("jobs", "one").await.unwrap();
-    assert_eq!(waiting.await.unwrap(), Ok(Some(("jobs".into(), "one".into()))));
+    assert_eq!(
+        waiting.await.unwrap(),
+        Ok(Some(("jobs".into(), "one".into())))
+    );
     for _ in 0..20 {
-        let dropped = tokio::time::timeout(Duration::from_millis(3), redis.blpop("jobs", Duration::ZERO)).await;
+        let dropped = tokio::time::timeout(
+            Duration::from_millis(3),
+            redis.blpop("jobs", Duration::ZERO),
+        )
+        .await;
         assert!(dropped.is_err());
         redis.rpush("jobs", "two").await.unwrap();
         let popped = redis.blpop("jobs", DEADLINE).await.unwrap();
-        assert_eq!(popped, Some(("jobs".into(), "two".into())), "a cancelled pop loses nothing");
+        assert_eq!(
+            popped,
+            Some(("jobs".into(), "two".into())),
+            "a cancelled pop loses nothing"
+        );
     }
     assert_eq!(redis.llen("jobs").await, Ok(0));
 }
@@ -117,8 +199,13 @@ async fn every_reply_type_is_parsed_in_resp2_and_resp3() {
     let server = Server::start().await;
     for protocol in ["resp2", "resp3"] {
         let url = format!("redis://127.0.0.1:{}/0?protocol={protocol}", server.port);
-        let redis =
-            RedisPresence::builder().url(url.as_str()).name(protocol).key_prefix(protocol).connect().await.unwrap();
+        let redis = RedisPresence::builder()
+            .url(url.as_str())
+            .name(protocol)
+            .key_prefix(protocol)
+            .connect()
+            .await
+            .unwrap();
         redis.owned().sadd("set", ["a", "b"]).await.unwrap();
         redis.sadd("other", "b").await.unwrap();
         redis.hset("hash", "field", "value").await.unwrap();
@@ -126,19 +213,30 @@ async fn every_reply_type_is_parsed_in_resp2_and_resp3() {
         members.sort();
         assert_eq!(members, ["a", "b"]);
         assert_eq!(redis.sinter(["set", "other"]).await.unwrap(), ["b"]);
-        assert_eq!(redis.hgetall("hash").await.unwrap(), [("field".into(), "value".into())]);
+        assert_eq!(
+            redis.hgetall("hash").await.unwrap(),
+            [("field".into(), "value".into())]
+        );
         assert_eq!(redis.get("nothing").await, Ok(None));
         assert_eq!(redis.sismember("set", "a").await, Ok(true));
         let mut subscription = redis.psubscribe("t*").await.unwrap();
         redis.publish("topic", "m").await.unwrap();
-        assert!(matches!(next(&mut subscription).await, Some(Event::Message { payload, .. }) if payload == "m"));
+        assert!(
+            matches!(next(&mut subscription).await, Some(Event::Message { payload, .. }) if payload == "m")
+        );
         redis.rpush("jobs", "one").await.unwrap();
-        assert_eq!(redis.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "one".into()))));
+        assert_eq!(
+            redis.blpop("jobs", DEADLINE).await,
+            Ok(Some(("jobs".into(), "one".into())))
+        );
         let copy = LocalPresence::new();
         let import = Import::from(RedisPresence::builder().url(url).key_prefix(protocol));
         assert_eq!(import.run(&copy, |_| {}).await.unwrap().copied(), 3);
         assert_eq!(copy.scard("set").await, Ok(2));
         redis.leave().await.unwrap();
-        assert_eq!(server.other(&["SCARD", &format!("{protocol}set")]).await, redis::Value::Int(0));
+        assert_eq!(
+            server.other(&["SCARD", &format!("{protocol}set")]).await,
+            redis::Value::Int(0)
+        );
     }
 }

@@ -36,14 +36,28 @@ async fn acknowledged_writes_are_restored_after_a_rollback() {
     server.kill();
     server.restart().await;
     until("all acknowledged writes are restored", || async {
-        let text = |value: Option<bytes::Bytes>| value.map(|value| String::from_utf8(value.to_vec()).unwrap());
-        let field =
-            async |key: &str, field: &str| text(b.hget(key, field).await.unwrap_or_default()).unwrap_or_default();
-        let value = async |key: &str| text(b.get(key).await.unwrap_or_default()).unwrap_or_default();
-        let fields = [field("at", "alice").await, field("at", "moved").await, field("at", "was-shared").await];
+        let text = |value: Option<bytes::Bytes>| {
+            value.map(|value| String::from_utf8(value.to_vec()).unwrap())
+        };
+        let field = async |key: &str, field: &str| {
+            text(b.hget(key, field).await.unwrap_or_default()).unwrap_or_default()
+        };
+        let value =
+            async |key: &str| text(b.get(key).await.unwrap_or_default()).unwrap_or_default();
+        let fields = [
+            field("at", "alice").await,
+            field("at", "moved").await,
+            field("at", "was-shared").await,
+        ];
         fields == ["2", "b", "old"]
-            && [value("players").await, value("leader").await, field("clients", "r1").await] == ["35", "a2", "6"]
-            && b.smembers("lobby").await.is_ok_and(|lobby| lobby.len() == 2)
+            && [
+                value("players").await,
+                value("leader").await,
+                field("clients", "r1").await,
+            ] == ["35", "a2", "6"]
+            && b.smembers("lobby")
+                .await
+                .is_ok_and(|lobby| lobby.len() == 2)
             && matches!(b.ttl("lobby").await, Ok(Ttl::Remaining(_)))
     })
     .await;
@@ -55,7 +69,10 @@ async fn acknowledged_writes_are_restored_after_a_rollback() {
     assert_eq!(b.get("players").await.unwrap().unwrap(), "30");
     let mut at = b.hgetall("at").await.unwrap();
     at.sort();
-    let left = [("moved".into(), "b".into()), ("was-shared".into(), "old".into())];
+    let left = [
+        ("moved".into(), "b".into()),
+        ("was-shared".into(), "old".into()),
+    ];
     assert_eq!(at, left, "a shared value is kept");
     assert_eq!(b.hget("clients", "r1").await.unwrap().unwrap(), "2");
 }
@@ -72,12 +89,17 @@ async fn writes_after_a_rollback_are_newer_than_all_earlier_ones() {
     server.kill();
     server.restart().await;
     until("the last is there", || async {
-        a.hget("at", "alice").await.is_ok_and(|at| at.is_some_and(|at| at == "49"))
+        a.hget("at", "alice")
+            .await
+            .is_ok_and(|at| at.is_some_and(|at| at == "49"))
     })
     .await;
     owned.hset("at", "alice", "after").await.unwrap();
     server.other(&["FLUSHALL"]).await;
-    until("it is there again", || async { a.exists("at").await == Ok(1) }).await;
+    until("it is there again", || async {
+        a.exists("at").await == Ok(1)
+    })
+    .await;
     assert_eq!(a.hget("at", "alice").await.unwrap().unwrap(), "after");
 }
 
@@ -103,15 +125,22 @@ async fn a_rollback_under_load_loses_no_acknowledged_write() {
                 acknowledged
             }
         });
-        until("some are there", || async { b.sismember("lobby", format!("{round}-50")).await == Ok(true) }).await;
+        until("some are there", || async {
+            b.sismember("lobby", format!("{round}-50")).await == Ok(true)
+        })
+        .await;
         server.kill();
         server.restart().await;
         is_over.store(true, Ordering::Relaxed);
         let acknowledged = writing.await.unwrap();
         until("all acknowledged writes are restored", || async {
-            let Ok(stored) = b.smembers("lobby").await else { return false };
+            let Ok(stored) = b.smembers("lobby").await else {
+                return false;
+            };
             let stored: std::collections::BTreeSet<_> = stored.into_iter().collect();
-            acknowledged.iter().all(|member| stored.contains(member.as_bytes()))
+            acknowledged
+                .iter()
+                .all(|member| stored.contains(member.as_bytes()))
         })
         .await;
     }
@@ -120,17 +149,28 @@ async fn a_rollback_under_load_loses_no_acknowledged_write() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_takeover_holds_even_if_the_former_owner_was_not_notified() {
     let server = Server::start().await;
-    let a = Node::builder("a").redis(server.options()).start().await.unwrap();
+    let a = Node::builder("a")
+        .redis(server.options())
+        .start()
+        .await
+        .unwrap();
     let b = server.presence("b").await;
     a.presence().owned().hset("at", "alice", "a").await.unwrap();
     b.owned().hset("at", "alice", "b").await.unwrap();
     // Simulate an audit by a that runs before the heartbeat that reports the takeover.
     let lost = format!("headcount:lost:{}", server.origin("a").await.unwrap());
     server.other(&["DEL", &lost]).await;
-    until("a has run its audit", || async { a.stats().owned_rows == 0 }).await;
+    until("a has run its audit", || async {
+        a.stats().owned_rows == 0
+    })
+    .await;
     drop(b);
     wait_for_sweep(&server, 1).await;
-    assert_eq!(a.presence().exists("at").await, Ok(0), "it had no owner left");
+    assert_eq!(
+        a.presence().exists("at").await,
+        Ok(0),
+        "it had no owner left"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -144,13 +184,23 @@ async fn expired_entries_are_not_restored_but_later_writes_are() {
     for key in ["rooms", "lobby", "players"] {
         a.expire(key, 1).await.unwrap();
     }
-    until("all has expired", || async { a.exists(["rooms", "lobby", "players"]).await == Ok(0) }).await;
+    until("all has expired", || async {
+        a.exists(["rooms", "lobby", "players"]).await == Ok(0)
+    })
+    .await;
     b.hincrby("rooms", "other", 1).await.unwrap();
     owned.sadd("lobby", "anew").await.unwrap();
     owned.incrby("players", 2).await.unwrap();
-    assert_eq!(server.other(&["HLEN", "headcount:rows:rooms"]).await, redis::Value::Int(0), "a dead record was kept");
+    assert_eq!(
+        server.other(&["HLEN", "headcount:rows:rooms"]).await,
+        redis::Value::Int(0),
+        "a dead record was kept"
+    );
     server.other(&["FLUSHALL"]).await;
-    until("a's entries are restored", || async { b.exists(["lobby", "players"]).await == Ok(2) }).await;
+    until("a's entries are restored", || async {
+        b.exists(["lobby", "players"]).await == Ok(2)
+    })
+    .await;
     assert_eq!(b.get("players").await.unwrap().unwrap(), "2");
     assert_eq!(b.smembers("lobby").await.unwrap(), ["anew"]);
     assert_eq!(b.exists("rooms").await, Ok(0));
@@ -167,7 +217,10 @@ async fn a_value_and_other_nodes_increments_are_restored_in_either_order() {
         for _ in 0..3 {
             server.other(&["FLUSHALL"]).await;
             until("both are there", || async {
-                a.hget("clients", "r1").await.unwrap().is_some_and(|value| value == "6")
+                a.hget("clients", "r1")
+                    .await
+                    .unwrap()
+                    .is_some_and(|value| value == "6")
             })
             .await;
             wait_for_sweep(&server, 2).await;
@@ -186,32 +239,58 @@ async fn the_later_writer_of_a_field_wins_even_if_the_earlier_was_not_notified()
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     for round in 0..6 {
         let (first, second) = if round % 2 == 0 { (&a, &b) } else { (&b, &a) };
-        first.owned().hset("at", "alice", format!("{round} first")).await.unwrap();
-        second.owned().hset("at", "alice", format!("{round} second")).await.unwrap();
+        first
+            .owned()
+            .hset("at", "alice", format!("{round} first"))
+            .await
+            .unwrap();
+        second
+            .owned()
+            .hset("at", "alice", format!("{round} second"))
+            .await
+            .unwrap();
         server.other(&["FLUSHALL"]).await;
         wait_for_sweep(&server, 2).await;
         until("it is there", || async { a.exists("at").await == Ok(1) }).await;
         server.wait_for_heartbeats("a").await;
         server.wait_for_heartbeats("b").await;
-        assert_eq!(a.hget("at", "alice").await.unwrap().unwrap(), format!("{round} second"));
+        assert_eq!(
+            a.hget("at", "alice").await.unwrap().unwrap(),
+            format!("{round} second")
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_foreign_key_type_blocks_only_the_restore_of_that_key() {
     let server = Server::start().await;
-    let a = Node::builder("a").redis(server.options()).start().await.unwrap();
+    let a = Node::builder("a")
+        .redis(server.options())
+        .start()
+        .await
+        .unwrap();
     let owned = a.presence().owned();
     owned.sadd("lobby", "alice").await.unwrap();
     owned.incrby("players", 2).await.unwrap();
     owned.hset("at", "alice", "1").await.unwrap();
-    let script = "redis.call('FLUSHALL') redis.call('SET', 'lobby', 'x') redis.call('SET', 'players', 'many')";
+    let script = "redis.call('FLUSHALL') redis.call('SET', 'lobby', 'x') redis.call('SET', \
+                  'players', 'many')";
     server.other(&["EVAL", script, "0"]).await;
-    until("the rest is there", || async { owned.hlen("at").await == Ok(1) }).await;
-    until("the lost entries are no longer tracked", || async { a.stats().owned_rows == 1 }).await;
+    until("the rest is there", || async {
+        owned.hlen("at").await == Ok(1)
+    })
+    .await;
+    until("the lost entries are no longer tracked", || async {
+        a.stats().owned_rows == 1
+    })
+    .await;
     assert_eq!(owned.get("lobby").await.unwrap().unwrap(), "x");
     assert_eq!(owned.get("players").await.unwrap().unwrap(), "many");
-    assert_eq!(owned.sadd("another", "bob").await, Ok(1), "its lease is not lost over it");
+    assert_eq!(
+        owned.sadd("another", "bob").await,
+        Ok(1),
+        "its lease is not lost over it"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -219,7 +298,13 @@ async fn a_removal_during_a_restore_is_not_undone() {
     let server = Server::start().await;
     let a = server.presence("a").await;
     // b's lease is so long that it does not sweep before its removal.
-    let b = server.options().name("b").lease(DEADLINE).connect().await.unwrap();
+    let b = server
+        .options()
+        .name("b")
+        .lease(DEADLINE)
+        .connect()
+        .await
+        .unwrap();
     let many: Vec<String> = (0..10_000).map(|n| n.to_string()).collect();
     for key in ["lobby:1", "lobby:2", "lobby:3"] {
         a.owned().sadd(key, &many).await.unwrap();
@@ -228,10 +313,16 @@ async fn a_removal_during_a_restore_is_not_undone() {
     let origin = server.origin("a").await.unwrap();
     server.other(&["ZREM", "headcount:leases", &origin]).await;
     server.other(&["SADD", "headcount:dead", &origin]).await;
-    until("a has another lease", || async { server.origin("a").await.is_some_and(|now| now != origin) }).await;
+    until("a has another lease", || async {
+        server.origin("a").await.is_some_and(|now| now != origin)
+    })
+    .await;
     assert_eq!(b.srem("z", "removed").await, Ok(1));
     // On a busy machine, the new lease also expires before all entries are restored.
-    until("a writes under its lease", || async { a.owned().sadd("after", "all").await.is_ok() }).await;
+    until("a writes under its lease", || async {
+        a.owned().sadd("after", "all").await.is_ok()
+    })
+    .await;
     wait_for_sweep(&server, 2).await;
     server.wait_for_heartbeats("a").await;
     assert_eq!(b.smembers("z").await.unwrap(), ["stays"]);
@@ -255,11 +346,17 @@ async fn a_key_is_restored_with_its_ttl_whoever_set_it() {
     b.persist("persisted").await.unwrap();
     server.wait_for_heartbeats("a").await;
     server.other(&["FLUSHALL"]).await;
-    until("a's entries are restored", || async { b.exists(keys).await == Ok(5) }).await;
+    until("a's entries are restored", || async {
+        b.exists(keys).await == Ok(5)
+    })
+    .await;
     wait_for_sweep(&server, 2).await;
     for key in &keys[..4] {
         let ttl = b.ttl(*key).await.unwrap();
-        assert!(matches!(ttl, Ttl::Remaining(left) if left <= Duration::from_secs(1000)), "{key}: {ttl:?}");
+        assert!(
+            matches!(ttl, Ttl::Remaining(left) if left <= Duration::from_secs(1000)),
+            "{key}: {ttl:?}"
+        );
     }
     assert_eq!(b.ttl("persisted").await, Ok(Ttl::Never));
 }
@@ -274,7 +371,10 @@ async fn a_key_with_several_owners_is_restored_with_its_latest_ttl() {
         b.owned().sadd("lobby", "bob").await.unwrap();
         expiring.expire("lobby", 1000).await.unwrap();
         server.other(&["FLUSHALL"]).await;
-        until("both are there", || async { a.scard("lobby").await == Ok(2) }).await;
+        until("both are there", || async {
+            a.scard("lobby").await == Ok(2)
+        })
+        .await;
         assert_ne!(a.ttl("lobby").await, Ok(Ttl::Never), "round {round}");
         a.persist("lobby").await.unwrap();
         server.wait_for_heartbeats("a").await;
@@ -302,9 +402,17 @@ async fn entries_stay_owned_after_a_rejected_command() {
         a.getset("leader", "b").await.map(drop),
     ];
     server.other(&acl_command(allowed)).await;
-    assert!(failures.iter().all(|failed| matches!(failed, Err(Error::Backend { .. }))), "{failures:?}");
+    assert!(
+        failures
+            .iter()
+            .all(|failed| matches!(failed, Err(Error::Backend { .. }))),
+        "{failures:?}"
+    );
     server.other(&["FLUSHALL"]).await;
-    until("all entries are restored", || async { a.exists(["lobby", "at", "leader"]).await == Ok(3) }).await;
+    until("all entries are restored", || async {
+        a.exists(["lobby", "at", "leader"]).await == Ok(3)
+    })
+    .await;
     assert_eq!(a.hget("at", "alice").await.unwrap().unwrap(), "1");
 }
 
@@ -321,25 +429,44 @@ async fn data_loss_is_detected_without_permission_for_info() {
     server.kill();
     server.restart().await;
     server.other(&acl).await;
-    until("the rollback is detected", || async { a.scard("lobby").await == Ok(2) }).await;
+    until("the rollback is detected", || async {
+        a.scard("lobby").await == Ok(2)
+    })
+    .await;
     server.other(&["FLUSHALL"]).await;
-    until("a's entries are restored", || async { a.scard("lobby").await == Ok(2) }).await;
+    until("a's entries are restored", || async {
+        a.scard("lobby").await == Ok(2)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rollback_is_detected_when_the_same_process_is_primary_again() {
     const NO_SYNC_DELAY: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
     for has_led in [false, true] {
-        let (first, second) = (Server::start_with(&NO_SYNC_DELAY).await, Server::start_with(&NO_SYNC_DELAY).await);
+        let (first, second) = (
+            Server::start_with(&NO_SYNC_DELAY).await,
+            Server::start_with(&NO_SYNC_DELAY).await,
+        );
         // A long lease, so that no heartbeat contacts Redis meanwhile.
-        let a = first.options().name("a").lease(DEADLINE).connect().await.unwrap();
+        let a = first
+            .options()
+            .name("a")
+            .lease(DEADLINE)
+            .connect()
+            .await
+            .unwrap();
         let owned = a.owned();
         owned.sadd("lobby", "old").await.unwrap();
         second.replicate_from(&first).await;
         second.promote().await;
         owned.sadd("lobby", "acknowledged").await.unwrap();
         owned.hset("at", "alice", "1").await.unwrap();
-        let other = if has_led { Some(second.presence("b").await) } else { None };
+        let other = if has_led {
+            Some(second.presence("b").await)
+        } else {
+            None
+        };
         first.replicate_from(&second).await;
         first.promote().await;
         first.other(&["CLIENT", "KILL", "TYPE", "normal"]).await;
@@ -366,17 +493,34 @@ async fn two_nodes_detect_data_loss_without_permission_for_info() {
     server.kill();
     server.restart().await;
     server.other(&acl).await;
-    until("all entries are restored", || async { a.scard("lobby").await == Ok(3) }).await;
+    until("all entries are restored", || async {
+        a.scard("lobby").await == Ok(3)
+    })
+    .await;
     wait_for_sweep(&server, 2).await;
-    assert_eq!(sorted_members(&b, "lobby").await, ["a after", "a before", "b after"]);
+    assert_eq!(
+        sorted_members(&b, "lobby").await,
+        ["a after", "a before", "b after"]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_keep_their_leases_when_only_one_may_call_info() {
     let server = Server::start().await;
-    server.other(&["ACL", "SETUSER", "blind", "on", ">p", "~*", "&*", "+@all", "-info"]).await;
+    server
+        .other(&[
+            "ACL", "SETUSER", "blind", "on", ">p", "~*", "&*", "+@all", "-info",
+        ])
+        .await;
     let a = server.presence("a").await;
-    let blind = server.options().name("b").user("blind").password("p").connect().await.unwrap();
+    let blind = server
+        .options()
+        .name("b")
+        .user("blind")
+        .password("p")
+        .connect()
+        .await
+        .unwrap();
     let _both = (a, blind);
     for name in ["a", "b"] {
         server.wait_for_heartbeats(name).await;
@@ -393,7 +537,14 @@ async fn writes_after_a_rollback_survive_the_former_owners_return() {
     let mut server = Server::start().await;
     let user = ["ACL", "SETUSER", "a", "on", ">p", "~*", "&*", "+@all"];
     server.other(&user).await;
-    let a = server.options().name("a").user("a").password("p").connect().await.unwrap();
+    let a = server
+        .options()
+        .name("a")
+        .user("a")
+        .password("p")
+        .connect()
+        .await
+        .unwrap();
     let b = server.presence("b").await;
     let owned = a.owned();
     owned.hset("at", "counted", "5").await.unwrap();
@@ -404,13 +555,19 @@ async fn writes_after_a_rollback_survive_the_former_owners_return() {
     owned.sadd("lobby", "alice").await.unwrap();
     server.kill();
     server.restart().await;
-    until("b is there again", || async { b.exists("lock").await == Ok(0) }).await;
+    until("b is there again", || async {
+        b.exists("lock").await == Ok(0)
+    })
+    .await;
     assert_eq!(b.set_nx("lock", "b").await, Ok(true), "nobody has it");
     b.hset("at", "alice", "b").await.unwrap();
     b.owned().hincrby("at", "counted", 2).await.unwrap();
     // Until now, a could not log in because its user did not exist.
     server.other(&user).await;
-    until("a's entries are restored", || async { b.sismember("lobby", "alice").await == Ok(true) }).await;
+    until("a's entries are restored", || async {
+        b.sismember("lobby", "alice").await == Ok(true)
+    })
+    .await;
     wait_for_sweep(&server, 2).await;
     server.wait_for_heartbeats("a").await;
     assert_eq!(b.get("lock").await.unwrap().unwrap(), "b");
@@ -421,19 +578,32 @@ async fn writes_after_a_rollback_survive_the_former_owners_return() {
         "b's increment is kept, because a's write is older"
     );
     a.leave().await.unwrap();
-    assert_eq!(b.get("lock").await.unwrap().unwrap(), "b", "it was not a's any more");
+    assert_eq!(
+        b.get("lock").await.unwrap().unwrap(),
+        "b",
+        "it was not a's any more"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_is_not_locked_out_by_its_own_lease_from_a_snapshot() {
     let mut server = Server::start().await;
-    let a = server.options().name("a").lease(DEADLINE * 10).connect().await.unwrap();
+    let a = server
+        .options()
+        .name("a")
+        .lease(DEADLINE * 10)
+        .connect()
+        .await
+        .unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
     server.other(&["SAVE"]).await;
     for round in 0..2 {
         server.kill();
         server.restart().await;
-        until("it owns again", || async { a.owned().sadd("lobby", round.to_string()).await.is_ok() }).await;
+        until("it owns again", || async {
+            a.owned().sadd("lobby", round.to_string()).await.is_ok()
+        })
+        .await;
     }
     assert_eq!(sorted_members(&a, "lobby").await, ["0", "1", "alice"]);
 }
@@ -441,7 +611,11 @@ async fn a_node_is_not_locked_out_by_its_own_lease_from_a_snapshot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_expired_lease_is_not_reported_as_held() {
     let mut server = Server::start().await;
-    let a = Node::builder("a").redis(server.options()).start().await.unwrap();
+    let a = Node::builder("a")
+        .redis(server.options())
+        .start()
+        .await
+        .unwrap();
     assert!(a.stats().lease_held);
     server.kill();
     until("the lease expires", || async { !a.stats().lease_held }).await;

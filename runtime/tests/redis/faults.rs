@@ -14,27 +14,48 @@ use crate::server::{DEADLINE, Server, next, until};
 
 /// The message of a backend error.
 fn message(error: Error) -> String {
-    let Error::Backend { backend: "redis", message } = error else { panic!("{error:?}") };
+    let Error::Backend {
+        backend: "redis",
+        message,
+    } = error
+    else {
+        panic!("{error:?}")
+    };
     message
 }
 
 #[tokio::test]
 async fn connecting_without_redis_fails_at_once_and_names_the_address() {
     let port = free_port();
-    let error = RedisPresence::builder().host("127.0.0.1", port).connect().await.unwrap_err();
+    let error = RedisPresence::builder()
+        .host("127.0.0.1", port)
+        .connect()
+        .await
+        .unwrap_err();
     let message = message(error);
     assert!(
-        message.contains(&format!("127.0.0.1:{port} cannot be reached")) && message.contains("wait_for_redis"),
+        message.contains(&format!("127.0.0.1:{port} cannot be reached"))
+            && message.contains("wait_for_redis"),
         "{message}"
     );
-    let error = RedisPresence::builder().url("http://nowhere").connect().await.unwrap_err();
-    assert!(error.to_string().contains("its address cannot be used"), "{error}");
+    let error = RedisPresence::builder()
+        .url("http://nowhere")
+        .connect()
+        .await
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("its address cannot be used"),
+        "{error}"
+    );
 }
 
 #[tokio::test]
 async fn wait_for_redis_connects_when_redis_starts() {
     let port = free_port();
-    let waiting = RedisPresence::builder().host("127.0.0.1", port).wait_for_redis(DEADLINE).connect();
+    let waiting = RedisPresence::builder()
+        .host("127.0.0.1", port)
+        .wait_for_redis(DEADLINE)
+        .connect();
     let waiting = tokio::spawn(waiting);
     tokio::task::yield_now().await;
     let _server = Server::start_without_waiting(port, &[]);
@@ -48,11 +69,19 @@ async fn a_wrong_password_fails_at_once_despite_wait_for_redis() {
     for options in [server.options(), server.options().password("wrong")] {
         let options = options.wait_for_redis(DEADLINE * 10);
         assert!(!format!("{options:?}").contains("wrong"));
-        let connected = tokio::time::timeout(DEADLINE, options.connect()).await.expect("it does not wait");
+        let connected = tokio::time::timeout(DEADLINE, options.connect())
+            .await
+            .expect("it does not wait");
         let message = message(connected.unwrap_err());
         assert!(message.contains("password"), "{message}");
     }
-    let presence = server.options().user("default").password("secret").connect().await.unwrap();
+    let presence = server
+        .options()
+        .user("default")
+        .password("secret")
+        .connect()
+        .await
+        .unwrap();
     assert_eq!(presence.incr("n").await, Ok(1));
 }
 
@@ -60,15 +89,23 @@ async fn a_wrong_password_fails_at_once_despite_wait_for_redis() {
 async fn a_missing_database_fails_at_once_despite_wait_for_redis() {
     let server = Server::start().await;
     let options = server.options().database(16).wait_for_redis(DEADLINE * 10);
-    let connected = tokio::time::timeout(DEADLINE, options.connect()).await.expect("it does not wait");
+    let connected = tokio::time::timeout(DEADLINE, options.connect())
+        .await
+        .expect("it does not wait");
     let message = message(connected.unwrap_err());
-    assert!(message.contains("DB index is out of range; it has fewer databases"), "{message}");
+    assert!(
+        message.contains("DB index is out of range; it has fewer databases"),
+        "{message}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
     let mut server = Server::start().await;
-    let options = server.options().name("a").command_timeout(Duration::from_millis(500));
+    let options = server
+        .options()
+        .name("a")
+        .command_timeout(Duration::from_millis(500));
     let a = options.connect().await.unwrap();
     let b = server.presence("b").await;
     let session = b.session();
@@ -95,64 +132,112 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
                 if let Err(error) = result {
                     failed += 1;
                     let (waited, message) = (begun.elapsed(), message(error));
-                    assert!(message.contains("lost") || message.contains("no connection"), "{message}");
+                    assert!(
+                        message.contains("lost") || message.contains("no connection"),
+                        "{message}"
+                    );
                     assert!(waited < DEADLINE, "long after its deadline: {waited:?}");
                 }
             }
             failed
         }
     });
-    until("there is load", || async { b.exists("load").await == Ok(1) }).await;
+    until("there is load", || async {
+        b.exists("load").await == Ok(1)
+    })
+    .await;
     server.kill();
     let gone = a.set("k", "v").await;
     assert!(matches!(gone, Err(Error::Backend { .. })), "{gone:?}");
     server.restart().await;
     until("owned entries are restored", || async {
-        let mut lobby = b.smembers("lobby").await.map(|members| members.to_vec()).unwrap_or_default();
+        let mut lobby = b
+            .smembers("lobby")
+            .await
+            .map(|members| members.to_vec())
+            .unwrap_or_default();
         lobby.sort();
         lobby == ["alice", "bob"]
-            && b.get("players").await.is_ok_and(|players| players.is_some_and(|players| players == "2"))
+            && b.get("players")
+                .await
+                .is_ok_and(|players| players.is_some_and(|players| players == "2"))
             && b.hget("at", "carol").await.is_ok_and(|at| at.is_some())
     })
     .await;
     assert_eq!(next(&mut received).await, Some(Event::Gap { missed: None }));
-    assert_eq!(next(&mut by_pattern).await, Some(Event::Gap { missed: None }));
+    assert_eq!(
+        next(&mut by_pattern).await,
+        Some(Event::Gap { missed: None })
+    );
     a.publish("t", "after").await.unwrap();
-    assert!(matches!(next(&mut received).await, Some(Event::Message { payload, .. }) if payload == "after"));
-    assert!(matches!(next(&mut by_pattern).await, Some(Event::Message { payload, .. }) if payload == "after"));
+    assert!(
+        matches!(next(&mut received).await, Some(Event::Message { payload, .. }) if payload == "after")
+    );
+    assert!(
+        matches!(next(&mut by_pattern).await, Some(Event::Message { payload, .. }) if payload == "after")
+    );
     a.owned().incrby("players", 40).await.unwrap();
     session.hset("at", "carol", "elsewhere").await.unwrap();
     server.kill();
     server.restart().await;
-    until("later writes are restored after a second restart", || async {
-        b.get("players").await.is_ok_and(|players| players.is_some_and(|players| players == "42"))
-            && b.hget("at", "carol").await.is_ok_and(|at| at.is_some_and(|at| at == "elsewhere"))
-    })
+    until(
+        "later writes are restored after a second restart",
+        || async {
+            b.get("players")
+                .await
+                .is_ok_and(|players| players.is_some_and(|players| players == "42"))
+                && b.hget("at", "carol")
+                    .await
+                    .is_ok_and(|at| at.is_some_and(|at| at == "elsewhere"))
+        },
+    )
     .await;
     let set = || async { a.set("stop", "now").await.is_ok() };
     until("it stops", set).await;
     assert!(load.await.unwrap() > 0, "some of the load met the outage");
     drop(session);
-    until("a session from before the outage can end", || async { a.exists("at").await == Ok(0) }).await;
+    until("a session from before the outage can end", || async {
+        a.exists("at").await == Ok(0)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_redis_times_calls_out_and_loses_no_owned_entries() {
     let server = Server::start().await;
-    let a = server.options().name("a").command_timeout(Duration::from_millis(200)).connect().await.unwrap();
-    let b = server.options().name("b").command_timeout(Duration::from_millis(200)).connect().await.unwrap();
+    let a = server
+        .options()
+        .name("a")
+        .command_timeout(Duration::from_millis(200))
+        .connect()
+        .await
+        .unwrap();
+    let b = server
+        .options()
+        .name("b")
+        .command_timeout(Duration::from_millis(200))
+        .connect()
+        .await
+        .unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
     b.owned().sadd("lobby", "bob").await.unwrap();
     server.other(&["CLIENT", "PAUSE", "2000", "ALL"]).await;
     let message = message(a.get("k").await.unwrap_err());
-    assert!(message.contains("did not reply within 200ms (command_timeout)"), "{message}");
+    assert!(
+        message.contains("did not reply within 200ms (command_timeout)"),
+        "{message}"
+    );
     until("it serves again", || async { a.get("k").await.is_ok() }).await;
-    until("both nodes' owned entries are present", || async { a.scard("lobby").await == Ok(2) }).await;
+    until("both nodes' owned entries are present", || async {
+        a.scard("lobby").await == Ok(2)
+    })
+    .await;
     b.owned().sadd("lobby", "carol").await.unwrap();
     assert_eq!(a.scard("lobby").await, Ok(3));
 }
 
-/// A mock server that accepts the connection setup, and then rejects every command with the given error.
+/// A mock server that accepts the connection setup, and then rejects every command with the given
+/// error.
 fn start_rejecting_server(error_reply: &'static str) -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -179,20 +264,37 @@ fn start_rejecting_server(error_reply: &'static str) -> u16 {
 
 #[tokio::test]
 async fn an_unusable_redis_is_reported_with_the_cause_and_the_remedy() {
-    let cluster = "Redis Cluster, which headcount does not support; use the address of a standalone Redis";
+    let cluster =
+        "Redis Cluster, which headcount does not support; use the address of a standalone Redis";
     let table = [
         ("MOVED 3999 127.0.0.1:6381", cluster),
         ("ASK 3999 127.0.0.1:6381", cluster),
         ("CLUSTERDOWN The cluster is down", cluster),
-        ("CROSSSLOT Keys in request don't hash to the same slot", cluster),
-        ("LOADING Redis is loading the dataset in memory", "it is temporarily unavailable; try again later"),
-        ("READONLY You can't write against a read only replica.", "it is a replica; use the address of the primary"),
-        ("NOPERM this user has no permissions to run the 'eval' command", "the user's ACL permissions"),
-        ("OOM command not allowed when used memory > 'maxmemory'.", "it has reached its maxmemory"),
+        (
+            "CROSSSLOT Keys in request don't hash to the same slot",
+            cluster,
+        ),
+        (
+            "LOADING Redis is loading the dataset in memory",
+            "it is temporarily unavailable; try again later",
+        ),
+        (
+            "READONLY You can't write against a read only replica.",
+            "it is a replica; use the address of the primary",
+        ),
+        (
+            "NOPERM this user has no permissions to run the 'eval' command",
+            "the user's ACL permissions",
+        ),
+        (
+            "OOM command not allowed when used memory > 'maxmemory'.",
+            "it has reached its maxmemory",
+        ),
         ("NOIDEA what to do", "the command was not executed"),
         // How Redis 6.2 reports a failed command in a script.
         (
-            "ERR Error running script (call to f_1): @user_script:1: @user_script: 1: -OOM command not allowed",
+            "ERR Error running script (call to f_1): @user_script:1: @user_script: 1: -OOM \
+             command not allowed",
             "it has reached its maxmemory",
         ),
     ];
@@ -202,8 +304,20 @@ async fn an_unusable_redis_is_reported_with_the_cause_and_the_remedy() {
             .connect()
             .await
             .unwrap_err();
-        let (message, code) = (message(error), error_reply.split(" -").last().unwrap().split(' ').next().unwrap());
-        assert!(message.contains(code) && message.contains(expected), "{error_reply}: {message}");
+        let (message, code) = (
+            message(error),
+            error_reply
+                .split(" -")
+                .last()
+                .unwrap()
+                .split(' ')
+                .next()
+                .unwrap(),
+        );
+        assert!(
+            message.contains(code) && message.contains(expected),
+            "{error_reply}: {message}"
+        );
     }
 }
 
@@ -211,17 +325,42 @@ async fn an_unusable_redis_is_reported_with_the_cause_and_the_remedy() {
 async fn connecting_to_a_silent_server_times_out() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
-    let options = RedisPresence::builder().host("127.0.0.1", port).connect_timeout(Duration::from_millis(100));
-    let connected = tokio::time::timeout(DEADLINE, options.connect()).await.expect("it times out");
+    let options = RedisPresence::builder()
+        .host("127.0.0.1", port)
+        .connect_timeout(Duration::from_millis(100));
+    let connected = tokio::time::timeout(DEADLINE, options.connect())
+        .await
+        .expect("it times out");
     let message = message(connected.unwrap_err());
-    assert!(message.contains("cannot be reached") && message.contains("timed out"), "{message}");
+    assert!(
+        message.contains("cannot be reached") && message.contains("timed out"),
+        "{message}"
+    );
 }
 
 #[tokio::test]
 async fn real_acl_maxmemory_and_replica_errors_are_explained() {
     let server = Server::start().await;
-    server.other(&["ACL", "SETUSER", "reader", "on", ">pw", "~*", "&*", "+@all", "-@scripting"]).await;
-    let error = server.options().user("reader").password("pw").connect().await.unwrap_err();
+    server
+        .other(&[
+            "ACL",
+            "SETUSER",
+            "reader",
+            "on",
+            ">pw",
+            "~*",
+            "&*",
+            "+@all",
+            "-@scripting",
+        ])
+        .await;
+    let error = server
+        .options()
+        .user("reader")
+        .password("pw")
+        .connect()
+        .await
+        .unwrap_err();
     let text = message(error);
     assert!(text.contains("NOPERM") && text.contains("ACL"), "{text}");
 
@@ -229,7 +368,10 @@ async fn real_acl_maxmemory_and_replica_errors_are_explained() {
     a.sadd("lobby", "alice").await.unwrap();
     server.other(&["CONFIG", "SET", "maxmemory", "1"]).await;
     let text = message(a.sadd("lobby", "bob").await.unwrap_err());
-    assert!(text.contains("it has reached its maxmemory; deletions and reads still work"), "{text}");
+    assert!(
+        text.contains("it has reached its maxmemory; deletions and reads still work"),
+        "{text}"
+    );
     assert_eq!(a.smembers("lobby").await.unwrap(), ["alice"]);
     assert_eq!(a.srem("lobby", "alice").await, Ok(1));
     server.other(&["CONFIG", "SET", "maxmemory", "0"]).await;
@@ -237,13 +379,22 @@ async fn real_acl_maxmemory_and_replica_errors_are_explained() {
 
     let replica = Server::start_with(&["--replicaof", "127.0.0.1", &server.port.to_string()]).await;
     let text = message(replica.options().connect().await.unwrap_err());
-    assert!(text.contains("READONLY") && text.contains("use the address of the primary"), "{text}");
+    assert!(
+        text.contains("READONLY") && text.contains("use the address of the primary"),
+        "{text}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flushed_scripts_are_reloaded_and_a_changed_password_is_reported() {
     let server = Server::start().await;
-    let a = server.options().name("a").command_timeout(Duration::from_millis(500)).connect().await.unwrap();
+    let a = server
+        .options()
+        .name("a")
+        .command_timeout(Duration::from_millis(500))
+        .connect()
+        .await
+        .unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
     server.other(&["SCRIPT", "FLUSH"]).await;
     assert_eq!(a.owned().sadd("lobby", "bob").await, Ok(1));
@@ -251,14 +402,31 @@ async fn flushed_scripts_are_reloaded_and_a_changed_password_is_reported() {
     server.other(&["CONFIG", "SET", "requirepass", "new"]).await;
     let client = redis::Client::open(format!("redis://:new@127.0.0.1:{}", server.port)).unwrap();
     let mut admin = client.get_multiplexed_async_connection().await.unwrap();
-    redis::cmd("CLIENT").arg("KILL").arg("TYPE").arg("normal").exec_async(&mut admin).await.unwrap();
+    redis::cmd("CLIENT")
+        .arg("KILL")
+        .arg("TYPE")
+        .arg("normal")
+        .exec_async(&mut admin)
+        .await
+        .unwrap();
     until("the error names the cause", || async {
         let text = a.get("k").await.map_err(message);
-        text.is_err_and(|text| text.contains("NOAUTH") && text.contains("check the user and password"))
+        text.is_err_and(|text| {
+            text.contains("NOAUTH") && text.contains("check the user and password")
+        })
     })
     .await;
-    redis::cmd("CONFIG").arg("SET").arg("requirepass").arg("").exec_async(&mut admin).await.unwrap();
-    until("it comes back", || async { a.scard("lobby").await == Ok(2) }).await;
+    redis::cmd("CONFIG")
+        .arg("SET")
+        .arg("requirepass")
+        .arg("")
+        .exec_async(&mut admin)
+        .await
+        .unwrap();
+    until("it comes back", || async {
+        a.scard("lobby").await == Ok(2)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -266,8 +434,18 @@ async fn a_demoted_primary_is_left_for_the_new_one_at_the_same_address() {
     let (old, new) = (Server::start().await, Server::start().await);
     let proxy = Proxy::start(&old).await;
     let client = redis::Client::open(("127.0.0.1", proxy.port)).unwrap();
-    let clients = RedisClients { publish: client.clone(), subscribe: client.clone(), data: client };
-    let a = old.options().name("a").clients(clients).connect().await.unwrap();
+    let clients = RedisClients {
+        publish: client.clone(),
+        subscribe: client.clone(),
+        data: client,
+    };
+    let a = old
+        .options()
+        .name("a")
+        .clients(clients)
+        .connect()
+        .await
+        .unwrap();
     let b = new.presence("b").await;
     let mut received = b.subscribe("t").await.unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
@@ -275,20 +453,37 @@ async fn a_demoted_primary_is_left_for_the_new_one_at_the_same_address() {
     for _ in 0..2 {
         a.blpop("jobs", Duration::ZERO).await.unwrap(); // leaves a connection for the next
     }
-    old.other(&["REPLICAOF", "127.0.0.1", &new.port.to_string()]).await;
+    old.other(&["REPLICAOF", "127.0.0.1", &new.port.to_string()])
+        .await;
     let text = message(a.sadd("k", "v").await.unwrap_err());
     assert!(
-        text.contains("READONLY") && text.contains("keeps reconnecting until the address points to a primary"),
+        text.contains("READONLY")
+            && text.contains("keeps reconnecting until the address points to a primary"),
         "{text}"
     );
     assert!(a.get("k").await.is_ok(), "a replica can be read");
     proxy.redirect_to(&new);
-    until("it writes to the new primary", || async { a.sadd("k", "v").await.is_ok() }).await;
-    until("its owned entries are restored", || async { b.scard("lobby").await == Ok(1) }).await;
+    until("it writes to the new primary", || async {
+        a.sadd("k", "v").await.is_ok()
+    })
+    .await;
+    until("its owned entries are restored", || async {
+        b.scard("lobby").await == Ok(1)
+    })
+    .await;
     b.rpush("jobs", "three").await.unwrap();
-    assert_eq!(a.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "three".into()))));
-    until("it publishes there too", || async { a.publish("t", "m").await == Ok(1) }).await;
-    assert!(matches!(next(&mut received).await, Some(Event::Message { .. })));
+    assert_eq!(
+        a.blpop("jobs", DEADLINE).await,
+        Ok(Some(("jobs".into(), "three".into())))
+    );
+    until("it publishes there too", || async {
+        a.publish("t", "m").await == Ok(1)
+    })
+    .await;
+    assert!(matches!(
+        next(&mut received).await,
+        Some(Event::Message { .. })
+    ));
 }
 
 /// What one writer knows about its own field.
@@ -301,7 +496,10 @@ struct WriterState {
 async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
     const WRITERS: usize = 16;
     let mut server = Server::start().await;
-    let options = server.options().name("a").command_timeout(Duration::from_millis(500));
+    let options = server
+        .options()
+        .name("a")
+        .command_timeout(Duration::from_millis(500));
     let a = options.connect().await.unwrap();
     let b = server.presence("b").await;
     let mut received = b.subscribe("news").await.unwrap();
@@ -310,10 +508,19 @@ async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
         .map(|writer| {
             let (owned, stopped) = (a.owned(), stopped.clone());
             tokio::spawn(async move {
-                let (mut state, mut failed) = (WriterState { acknowledged: 0, attempted: 0 }, 0);
+                let (mut state, mut failed) = (
+                    WriterState {
+                        acknowledged: 0,
+                        attempted: 0,
+                    },
+                    0,
+                );
                 while !*stopped.borrow() || state.acknowledged == 0 {
                     state.attempted += 1;
-                    match owned.hset("scores", format!("w{writer}"), state.attempted.to_string()).await {
+                    match owned
+                        .hset("scores", format!("w{writer}"), state.attempted.to_string())
+                        .await
+                    {
                         Ok(_) => state.acknowledged = state.attempted,
                         Err(_) => failed += 1,
                     }
@@ -342,11 +549,17 @@ async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
         }
     });
     for _ in 0..2 {
-        until("there is load", || async { b.hlen("scores").await == Ok(WRITERS) }).await;
+        until("there is load", || async {
+            b.hlen("scores").await == Ok(WRITERS)
+        })
+        .await;
         server.kill();
         server.restart().await;
     }
-    until("all entries are restored", || async { b.hlen("scores").await == Ok(WRITERS) }).await;
+    until("all entries are restored", || async {
+        b.hlen("scores").await == Ok(WRITERS)
+    })
+    .await;
     stop.send(true).unwrap();
     let mut failures = 0;
     let mut states = Vec::new();
@@ -357,21 +570,43 @@ async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
     }
     publishing.await.unwrap();
     assert!(failures > 0, "some of the load met an outage");
-    for (writer, WriterState { acknowledged, attempted }) in states.into_iter().enumerate() {
+    for (
+        writer,
+        WriterState {
+            acknowledged,
+            attempted,
+        },
+    ) in states.into_iter().enumerate()
+    {
         let field = format!("w{writer}");
-        until("the stored value is the acknowledged one or a later attempt", || async {
-            let stored =
-                b.hget("scores", &field).await.unwrap().map(|stored| String::from_utf8(stored.to_vec()).unwrap());
-            stored.is_some_and(|stored| (acknowledged..=attempted).contains(&stored.parse().unwrap()))
-        })
+        until(
+            "the stored value is the acknowledged one or a later attempt",
+            || async {
+                let stored = b
+                    .hget("scores", &field)
+                    .await
+                    .unwrap()
+                    .map(|stored| String::from_utf8(stored.to_vec()).unwrap());
+                stored.is_some_and(|stored| {
+                    (acknowledged..=attempted).contains(&stored.parse().unwrap())
+                })
+            },
+        )
         .await;
     }
-    until("b is subscribed again", || async { a.publish("news", "last").await.is_ok_and(|received| received > 0) })
-        .await;
+    until("b is subscribed again", || async {
+        a.publish("news", "last")
+            .await
+            .is_ok_and(|received| received > 0)
+    })
+    .await;
     // Gaps from the outages and from queue overflow may have been merged into one.
     let mut gaps = 0;
     loop {
-        match next(&mut received).await.expect("the subscription continues") {
+        match next(&mut received)
+            .await
+            .expect("the subscription continues")
+        {
             Event::Message { payload, .. } if payload == "last" => break,
             Event::Gap { .. } => gaps += 1,
             _ => {}
@@ -379,19 +614,33 @@ async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
     }
     assert!(gaps > 0, "messages were lost without a gap event");
     b.rpush("jobs", "after").await.unwrap();
-    assert_eq!(popping.await.unwrap(), "after", "a blocked pop that is tried again waits on the new Redis");
+    assert_eq!(
+        popping.await.unwrap(),
+        "after",
+        "a blocked pop that is tried again waits on the new Redis"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_is_told_to_wait_waits_while_a_redis_is_loading_its_data() {
-    let mut server =
-        Server::start_with(&["--key-load-delay", "2000", "--loading-process-events-interval-bytes", "1024"]).await;
+    let mut server = Server::start_with(&[
+        "--key-load-delay",
+        "2000",
+        "--loading-process-events-interval-bytes",
+        "1024",
+    ])
+    .await;
     let fill = "for n = 1, 1000 do redis.call('SET', n, string.rep('v', 100)) end";
     server.other(&["EVAL", fill, "0"]).await;
     server.other(&["SAVE"]).await;
     server.kill();
     server.restart().await;
-    let presence = server.options().wait_for_redis(DEADLINE).connect().await.unwrap();
+    let presence = server
+        .options()
+        .wait_for_redis(DEADLINE)
+        .connect()
+        .await
+        .unwrap();
     assert_eq!(presence.incr("n").await, Ok(1));
 }
 
@@ -407,18 +656,30 @@ async fn idle_connections_that_are_closed_are_reopened_before_use() {
         data: client(&data),
     };
     // A long lease, so that no heartbeats are sent.
-    let redis = server.options().lease(Duration::from_hours(1)).clients(clients).connect().await.unwrap();
+    let redis = server
+        .options()
+        .lease(Duration::from_hours(1))
+        .clients(clients)
+        .connect()
+        .await
+        .unwrap();
     let mut received = redis.subscribe("t").await.unwrap();
     for n in 1..=5 {
         for proxy in [&data, &publish] {
             let before = proxy.accepted();
             proxy.close_idle_after(Duration::from_millis(20));
-            until("there is another connection", || async { proxy.accepted() > before }).await;
+            until("there is another connection", || async {
+                proxy.accepted() > before
+            })
+            .await;
             proxy.close_idle_after(Duration::MAX);
         }
         assert_eq!(redis.incr("n").await, Ok(n));
         assert_eq!(redis.publish("t", "m").await, Ok(1));
-        assert!(matches!(next(&mut received).await, Some(Event::Message { .. })));
+        assert!(matches!(
+            next(&mut received).await,
+            Some(Event::Message { .. })
+        ));
     }
 }
 
@@ -426,15 +687,22 @@ async fn idle_connections_that_are_closed_are_reopened_before_use() {
 async fn a_node_of_a_redis_cluster_is_refused_even_when_it_has_all_slots() {
     let server = Server::start_with(&["--cluster-enabled", "yes"]).await;
     let slots: Vec<String> = (0..16_384).map(|slot| slot.to_string()).collect();
-    let args: Vec<&str> = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str)).collect();
+    let args: Vec<&str> = ["CLUSTER", "ADDSLOTS"]
+        .into_iter()
+        .chain(slots.iter().map(String::as_str))
+        .collect();
     server.other(&args).await;
     until("it serves", || async {
-        let text: String = redis::from_redis_value(server.other(&["CLUSTER", "INFO"]).await).unwrap();
+        let text: String =
+            redis::from_redis_value(server.other(&["CLUSTER", "INFO"]).await).unwrap();
         text.contains("cluster_state:ok")
     })
     .await;
     let text = message(server.options().connect().await.unwrap_err());
-    assert!(text.contains("Redis Cluster, which headcount does not support; use the address"), "{text}");
+    assert!(
+        text.contains("Redis Cluster, which headcount does not support; use the address"),
+        "{text}"
+    );
 }
 
 #[tokio::test]
@@ -444,25 +712,71 @@ async fn any_password_works_and_an_unescaped_one_in_a_url_is_explained() {
     let presence = server.options().password(password).connect().await.unwrap();
     assert_eq!(presence.incr("n").await, Ok(1));
     let address = |password: &str| format!("redis://:{password}@127.0.0.1:{}/0", server.port);
-    let escaped = RedisPresence::builder().url(address("p%23a%2Fs%3Fs%2541w%40rd")).connect().await.unwrap();
+    let escaped = RedisPresence::builder()
+        .url(address("p%23a%2Fs%3Fs%2541w%40rd"))
+        .connect()
+        .await
+        .unwrap();
     assert_eq!(escaped.incr("n").await, Ok(2));
-    let text = message(RedisPresence::builder().url(address(password)).connect().await.unwrap_err());
-    assert!(text.contains("`#` is %23") && !text.contains("p#a"), "{text}");
+    let text = message(
+        RedisPresence::builder()
+            .url(address(password))
+            .connect()
+            .await
+            .unwrap_err(),
+    );
+    assert!(
+        text.contains("`#` is %23") && !text.contains("p#a"),
+        "{text}"
+    );
 
-    let settings =
-        format!("backend = \"redis\"\n[redis]\nport = {}\npassword = {password:?}\nuser = \"default\"\n", server.port);
-    let config = Layers::new().text("h.toml", &settings).unwrap().finish().unwrap();
-    let presence = config.redis_options().unwrap().unwrap().connect().await.unwrap();
+    let settings = format!(
+        "backend = \"redis\"\n[redis]\nport = {}\npassword = {password:?}\nuser = \"default\"\n",
+        server.port
+    );
+    let config = Layers::new()
+        .text("h.toml", &settings)
+        .unwrap()
+        .finish()
+        .unwrap();
+    let presence = config
+        .redis_options()
+        .unwrap()
+        .unwrap()
+        .connect()
+        .await
+        .unwrap();
     assert_eq!(presence.incr("n").await, Ok(3));
-    for host in [format!(":{password}@127.0.0.1"), "127.0.0.1:6379".to_owned()] {
+    for host in [
+        format!(":{password}@127.0.0.1"),
+        "127.0.0.1:6379".to_owned(),
+    ] {
         let text = message(server.options().host(host, 1).connect().await.unwrap_err());
-        assert!(text.contains("its `host` is not a valid host name or IP address") && !text.contains("p#a"), "{text}");
+        assert!(
+            text.contains("its `host` is not a valid host name or IP address")
+                && !text.contains("p#a"),
+            "{text}"
+        );
     }
-    let text =
-        message(RedisPresence::builder().url("redis://localhost:26991?ab@127.0.0.1:1/0").connect().await.unwrap_err());
-    assert!(text.contains("its address cannot be used") && !text.contains("26991"), "{text}");
-    let text = Layers::new().text("h.toml", "[redis]\npassword = 1234").unwrap_err().to_string();
-    assert!(text.contains("redis.password") && !text.contains("1234"), "{text}");
+    let text = message(
+        RedisPresence::builder()
+            .url("redis://localhost:26991?ab@127.0.0.1:1/0")
+            .connect()
+            .await
+            .unwrap_err(),
+    );
+    assert!(
+        text.contains("its address cannot be used") && !text.contains("26991"),
+        "{text}"
+    );
+    let text = Layers::new()
+        .text("h.toml", "[redis]\npassword = 1234")
+        .unwrap_err()
+        .to_string();
+    assert!(
+        text.contains("redis.password") && !text.contains("1234"),
+        "{text}"
+    );
 }
 
 #[tokio::test]
@@ -473,8 +787,18 @@ async fn settings_select_the_redis_to_connect_to() {
         "backend = \"redis\"\n[redis]\nunix_socket = {:?}\ndatabase = 3\nkey_prefix = \"mine:\"\n",
         server.socket()
     );
-    let config = Layers::new().text("h.toml", &settings).unwrap().finish().unwrap();
-    let presence = config.redis_options().unwrap().unwrap().connect().await.unwrap();
+    let config = Layers::new()
+        .text("h.toml", &settings)
+        .unwrap()
+        .finish()
+        .unwrap();
+    let presence = config
+        .redis_options()
+        .unwrap()
+        .unwrap()
+        .connect()
+        .await
+        .unwrap();
     assert_eq!(presence.exists("here").await, Ok(0), "another database");
     presence.set("k", "v").await.unwrap();
     assert!(server.info("keyspace").await.contains("db3:"));
@@ -482,13 +806,26 @@ async fn settings_select_the_redis_to_connect_to() {
     let other = Server::start().await;
     let address = format!("redis://127.0.0.1:{}/0", other.port);
     let layers = Layers::new().text("h.toml", &settings).unwrap();
-    let config = layers.environment([("HEADCOUNT_BACKEND".into(), address.into())]).unwrap().finish().unwrap();
-    let presence = config.redis_options().unwrap().unwrap().connect().await.unwrap();
+    let config = layers
+        .environment([("HEADCOUNT_BACKEND".into(), address.into())])
+        .unwrap()
+        .finish()
+        .unwrap();
+    let presence = config
+        .redis_options()
+        .unwrap()
+        .unwrap()
+        .connect()
+        .await
+        .unwrap();
     presence.set("k", "v").await.unwrap();
     assert_eq!(
         other.other(&["GET", "mine:k"]).await,
         redis::Value::BulkString(b"v".to_vec()),
         "a later address counts"
     );
-    assert_eq!(config.idle_of_redis(), ["redis.unix_socket", "redis.database"]);
+    assert_eq!(
+        config.idle_of_redis(),
+        ["redis.unix_socket", "redis.database"]
+    );
 }

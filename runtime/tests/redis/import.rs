@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use headcount::{Bytes, Error, Import, ImportRefusal, ImportReport, Limits, LocalPresence, Presence, Ttl, Type};
+use headcount::{
+    Bytes, Error, Import, ImportRefusal, ImportReport, Limits, LocalPresence, Presence, Ttl, Type,
+};
 
 use crate::server::Server;
 
@@ -25,7 +27,9 @@ async fn write(server: &Server, commands: impl IntoIterator<Item = Vec<Vec<u8>>>
     let mut connection = client.get_multiplexed_async_connection().await.unwrap();
     let mut pipe = redis::pipe();
     for args in commands {
-        pipe.cmd(std::str::from_utf8(&args[0]).unwrap()).arg(&args[1..]).ignore();
+        pipe.cmd(std::str::from_utf8(&args[0]).unwrap())
+            .arg(&args[1..])
+            .ignore();
     }
     pipe.query_async::<()>(&mut connection).await.unwrap();
 }
@@ -44,8 +48,12 @@ async fn content(presence: &impl Presence, key: &[u8], kind: Type) -> Vec<Bytes>
             members
         }
         Type::Hash => {
-            let fields: BTreeMap<Bytes, Bytes> = presence.hgetall(key).await.unwrap().into_iter().collect();
-            fields.into_iter().flat_map(|(field, value)| [field, value]).collect()
+            let fields: BTreeMap<Bytes, Bytes> =
+                presence.hgetall(key).await.unwrap().into_iter().collect();
+            fields
+                .into_iter()
+                .flat_map(|(field, value)| [field, value])
+                .collect()
         }
         Type::List => presence.lrange(key, 0, -1).await.unwrap(),
     }
@@ -56,7 +64,9 @@ async fn every_type_is_copied_with_its_bytes_order_and_ttl() {
     let server = Server::start().await;
     let binary: Vec<u8> = (0..=255).collect();
     let many: Vec<Vec<u8>> = (0..250).map(|n: u32| n.to_string().into_bytes()).collect();
-    let with = |name: &[u8], key: &[u8], values: &[Vec<u8>]| [&command_args(&[name, key])[..], values].concat();
+    let with = |name: &[u8], key: &[u8], values: &[Vec<u8>]| {
+        [&command_args(&[name, key])[..], values].concat()
+    };
     write(
         &server,
         [
@@ -77,7 +87,15 @@ async fn every_type_is_copied_with_its_bytes_order_and_ttl() {
     .await;
     let (target, source) = (LocalPresence::new(), server.presence("reader").await);
     let report = run(&import(&server), &target).await;
-    assert_eq!(report.copied, BTreeMap::from([(Type::String, 4), (Type::Set, 2), (Type::Hash, 2), (Type::List, 2)]));
+    assert_eq!(
+        report.copied,
+        BTreeMap::from([
+            (Type::String, 4),
+            (Type::Set, 2),
+            (Type::Hash, 2),
+            (Type::List, 2)
+        ])
+    );
     assert_eq!((report.refused(), report.present, report.gone), (0, 0, 0));
     let keys: [(&[u8], Type); 10] = [
         (&binary[..60], Type::String),
@@ -92,14 +110,25 @@ async fn every_type_is_copied_with_its_bytes_order_and_ttl() {
         (b"twice", Type::List),
     ];
     for (key, kind) in keys {
-        assert_eq!(content(&target, key, kind).await, content(&source, key, kind).await, "{}", key.escape_ascii());
-        // Read the copy's TTL first. The source's is then lower by the time between the reads, and higher by at most
-        // the second that is rounded up.
+        assert_eq!(
+            content(&target, key, kind).await,
+            content(&source, key, kind).await,
+            "{}",
+            key.escape_ascii()
+        );
+        // Read the copy's TTL first. The source's is then lower by the time between the reads, and
+        // higher by at most the second that is rounded up.
         let copied = target.ttl(key).await.unwrap();
         match (copied, source.ttl(key).await.unwrap()) {
             (Ttl::Remaining(copied), Ttl::Remaining(source)) => {
-                assert!(copied + Duration::from_secs(1) >= source, "{key:?} ends early: {copied:?} {source:?}");
-                assert!(copied <= source + Duration::from_secs(30), "{key:?} ends late: {copied:?} {source:?}");
+                assert!(
+                    copied + Duration::from_secs(1) >= source,
+                    "{key:?} ends early: {copied:?} {source:?}"
+                );
+                assert!(
+                    copied <= source + Duration::from_secs(30),
+                    "{key:?} ends late: {copied:?} {source:?}"
+                );
             }
             (copied, source) => assert_eq!(copied, source, "{key:?}"),
         }
@@ -128,9 +157,15 @@ async fn rejected_keys_are_counted_by_reason_and_the_rest_is_copied() {
     let dry = import(&server).dry_run(|_| {}).await.unwrap();
     let target = LocalPresence::new();
     let report = run(&import(&server), &target).await;
-    assert_eq!(dry, report, "a dry run reports the same as a run into an empty presence");
-    let refused: Vec<(&ImportRefusal, u64)> =
-        report.refused.iter().map(|(reason, refused)| (reason, refused.count)).collect();
+    assert_eq!(
+        dry, report,
+        "a dry run reports the same as a run into an empty presence"
+    );
+    let refused: Vec<(&ImportRefusal, u64)> = report
+        .refused
+        .iter()
+        .map(|(reason, refused)| (reason, refused.count))
+        .collect();
     let of = |kind: &str| ImportRefusal::ForeignType(kind.to_owned());
     assert_eq!(
         refused,
@@ -142,21 +177,40 @@ async fn rejected_keys_are_counted_by_reason_and_the_rest_is_copied() {
         ]
     );
     assert_eq!(report.refused[&of("zset")].examples, ["ranks"]);
-    assert_eq!((report.copied(), report.seen(), report.total), (2, 8, Some(8)));
-    assert_eq!(target.exists(["ranks", "log", "large", "large field", "large element"]).await, Ok(0));
+    assert_eq!(
+        (report.copied(), report.seen(), report.total),
+        (2, 8, Some(8))
+    );
+    assert_eq!(
+        target
+            .exists(["ranks", "log", "large", "large field", "large element"])
+            .await,
+        Ok(0)
+    );
 }
 
 #[tokio::test]
 async fn sorted_sets_with_integer_scores_become_hashes_on_request() {
     let server = Server::start().await;
     for [key, score] in [["wins", "-3"], ["times", "1.5"], ["endless", "inf"]] {
-        server.other(&["ZADD", key, "1e17", "bob", score, "ann"]).await;
+        server
+            .other(&["ZADD", key, "1e17", "bob", score, "ann"])
+            .await;
     }
     let target = LocalPresence::new();
     let report = run(&import(&server).sorted_sets(true), &target).await;
-    assert_eq!((report.copied(), report.refused[&ImportRefusal::Fractions].count), (1, 2));
+    assert_eq!(
+        (
+            report.copied(),
+            report.refused[&ImportRefusal::Fractions].count
+        ),
+        (1, 2)
+    );
     assert_eq!(target.hget("wins", "ann").await.unwrap().unwrap(), "-3");
-    assert_eq!(target.hget("wins", "bob").await.unwrap().unwrap(), "100000000000000000");
+    assert_eq!(
+        target.hget("wins", "bob").await.unwrap().unwrap(),
+        "100000000000000000"
+    );
 }
 
 #[tokio::test]
@@ -181,11 +235,20 @@ async fn a_second_run_adds_what_is_missing_and_doubles_nothing() {
     assert_eq!((first.copied(), first.present, first.refused()), (4, 0, 0));
     target.persist("list").await.unwrap(); // cut off between the elements and their deadline
     let second = run(&import(&server), &target).await;
-    assert_eq!((second.copied(), second.present, second.refused()), (0, 4, 0));
-    assert_eq!(target.lrange("list", 0, -1).await.unwrap(), ["a", "b", "a", "b"]);
+    assert_eq!(
+        (second.copied(), second.present, second.refused()),
+        (0, 4, 0)
+    );
+    assert_eq!(
+        target.lrange("list", 0, -1).await.unwrap(),
+        ["a", "b", "a", "b"]
+    );
     assert_eq!(target.scard("set").await, Ok(2));
     assert_eq!(target.hlen("hash").await, Ok(2));
-    assert!(matches!(target.ttl("list").await, Ok(Ttl::Remaining(_))), "the deadline is added");
+    assert!(
+        matches!(target.ttl("list").await, Ok(Ttl::Remaining(_))),
+        "the deadline is added"
+    );
 }
 
 #[tokio::test]
@@ -210,9 +273,18 @@ async fn existing_keys_are_overwritten_only_on_request() {
     target.sadd("other type", "ours").await.unwrap();
     target.set("type other", "ours").await.unwrap();
     let refused = run(&import(&server), &target).await;
-    assert_eq!((refused.refused[&ImportRefusal::Occupied].count, refused.copied()), (6, 0));
+    assert_eq!(
+        (
+            refused.refused[&ImportRefusal::Occupied].count,
+            refused.copied()
+        ),
+        (6, 0)
+    );
     assert_eq!(target.get("string").await.unwrap().unwrap(), "ours");
-    assert_eq!(target.hgetall("hash").await.unwrap(), [("f".into(), "ours".into())]);
+    assert_eq!(
+        target.hgetall("hash").await.unwrap(),
+        [("f".into(), "ours".into())]
+    );
     let replaced = run(&import(&server).replace(true), &target).await;
     assert_eq!((replaced.refused(), replaced.copied()), (0, 6));
     assert_eq!(target.get("string").await.unwrap().unwrap(), "theirs");
@@ -225,18 +297,33 @@ async fn existing_keys_are_overwritten_only_on_request() {
 #[tokio::test]
 async fn a_pattern_and_a_prefix_select_keys_and_ownership_records_are_skipped() {
     let server = Server::start().await;
-    let prefixed = server.options().name("a").key_prefix("game*").connect().await.unwrap();
+    let prefixed = server
+        .options()
+        .name("a")
+        .key_prefix("game*")
+        .connect()
+        .await
+        .unwrap();
     prefixed.owned().sadd("room:1", "alice").await.unwrap();
     prefixed.set("lobby", "v").await.unwrap();
-    server.other(&["SET", "game-room:1", "of another prefix"]).await;
+    server
+        .other(&["SET", "game-room:1", "of another prefix"])
+        .await;
     let target = LocalPresence::new();
-    let rooms = run(&Import::from(server.options()).pattern("game?room:[0-9]"), &target).await;
+    let rooms = run(
+        &Import::from(server.options()).pattern("game?room:[0-9]"),
+        &target,
+    )
+    .await;
     assert_eq!((rooms.copied(), rooms.total), (2, None));
     assert_eq!(target.exists(["game*room:1", "game-room:1"]).await, Ok(2));
     let target = LocalPresence::new();
     let all = run(&Import::from(server.options().key_prefix("game*")), &target).await;
     assert_eq!(all.copied(), 2);
-    assert!(all.skipped >= 4, "leases, names, nodes, what is owned: {all:?}");
+    assert!(
+        all.skipped >= 4,
+        "leases, names, nodes, what is owned: {all:?}"
+    );
     assert_eq!(target.smembers("room:1").await.unwrap(), ["alice"]);
     assert_eq!(target.get("lobby").await.unwrap().unwrap(), "v");
 }
@@ -246,7 +333,11 @@ async fn a_cancelled_import_of_ten_thousand_keys_can_be_resumed() {
     let server = Server::start().await;
     let lists = (0..10_000_u32).map(|n| {
         let n = n.to_string().into_bytes();
-        [command_args(&[b"RPUSH", &[b"list:", &n[..]].concat()]), vec![n.clone(), b"x".to_vec(), n]].concat()
+        [
+            command_args(&[b"RPUSH", &[b"list:", &n[..]].concat()]),
+            vec![n.clone(), b"x".to_vec(), n],
+        ]
+        .concat()
     });
     write(&server, lists).await;
     let target = LocalPresence::new();
@@ -266,14 +357,22 @@ async fn a_cancelled_import_of_ten_thousand_keys_can_be_resumed() {
     assert_eq!((report.seen(), report.total), (10_000, Some(10_000)));
     assert!(report.present >= 4000 && report.copied() > 0, "{report:?}");
     for n in (0..10_000).map(|n| n.to_string()) {
-        assert_eq!(target.lrange(format!("list:{n}"), 0, -1).await.unwrap(), [&n[..], "x", &n], "list:{n}");
+        assert_eq!(
+            target.lrange(format!("list:{n}"), 0, -1).await.unwrap(),
+            [&n[..], "x", &n],
+            "list:{n}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_redis_crash_ends_the_import_with_an_error_and_a_report() {
     let mut server = Server::start().await;
-    write(&server, (0..5000_u32).map(|n| command_args(&[b"SET", n.to_string().as_bytes(), b"v"]))).await;
+    write(
+        &server,
+        (0..5000_u32).map(|n| command_args(&[b"SET", n.to_string().as_bytes(), b"v"])),
+    )
+    .await;
     let target = LocalPresence::new();
     let import = import(&server);
     let mut kill = Some(&mut server);
@@ -286,21 +385,41 @@ async fn a_redis_crash_ends_the_import_with_an_error_and_a_report() {
     });
     let failed = failed.await.unwrap_err();
     let message = failed.to_string();
-    assert!(message.contains("127.0.0.1") && message.contains("run the same import again"), "{message}");
-    assert!(failed.report.copied() >= 1000 && failed.report.seen() < 5000, "{:?}", failed.report);
+    assert!(
+        message.contains("127.0.0.1") && message.contains("run the same import again"),
+        "{message}"
+    );
+    assert!(
+        failed.report.copied() >= 1000 && failed.report.seen() < 5000,
+        "{:?}",
+        failed.report
+    );
     server.restart().await;
-    write(&server, (0..5000_u32).map(|n| command_args(&[b"SET", n.to_string().as_bytes(), b"v"]))).await;
+    write(
+        &server,
+        (0..5000_u32).map(|n| command_args(&[b"SET", n.to_string().as_bytes(), b"v"])),
+    )
+    .await;
     let report = run(&import, &target).await;
     assert_eq!((report.seen(), report.refused()), (5000, 0));
     assert!(report.present >= failed.report.copied());
-    assert_eq!(target.exists((0..5000).map(|n| n.to_string()).collect::<Vec<_>>()).await, Ok(5000));
+    assert_eq!(
+        target
+            .exists((0..5000).map(|n| n.to_string()).collect::<Vec<_>>())
+            .await,
+        Ok(5000)
+    );
 }
 
 #[tokio::test]
 async fn a_closed_target_ends_the_import() {
     let server = Server::start().await;
     server.other(&["SET", "k", "v"]).await;
-    let target = headcount::Node::builder("a").listen("127.0.0.1:0").start().await.unwrap();
+    let target = headcount::Node::builder("a")
+        .listen("127.0.0.1:0")
+        .start()
+        .await
+        .unwrap();
     let presence = target.presence();
     target.leave().await;
     let failed = import(&server).run(&presence, |_| {}).await.unwrap_err();
@@ -310,7 +429,11 @@ async fn a_closed_target_ends_the_import() {
 #[tokio::test]
 async fn a_node_of_a_redis_cluster_is_refused_because_it_has_a_share_of_the_keys() {
     let server = Server::start_with(&["--cluster-enabled", "yes"]).await;
-    let failed = import(&server).run(&LocalPresence::new(), |_| {}).await.unwrap_err().to_string();
+    let failed = import(&server)
+        .run(&LocalPresence::new(), |_| {})
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(failed.contains("Redis Cluster"), "{failed}");
 }
 
@@ -318,10 +441,17 @@ async fn a_node_of_a_redis_cluster_is_refused_because_it_has_a_share_of_the_keys
 #[ignore = "needs a Redis from 7.4 on, which ./test --long brings"]
 async fn a_hash_whose_fields_expire_one_by_one_is_refused_and_others_are_copied() {
     let server = Server::start().await;
-    let fields = |key: &str| -> Vec<Vec<u8>> { command_args(&[b"HSET", key.as_bytes(), b"a", b"1", b"b", b"2"]) };
+    let fields = |key: &str| -> Vec<Vec<u8>> {
+        command_args(&[b"HSET", key.as_bytes(), b"a", b"1", b"b", b"2"])
+    };
     write(&server, [fields("lasting"), fields("passing")]).await;
-    server.other(&["HEXPIRE", "passing", "1000", "FIELDS", "1", "b"]).await;
+    server
+        .other(&["HEXPIRE", "passing", "1000", "FIELDS", "1", "b"])
+        .await;
     let report = run(&import(&server), &LocalPresence::new()).await;
     assert_eq!((report.copied(), report.refused()), (1, 1));
-    assert_eq!(report.refused[&ImportRefusal::ExpiringFields].examples, ["passing"]);
+    assert_eq!(
+        report.refused[&ImportRefusal::ExpiringFields].examples,
+        ["passing"]
+    );
 }

@@ -1,7 +1,8 @@
-//! Colyseus' `RedisPresence` and ours on one Redis: each reads the other's writes and receives the other's messages.
+//! Colyseus' `RedisPresence` and ours on one Redis: each reads the other's writes and receives the
+//! other's messages.
 //!
-//! `./test` installs the npm package, pinned, below cargo's target directory and runs this; a plain `cargo test` says
-//! that it is ignored.
+//! `./test` installs the npm package, pinned, below cargo's target directory and runs this; a plain
+//! `cargo test` says that it is ignored.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -24,18 +25,34 @@ impl Colyseus {
     fn start(server: &Server) -> Self {
         let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).join("interop");
         let mut command = Command::new("node");
-        command.args(["bridge.mjs", &server.port.to_string()]).current_dir(&installed);
+        command
+            .args(["bridge.mjs", &server.port.to_string()])
+            .current_dir(&installed);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let hint = "`node` is needed, and the package in `tests/redis/interop` installed by `./test`";
-        let mut process = command.spawn().unwrap_or_else(|reason| panic!("{hint}: {reason}"));
+        let hint =
+            "`node` is needed, and the package in `tests/redis/interop` installed by `./test`";
+        let mut process = command
+            .spawn()
+            .unwrap_or_else(|reason| panic!("{hint}: {reason}"));
         let stdin = process.stdin.take().unwrap();
         let stdout = BufReader::new(process.stdout.take().unwrap());
         let (sender, lines) = channel();
-        std::thread::spawn(move || stdout.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Self { process, stdin, lines, received: Vec::new() }
+        std::thread::spawn(move || {
+            stdout
+                .lines()
+                .map_while(Result::ok)
+                .try_for_each(|line| sender.send(line))
+        });
+        Self {
+            process,
+            stdin,
+            lines,
+            received: Vec::new(),
+        }
     }
 
-    /// Calls a method and returns its result as JSON. The request is a JSON array that begins with the method's name.
+    /// Calls a method and returns its result as JSON. The request is a JSON array that begins with
+    /// the method's name.
     fn call(&mut self, request: &str) -> String {
         writeln!(self.stdin, "{request}").unwrap();
         loop {
@@ -43,19 +60,29 @@ impl Colyseus {
             if line.starts_with(r#"{"heard":"#) {
                 self.received.push(line);
             } else {
-                let reply = line.strip_prefix(r#"{"answer":"#).and_then(|reply| reply.strip_suffix('}'));
-                return reply.unwrap_or_else(|| panic!("{request}: {line}")).to_owned();
+                let reply = line
+                    .strip_prefix(r#"{"answer":"#)
+                    .and_then(|reply| reply.strip_suffix('}'));
+                return reply
+                    .unwrap_or_else(|| panic!("{request}: {line}"))
+                    .to_owned();
             }
         }
     }
 
     /// The next message, as JSON.
     fn next_message(&mut self) -> String {
-        if self.received.is_empty() { self.read_line() } else { self.received.remove(0) }
+        if self.received.is_empty() {
+            self.read_line()
+        } else {
+            self.received.remove(0)
+        }
     }
 
     fn read_line(&mut self) -> String {
-        self.lines.recv_timeout(DEADLINE).expect("Colyseus' presence answers; is its package installed?")
+        self.lines
+            .recv_timeout(DEADLINE)
+            .expect("Colyseus' presence answers; is its package installed?")
     }
 }
 
@@ -93,7 +120,10 @@ async fn what_either_writes_the_other_reads() {
     }
     assert_eq!(ours.get("string").await.unwrap().unwrap(), "v");
     for key in ["brief", "lease", "ends"] {
-        assert!(matches!(ours.ttl(key).await, Ok(Ttl::Remaining(_))), "{key}");
+        assert!(
+            matches!(ours.ttl(key).await, Ok(Ttl::Remaining(_))),
+            "{key}"
+        );
     }
     assert_eq!(ours.smembers("set").await.unwrap(), ["alice"]);
     assert_eq!(ours.hget("hash", "f").await.unwrap().unwrap(), "w");
@@ -128,8 +158,10 @@ async fn what_either_writes_the_other_reads() {
     ] {
         assert_eq!(theirs.call(request), reply, "{request}");
     }
-    let mut both: Vec<String> =
-        vec![theirs.call(r#"["smembers","set"]"#), theirs.call(r#"["sinter","set","friends"]"#)];
+    let mut both: Vec<String> = vec![
+        theirs.call(r#"["smembers","set"]"#),
+        theirs.call(r#"["sinter","set","friends"]"#),
+    ];
     for members in &mut both {
         let mut names: Vec<&str> = members.trim_matches(['[', ']']).split(',').collect();
         names.sort_unstable();
@@ -138,7 +170,11 @@ async fn what_either_writes_the_other_reads() {
     assert_eq!(both, [r#""alice","bob""#; 2]);
     assert_eq!(ours.exists("string").await, Ok(0));
     ours.leave().await.unwrap();
-    assert_eq!(theirs.call(r#"["smembers","set"]"#), r#"["alice"]"#, "our owned entries were removed when we left");
+    assert_eq!(
+        theirs.call(r#"["smembers","set"]"#),
+        r#"["alice"]"#,
+        "our owned entries were removed when we left"
+    );
     assert_eq!(theirs.call(r#"["hgetall","hash"]"#), r#"{"n":"6"}"#);
 }
 
@@ -152,19 +188,32 @@ async fn each_receives_the_others_messages_until_it_unsubscribes() {
     let mut topic = ours.subscribe("to headcount").await.unwrap();
     let mut pattern = ours.psubscribe("to h*").await.unwrap();
 
-    assert_eq!(ours.publish("to colyseus", r#"{"room":"arena","players":[1,2]}"#).await, Ok(1));
-    assert_eq!(theirs.next_message(), r#"{"heard":["to colyseus",{"room":"arena","players":[1,2]}]}"#);
+    assert_eq!(
+        ours.publish("to colyseus", r#"{"room":"arena","players":[1,2]}"#)
+            .await,
+        Ok(1)
+    );
+    assert_eq!(
+        theirs.next_message(),
+        r#"{"heard":["to colyseus",{"room":"arena","players":[1,2]}]}"#
+    );
     theirs.call(r#"["publish","to headcount",["join",{"id":7}]]"#);
     for subscription in [&mut topic, &mut pattern] {
         match next(subscription).await {
             Some(Event::Message { topic, payload, .. }) => {
-                assert_eq!((&topic[..], &payload[..]), (&b"to headcount"[..], &br#"["join",{"id":7}]"#[..]));
+                assert_eq!(
+                    (&topic[..], &payload[..]),
+                    (&b"to headcount"[..], &br#"["join",{"id":7}]"#[..])
+                );
             }
             other => panic!("{other:?}"),
         }
     }
     assert_eq!(ours.channels(Some("to c*")).await.unwrap(), ["to colyseus"]);
-    assert_eq!(theirs.call(r#"["channels","to h*"]"#), r#"["to headcount"]"#);
+    assert_eq!(
+        theirs.call(r#"["channels","to h*"]"#),
+        r#"["to headcount"]"#
+    );
 
     // Colyseus drops invalid JSON with a warning, and still receives later messages.
     ours.publish("to colyseus", "no JSON").await.unwrap();
@@ -174,7 +223,10 @@ async fn each_receives_the_others_messages_until_it_unsubscribes() {
     assert_eq!(theirs.call(r#"["unsubscribe","to colyseus"]"#), "null");
     assert_eq!(ours.publish("to colyseus", "1").await, Ok(0));
     drop((topic, pattern));
-    until("Redis forgets our topic", || async { ours.channels(Some("to*")).await.unwrap().is_empty() }).await;
+    until("Redis forgets our topic", || async {
+        ours.channels(Some("to*")).await.unwrap().is_empty()
+    })
+    .await;
     assert_eq!(theirs.call(r#"["channels","to*"]"#), "[]");
     assert_eq!(theirs.received, [""; 0], "nothing came after the end");
 }

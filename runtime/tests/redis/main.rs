@@ -1,4 +1,5 @@
-//! `RedisPresence` against a real Redis, which each test starts on a free port and stops when it ends.
+//! `RedisPresence` against a real Redis, which each test starts on a free port and stops when it
+//! ends.
 
 #![allow(clippy::unwrap_used)] // All of this is a test, what helps there too.
 

@@ -1,17 +1,26 @@
 //! A node on the Redis backend: membership and shutdown.
 
 use headcount::config::Config;
-use headcount::{Error, MemberState, Node, NodeBuilder, NodeError, Presence, RedisMembers, RedisNode};
+use headcount::{
+    Error, MemberState, Node, NodeBuilder, NodeError, Presence, RedisMembers, RedisNode,
+};
 
 use crate::server::{DEADLINE, LEASE, Server, next, until};
 
 async fn start(server: &Server, name: &str) -> RedisNode {
-    Node::builder(name).redis(server.options()).start().await.unwrap()
+    Node::builder(name)
+        .redis(server.options())
+        .start()
+        .await
+        .unwrap()
 }
 
 /// The next membership event.
 async fn next_change(members: &mut RedisMembers) -> (String, MemberState) {
-    let event = tokio::time::timeout(DEADLINE, members.recv()).await.expect("a membership event arrives").unwrap();
+    let event = tokio::time::timeout(DEADLINE, members.recv())
+        .await
+        .expect("a membership event arrives")
+        .unwrap();
     (event.member.name, event.state)
 }
 
@@ -22,13 +31,22 @@ async fn members_come_and_go_with_their_leases() {
     let mut members = a.members();
     assert_eq!(member_names(&members), ["a"]);
     let b = start(&server, "b").await;
-    assert_eq!(next_change(&mut members).await, ("b".into(), MemberState::Up));
+    assert_eq!(
+        next_change(&mut members).await,
+        ("b".into(), MemberState::Up)
+    );
     assert_eq!(member_names(&b.members()), ["a", "b"]);
     b.leave().await.unwrap();
-    assert_eq!(next_change(&mut members).await, ("b".into(), MemberState::Gone));
+    assert_eq!(
+        next_change(&mut members).await,
+        ("b".into(), MemberState::Gone)
+    );
     let c = start(&server, "c").await;
     c.presence().owned().sadd("lobby", "chris").await.unwrap();
-    assert_eq!(next_change(&mut members).await, ("c".into(), MemberState::Up));
+    assert_eq!(
+        next_change(&mut members).await,
+        ("c".into(), MemberState::Up)
+    );
     c.kill();
     // Whether Down is observed between the lease's expiry and the sweep depends on timing.
     let mut last = next_change(&mut members).await;
@@ -36,13 +54,20 @@ async fn members_come_and_go_with_their_leases() {
         last = next_change(&mut members).await;
     }
     assert_eq!(last, ("c".into(), MemberState::Gone));
-    until("what c owned is gone", || async { a.presence().exists("lobby").await == Ok(0) }).await;
+    until("what c owned is gone", || async {
+        a.presence().exists("lobby").await == Ok(0)
+    })
+    .await;
     assert_eq!(member_names(&members), ["a"]);
     assert_eq!(a.ask_members().await.unwrap().len(), 1);
 }
 
 fn member_names(members: &RedisMembers) -> Vec<String> {
-    members.current().into_iter().map(|(member, _)| member.name).collect()
+    members
+        .current()
+        .into_iter()
+        .map(|(member, _)| member.name)
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,13 +81,21 @@ async fn a_node_stops_with_its_last_handle_even_if_presence_handles_remain() {
     let clone = a.clone();
     drop(a);
     assert_eq!(presence.scard("lobby").await, Ok(1), "one handle is left");
-    assert_eq!((clone.stats().owned_rows, clone.stats().members_up >= 1), (1, true));
+    assert_eq!(
+        (clone.stats().owned_rows, clone.stats().members_up >= 1),
+        (1, true)
+    );
     drop(clone);
     assert_eq!(presence.scard("lobby").await, Err(Error::Closed));
     assert_eq!(next(&mut subscription).await, None);
     let ended = async { while members.recv().await.is_some() {} };
-    tokio::time::timeout(DEADLINE, ended).await.expect("the stream of members ends with the node");
-    until("its lease ends", || async { b.presence().exists("lobby").await == Ok(0) }).await;
+    tokio::time::timeout(DEADLINE, ended)
+        .await
+        .expect("the stream of members ends with the node");
+    until("its lease ends", || async {
+        b.presence().exists("lobby").await == Ok(0)
+    })
+    .await;
     let left = b.clone();
     b.leave().await.unwrap();
     assert_eq!(left.ready().await, Err(Error::Closed));
@@ -76,13 +109,25 @@ async fn a_node_whose_redis_lost_its_data_is_not_ready_until_it_has_a_lease_agai
     let mut members = a.members();
     a.presence().owned().sadd("lobby", "alice").await.unwrap();
     server.other(&["FLUSHALL"]).await;
-    until("it has noticed", || async { a.presence().exists("lobby").await == Ok(1) }).await;
+    until("it has noticed", || async {
+        a.presence().exists("lobby").await == Ok(1)
+    })
+    .await;
     a.ready().await.unwrap();
     assert!(a.stats().lease_held && a.stats().connected);
     // Under another origin it is another member of the same name.
-    let mut seen = vec![next_change(&mut members).await, next_change(&mut members).await];
+    let mut seen = vec![
+        next_change(&mut members).await,
+        next_change(&mut members).await,
+    ];
     seen.sort_by_key(|(_, state)| *state == MemberState::Up);
-    assert_eq!(seen, [("a".into(), MemberState::Gone), ("a".into(), MemberState::Up)]);
+    assert_eq!(
+        seen,
+        [
+            ("a".into(), MemberState::Gone),
+            ("a".into(), MemberState::Up)
+        ]
+    );
 }
 
 #[tokio::test]
@@ -92,16 +137,33 @@ async fn a_configuration_for_a_redis_does_not_start_a_node_of_a_cluster() {
     config.redis.lease = LEASE;
     let refused = Node::builder("a").config(config).start().await.unwrap_err();
     let message = refused.to_string();
-    assert!(matches!(refused, NodeError::Config(_)) && message.contains("`backend`"), "{message}");
-    assert!(message.contains("NodeBuilder::redis") && !message.contains("secret"), "{message}");
-    let invalid_name = Node::builder("no name").redis("redis://127.0.0.1:1").start().await.unwrap_err();
-    assert!(invalid_name.to_string().contains("setting `name`"), "{invalid_name}");
+    assert!(
+        matches!(refused, NodeError::Config(_)) && message.contains("`backend`"),
+        "{message}"
+    );
+    assert!(
+        message.contains("NodeBuilder::redis") && !message.contains("secret"),
+        "{message}"
+    );
+    let invalid_name = Node::builder("no name")
+        .redis("redis://127.0.0.1:1")
+        .start()
+        .await
+        .unwrap_err();
+    assert!(
+        invalid_name.to_string().contains("setting `name`"),
+        "{invalid_name}"
+    );
 }
 
 #[tokio::test]
 async fn unnamed_nodes_get_distinct_names() {
     let server = Server::start().await;
-    let nameless = || NodeBuilder::from(Config::default()).redis(server.options()).start();
+    let nameless = || {
+        NodeBuilder::from(Config::default())
+            .redis(server.options())
+            .start()
+    };
     let (a, b) = (nameless().await.unwrap(), nameless().await.unwrap());
     assert_eq!(a.ask_members().await.unwrap().len(), 2);
     let host = |node: &RedisNode| node.name().rsplit_once(':').unwrap().0.to_owned();

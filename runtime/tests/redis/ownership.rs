@@ -16,8 +16,10 @@ pub(crate) async fn sorted_members(presence: &RedisPresence, key: &str) -> Vec<b
 /// Waits until the nodes that were dropped without leaving have been swept.
 pub(crate) async fn wait_for_sweep(server: &Server, live_nodes: usize) {
     until("dead nodes are swept", || async {
-        let leases: i64 = redis::from_redis_value(server.other(&["ZCARD", "headcount:leases"]).await).unwrap();
-        let dead: i64 = redis::from_redis_value(server.other(&["SCARD", "headcount:dead"]).await).unwrap();
+        let leases: i64 =
+            redis::from_redis_value(server.other(&["ZCARD", "headcount:leases"]).await).unwrap();
+        let dead: i64 =
+            redis::from_redis_value(server.other(&["SCARD", "headcount:dead"]).await).unwrap();
         (leases, dead) == (live_nodes as i64, 0)
     })
     .await;
@@ -28,7 +30,10 @@ async fn a_dead_nodes_entries_are_removed_and_other_entries_stay() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let owner = a.owned();
-    owner.sadd("lobby", ["only-a", "both", "shared", "shared-later"]).await.unwrap();
+    owner
+        .sadd("lobby", ["only-a", "both", "shared", "shared-later"])
+        .await
+        .unwrap();
     b.owned().sadd("lobby", ["both", "only-b"]).await.unwrap();
     b.sadd("lobby", "shared-later").await.unwrap();
     owner.hset("at", "alice", "1").await.unwrap();
@@ -48,24 +53,52 @@ async fn a_dead_nodes_entries_are_removed_and_other_entries_stay() {
     a.sadd("lobby", "shared").await.unwrap();
     drop((a, owner)); // without a word, as a crash
     wait_for_sweep(&server, 1).await;
-    assert_eq!(sorted_members(&b, "lobby").await, ["both", "only-b", "shared", "shared-later"]);
+    assert_eq!(
+        sorted_members(&b, "lobby").await,
+        ["both", "only-b", "shared", "shared-later"]
+    );
     let mut at = b.hgetall("at").await.unwrap();
     at.sort();
-    assert_eq!(at, [("bob".into(), "3".into()), ("taken-over".into(), "2".into())]);
-    assert_eq!(b.exists(["leader", "rooms"]).await, Ok(0), "a counter with no other contributor is removed");
+    assert_eq!(
+        at,
+        [
+            ("bob".into(), "3".into()),
+            ("taken-over".into(), "2".into())
+        ]
+    );
+    assert_eq!(
+        b.exists(["leader", "rooms"]).await,
+        Ok(0),
+        "a counter with no other contributor is removed"
+    );
     assert_eq!(b.get("overwritten").await.unwrap().unwrap(), "b");
-    assert_eq!(b.get("players").await.unwrap().unwrap(), "3", "only its own contribution goes");
+    assert_eq!(
+        b.get("players").await.unwrap().unwrap(),
+        "3",
+        "only its own contribution goes"
+    );
     assert_eq!(b.get("games").await.unwrap().unwrap(), "1");
-    assert_eq!(b.hget("clients", "r1").await.unwrap().unwrap(), "2", "an owned value is subtracted like an increment");
+    assert_eq!(
+        b.hget("clients", "r1").await.unwrap().unwrap(),
+        "2",
+        "an owned value is subtracted like an increment"
+    );
     b.leave().await.unwrap();
     let other = server.presence("c").await;
-    assert_eq!(sorted_members(&other, "lobby").await, ["shared", "shared-later"]);
+    assert_eq!(
+        sorted_members(&other, "lobby").await,
+        ["shared", "shared-later"]
+    );
     assert_eq!(other.exists(["players"]).await, Ok(0));
     other.leave().await.unwrap();
     let mut left = server.ownership_keys().await;
     left.retain(|key| !key.starts_with("headcount:lost:"));
     left.sort();
-    assert_eq!(left, ["headcount:run", "headcount:seq"], "nothing is left of owners but the clock");
+    assert_eq!(
+        left,
+        ["headcount:run", "headcount:seq"],
+        "nothing is left of owners but the clock"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -80,7 +113,10 @@ async fn leave_removes_owned_entries_before_returning_and_closes_the_handle() {
     assert_eq!(b.scard("lobby").await, Ok(0));
     assert_eq!(next(&mut subscription).await, None);
     assert_eq!(rest.get("k").await, Err(headcount::Error::Closed));
-    assert_eq!(rest.owned().set("k", "v").await, Err(headcount::Error::Closed));
+    assert_eq!(
+        rest.owned().set("k", "v").await,
+        Err(headcount::Error::Closed)
+    );
     let again = server.presence("a").await;
     assert_eq!(again.name(), "a", "its name is free at once");
 }
@@ -97,22 +133,37 @@ async fn dropping_a_sessions_last_handle_removes_only_its_entries() {
     drop(first);
     clone.hset("at", "alice", "1").await.unwrap();
     drop(clone);
-    until("alice has left", || async { a.exists("at").await == Ok(0) && a.scard("lobby").await == Ok(3) }).await;
+    until("alice has left", || async {
+        a.exists("at").await == Ok(0) && a.scard("lobby").await == Ok(3)
+    })
+    .await;
     assert_eq!(sorted_members(&a, "lobby").await, ["bob", "both", "node's"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_end_at_once_and_without_a_heartbeat_for_each() {
     let server = Server::start().await;
-    let a = server.options().name("a").lease(Duration::from_hours(1)).connect().await.unwrap();
-    // Only three things write the lease table, once each: acquiring the lease, identifying the Redis process, and the
-    // first heartbeat.
-    until("the first heartbeat", || async { server.call_count("zadd").await == 3 }).await;
+    let a = server
+        .options()
+        .name("a")
+        .lease(Duration::from_hours(1))
+        .connect()
+        .await
+        .unwrap();
+    // Only three things write the lease table, once each: acquiring the lease, identifying the
+    // Redis process, and the first heartbeat.
+    until("the first heartbeat", || async {
+        server.call_count("zadd").await == 3
+    })
+    .await;
     for _ in 0..10 {
         let session = a.session();
         session.sadd("lobby", "alice").await.unwrap();
         drop(session);
-        until("alice has left", || async { a.exists("lobby").await == Ok(0) }).await;
+        until("alice has left", || async {
+            a.exists("lobby").await == Ok(0)
+        })
+        .await;
     }
     assert_eq!(server.call_count("zadd").await, 3);
 }
@@ -126,7 +177,10 @@ async fn an_owned_value_overwritten_by_another_client_is_not_removed() {
     a.owned().setex("short", "ours", 1).await.unwrap();
     server.other(&["HSET", "roomcaches", "r1", "theirs"]).await;
     server.other(&["SET", "k", "theirs"]).await;
-    until("it has expired", || async { b.exists("short").await == Ok(0) }).await;
+    until("it has expired", || async {
+        b.exists("short").await == Ok(0)
+    })
+    .await;
     server.other(&["SET", "short", "theirs"]).await;
     drop(a);
     wait_for_sweep(&server, 1).await;
@@ -140,19 +194,32 @@ async fn removed_entries_leave_no_records_and_are_not_restored() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let owner = a.owned();
-    owner.sadd("lobby", ["by-me", "by-other", "stays"]).await.unwrap();
+    owner
+        .sadd("lobby", ["by-me", "by-other", "stays"])
+        .await
+        .unwrap();
     owner.hset("h", "f", "v").await.unwrap();
     owner.setex("e", "v", 1).await.unwrap();
     owner.srem("lobby", "by-me").await.unwrap();
     b.srem("lobby", "by-other").await.unwrap();
     b.del("h").await.unwrap();
     until("only one entry is owned", || async {
-        let owned = server.ownership_keys().await.into_iter().find(|key| key.starts_with("headcount:owned:"));
-        server.other(&["HLEN", &owned.expect("a owns something")]).await == redis::Value::Int(1)
+        let owned = server
+            .ownership_keys()
+            .await
+            .into_iter()
+            .find(|key| key.starts_with("headcount:owned:"));
+        server
+            .other(&["HLEN", &owned.expect("a owns something")])
+            .await
+            == redis::Value::Int(1)
     })
     .await;
     server.other(&["FLUSHALL"]).await;
-    until("a's entries are restored", || async { b.scard("lobby").await != Ok(0) }).await;
+    until("a's entries are restored", || async {
+        b.scard("lobby").await != Ok(0)
+    })
+    .await;
     assert_eq!(b.smembers("lobby").await.unwrap(), ["stays"]);
     assert_eq!(b.exists(["h", "e"]).await, Ok(0));
 }
@@ -170,7 +237,8 @@ async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
     let session = a.session();
     session.sadd("lobby", "in-session").await.unwrap();
     // Simulate that a's lease has expired and that b has swept some of its entries.
-    let origin: String = redis::from_redis_value(server.other(&["HGET", "headcount:names", "a"]).await).unwrap();
+    let origin: String =
+        redis::from_redis_value(server.other(&["HGET", "headcount:names", "a"]).await).unwrap();
     server.other(&["ZREM", "headcount:leases", &origin]).await;
     server.other(&["SADD", "headcount:dead", &origin]).await;
     b.hset("at", "taken", "2").await.unwrap();
@@ -183,7 +251,10 @@ async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
     owner.sadd("lobby", "carol").await.unwrap();
     until("all is as before", || async {
         sorted_members(&b, "lobby").await == ["alice", "bob", "carol", "in-session"]
-            && b.get("players").await.unwrap().is_some_and(|players| players == "42")
+            && b.get("players")
+                .await
+                .unwrap()
+                .is_some_and(|players| players == "42")
             && b.hget("at", "alice").await.unwrap().is_some()
     })
     .await;
@@ -195,7 +266,10 @@ async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
         "sweeping the former origin takes none of it"
     );
     drop(session);
-    until("its session can still end", || async { b.scard("lobby").await == Ok(3) }).await;
+    until("its session can still end", || async {
+        b.scard("lobby").await == Ok(3)
+    })
+    .await;
     drop((a, owner));
     wait_for_sweep(&server, 1).await;
     assert_eq!(b.smembers("lobby").await.unwrap(), Values::default());
@@ -206,7 +280,13 @@ async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
 async fn a_key_with_many_owned_entries_is_deleted_in_few_steps() {
     let server = Server::start().await;
     // A long lease, so that no heartbeat interferes.
-    let options = |name: &str| server.options().name(name).lease(Duration::from_hours(1)).connect();
+    let options = |name: &str| {
+        server
+            .options()
+            .name(name)
+            .lease(Duration::from_hours(1))
+            .connect()
+    };
     let (a, b) = (options("a").await.unwrap(), options("b").await.unwrap());
     let many: Vec<String> = (0..5_000).map(|n| n.to_string()).collect();
     a.owned().sadd("lobby", &many).await.unwrap();
@@ -215,7 +295,10 @@ async fn a_key_with_many_owned_entries_is_deleted_in_few_steps() {
     let before = server.call_count("hdel").await;
     assert_eq!(a.del("lobby").await, Ok(1));
     let steps = server.call_count("hdel").await - before;
-    assert!(steps < 100, "{steps} HDEL calls on ownership records block Redis");
+    assert!(
+        steps < 100,
+        "{steps} HDEL calls on ownership records block Redis"
+    );
     let mut left = server.ownership_keys().await;
     left.retain(|key| key.starts_with("headcount:owned:") || key.starts_with("headcount:rows:"));
     assert_eq!(left, [""; 0]);
@@ -232,18 +315,31 @@ async fn all_owners_are_notified_of_a_deletion_and_keep_their_later_writes() {
     a.del("lobby").await.unwrap();
     session.sadd("lobby", "bob").await.unwrap();
     until("b is notified", || async {
-        !server.ownership_keys().await.iter().any(|key| key.starts_with("headcount:lost:"))
+        !server
+            .ownership_keys()
+            .await
+            .iter()
+            .any(|key| key.starts_with("headcount:lost:"))
     })
     .await;
     server.other(&["FLUSHALL"]).await;
-    until("b's entries are restored", || async { b.scard("lobby").await != Ok(0) }).await;
+    until("b's entries are restored", || async {
+        b.scard("lobby").await != Ok(0)
+    })
+    .await;
     assert_eq!(sorted_members(&b, "lobby").await, ["bob"]);
 }
 
-/// Makes a node that owns `lobby: alice` lose its lease and all data, and then the reply to its request for a new
-/// lease. Returns the node and the origin in that request.
+/// Makes a node that owns `lobby: alice` lose its lease and all data, and then the reply to its
+/// request for a new lease. Returns the node and the origin in that request.
 async fn lose_lease_reply(server: &Server, proxy: &Proxy) -> (RedisPresence, String) {
-    let a = server.options().host("127.0.0.1", proxy.port).name("a").connect().await.unwrap();
+    let a = server
+        .options()
+        .host("127.0.0.1", proxy.port)
+        .name("a")
+        .connect()
+        .await
+        .unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
     proxy.cut_at("call('HSET', NAMES, name, origin)");
     server.other(&["SCRIPT", "FLUSH"]).await; // so that the script is sent in full
@@ -261,8 +357,15 @@ async fn a_lease_whose_reply_was_lost_is_reused_on_retry() {
     let server = Server::start().await;
     let proxy = Proxy::start(&server).await;
     let (a, origin) = lose_lease_reply(&server, &proxy).await;
-    until("a's entries are restored", || async { a.scard("lobby").await == Ok(1) }).await;
-    assert_eq!(origin_of_a(&server).await, origin, "under another it would have had to wait for the end of this one");
+    until("a's entries are restored", || async {
+        a.scard("lobby").await == Ok(1)
+    })
+    .await;
+    assert_eq!(
+        origin_of_a(&server).await,
+        origin,
+        "under another it would have had to wait for the end of this one"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -280,9 +383,16 @@ async fn a_lease_that_expired_before_its_reply_is_reacquired_without_loss() {
             &origin,
         ])
         .await;
-    until("a's entries are restored", || async { a.scard("lobby").await == Ok(1) }).await;
+    until("a's entries are restored", || async {
+        a.scard("lobby").await == Ok(1)
+    })
+    .await;
     wait_for_sweep(&server, 1).await;
-    assert_eq!(a.scard("lobby").await, Ok(1), "a live node's entries were swept");
+    assert_eq!(
+        a.scard("lobby").await,
+        Ok(1),
+        "a live node's entries were swept"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -290,12 +400,18 @@ async fn connecting_survives_a_disconnect_during_the_lease_request() {
     let server = Server::start().await;
     let proxy = Proxy::start(&server).await;
     proxy.cut_at("call('HSET', NAMES, name, origin)");
-    let a = server.options().host("127.0.0.1", proxy.port).name("a").connect().await.unwrap();
+    let a = server
+        .options()
+        .host("127.0.0.1", proxy.port)
+        .name("a")
+        .connect()
+        .await
+        .unwrap();
     assert_eq!(a.owned().sadd("lobby", "alice").await, Ok(1));
 }
 
-/// Data can be lost between two steps of a heartbeat. An audit right after that once mistook the lost entries for
-/// removed ones.
+/// Data can be lost between two steps of a heartbeat. An audit right after that once mistook the
+/// lost entries for removed ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn owned_entries_are_restored_after_repeated_data_loss() {
     let server = Server::start().await;
@@ -306,15 +422,27 @@ async fn owned_entries_are_restored_after_repeated_data_loss() {
 
     for round in 0..12 {
         let flushed = async {
-            // Flush as soon as the key is restored, which is in the middle of a heartbeat. An earlier flush would lose
-            // nothing that was restored.
-            while redis::cmd("EXISTS").arg("lobby").query_async::<u8>(&mut connection).await.unwrap() == 0 {}
-            redis::cmd("FLUSHALL").exec_async(&mut connection).await.unwrap();
+            // Flush as soon as the key is restored, which is in the middle of a heartbeat. An
+            // earlier flush would lose nothing that was restored.
+            while redis::cmd("EXISTS")
+                .arg("lobby")
+                .query_async::<u8>(&mut connection)
+                .await
+                .unwrap()
+                == 0
+            {}
+            redis::cmd("FLUSHALL")
+                .exec_async(&mut connection)
+                .await
+                .unwrap();
         };
         let flushed = tokio::time::timeout(crate::server::DEADLINE, flushed).await;
         flushed.unwrap_or_else(|_| panic!("round {round}: a owns nothing any more"));
     }
-    until("a's entries are restored", || async { b.scard("lobby").await == Ok(2) }).await;
+    until("a's entries are restored", || async {
+        b.scard("lobby").await == Ok(2)
+    })
+    .await;
     assert_eq!(sorted_members(&b, "lobby").await, ["alice", "bob"]);
 }
 
@@ -331,7 +459,10 @@ async fn sweeping_an_expired_counter_leaves_its_key_unchanged() {
     for key in ["hits", "rooms", "games"] {
         server.other(&["PEXPIRE", key, "1"]).await;
     }
-    until("they have expired", || async { b.exists(["hits", "rooms", "games"]).await == Ok(0) }).await;
+    until("they have expired", || async {
+        b.exists(["hits", "rooms", "games"]).await == Ok(0)
+    })
+    .await;
     b.sadd("games", "chess").await.unwrap();
     wait_for_sweep(&server, 1).await;
     assert_eq!(b.exists(["hits", "rooms"]).await, Ok(0));
@@ -346,10 +477,14 @@ async fn writes_by_others_after_data_loss_survive_the_owners_restore() {
     owner.sadd("lobby", ["alice", "bob"]).await.unwrap();
     owner.hset("at", "alice", "old").await.unwrap();
     owner.set("leader", "a").await.unwrap();
-    let script = "redis.call('FLUSHALL') redis.call('SADD', 'lobby', 'alice') redis.call('HSET', 'at', 'alice', 'new')
+    let script = "redis.call('FLUSHALL') redis.call('SADD', 'lobby', 'alice') redis.call('HSET', \
+                  'at', 'alice', 'new')
         redis.call('SET', 'leader', 'b')";
     server.other(&["EVAL", script, "0"]).await;
-    until("a restores the entries that nobody else wrote", || async { b.scard("lobby").await == Ok(2) }).await;
+    until("a restores the entries that nobody else wrote", || async {
+        b.scard("lobby").await == Ok(2)
+    })
+    .await;
     wait_for_sweep(&server, 2).await; // b has a lease again too
     drop((a, owner));
     wait_for_sweep(&server, 1).await;
@@ -369,11 +504,18 @@ async fn a_removal_is_reported_by_heartbeat_however_many_entries_are_owned() {
     a.owned().sadd("z", ["removed", "stays"]).await.unwrap();
     b.srem("z", "removed").await.unwrap();
     until("a is notified", || async {
-        !server.ownership_keys().await.iter().any(|key| key.starts_with("headcount:lost:"))
+        !server
+            .ownership_keys()
+            .await
+            .iter()
+            .any(|key| key.starts_with("headcount:lost:"))
     })
     .await;
     server.other(&["FLUSHALL"]).await;
-    until("a's entries are restored", || async { b.exists("z").await == Ok(1) }).await;
+    until("a's entries are restored", || async {
+        b.exists("z").await == Ok(1)
+    })
+    .await;
     assert_eq!(b.smembers("z").await.unwrap(), ["stays"]);
 }
 
@@ -382,11 +524,24 @@ async fn a_name_is_exclusive_until_its_lease_expires() {
     let server = Server::start().await;
     let a = server.presence("a").await;
     let error = server.options().name("a").connect().await.unwrap_err();
-    assert!(error.to_string().contains("another live process has the name a"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .contains("another live process has the name a"),
+        "{error}"
+    );
     a.owned().sadd("lobby", "old").await.unwrap();
     drop(a);
     let again = server.presence("a").await;
-    until("what the first owned is gone", || async { again.exists("lobby").await == Ok(0) }).await;
-    let wrong = server.options().name("no name\n").connect().await.unwrap_err();
+    until("what the first owned is gone", || async {
+        again.exists("lobby").await == Ok(0)
+    })
+    .await;
+    let wrong = server
+        .options()
+        .name("no name\n")
+        .connect()
+        .await
+        .unwrap_err();
     assert!(matches!(wrong, headcount::Error::Backend { .. }), "{wrong}");
 }

@@ -21,10 +21,15 @@ impl Wake for WakeSignal {
     }
 }
 
-/// Polls a pop until it blocks, pushes one element, and waits for the reply to arrive without polling again.
+/// Polls a pop until it blocks, pushes one element, and waits for the reply to arrive without
+/// polling again.
 async fn poll_until_reply<F: Future>(mut popping: Pin<&mut F>, server: &Server, command: &str) {
     let woken = Arc::new(WakeSignal(Notify::new()));
-    let mut poll = || popping.as_mut().poll(&mut Context::from_waker(&Waker::from(Arc::clone(&woken))));
+    let mut poll = || {
+        popping
+            .as_mut()
+            .poll(&mut Context::from_waker(&Waker::from(Arc::clone(&woken))))
+    };
     while !server.clients().await.contains(command) {
         assert!(matches!(poll(), Poll::Pending));
     }
@@ -45,14 +50,20 @@ async fn a_cancelled_pop_returns_its_element_to_the_same_end() {
     poll_until_reply(popping.as_mut(), &server, "cmd=blpop").await;
     redis.rpush("jobs", "two").await.unwrap();
     drop(popping);
-    until("it is the first again", || async { jobs(&server).await == ["one", "two"] }).await;
+    until("it is the first again", || async {
+        jobs(&server).await == ["one", "two"]
+    })
+    .await;
 
     redis.del("jobs").await.unwrap();
     let mut popping = Box::pin(redis.brpop("jobs", Duration::ZERO));
     poll_until_reply(popping.as_mut(), &server, "cmd=brpop").await;
     redis.rpush("jobs", "zero").await.unwrap();
     drop(popping);
-    until("it is the last again", || async { jobs(&server).await == ["zero", "one"] }).await;
+    until("it is the last again", || async {
+        jobs(&server).await == ["zero", "one"]
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -63,7 +74,10 @@ async fn an_element_is_returned_even_after_the_last_handle_is_dropped() {
     poll_until_reply(popping.as_mut(), &server, "cmd=blpop").await;
     drop(popping);
     drop(redis);
-    until("it is there again", || async { jobs(&server).await == ["one"] }).await;
+    until("it is there again", || async {
+        jobs(&server).await == ["one"]
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -74,42 +88,71 @@ async fn returning_an_element_to_a_full_redis_is_retried() {
     poll_until_reply(popping.as_mut(), &server, "cmd=blpop").await;
     server.other(&["CONFIG", "SET", "maxmemory", "1"]).await;
     drop(popping);
-    until("it has been refused", || async { server.info("commandstats").await.contains("cmdstat_lpush:calls=0") })
-        .await;
+    until("it has been refused", || async {
+        server
+            .info("commandstats")
+            .await
+            .contains("cmdstat_lpush:calls=0")
+    })
+    .await;
     server.other(&["CONFIG", "SET", "maxmemory", "0"]).await;
-    until("it is there again", || async { jobs(&server).await == ["one"] }).await;
+    until("it is there again", || async {
+        jobs(&server).await == ["one"]
+    })
+    .await;
 }
 
-/// A pop on a stalled connection may have taken an element, which closing the connection would lose.
+/// A pop on a stalled connection may have taken an element, which closing the connection would
+/// lose.
 #[tokio::test]
 async fn an_element_on_a_connection_that_answers_late_is_put_back_however_late_it_is() {
     let server = Server::start().await;
     let proxy = Proxy::start(&server).await;
-    let options = server.options().host("127.0.0.1", proxy.port).command_timeout(Duration::from_millis(200));
+    let options = server
+        .options()
+        .host("127.0.0.1", proxy.port)
+        .command_timeout(Duration::from_millis(200));
     let redis = options.name("a").connect().await.unwrap();
     proxy.hold_at("BLPOP");
     let waiting = tokio::spawn({
         let redis = redis.clone();
         async move { redis.blpop("jobs", Duration::ZERO).await }
     });
-    until("it waits", || async { server.clients().await.contains("cmd=blpop") }).await;
+    until("it waits", || async {
+        server.clients().await.contains("cmd=blpop")
+    })
+    .await;
     server.other(&["RPUSH", "jobs", "one"]).await;
     waiting.abort();
-    until("CLIENT UNBLOCK is retried", || async { server.call_count("client|unblock").await >= 3 }).await;
+    until("CLIENT UNBLOCK is retried", || async {
+        server.call_count("client|unblock").await >= 3
+    })
+    .await;
     assert_eq!(jobs(&server).await, [""; 0]);
     proxy.release();
-    until("it is there again", || async { jobs(&server).await == ["one"] }).await;
+    until("it is there again", || async {
+        jobs(&server).await == ["one"]
+    })
+    .await;
 }
 
 /// Pops from `lists` lists concurrently, which leaves that many idle connections.
 async fn pop_concurrently(redis: &RedisPresence, lists: usize) {
-    let pops: Vec<_> = (0..lists).map(|list| redis.blpop(format!("list:{list}"), Duration::ZERO)).collect();
+    let pops: Vec<_> = (0..lists)
+        .map(|list| redis.blpop(format!("list:{list}"), Duration::ZERO))
+        .collect();
     let pushes = async {
         for list in 0..lists {
-            redis.rpush(format!("list:{list}"), "element").await.unwrap();
+            redis
+                .rpush(format!("list:{list}"), "element")
+                .await
+                .unwrap();
         }
     };
-    for popped in futures::future::join(futures::future::join_all(pops), pushes).await.0 {
+    for popped in futures::future::join(futures::future::join_all(pops), pushes)
+        .await
+        .0
+    {
         assert!(popped.unwrap().is_some());
     }
 }
@@ -121,9 +164,14 @@ async fn the_first_pops_after_a_restart_of_the_redis_work() {
     pop_concurrently(&redis, 8).await;
     server.kill();
     server.restart().await;
-    server.other(&["RPUSH", "jobs", "0", "1", "2", "3", "4", "5", "6", "7"]).await;
+    server
+        .other(&["RPUSH", "jobs", "0", "1", "2", "3", "4", "5", "6", "7"])
+        .await;
     for n in 0..8 {
-        assert_eq!(redis.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), n.to_string().into()))));
+        assert_eq!(
+            redis.blpop("jobs", DEADLINE).await,
+            Ok(Some(("jobs".into(), n.to_string().into())))
+        );
     }
 }
 
@@ -131,22 +179,35 @@ async fn the_first_pops_after_a_restart_of_the_redis_work() {
 async fn demotion_fails_a_pop_and_the_next_pop_uses_the_new_primary() {
     let (old, new) = (Server::start().await, Server::start().await);
     let proxy = Proxy::start(&old).await;
-    let options = old.options().host("127.0.0.1", proxy.port).lease(Duration::from_hours(1));
+    let options = old
+        .options()
+        .host("127.0.0.1", proxy.port)
+        .lease(Duration::from_hours(1));
     let redis = options.name("a").connect().await.unwrap();
     pop_concurrently(&redis, 2).await;
     let waiting = tokio::spawn({
         let redis = redis.clone();
         async move { redis.blpop("jobs", Duration::ZERO).await }
     });
-    until("it waits", || async { old.clients().await.contains("cmd=blpop") }).await;
-    old.other(&["REPLICAOF", "127.0.0.1", &new.port.to_string()]).await;
+    until("it waits", || async {
+        old.clients().await.contains("cmd=blpop")
+    })
+    .await;
+    old.other(&["REPLICAOF", "127.0.0.1", &new.port.to_string()])
+        .await;
     let error = waiting.await.unwrap().unwrap_err().to_string();
     assert!(error.contains("instance state changed"), "{error}");
     let error = redis.blpop("jobs", DEADLINE).await.unwrap_err().to_string();
-    assert!(error.contains("READONLY"), "on the connection that was kept: {error}");
+    assert!(
+        error.contains("READONLY"),
+        "on the connection that was kept: {error}"
+    );
     proxy.redirect_to(&new);
     new.other(&["RPUSH", "jobs", "one"]).await;
-    assert_eq!(redis.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "one".into()))));
+    assert_eq!(
+        redis.blpop("jobs", DEADLINE).await,
+        Ok(Some(("jobs".into(), "one".into())))
+    );
 }
 
 /// Such a connection reports no error, so the pop could otherwise wait forever.
@@ -156,26 +217,49 @@ async fn a_pop_on_a_silent_connection_times_out_and_frees_its_slot() {
     let proxy = Proxy::start(&server).await;
     let mut limits = Limits::default();
     limits.max_blocked_pops = 1;
-    let options = server.options().host("127.0.0.1", proxy.port).command_timeout(Duration::from_millis(100));
+    let options = server
+        .options()
+        .host("127.0.0.1", proxy.port)
+        .command_timeout(Duration::from_millis(100));
     let redis = options.name("a").limits(limits).connect().await.unwrap();
     proxy.hold_at("BLPOP");
-    let error = tokio::time::timeout(DEADLINE, redis.blpop("jobs", Duration::ZERO)).await.expect("it times out");
+    let error = tokio::time::timeout(DEADLINE, redis.blpop("jobs", Duration::ZERO))
+        .await
+        .expect("it times out");
     assert!(error.unwrap_err().to_string().contains("did not reply"));
     redis.rpush("jobs", "one").await.unwrap();
-    assert_eq!(redis.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "one".into()))));
+    assert_eq!(
+        redis.blpop("jobs", DEADLINE).await,
+        Ok(Some(("jobs".into(), "one".into())))
+    );
 }
 
 /// The pop is reissued periodically, which the caller does not notice.
 #[tokio::test]
 async fn a_pop_can_block_for_longer_than_one_redis_call() {
     let server = Server::start().await;
-    let redis = server.options().command_timeout(Duration::from_millis(20)).connect().await.unwrap();
+    let redis = server
+        .options()
+        .command_timeout(Duration::from_millis(20))
+        .connect()
+        .await
+        .unwrap();
     let waiting = tokio::spawn({
         let redis = redis.clone();
         async move { redis.blpop("jobs", Duration::ZERO).await }
     });
-    until("BLPOP has been sent three times", || async { server.call_count("blpop").await >= 3 }).await;
+    until("BLPOP has been sent three times", || async {
+        server.call_count("blpop").await >= 3
+    })
+    .await;
     server.other(&["RPUSH", "jobs", "one"]).await;
-    assert_eq!(waiting.await.unwrap(), Ok(Some(("jobs".into(), "one".into()))));
-    assert_eq!(redis.blpop("jobs", Duration::from_millis(300)).await, Ok(None), "its own timeout still applies");
+    assert_eq!(
+        waiting.await.unwrap(),
+        Ok(Some(("jobs".into(), "one".into())))
+    );
+    assert_eq!(
+        redis.blpop("jobs", Duration::from_millis(300)).await,
+        Ok(None),
+        "its own timeout still applies"
+    );
 }

@@ -39,10 +39,20 @@ pub(crate) struct Proxy {
 impl Proxy {
     pub(crate) async fn start(server: &Server) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (port, target_port) = (listener.local_addr().unwrap().port(), Arc::new(AtomicU16::new(server.port)));
-        let (rule, released, cut) = (Rule::default(), watch::Sender::new(false), Arc::new(Notify::new()));
+        let (port, target_port) = (
+            listener.local_addr().unwrap().port(),
+            Arc::new(AtomicU16::new(server.port)),
+        );
+        let (rule, released, cut) = (
+            Rule::default(),
+            watch::Sender::new(false),
+            Arc::new(Notify::new()),
+        );
         let upstream_port = Arc::clone(&target_port);
-        let (idle, accepted) = (watch::Sender::new(Duration::MAX), Arc::new(AtomicUsize::new(0)));
+        let (idle, accepted) = (
+            watch::Sender::new(Duration::MAX),
+            Arc::new(AtomicUsize::new(0)),
+        );
         let proxy = Self {
             port,
             upstream_port,
@@ -55,16 +65,28 @@ impl Proxy {
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 accepted.fetch_add(1, Ordering::Relaxed);
-                let Ok(upstream) = TcpStream::connect(("127.0.0.1", target_port.load(Ordering::Relaxed))).await else {
+                let Ok(upstream) =
+                    TcpStream::connect(("127.0.0.1", target_port.load(Ordering::Relaxed))).await
+                else {
                     continue;
                 };
                 let ((client_read, client_write), (upstream_read, upstream_write)) =
                     (client.into_split(), upstream.into_split());
                 let gate = watch::Sender::new(Gate::Open);
-                let requests =
-                    forward_requests(client_read, upstream_write, Arc::clone(&rule), gate.clone(), idle.subscribe());
-                let replies =
-                    forward_replies(upstream_read, client_write, gate, released.subscribe(), Arc::clone(&cut));
+                let requests = forward_requests(
+                    client_read,
+                    upstream_write,
+                    Arc::clone(&rule),
+                    gate.clone(),
+                    idle.subscribe(),
+                );
+                let replies = forward_replies(
+                    upstream_read,
+                    client_write,
+                    gate,
+                    released.subscribe(),
+                    Arc::clone(&cut),
+                );
                 tokio::spawn(async {
                     tokio::pin!(replies);
                     tokio::select! {
@@ -82,7 +104,8 @@ impl Proxy {
         self.upstream_port.store(server.port, Ordering::Relaxed);
     }
 
-    /// Closes connections that send nothing for this long, as firewalls and Redis' `timeout` setting do.
+    /// Closes connections that send nothing for this long, as firewalls and Redis' `timeout`
+    /// setting do.
     pub(crate) fn close_idle_after(&self, idle_timeout: Duration) {
         self.idle.send_replace(idle_timeout);
     }
@@ -92,17 +115,21 @@ impl Proxy {
         self.accepted.load(Ordering::Relaxed)
     }
 
-    /// The next request that contains `text` is executed, but its reply is dropped and the connection closed.
+    /// The next request that contains `text` is executed, but its reply is dropped and the
+    /// connection closed.
     pub(crate) fn cut_at(&self, text: &'static str) {
         *self.rule.lock().unwrap() = Some((text, Gate::Cut));
     }
 
     /// Waits until a connection has been cut.
     pub(crate) async fn wait_for_cut(&self) {
-        tokio::time::timeout(DEADLINE, self.cut.notified()).await.expect("the request comes");
+        tokio::time::timeout(DEADLINE, self.cut.notified())
+            .await
+            .expect("the request comes");
     }
 
-    /// Delays the replies on the next connection that sends `text`, until [`release`](Self::release).
+    /// Delays the replies on the next connection that sends `text`, until
+    /// [`release`](Self::release).
     pub(crate) fn hold_at(&self, text: &'static str) {
         *self.rule.lock().unwrap() = Some((text, Gate::Held));
     }
@@ -112,7 +139,8 @@ impl Proxy {
     }
 }
 
-/// Forwards requests until they end. Returns whether the connection must be closed because it is idle.
+/// Forwards requests until they end. Returns whether the connection must be closed because it is
+/// idle.
 async fn forward_requests(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
@@ -131,7 +159,11 @@ async fn forward_requests(
             () = tokio::time::sleep(idle_timeout) => return true,
             Ok(()) = idle.changed() => continue,
         };
-        let has = |text: &str| bytes[..length].windows(text.len()).any(|part| part == text.as_bytes());
+        let has = |text: &str| {
+            bytes[..length]
+                .windows(text.len())
+                .any(|part| part == text.as_bytes())
+        };
         if let Some((_, next_gate)) = rule.lock().unwrap().take_if(|(text, _)| has(text)) {
             gate.send_replace(next_gate);
         }

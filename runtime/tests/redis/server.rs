@@ -44,7 +44,12 @@ impl Server {
         let directory = tempfile::tempdir().unwrap();
         let extra_args: Vec<String> = extra_args.iter().map(|&arg| arg.to_owned()).collect();
         let process = spawn(port, &directory, &extra_args);
-        Self { process, port, directory, extra_args }
+        Self {
+            process,
+            port,
+            directory,
+            extra_args,
+        }
     }
 
     /// Kills it like a crash, which loses all unsaved data.
@@ -65,22 +70,38 @@ impl Server {
 
     async fn wait_until_listening(&self) {
         let serving = async {
-            while tokio::net::TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await.is_err() {
+            while tokio::net::TcpStream::connect((Ipv4Addr::LOCALHOST, self.port))
+                .await
+                .is_err()
+            {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        tokio::time::timeout(DEADLINE, serving).await.expect("the Redis serves");
+        tokio::time::timeout(DEADLINE, serving)
+            .await
+            .expect("the Redis serves");
     }
 
     /// Options for it.
     pub(crate) fn options(&self) -> RedisBuilder {
-        RedisPresence::builder().host("127.0.0.1", self.port).lease(LEASE)
+        RedisPresence::builder()
+            .host("127.0.0.1", self.port)
+            .lease(LEASE)
     }
 
     /// Starts one with the ACL user from the manual, and returns options for that user.
     pub(crate) async fn with_minimal_acl() -> (Self, RedisBuilder) {
-        let (_, command) = include_str!("../../../docs/redis.md").split_once("redis-cli ACL SETUSER").unwrap();
-        let command = format!("--user {}", command.split("```").next().unwrap().replace(['\'', '\\'], ""));
+        let (_, command) = include_str!("../../../docs/redis.md")
+            .split_once("redis-cli ACL SETUSER")
+            .unwrap();
+        let command = format!(
+            "--user {}",
+            command
+                .split("```")
+                .next()
+                .unwrap()
+                .replace(['\'', '\\'], "")
+        );
         let server = Self::start_with(&command.split_whitespace().collect::<Vec<_>>()).await;
         let options = server.options().user("headcount").password("PASSWORD");
         (server, options)
@@ -96,8 +117,15 @@ impl Server {
         // Redis may be paused for longer than the client's default timeout.
         let config = redis::AsyncConnectionConfig::new().set_connection_timeout(Some(DEADLINE));
         let config = config.set_response_timeout(Some(DEADLINE));
-        let mut connection = client.get_multiplexed_async_connection_with_config(&config).await.unwrap();
-        redis::cmd(args[0]).arg(&args[1..]).query_async(&mut connection).await.unwrap()
+        let mut connection = client
+            .get_multiplexed_async_connection_with_config(&config)
+            .await
+            .unwrap();
+        redis::cmd(args[0])
+            .arg(&args[1..])
+            .query_async(&mut connection)
+            .await
+            .unwrap()
     }
 
     /// The origin under which a node holds its lease.
@@ -110,8 +138,10 @@ impl Server {
         let origin = self.origin(name).await.unwrap();
         for _ in 0..2 {
             let before = self.other(&["ZSCORE", "headcount:leases", &origin]).await;
-            until("a heartbeat", || async { self.other(&["ZSCORE", "headcount:leases", &origin]).await != before })
-                .await;
+            until("a heartbeat", || async {
+                self.other(&["ZSCORE", "headcount:leases", &origin]).await != before
+            })
+            .await;
         }
     }
 
@@ -122,8 +152,14 @@ impl Server {
 
     /// Makes it a replica of `primary`, and waits until it is in sync.
     pub(crate) async fn replicate_from(&self, primary: &Self) {
-        self.other(&["REPLICAOF", "127.0.0.1", &primary.port.to_string()]).await;
-        until("it syncs", || async { self.info("replication").await.contains("master_link_status:up") }).await;
+        self.other(&["REPLICAOF", "127.0.0.1", &primary.port.to_string()])
+            .await;
+        until("it syncs", || async {
+            self.info("replication")
+                .await
+                .contains("master_link_status:up")
+        })
+        .await;
     }
 
     /// Makes it a primary.
@@ -138,8 +174,12 @@ impl Server {
     /// How often Redis has executed a command, named as in `INFO commandstats`.
     pub(crate) async fn call_count(&self, command: &str) -> u64 {
         let info = self.info("commandstats").await;
-        let counted = info.lines().find_map(|line| line.strip_prefix(&format!("cmdstat_{command}:calls=")));
-        counted.map_or(0, |counted| counted.split(',').next().unwrap().parse().unwrap())
+        let counted = info
+            .lines()
+            .find_map(|line| line.strip_prefix(&format!("cmdstat_{command}:calls=")));
+        counted.map_or(0, |counted| {
+            counted.split(',').next().unwrap().parse().unwrap()
+        })
     }
 
     /// All keys that hold ownership records.
@@ -158,19 +198,39 @@ impl Drop for Server {
 
 fn spawn(port: u16, directory: &TempDir, extra_args: &[String]) -> Child {
     // This selects another server binary, for example a different version.
-    let program = std::env::var_os("HEADCOUNT_REDIS_SERVER").unwrap_or_else(|| "redis-server".into());
+    let program =
+        std::env::var_os("HEADCOUNT_REDIS_SERVER").unwrap_or_else(|| "redis-server".into());
     let mut command = Command::new(program);
-    command.args(["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--daemonize", "no"]);
+    command.args([
+        "--bind",
+        "127.0.0.1",
+        "--save",
+        "",
+        "--appendonly",
+        "no",
+        "--daemonize",
+        "no",
+    ]);
     command.args(["--unixsocket", "socket", "--port", &port.to_string()]);
     // Redis 6.2 opens its log before it enters its directory.
-    command.arg("--logfile").arg(directory.path().join("log")).arg("--dir").arg(directory.path()).args(extra_args);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let hint =
-        "`redis-server` 6.2 or later is needed for these tests; install it, for example: apt-get install redis-server";
+    command
+        .arg("--logfile")
+        .arg(directory.path().join("log"))
+        .arg("--dir")
+        .arg(directory.path())
+        .args(extra_args);
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    let hint = "`redis-server` 6.2 or later is needed for these tests; install it, for example: \
+                apt-get install redis-server";
     command.spawn().expect(hint)
 }
 
 /// The next event of a subscription.
 pub(crate) async fn next(subscription: &mut Subscription) -> Option<Event> {
-    tokio::time::timeout(DEADLINE, subscription.recv()).await.expect("an event arrives")
+    tokio::time::timeout(DEADLINE, subscription.recv())
+        .await
+        .expect("an event arrives")
 }

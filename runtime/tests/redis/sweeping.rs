@@ -25,7 +25,10 @@ async fn live_nodes_renew_their_leases_during_a_large_sweep() {
     let dead = server.presence("dead").await;
     let many: Vec<String> = (0..10_000).map(|n| n.to_string()).collect();
     for key in 0..12 {
-        dead.owned().sadd(format!("lobby:{key}"), &many).await.unwrap();
+        dead.owned()
+            .sadd(format!("lobby:{key}"), &many)
+            .await
+            .unwrap();
     }
     for node in &nodes {
         node.owned().sadd("living", node.name()).await.unwrap();
@@ -41,7 +44,10 @@ async fn live_nodes_renew_their_leases_during_a_large_sweep() {
     server.wait_for_heartbeats("a").await;
     server.wait_for_heartbeats("b").await;
     assert_eq!(origins().await, before, "a living node lost its lease");
-    until("all entries are swept", || async { nodes[0].exists(["lobby:0", "session:5"]).await == Ok(0) }).await;
+    until("all entries are swept", || async {
+        nodes[0].exists(["lobby:0", "session:5"]).await == Ok(0)
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -50,30 +56,91 @@ async fn a_sweep_ends_only_leases_that_expired_before_the_sweepers_renewal() {
     let now: (i64, i64) = redis::from_redis_value(server.other(&["TIME"]).await).unwrap();
     let now = now.0 * 1000;
     let lease = |origin: &'static str, deadline: i64| (origin, deadline.to_string());
-    let leases = [lease("dead", now - 9000), lease("living", now - 1000), lease("sweeper", now + 900_000)];
+    let leases = [
+        lease("dead", now - 9000),
+        lease("living", now - 1000),
+        lease("sweeper", now + 900_000),
+    ];
     for (origin, deadline) in &leases {
-        server.other(&["ZADD", "headcount:leases", deadline, origin]).await;
+        server
+            .other(&["ZADD", "headcount:leases", deadline, origin])
+            .await;
     }
     let renewed = (now - 5000).to_string();
-    let sweep = ["EVAL", script!("sweep.lua"), "1", "headcount:", "", "500", "sweeper", &renewed];
+    let sweep = [
+        "EVAL",
+        script!("sweep.lua"),
+        "1",
+        "headcount:",
+        "",
+        "500",
+        "sweeper",
+        &renewed,
+    ];
     while server.other(&sweep).await == redis::Value::Int(1) {}
-    let left: Vec<String> =
-        redis::from_redis_value(server.other(&["ZRANGE", "headcount:leases", "0", "-1"]).await).unwrap();
-    assert_eq!(left, ["living", "sweeper"], "Redis has stalled since the renewal");
-    // If the sweeper's own lease has expired, Redis has stalled, so the sweeper must not declare others dead.
-    server.other(&["ZADD", "headcount:leases", &(now - 100).to_string(), "sweeper"]).await;
-    let late = ["EVAL", script!("sweep.lua"), "1", "headcount:", "", "500", "sweeper", &now.to_string()];
+    let left: Vec<String> = redis::from_redis_value(
+        server
+            .other(&["ZRANGE", "headcount:leases", "0", "-1"])
+            .await,
+    )
+    .unwrap();
+    assert_eq!(
+        left,
+        ["living", "sweeper"],
+        "Redis has stalled since the renewal"
+    );
+    // If the sweeper's own lease has expired, Redis has stalled, so the sweeper must not declare
+    // others dead.
+    server
+        .other(&[
+            "ZADD",
+            "headcount:leases",
+            &(now - 100).to_string(),
+            "sweeper",
+        ])
+        .await;
+    let late = [
+        "EVAL",
+        script!("sweep.lua"),
+        "1",
+        "headcount:",
+        "",
+        "500",
+        "sweeper",
+        &now.to_string(),
+    ];
     assert_eq!(server.other(&late).await, redis::Value::Int(0));
-    assert_eq!(server.other(&["ZCARD", "headcount:leases"]).await, redis::Value::Int(2));
+    assert_eq!(
+        server.other(&["ZCARD", "headcount:leases"]).await,
+        redis::Value::Int(2)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_redis_pause_of_a_third_of_a_lease_expires_no_lease() {
     let server = Server::start().await;
     let lease = Duration::from_millis(1200);
-    let a = server.options().name("a").lease(lease).connect().await.unwrap();
-    let _b = server.options().name("b").lease(lease).connect().await.unwrap();
-    let _c = server.options().name("c").lease(DEADLINE).connect().await.unwrap();
+    let a = server
+        .options()
+        .name("a")
+        .lease(lease)
+        .connect()
+        .await
+        .unwrap();
+    let _b = server
+        .options()
+        .name("b")
+        .lease(lease)
+        .connect()
+        .await
+        .unwrap();
+    let _c = server
+        .options()
+        .name("c")
+        .lease(DEADLINE)
+        .connect()
+        .await
+        .unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
     let origins = async || [server.origin("a").await, server.origin("b").await];
     let before = origins().await;
@@ -88,7 +155,13 @@ async fn a_redis_pause_of_a_third_of_a_lease_expires_no_lease() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leave_completes_when_redis_replies_late() {
     let server = Server::start().await;
-    let a = server.options().name("a").command_timeout(Duration::from_millis(500)).connect().await.unwrap();
+    let a = server
+        .options()
+        .name("a")
+        .command_timeout(Duration::from_millis(500))
+        .connect()
+        .await
+        .unwrap();
     let b = server.presence("b").await;
     let many: Vec<String> = (0..5_000).map(|n| n.to_string()).collect();
     a.owned().sadd("lobby", &many).await.unwrap();
@@ -107,7 +180,10 @@ async fn leave_removes_owned_entries_while_the_lease_is_being_reacquired() {
     }
     let origin = server.origin("a").await.unwrap();
     server.other(&["ZREM", "headcount:leases", &origin]).await;
-    until("a has another lease", || async { server.origin("a").await.is_some_and(|now| now != origin) }).await;
+    until("a has another lease", || async {
+        server.origin("a").await.is_some_and(|now| now != origin)
+    })
+    .await;
     a.leave().await.unwrap();
     assert_eq!(b.exists(["lobby:1", "lobby:2"]).await, Ok(0));
 }
@@ -115,10 +191,24 @@ async fn leave_removes_owned_entries_while_the_lease_is_being_reacquired() {
 #[tokio::test]
 async fn a_failed_leave_reports_what_remains_and_when_it_is_removed() {
     let mut server = Server::start().await;
-    let a = server.options().name("a").command_timeout(Duration::from_millis(100)).connect().await.unwrap();
+    let a = server
+        .options()
+        .name("a")
+        .command_timeout(Duration::from_millis(100))
+        .connect()
+        .await
+        .unwrap();
     a.owned().sadd("lobby", ["alice", "bob"]).await.unwrap();
     server.kill();
-    let Err(Error::Backend { message, .. }) = a.leave().await else { panic!("it cannot have left") };
-    assert!(message.contains("some of the 2 ephemeral entries of a may remain"), "{message}");
-    assert!(message.contains("they are removed when its lease expires"), "{message}");
+    let Err(Error::Backend { message, .. }) = a.leave().await else {
+        panic!("it cannot have left")
+    };
+    assert!(
+        message.contains("some of the 2 ephemeral entries of a may remain"),
+        "{message}"
+    );
+    assert!(
+        message.contains("they are removed when its lease expires"),
+        "{message}"
+    );
 }

@@ -21,8 +21,10 @@ fn certificate() -> rcgen::CertifiedKey<rcgen::KeyPair> {
 
 /// Installs a process-wide crypto provider, as another crate might. TLS cannot work with this one.
 fn install_broken_provider() {
-    let broken =
-        rustls::crypto::CryptoProvider { cipher_suites: Vec::new(), ..rustls::crypto::ring::default_provider() };
+    let broken = rustls::crypto::CryptoProvider {
+        cipher_suites: Vec::new(),
+        ..rustls::crypto::ring::default_provider()
+    };
     // Another test of this process may have done it.
     let _ = broken.install_default();
 }
@@ -31,33 +33,64 @@ async fn start_tls_server() -> TlsServer {
     install_broken_provider();
     let files = tempfile::tempdir().unwrap();
     let generated = certificate();
-    let (certificate, key) = (files.path().join("certificate.pem"), files.path().join("key.pem"));
+    let (certificate, key) = (
+        files.path().join("certificate.pem"),
+        files.path().join("key.pem"),
+    );
     std::fs::write(&certificate, generated.cert.pem()).unwrap();
     std::fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
     let port = free_port();
-    let port_args = ["--tls-port", &port.to_string(), "--tls-auth-clients", "no"].map(str::to_owned);
-    let file_args = ["--tls-cert-file", certificate.to_str().unwrap(), "--tls-key-file", key.to_str().unwrap()];
-    let extra: Vec<&str> = port_args.iter().map(String::as_str).chain(file_args).collect();
-    TlsServer { server: Server::start_with(&extra).await, port, certificate: generated.cert.pem(), files }
+    let port_args =
+        ["--tls-port", &port.to_string(), "--tls-auth-clients", "no"].map(str::to_owned);
+    let file_args = [
+        "--tls-cert-file",
+        certificate.to_str().unwrap(),
+        "--tls-key-file",
+        key.to_str().unwrap(),
+    ];
+    let extra: Vec<&str> = port_args
+        .iter()
+        .map(String::as_str)
+        .chain(file_args)
+        .collect();
+    TlsServer {
+        server: Server::start_with(&extra).await,
+        port,
+        certificate: generated.cert.pem(),
+        files,
+    }
 }
 
 fn message(error: &Error) -> &str {
-    let Error::Backend { backend: "redis", message } = error else { panic!("{error:?}") };
+    let Error::Backend {
+        backend: "redis",
+        message,
+    } = error
+    else {
+        panic!("{error:?}")
+    };
     message
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_messages_and_pops_go_over_tls() {
     let tls = start_tls_server().await;
-    let options = RedisPresence::builder().host("127.0.0.1", tls.port).root_certificates(tls.certificate.as_str());
+    let options = RedisPresence::builder()
+        .host("127.0.0.1", tls.port)
+        .root_certificates(tls.certificate.as_str());
     let presence = options.name("a").connect().await.unwrap();
     presence.owned().sadd("lobby", "alice").await.unwrap();
     assert_eq!(presence.smembers("lobby").await.unwrap(), ["alice"]);
     let mut subscription = presence.subscribe("t").await.unwrap();
     presence.publish("t", "m").await.unwrap();
-    assert!(matches!(next(&mut subscription).await, Some(Event::Message { payload, .. }) if payload == "m"));
+    assert!(
+        matches!(next(&mut subscription).await, Some(Event::Message { payload, .. }) if payload == "m")
+    );
     presence.rpush("jobs", "one").await.unwrap();
-    let popped = presence.blpop("jobs", std::time::Duration::from_secs(30)).await.unwrap();
+    let popped = presence
+        .blpop("jobs", std::time::Duration::from_secs(30))
+        .await
+        .unwrap();
     assert_eq!(popped.unwrap().1, "one");
     presence.leave().await.unwrap();
 }
@@ -66,18 +99,44 @@ async fn commands_messages_and_pops_go_over_tls() {
 async fn an_untrusted_certificate_or_a_tls_mismatch_is_rejected() {
     let tls = start_tls_server().await;
     let other = certificate().cert.pem();
-    let error = RedisPresence::builder().host("127.0.0.1", tls.port).root_certificates(other).connect().await;
+    let error = RedisPresence::builder()
+        .host("127.0.0.1", tls.port)
+        .root_certificates(other)
+        .connect()
+        .await;
     let error = error.unwrap_err();
     assert!(message(&error).contains("certificate"), "{error}");
-    let system_roots = RedisPresence::builder().url(format!("rediss://127.0.0.1:{}", tls.port)).connect().await;
+    let system_roots = RedisPresence::builder()
+        .url(format!("rediss://127.0.0.1:{}", tls.port))
+        .connect()
+        .await;
     let error = system_roots.unwrap_err();
     assert!(message(&error).contains("certificate"), "{error}");
-    let plain = RedisPresence::builder().host("127.0.0.1", tls.port).connect().await.unwrap_err();
-    assert!(message(&plain).contains(&format!("127.0.0.1:{}", tls.port)), "{plain}");
-    let to_plain_port = RedisPresence::builder().host("127.0.0.1", tls.server.port).tls(true).connect().await;
+    let plain = RedisPresence::builder()
+        .host("127.0.0.1", tls.port)
+        .connect()
+        .await
+        .unwrap_err();
+    assert!(
+        message(&plain).contains(&format!("127.0.0.1:{}", tls.port)),
+        "{plain}"
+    );
+    let to_plain_port = RedisPresence::builder()
+        .host("127.0.0.1", tls.server.port)
+        .tls(true)
+        .connect()
+        .await;
     let error = to_plain_port.unwrap_err();
-    assert!(message(&error).contains("cannot be reached") && message(&error).contains("`rediss://` is TLS"), "{error}");
-    let garbage = RedisPresence::builder().root_certificates("no certificate").connect().await.unwrap_err();
+    assert!(
+        message(&error).contains("cannot be reached")
+            && message(&error).contains("`rediss://` is TLS"),
+        "{error}"
+    );
+    let garbage = RedisPresence::builder()
+        .root_certificates("no certificate")
+        .connect()
+        .await
+        .unwrap_err();
     assert!(message(&garbage).contains("BEGIN CERTIFICATE"), "{garbage}");
 }
 
@@ -87,15 +146,26 @@ async fn a_node_takes_the_certificates_from_the_file_that_its_settings_name() {
     let settings = |file: &str| -> Config {
         let file = tls.files.path().join(file);
         let text = format!(
-            "backend = \"rediss://127.0.0.1:{}/0\"\n[redis]\nroot_certificates = {file:?}\nlease = \"1s\"\n",
+            "backend = \"rediss://127.0.0.1:{}/0\"\n[redis]\nroot_certificates = {file:?}\nlease \
+             = \"1s\"\n",
             tls.port
         );
-        Layers::new().text("h.toml", &text).unwrap().finish().unwrap()
+        Layers::new()
+            .text("h.toml", &text)
+            .unwrap()
+            .finish()
+            .unwrap()
     };
     let config = settings("certificate.pem");
     let options = config.redis_options().unwrap().unwrap();
     let node = Node::builder("a").redis(options).start().await.unwrap();
     assert_eq!(node.presence().incr("n").await, Ok(1));
-    let error = settings("nowhere.pem").redis_options().unwrap_err().to_string();
-    assert!(error.contains("redis.root_certificates") && error.contains("cannot be read"), "{error}");
+    let error = settings("nowhere.pem")
+        .redis_options()
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("redis.root_certificates") && error.contains("cannot be read"),
+        "{error}"
+    );
 }

@@ -20,26 +20,42 @@ async fn a_crashed_node_ends_the_wait_and_is_reported() {
         std::future::pending::<()>()
     };
     let _serving = [
-        b.requests().serve("size", async |_: Asked<()>| ()).await.unwrap(),
+        b.requests()
+            .serve("size", async |_: Asked<()>| ())
+            .await
+            .unwrap(),
         c.requests().serve("size", never).await.unwrap(),
     ];
-    let mut replies = a.requests().timeout(Duration::from_hours(1)).ask_all::<()>("size", &()).unwrap();
+    let mut replies = a
+        .requests()
+        .timeout(Duration::from_hours(1))
+        .ask_all::<()>("size", &())
+        .unwrap();
     assert_eq!(replies.expected(), 2);
     assert_eq!(replies.recv().await, Some((name("n1"), Ok(()))));
     until("c handles it", async || calls.load(Ordering::SeqCst) == 1).await;
     c.kill();
     let lost = RequestError::Lost { node: name("n2") };
     assert!(lost.may_have_been_executed());
-    let next = tokio::time::timeout(TIMEOUT, replies.recv()).await.expect("long before the deadline");
+    let next = tokio::time::timeout(TIMEOUT, replies.recv())
+        .await
+        .expect("long before the deadline");
     assert_eq!(next, Some((name("n2"), Err(lost))));
     assert_eq!(replies.recv().await, None);
     assert_eq!(replies.missing().collect::<Vec<_>>(), [&name("n2")]);
 
-    // Until the node is marked Down, it is expected but unreachable. After that it is no longer expected.
+    // Until the node is marked Down, it is expected but unreachable. After that it is no longer
+    // expected.
     let unreachable = RequestError::Unreachable { node: name("n2") };
     let next = collect_replies(a.requests().ask_all::<()>("size", &()).unwrap()).await;
-    assert!(next[1..].is_empty() || next[1].1 == Err(unreachable), "{next:?}");
-    until("c is Down", async || a.requests().nodes("size") == [name("n1")]).await;
+    assert!(
+        next[1..].is_empty() || next[1].1 == Err(unreachable),
+        "{next:?}"
+    );
+    until("c is Down", async || {
+        a.requests().nodes("size") == [name("n1")]
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,16 +63,31 @@ async fn nodes_that_have_not_replied_are_reported_at_the_deadline() {
     let [a, b, c] = nodes(Limits::default()).await;
     let pending = async |_: Asked<()>| std::future::pending::<()>().await;
     let _serving = [
-        b.requests().serve("size", async |_: Asked<()>| ()).await.unwrap(),
+        b.requests()
+            .serve("size", async |_: Asked<()>| ())
+            .await
+            .unwrap(),
         c.requests().serve("size", pending).await.unwrap(),
     ];
     let timeout = Duration::from_millis(300);
     let start = Instant::now();
-    let replies = collect_replies(a.requests().timeout(timeout).ask_all::<()>("size", &()).unwrap()).await;
+    let replies = collect_replies(
+        a.requests()
+            .timeout(timeout)
+            .ask_all::<()>("size", &())
+            .unwrap(),
+    )
+    .await;
     assert!(start.elapsed() >= timeout);
-    let late = RequestError::DeadlineOver { node: name("n2"), within: timeout };
+    let late = RequestError::DeadlineOver {
+        node: name("n2"),
+        within: timeout,
+    };
     assert!(late.may_have_been_executed());
-    assert_eq!(replies, [("n1".to_owned(), Ok(())), ("n2".to_owned(), Err(late))]);
+    assert_eq!(
+        replies,
+        [("n1".to_owned(), Ok(())), ("n2".to_owned(), Err(late))]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -67,18 +98,34 @@ async fn an_expired_request_is_not_started_and_handlers_see_the_deadline() {
     let handler = move |request: Asked<bool>| {
         count.fetch_add(1, Ordering::SeqCst);
         if request.value {
-            // Blocks this name's calls (which no real handler should do) past the next request's deadline.
+            // Blocks this name's calls (which no real handler should do) past the next request's
+            // deadline.
             std::thread::park_timeout(Duration::from_millis(300));
         }
-        async move { request.deadline.saturating_duration_since(Instant::now()).as_millis() as u64 }
+        async move {
+            request
+                .deadline
+                .saturating_duration_since(Instant::now())
+                .as_millis() as u64
+        }
     };
     let _serving = b.requests().serve("left", handler).await.unwrap();
     let requests = a.requests();
-    let left: u64 = requests.timeout(Duration::from_secs(100)).ask("n1", "left", &false).await.unwrap();
+    let left: u64 = requests
+        .timeout(Duration::from_secs(100))
+        .ask("n1", "left", &false)
+        .await
+        .unwrap();
     assert!((90_000..=100_000).contains(&left), "{left}");
     let mut first = requests.ask_all::<u64>("left", &true).unwrap();
-    let second = requests.timeout(Duration::from_millis(50)).ask::<u64>("n1", "left", &false).await;
-    assert!(matches!(second, Err(RequestError::DeadlineOver { .. })), "{second:?}");
+    let second = requests
+        .timeout(Duration::from_millis(50))
+        .ask::<u64>("n1", "left", &false)
+        .await;
+    assert!(
+        matches!(second, Err(RequestError::DeadlineOver { .. })),
+        "{second:?}"
+    );
     first.recv().await.unwrap().1.unwrap();
     requests.ask::<u64>("n1", "left", &false).await.unwrap();
     assert_eq!(called.load(Ordering::SeqCst), 3, "the second never started");
@@ -104,9 +151,20 @@ async fn cancelling_a_request_frees_its_slot_and_the_handler_continues() {
     for _ in 0..10 {
         drop(requests.ask_all::<()>("slow", &()).unwrap());
         let pending = requests.ask::<()>("n1", "slow", &());
-        assert!(tokio::time::timeout(Duration::from_millis(1), pending).await.is_err());
+        assert!(
+            tokio::time::timeout(Duration::from_millis(1), pending)
+                .await
+                .is_err()
+        );
     }
     release.send_replace(true);
-    until("all twenty have ended", async || ended.load(Ordering::SeqCst) == 20).await;
-    assert_eq!(requests.ask::<()>("n1", "slow", &()).await, Ok(()), "late replies are discarded");
+    until("all twenty have ended", async || {
+        ended.load(Ordering::SeqCst) == 20
+    })
+    .await;
+    assert_eq!(
+        requests.ask::<()>("n1", "slow", &()).await,
+        Ok(()),
+        "late replies are discarded"
+    );
 }

@@ -15,16 +15,33 @@ pub(crate) async fn nodes<const N: usize>(limits: Limits) -> [Node; N] {
     for index in 0..N {
         let mut config = Config::default();
         "127.0.0.1:0".clone_into(&mut config.listen);
-        config.seeds = nodes.iter().map(|node| node.me().addr.to_string()).collect();
+        config.seeds = nodes
+            .iter()
+            .map(|node| node.me().addr.to_string())
+            .collect();
         config.limits = limits.clone();
-        let node = Node::builder(format!("n{index}")).config(config).start().await.unwrap();
+        let node = Node::builder(format!("n{index}"))
+            .config(config)
+            .start()
+            .await
+            .unwrap();
         node.ready().await.unwrap();
         nodes.push(node);
     }
-    let others =
-        |node: &Node| node.members().current().iter().filter(|(_, state)| *state == MemberState::Up).count() - 1;
-    until("the nodes meet", async || nodes.iter().all(|node| node.linked().len() == N - 1 && others(node) == N - 1))
-        .await;
+    let others = |node: &Node| {
+        node.members()
+            .current()
+            .iter()
+            .filter(|(_, state)| *state == MemberState::Up)
+            .count()
+            - 1
+    };
+    until("the nodes meet", async || {
+        nodes
+            .iter()
+            .all(|node| node.linked().len() == N - 1 && others(node) == N - 1)
+    })
+    .await;
     nodes.try_into().unwrap()
 }
 
@@ -33,7 +50,9 @@ pub(crate) fn name(node: &str) -> NodeId {
 }
 
 /// All results of a request, by node.
-pub(crate) async fn collect_replies<R>(mut replies: Replies<R>) -> Vec<(String, Result<R, RequestError>)> {
+pub(crate) async fn collect_replies<R>(
+    mut replies: Replies<R>,
+) -> Vec<(String, Result<R, RequestError>)> {
     let mut results = Vec::new();
     while let Some((node, result)) = replies.recv().await {
         results.push((node.to_string(), result));

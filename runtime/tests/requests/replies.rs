@@ -26,11 +26,18 @@ async fn a_typed_request_gets_a_typed_reply() {
         }
     };
     let _serving = b.requests().serve("lobby", handler).await.unwrap();
-    let join = LobbyRequest::Join { player: "alice".into(), skill: Some(7) };
-    let reply: Result<(String, LobbyRequest), String> = a.requests().ask("n1", "lobby", &join).await.unwrap();
-    assert_eq!(reply, Ok(("n0".to_owned(), join)));
+    let join = LobbyRequest::Join {
+        player: "alice".into(),
+        skill: Some(7),
+    };
     let reply: Result<(String, LobbyRequest), String> =
-        a.requests().ask(b.me().node, "lobby", &LobbyRequest::Leave("bob".into())).await.unwrap();
+        a.requests().ask("n1", "lobby", &join).await.unwrap();
+    assert_eq!(reply, Ok(("n0".to_owned(), join)));
+    let reply: Result<(String, LobbyRequest), String> = a
+        .requests()
+        .ask(b.me().node, "lobby", &LobbyRequest::Leave("bob".into()))
+        .await
+        .unwrap();
     assert_eq!(reply, Err("bob is not here".to_owned()));
 }
 
@@ -41,10 +48,19 @@ async fn bytes_are_passed_unchanged() {
     let _serving = b.requests().serve_bytes("echo", echo).await.unwrap();
     for length in [0, 1, 250, 251, 32 * 1024, 1024 * 1024] {
         let value = Bytes::from((0..length).map(|n: usize| n as u8).collect::<Vec<u8>>());
-        assert_eq!(a.requests().ask_bytes("n1", "echo", value.clone()).await.unwrap(), value);
+        assert_eq!(
+            a.requests()
+                .ask_bytes("n1", "echo", value.clone())
+                .await
+                .unwrap(),
+            value
+        );
     }
     let replies = a.requests().ask_all_bytes("echo", "hello").unwrap();
-    assert_eq!(collect_replies(replies).await, [("n1".to_owned(), Ok(Bytes::from("hello")))]);
+    assert_eq!(
+        collect_replies(replies).await,
+        [("n1".to_owned(), Ok(Bytes::from("hello")))]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,16 +72,34 @@ async fn all_nodes_that_serve_a_name_are_known_immediately_and_reply() {
         serving.push(node.requests().serve("match.size", size).await.unwrap());
     }
     for node in [&a, &b, &c] {
-        let replies = node.requests().ask_all::<u32>("match.size", "arena").unwrap();
+        let replies = node
+            .requests()
+            .ask_all::<u32>("match.size", "arena")
+            .unwrap();
         assert_eq!(replies.expected(), 2);
-        assert_eq!(replies.missing().cloned().collect::<Vec<_>>(), [name("n0"), name("n2")]);
-        assert_eq!(collect_replies(replies).await, [("n0".to_owned(), Ok(1)), ("n2".to_owned(), Ok(3))]);
+        assert_eq!(
+            replies.missing().cloned().collect::<Vec<_>>(),
+            [name("n0"), name("n2")]
+        );
+        assert_eq!(
+            collect_replies(replies).await,
+            [("n0".to_owned(), Ok(1)), ("n2".to_owned(), Ok(3))]
+        );
     }
     let chosen = [name("n2"), name("n0"), name("n2")];
-    let replies = a.requests().ask_each::<u32>(chosen, "match.size", "arena").unwrap();
-    assert_eq!(collect_replies(replies).await, [("n0".to_owned(), Ok(1)), ("n2".to_owned(), Ok(3))]);
+    let replies = a
+        .requests()
+        .ask_each::<u32>(chosen, "match.size", "arena")
+        .unwrap();
+    assert_eq!(
+        collect_replies(replies).await,
+        [("n0".to_owned(), Ok(1)), ("n2".to_owned(), Ok(3))]
+    );
 
-    let replies = a.requests().ask_all::<u32>("nobody serves this", "arena").unwrap();
+    let replies = a
+        .requests()
+        .ask_all::<u32>("nobody serves this", "arena")
+        .unwrap();
     assert_eq!(replies.expected(), 0);
     assert_eq!(collect_replies(replies).await, []);
 }
@@ -88,7 +122,10 @@ async fn handler_and_caller_read_each_others_earlier_writes() {
         a.presence().set("written by a", &value).await.unwrap();
         let read: Option<Vec<u8>> = a.requests().ask("n1", "read", &value).await.unwrap();
         assert_eq!(read.as_deref(), Some(value.as_bytes()));
-        assert_eq!(a.presence().get("written by b").await.unwrap().as_deref(), Some(value.as_bytes()));
+        assert_eq!(
+            a.presence().get("written by b").await.unwrap().as_deref(),
+            Some(value.as_bytes())
+        );
     }
 }
 
@@ -98,12 +135,18 @@ async fn a_handler_receives_each_nodes_requests_in_order() {
     let called: Arc<Mutex<BTreeMap<String, Vec<u32>>>> = Arc::default();
     let calls = Arc::clone(&called);
     let handler = move |request: Asked<u32>| {
-        calls.lock().entry(request.from.to_string()).or_default().push(request.value);
+        calls
+            .lock()
+            .entry(request.from.to_string())
+            .or_default()
+            .push(request.value);
         async {}
     };
     let _serving = b.requests().serve("count", handler).await.unwrap();
     let ask = async |node: &Node| {
-        let each: Vec<_> = (0..2_000_u32).map(|n| node.requests().ask_all::<()>("count", &n).unwrap()).collect();
+        let each: Vec<_> = (0..2_000_u32)
+            .map(|n| node.requests().ask_all::<()>("count", &n).unwrap())
+            .collect();
         for replies in each {
             assert_eq!(collect_replies(replies).await, [("n1".to_owned(), Ok(()))]);
         }
@@ -142,24 +185,47 @@ async fn a_single_node_can_call_itself() {
     let double = async |request: Asked<u64>| request.value * 2;
     let serving = requests.serve("double", double).await.unwrap();
     assert_eq!(requests.ask::<u64>("n0", "double", &4_u64).await, Ok(8));
-    assert_eq!(collect_replies(requests.ask_all::<u64>("double", &5_u64).unwrap()).await, [("n0".to_owned(), Ok(10))]);
+    assert_eq!(
+        collect_replies(requests.ask_all::<u64>("double", &5_u64).unwrap()).await,
+        [("n0".to_owned(), Ok(10))]
+    );
     drop(serving);
-    assert_eq!(requests.ask_all::<u64>("double", &5_u64).unwrap().expected(), 0);
+    assert_eq!(
+        requests
+            .ask_all::<u64>("double", &5_u64)
+            .unwrap()
+            .expected(),
+        0
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_is_ready_knows_which_nodes_serve_a_name() {
     let [a, b] = nodes(Limits::default()).await;
     let _serving = [
-        a.requests().serve("size", async |_: Asked<()>| 1_u32).await.unwrap(),
-        b.requests().serve("size", async |_: Asked<()>| 2_u32).await.unwrap(),
+        a.requests()
+            .serve("size", async |_: Asked<()>| 1_u32)
+            .await
+            .unwrap(),
+        b.requests()
+            .serve("size", async |_: Asked<()>| 2_u32)
+            .await
+            .unwrap(),
     ];
     for _ in 0..10 {
         let seeds = [&a, &b].map(|node| node.me().addr.to_string());
-        let late = Node::builder("late").listen("127.0.0.1:0").seeds(seeds).start().await.unwrap();
+        let late = Node::builder("late")
+            .listen("127.0.0.1:0")
+            .seeds(seeds)
+            .start()
+            .await
+            .unwrap();
         late.ready().await.unwrap();
         let replies = collect_replies(late.requests().ask_all::<u32>("size", &()).unwrap()).await;
-        assert_eq!(replies, [("n0".to_owned(), Ok(1)), ("n1".to_owned(), Ok(2))]);
+        assert_eq!(
+            replies,
+            [("n0".to_owned(), Ok(1)), ("n1".to_owned(), Ok(2))]
+        );
         late.leave().await;
     }
 }

@@ -15,7 +15,11 @@ async fn patterns_and_channels_see_nothing_of_requests() {
         }
     }
     let subscriptions = b.stats().presence.subscriptions;
-    let _serving = b.requests().serve("served", async |request: Asked<u32>| request.value).await.unwrap();
+    let _serving = b
+        .requests()
+        .serve("served", async |request: Asked<u32>| request.value)
+        .await
+        .unwrap();
     for n in 0..100_u32 {
         assert_eq!(a.requests().ask("n1", "served", &n).await, Ok(n));
         assert_eq!(b.requests().ask("n1", "served", &n).await, Ok(n));
@@ -29,7 +33,10 @@ async fn patterns_and_channels_see_nothing_of_requests() {
     a.presence().publish("last", "m").await.unwrap();
     for subscription in &mut subscribers {
         let event = subscription.recv().await;
-        assert!(matches!(&event, Some(headcount::Event::Message { topic, .. }) if topic == "last"), "{event:?}");
+        assert!(
+            matches!(&event, Some(headcount::Event::Message { topic, .. }) if topic == "last"),
+            "{event:?}"
+        );
         assert_eq!(subscription.recv().now_or_never(), None);
     }
 }

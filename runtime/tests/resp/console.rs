@@ -5,11 +5,13 @@ use headcount::RemoteConsole;
 use super::*;
 
 /// The commands that only make sense on a connection that stays open.
-const NEED_CONNECTION: &str = "acl auth client discard exec hello multi reset select sentinel ssubscribe sunsubscribe \
-                               unwatch";
+const NEED_CONNECTION: &str = "acl auth client discard exec hello multi reset select sentinel \
+                               ssubscribe sunsubscribe unwatch";
 
 async fn console(node: &Node) -> RemoteConsole {
-    RemoteConsole::connect(&Config::default().cluster, None, node.me().addr.to_string()).await.unwrap()
+    RemoteConsole::connect(&Config::default().cluster, None, node.me().addr.to_string())
+        .await
+        .unwrap()
 }
 
 fn without_port() -> Node {
@@ -18,7 +20,11 @@ fn without_port() -> Node {
 
 async fn expect(console: &RemoteConsole, script: &[(&str, &str)]) {
     for (line, expected) in script {
-        assert_eq!(console.ask(line).await.unwrap(), format!("{expected}\n"), "{line}");
+        assert_eq!(
+            console.ask(line).await.unwrap(),
+            format!("{expected}\n"),
+            "{line}"
+        );
     }
 }
 
@@ -48,9 +54,16 @@ fn sample(name: &str, arity: i64) -> String {
                 [b's', ..] => "set",
                 _ => "string",
             };
-            let rest = if key == "set" && name.ends_with("store") { "set" } else { "1" };
+            let rest = if key == "set" && name.ends_with("store") {
+                "set"
+            } else {
+                "1"
+            };
             let words = [name, key].into_iter().chain(std::iter::repeat(rest));
-            return words.take(arity.unsigned_abs() as usize).collect::<Vec<_>>().join(" ");
+            return words
+                .take(arity.unsigned_abs() as usize)
+                .collect::<Vec<_>>()
+                .join(" ");
         }
     };
     format!("{name} {args}")
@@ -66,7 +79,13 @@ fn printed(frame: wire::Frame) -> String {
         (_, "-1") => "(nil)\n".to_owned(),
         ("*", "[]") => "(empty array)\n".to_owned(),
         ("*", _) => {
-            let item = |(index, item)| format!("{}) {}\n", index + 1, printed(item).trim_end().replace('\n', "\n   "));
+            let item = |(index, item)| {
+                format!(
+                    "{}) {}\n",
+                    index + 1,
+                    printed(item).trim_end().replace('\n', "\n   ")
+                )
+            };
             frame.items().into_iter().enumerate().map(item).collect()
         }
         _ => format!("{:?}\n", frame.text()),
@@ -83,29 +102,48 @@ async fn every_command_of_the_table_replies_as_at_the_port_or_asks_for_a_connect
     for about in table.into_iter().map(wire::Frame::items) {
         let name = about[0].clone().text();
         let line = sample(&name, about[1].to_string()[1..].parse().unwrap());
-        for setup in ["FLUSHALL", "SET string 1", "HSET hash 1 1", "SADD set 1", "RPUSH list 1"] {
+        for setup in [
+            "FLUSHALL",
+            "SET string 1",
+            "HSET hash 1 1",
+            "SADD set 1",
+            "RPUSH list 1",
+        ] {
             port.call(setup);
             console.ask(setup).await.unwrap();
         }
         let reply = console.ask(&line).await.unwrap();
         match name.as_str() {
             name if NEED_CONNECTION.split(' ').any(|listed| listed == name) => {
-                assert!(reply.starts_with(&format!("(error) ERR '{name}' needs a connection")), "{line}: {reply}");
+                assert!(
+                    reply.starts_with(&format!("(error) ERR '{name}' needs a connection")),
+                    "{line}: {reply}"
+                );
             }
             // The console has its own commands of these names.
             "subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe" => {
-                assert!(reply.starts_with(&format!("1) \"{name}\"\n")), "{line}: {reply}");
+                assert!(
+                    reply.starts_with(&format!("1) \"{name}\"\n")),
+                    "{line}: {reply}"
+                );
             }
             "quit" => assert!(reply.contains("the program that asks"), "{reply}"),
             "save" => assert!(reply.contains("data_dir"), "{reply}"),
             "info" => assert_eq!(reply, "# Cluster\ncluster_enabled:0\n"),
             "time" => assert_eq!(reply.lines().count(), 2, "{reply}"),
             "randomkey" => {
-                assert!(["string", "hash", "set", "list"].contains(&reply.trim().trim_matches('"')), "{reply}");
+                assert!(
+                    ["string", "hash", "set", "list"].contains(&reply.trim().trim_matches('"')),
+                    "{reply}"
+                );
             }
             _ => {
                 assert!(!reply.starts_with("(error)"), "{line}: {reply}");
-                assert_eq!(reply, printed(port.send_command(&line).read_frame().unwrap()), "{line}");
+                assert_eq!(
+                    reply,
+                    printed(port.send_command(&line).read_frame().unwrap()),
+                    "{line}"
+                );
             }
         }
     }
@@ -122,11 +160,23 @@ async fn further_options_fall_through_and_the_errors_of_the_console_stay() {
         ("EXPIRE a 100 XX", "(integer) 0"),
         ("RPUSH jobs x y z", "(integer) 3"),
         ("LPOP jobs 1", "1) \"x\""),
-        ("LMPOP 1 jobs LEFT COUNT 2", "1) \"jobs\"\n2) 1) \"y\"\n   2) \"z\""),
+        (
+            "LMPOP 1 jobs LEFT COUNT 2",
+            "1) \"jobs\"\n2) 1) \"y\"\n   2) \"z\"",
+        ),
         ("SET a 1 SOON", "(error) ERR syntax error"),
-        ("MGET", "(error) ERR wrong number of arguments for 'mget' command"),
-        ("GET a b", "(error) ERR wrong number of arguments for 'get' command"),
-        ("QUIT now", "(error) ERR wrong number of arguments for 'quit' command"),
+        (
+            "MGET",
+            "(error) ERR wrong number of arguments for 'mget' command",
+        ),
+        (
+            "GET a b",
+            "(error) ERR wrong number of arguments for 'get' command",
+        ),
+        (
+            "QUIT now",
+            "(error) ERR wrong number of arguments for 'quit' command",
+        ),
         ("JUMP high", "(error) ERR unknown command 'jump'"),
         // The table cannot write ephemeral entries, so it must not execute this.
         ("OWNED MSET c 1", "(error) ERR unknown command 'mset'"),
@@ -138,10 +188,20 @@ async fn further_options_fall_through_and_the_errors_of_the_console_stay() {
 #[tokio::test]
 async fn the_console_needs_no_redis_password_and_is_not_counted_as_a_redis_client() {
     let node = start_with("a", |config| config.resp.password = Some("secret".into()));
-    let script = [("TYPE a", "none"), ("ZADD a XX NX", "(error) ERR syntax error")];
+    let script = [
+        ("TYPE a", "none"),
+        ("ZADD a XX NX", "(error) ERR syntax error"),
+    ];
     expect(&console(&node).await, &script).await;
     let stats = node.stats().presence;
-    assert_eq!((stats.resp_connections, stats.resp_commands, stats.resp_refused), (0, 0, 0));
+    assert_eq!(
+        (
+            stats.resp_connections,
+            stats.resp_commands,
+            stats.resp_refused
+        ),
+        (0, 0, 0)
+    );
     assert!(connect(&node).call("TYPE a").starts_with("-NOAUTH"));
 }
 
@@ -150,7 +210,14 @@ async fn a_node_that_is_not_ready_refuses_the_data_commands_of_the_table() {
     let node = try_start("a", |config| config.fleet_size = 3).unwrap();
     let console = console(&node).await;
     for line in ["MGET a", "FLUSHALL", "SET a 1 XX"] {
-        assert!(console.ask(line).await.unwrap().starts_with("(error) LOADING"), "{line}");
+        assert!(
+            console
+                .ask(line)
+                .await
+                .unwrap()
+                .starts_with("(error) LOADING"),
+            "{line}"
+        );
     }
     expect(&console, &[("ECHO hi", "\"hi\"")]).await;
 }
@@ -175,5 +242,9 @@ async fn a_blocked_command_delays_no_other_and_ends_with_its_console() {
     expect(&second, &[("TYPE jobs", "none")]).await;
     drop(first);
     blocked(false).await;
-    expect(&second, &[("RPUSH jobs x", "(integer) 1"), ("LINDEX jobs 0", "\"x\"")]).await;
+    expect(
+        &second,
+        &[("RPUSH jobs x", "(integer) 1"), ("LINDEX jobs 0", "\"x\"")],
+    )
+    .await;
 }

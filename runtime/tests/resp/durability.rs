@@ -20,7 +20,9 @@ fn info_shows_a_failing_disk_until_it_has_recovered() {
     let mut client = connect(&node);
     let shows = |status: &str| {
         let info = connect(&node).call("INFO persistence");
-        info.contains(&format!("aof_last_write_status:{status}\\r\\naof_last_bgrewrite_status:{status}"))
+        info.contains(&format!(
+            "aof_last_write_status:{status}\\r\\naof_last_bgrewrite_status:{status}"
+        ))
     };
     until("the disk works", || shows("ok"));
     let obstacle = break_disk(data_dir.path(), "a");
@@ -40,20 +42,30 @@ fn after_wait_the_other_nodes_have_the_writes_also_those_of_a_home() {
             writer.call(&write);
             assert_eq!(writer.call("WAIT 2 0"), ":2");
             for reader in &mut readers {
-                assert_eq!(reader.call(&format!("GET {}", write.split(' ').nth(1).unwrap())), "\"1\"", "{write}");
+                assert_eq!(
+                    reader.call(&format!("GET {}", write.split(' ').nth(1).unwrap())),
+                    "\"1\"",
+                    "{write}"
+                );
             }
         }
     }
-    assert_replies(&mut writer, "WAIT 3 20 -> :2\nWAIT 0 0 -> :2\nWAIT -1 9223372036854775807 -> :2");
     assert_replies(
         &mut writer,
-        "MULTI -> +OK\nWAIT 3 0 -> +QUEUED\nSET a 1 -> +QUEUED\nWAIT 3 0 -> +QUEUED\nEXEC -> *[:2 +OK :0]",
+        "WAIT 3 20 -> :2\nWAIT 0 0 -> :2\nWAIT -1 9223372036854775807 -> :2",
+    );
+    assert_replies(
+        &mut writer,
+        "MULTI -> +OK\nWAIT 3 0 -> +QUEUED\nSET a 1 -> +QUEUED\nWAIT 3 0 -> +QUEUED\nEXEC -> *[:2 \
+         +OK :0]",
     );
 
     let [_a, _b, killed] = nodes;
     killed.kill();
     assert_eq!(readers[1].read_reply(), "closed");
-    until("the node has ended", || writer.call("SET a 2") == "+OK" && writer.call("WAIT 2 200") == ":1");
+    until("the node has ended", || {
+        writer.call("SET a 2") == "+OK" && writer.call("WAIT 2 200") == ":1"
+    });
 }
 
 #[test]
@@ -79,16 +91,27 @@ fn waitaof_counts_only_disks_that_have_the_writes() {
         config.seeds = vec![a.me().addr.to_string()];
     });
     let mut client = connect(&a);
-    assert_replies(&mut client, "SET key precious -> +OK\nWAITAOF 1 1 0 -> *[:1 :1]");
+    assert_replies(
+        &mut client,
+        "SET key precious -> +OK\nWAITAOF 1 1 0 -> *[:1 :1]",
+    );
     for name in ["a", "b"] {
         let file = fs::read(data_dir.path().join(name).join("data")).unwrap();
         assert!(file.windows(8).any(|bytes| bytes == b"precious"), "{name}");
     }
-    until("two disks have answered", || client.call("WAITAOF 1 2 200") == "*[:1 :1]");
-    assert_replies(&mut client, "MULTI -> +OK\nSET a 1 -> +QUEUED\nWAITAOF 1 1 0 -> +QUEUED\nEXEC -> *[+OK *[:0 :0]]");
+    until("two disks have answered", || {
+        client.call("WAITAOF 1 2 200") == "*[:1 :1]"
+    });
+    assert_replies(
+        &mut client,
+        "MULTI -> +OK\nSET a 1 -> +QUEUED\nWAITAOF 1 1 0 -> +QUEUED\nEXEC -> *[+OK *[:0 :0]]",
+    );
 
     let obstacles = ["a", "b"].map(|name| break_disk(data_dir.path(), name));
-    assert_replies(&mut client, "SET key new -> +OK\nWAITAOF 1 1 300 -> *[:0 :0]");
+    assert_replies(
+        &mut client,
+        "SET key new -> +OK\nWAITAOF 1 1 300 -> *[:0 :0]",
+    );
     client.send_command("WAITAOF 1 1 0");
     for obstacle in obstacles {
         fs::remove_dir(obstacle).unwrap();

@@ -12,7 +12,10 @@ fn a_client_may_send_a_whole_pipeline_before_it_reads() {
     let (mut client, payload) = (connect(&node), "x".repeat(200));
     client.send(format!("ECHO {payload}\r\nINCR n\r\n").repeat(100_000));
     for n in 1..=100_000 {
-        assert_eq!((client.read_frame().unwrap().text(), client.read_reply()), (payload.clone(), format!(":{n}")));
+        assert_eq!(
+            (client.read_frame().unwrap().text(), client.read_reply()),
+            (payload.clone(), format!(":{n}"))
+        );
     }
 }
 
@@ -21,18 +24,41 @@ fn a_client_may_send_a_whole_pipeline_before_it_reads() {
 fn thousands_of_subscribers_receive_a_message_and_leak_nothing() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let node = single_node();
-    let max_files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX).min(22_000);
-    setrlimit(Resource::Nofile, Rlimit { current: Some(max_files), ..getrlimit(Resource::Nofile) }).unwrap();
-    // Both ends of a connection count against this process's file limit. If it allows, this reaches the 10,000
-    // connections that a node accepts.
-    let mut clients: Vec<Client> = (0..(max_files - max_files / 11) / 2).map(|_| connect(&node)).collect();
+    let max_files = getrlimit(Resource::Nofile)
+        .maximum
+        .unwrap_or(u64::MAX)
+        .min(22_000);
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: Some(max_files),
+            ..getrlimit(Resource::Nofile)
+        },
+    )
+    .unwrap();
+    // Both ends of a connection count against this process's file limit. If it allows, this reaches
+    // the 10,000 connections that a node accepts.
+    let mut clients: Vec<Client> = (0..(max_files - max_files / 11) / 2)
+        .map(|_| connect(&node))
+        .collect();
     let mut publisher = clients.pop().unwrap();
     for client in &mut clients {
         client.send_command("SUBSCRIBE news");
     }
-    assert!(clients.iter_mut().all(|client| client.read_reply() == r#"*["subscribe" "news" :1]"#));
-    assert_eq!(publisher.call("PUBLISH news x"), format!(":{}", clients.len()));
-    assert!(clients.iter_mut().all(|client| client.read_reply() == r#"*["message" "news" "x"]"#));
+    assert!(
+        clients
+            .iter_mut()
+            .all(|client| client.read_reply() == r#"*["subscribe" "news" :1]"#)
+    );
+    assert_eq!(
+        publisher.call("PUBLISH news x"),
+        format!(":{}", clients.len())
+    );
+    assert!(
+        clients
+            .iter_mut()
+            .all(|client| client.read_reply() == r#"*["message" "news" "x"]"#)
+    );
     drop(clients);
     until(
         "all are gone",
@@ -45,7 +71,11 @@ fn a_large_binary_message_keeps_its_place_between_small_ones() {
     let nodes = three_nodes();
     let [mut subscriber, mut publisher, _] = nodes.each_ref().map(connect);
     subscriber.call("SUBSCRIBE news");
-    let payloads = [vec![0], (0..=255).cycle().take(10_000_000).collect(), b"\r\n".to_vec()];
+    let payloads = [
+        vec![0],
+        (0..=255).cycle().take(10_000_000).collect(),
+        b"\r\n".to_vec(),
+    ];
     for payload in &payloads {
         publisher.send(wire::encode_command(&[b"PUBLISH", &b"news"[..], payload]));
     }
@@ -58,9 +88,17 @@ fn a_large_binary_message_keeps_its_place_between_small_ones() {
 fn a_large_sorted_set_is_a_leaderboard_and_reflects_every_writer() {
     let node = single_node();
     let mut client = connect(&node);
-    client
-        .call(&format!("ZADD wins {}", (0..1000).map(|n| format!("{} p{n:03}", n / 2)).collect::<Vec<_>>().join(" ")));
-    assert_replies(&mut client, r#"ZREVRANGE wins 0 2 -> *["p999" "p998" "p997"]"#);
+    client.call(&format!(
+        "ZADD wins {}",
+        (0..1000)
+            .map(|n| format!("{} p{n:03}", n / 2))
+            .collect::<Vec<_>>()
+            .join(" ")
+    ));
+    assert_replies(
+        &mut client,
+        r#"ZREVRANGE wins 0 2 -> *["p999" "p998" "p997"]"#,
+    );
     assert_eq!(node.stats().presence.watches, 1, "its order is kept");
     block_on(node.presence().hincrby("wins", "p000", 1000)).unwrap();
     assert_replies(
@@ -76,9 +114,17 @@ fn a_large_sorted_set_is_a_leaderboard_and_reflects_every_writer() {
         ZRANGE wins 0 1 -> -WRONGTYPE ..
         HDEL wins odd -> :1"#,
     );
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    assert_eq!(runtime.block_on(node.leaderboard("wins")).unwrap().top(1)[0].player, "p000");
-    assert_replies(&mut client, "PEXPIREAT wins 1 -> :1\nZRANGE wins 0 -1 -> *[]");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
+    assert_eq!(
+        runtime.block_on(node.leaderboard("wins")).unwrap().top(1)[0].player,
+        "p000"
+    );
+    assert_replies(
+        &mut client,
+        "PEXPIREAT wins 1 -> :1\nZRANGE wins 0 -1 -> *[]",
+    );
 }
 
 #[test]
@@ -87,9 +133,14 @@ fn a_sorted_index_counts_as_memory_while_it_exists() {
     let mut client = connect(&node);
     let memory = || node.stats().presence.memory_bytes;
     let member = |n: usize| format!("{n} a-name-that-is-stored-on-the-heap-{n}");
-    client.call(&format!("ZADD wins {}", (0..1000).map(member).collect::<Vec<_>>().join(" ")));
+    client.call(&format!(
+        "ZADD wins {}",
+        (0..1000).map(member).collect::<Vec<_>>().join(" ")
+    ));
     let data = memory();
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
     let ranking = runtime.block_on(node.ranking("wins")).unwrap();
     let indexed = memory();
     assert!(indexed > data + 1000 * 64, "{data} {indexed}");
@@ -107,7 +158,13 @@ fn a_sorted_index_counts_as_memory_while_it_exists() {
 fn random_picks_reach_every_member_and_repeat_only_on_request() {
     let node = single_node();
     let mut client = connect(&node);
-    client.call(&format!("SADD s {}", (0..300).map(|n| n.to_string()).collect::<Vec<_>>().join(" ")));
+    client.call(&format!(
+        "SADD s {}",
+        (0..300)
+            .map(|n| n.to_string())
+            .collect::<Vec<_>>()
+            .join(" ")
+    ));
     for (command, replies, distinct) in [
         ("SRANDMEMBER s -20000", 20_000, 300),
         ("SRANDMEMBER s 30", 30, 30),
@@ -115,7 +172,11 @@ fn random_picks_reach_every_member_and_repeat_only_on_request() {
         ("SPOP s 290", 290, 290),
     ] {
         let sampled = client.send_command(command).read_frame().unwrap().items();
-        assert_eq!((sampled.len(), sampled.iter().collect::<BTreeSet<_>>().len()), (replies, distinct), "{command}");
+        assert_eq!(
+            (sampled.len(), sampled.iter().collect::<BTreeSet<_>>().len()),
+            (replies, distinct),
+            "{command}"
+        );
     }
     assert_eq!(client.call("SCARD s"), ":10");
 }
@@ -125,7 +186,12 @@ fn a_pop_with_a_count_takes_no_more_than_its_reply_can_hold() {
     let node = single_node();
     let (mut client, element) = (connect(&node), vec![0; 1 << 20]);
     (0..200).for_each(|_| drop(block_on(node.presence().rpush("big", [&element[..]]))));
-    let taken = client.send_command("LPOP big 200").read_frame().unwrap().items().len();
+    let taken = client
+        .send_command("LPOP big 200")
+        .read_frame()
+        .unwrap()
+        .items()
+        .len();
     assert!((128..200).contains(&taken), "{taken}");
     assert_eq!(client.call("LLEN big"), format!(":{}", 200 - taken));
 }

@@ -1,5 +1,5 @@
-//! Real nodes on loopback, as Redis clients see them. `differential` compares the replies with those of a Redis, and
-//! `clients/play` drives the clients of other languages.
+//! Real nodes on loopback, as Redis clients see them. `differential` compares the replies with
+//! those of a Redis, and `clients/play` drives the clients of other languages.
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)] // all of this is a test, and waits in real time
 
@@ -43,9 +43,12 @@ fn single_node() -> Node {
 
 fn three_nodes() -> [Node; 3] {
     let a = single_node();
-    let [b, c] = ["b", "c"].map(|name| start_with(name, |config| config.seeds = vec![a.me().addr.to_string()]));
+    let [b, c] = ["b", "c"]
+        .map(|name| start_with(name, |config| config.seeds = vec![a.me().addr.to_string()]));
     let nodes = [a, b, c];
-    until("all are linked", || nodes.iter().all(|node| node.linked().len() == 2));
+    until("all are linked", || {
+        nodes.iter().all(|node| node.linked().len() == 2)
+    });
     nodes
 }
 
@@ -62,15 +65,29 @@ fn until(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 fn until_blocked(node: &Node, clients: usize) {
-    until("the pops block", || connect(node).call("INFO clients").contains(&format!("blocked_clients:{clients}\\r")));
+    until("the pops block", || {
+        connect(node)
+            .call("INFO clients")
+            .contains(&format!("blocked_clients:{clients}\\r"))
+    });
 }
 
-/// Runs lines such as `GET a -> $-1`, and checks each reply. An expectation that ends with `..` is a prefix.
+/// Runs lines such as `GET a -> $-1`, and checks each reply. An expectation that ends with `..` is
+/// a prefix.
 #[track_caller]
 fn assert_replies(client: &mut Client<impl std::io::Read + std::io::Write>, script: &str) {
-    for (command, expected) in script.trim().lines().map(|line| line.trim().split_once(" -> ").unwrap()) {
+    for (command, expected) in script
+        .trim()
+        .lines()
+        .map(|line| line.trim().split_once(" -> ").unwrap())
+    {
         let reply = client.call(command);
-        let is_match = expected.strip_suffix("..").map_or(reply == expected, |start| reply.starts_with(start));
-        assert!(is_match, "{command}\n   returned {reply}\n   expected {expected}");
+        let is_match = expected
+            .strip_suffix("..")
+            .map_or(reply == expected, |start| reply.starts_with(start));
+        assert!(
+            is_match,
+            "{command}\n   returned {reply}\n   expected {expected}"
+        );
     }
 }

@@ -8,24 +8,44 @@ const PAGE: &str = include_str!("../../../docs/redis-commands.md");
 
 /// The commands in the table with this header, each with its column.
 fn commands(header: &str) -> impl Iterator<Item = (usize, &'static str)> {
-    let rows =
-        PAGE.split_once(header).expect("the page has the table").1.lines().take_while(|row| row.starts_with('|'));
+    let rows = PAGE
+        .split_once(header)
+        .expect("the page has the table")
+        .1
+        .lines()
+        .take_while(|row| row.starts_with('|'));
     let names = rows.flat_map(|row| row.split('|').skip(1).enumerate());
-    let names = names.flat_map(|(column, cell)| cell.split('`').skip(1).step_by(2).map(move |name| (column, name)));
+    let names = names.flat_map(|(column, cell)| {
+        cell.split('`')
+            .skip(1)
+            .step_by(2)
+            .map(move |name| (column, name))
+    });
     names.filter(|(_, name)| name.bytes().all(|byte| byte.is_ascii_uppercase()))
 }
 
 #[test]
 fn the_tables_have_every_command_in_its_column() {
     let node = single_node();
-    let described =
-        connect(&node).send_command("COMMAND").read_frame().unwrap().items().into_iter().map(wire::Frame::items);
-    let mut flags: BTreeMap<String, String> =
-        described.map(|spec| (spec[0].clone().text().to_uppercase(), spec[2].to_string())).collect();
-    let data_commands: Vec<(usize, &str)> = commands("| type | reads | merged writes | atomic commands |\n").collect();
+    let described = connect(&node)
+        .send_command("COMMAND")
+        .read_frame()
+        .unwrap()
+        .items()
+        .into_iter()
+        .map(wire::Frame::items);
+    let mut flags: BTreeMap<String, String> = described
+        .map(|spec| (spec[0].clone().text().to_uppercase(), spec[2].to_string()))
+        .collect();
+    let data_commands: Vec<(usize, &str)> =
+        commands("| type | reads | merged writes | atomic commands |\n").collect();
     for (column, name) in &data_commands {
         // A command that is merged unless it has a condition is listed twice.
-        let column = if data_commands.contains(&(2, name)) { 2 } else { *column };
+        let column = if data_commands.contains(&(2, name)) {
+            2
+        } else {
+            *column
+        };
         assert_eq!(
             flags.get(*name).map(String::as_str),
             Some(["*[+readonly]", "*[+write]", "*[+write +homed]"][column - 1]),
@@ -47,7 +67,10 @@ fn each_documented_unsupported_command_names_an_alternative() {
     assert!(refused.len() > 40);
     for (_, name) in refused {
         let error = client.call(&format!("{name} a b"));
-        assert!(error.starts_with(&format!("-ERR unknown command '{name}': ")), "{error}");
+        assert!(
+            error.starts_with(&format!("-ERR unknown command '{name}': ")),
+            "{error}"
+        );
     }
 }
 
@@ -55,10 +78,20 @@ fn each_documented_unsupported_command_names_an_alternative() {
 fn the_documented_lock_is_renewed_and_released_only_by_its_holder() {
     let node = single_node();
     let mut client = connect(&node);
-    let lines = PAGE.split_once("```text\n").unwrap().1.lines().take(3).map(|line| line.split("  ").next().unwrap());
+    let lines = PAGE
+        .split_once("```text\n")
+        .unwrap()
+        .1
+        .lines()
+        .take(3)
+        .map(|line| line.split("  ").next().unwrap());
     for (line, (mine, theirs)) in lines.zip([("+OK", "$-1"), ("+OK", "$-1"), (":1", ":0")]) {
         assert_eq!(client.call(line), mine, "{line}");
-        assert_eq!(client.call(&line.replace("TOKEN", "OTHER")), theirs, "{line}");
+        assert_eq!(
+            client.call(&line.replace("TOKEN", "OTHER")),
+            theirs,
+            "{line}"
+        );
     }
 }
 

@@ -20,9 +20,15 @@ fn a_protocol_error_is_sent_after_the_earlier_replies() {
     ];
     for (garbage, expected) in table {
         let mut client = connect(&node);
-        assert_eq!(client.send([b"PING\r\n", garbage].concat()).read_reply(), "+PONG");
+        assert_eq!(
+            client.send([b"PING\r\n", garbage].concat()).read_reply(),
+            "+PONG"
+        );
         let error = client.read_reply();
-        assert!(error.starts_with(&format!("-ERR Protocol error: {expected}")), "{error}");
+        assert!(
+            error.starts_with(&format!("-ERR Protocol error: {expected}")),
+            "{error}"
+        );
         assert_eq!(client.read_reply(), "closed");
     }
     assert_eq!(node.stats().presence.resp_dropped, 9);
@@ -32,17 +38,26 @@ fn a_protocol_error_is_sent_after_the_earlier_replies() {
 fn a_web_page_cannot_send_commands_and_an_argument_cannot_forge_a_reply() {
     let node = single_node();
     let mut browser = connect(&node);
-    browser.send("POST / HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\nSET a 1\r\n").read_reply();
+    browser
+        .send("POST / HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\nSET a 1\r\n")
+        .read_reply();
     assert_eq!(browser.read_reply(), "closed");
     let mut client = connect(&node);
-    assert!(client.call("x\r\n+OK\r\n y\r\n:1").starts_with("-ERR unknown command 'x  +OK  '"));
+    assert!(
+        client
+            .call("x\r\n+OK\r\n y\r\n:1")
+            .starts_with("-ERR unknown command 'x  +OK  '")
+    );
     assert_eq!(client.call("EXISTS a"), ":0");
 }
 
 #[test]
 fn a_partial_command_does_nothing_and_blocks_no_other_client() {
     let node = single_node();
-    let ([mut slow, mut other], command) = ([connect(&node), connect(&node)], wire::encode_command(&["SET", "a", "1"]));
+    let ([mut slow, mut other], command) = (
+        [connect(&node), connect(&node)],
+        wire::encode_command(&["SET", "a", "1"]),
+    );
     connect(&node).send(&command[..command.len() - 1]);
     for byte in &command {
         assert_eq!(other.call("EXISTS a"), ":0");
@@ -57,8 +72,19 @@ fn a_client_that_never_reads_is_held_back_and_then_disconnected() {
     let [mut stalled, mut other] = [connect(&node), connect(&node)];
     other.call(&format!("SET a {}", "x".repeat(1_000_000)));
     stalled.send("GET a\r\nINCR served\r\n".repeat(2000));
-    until("it is disconnected", || other.call("PING") == "+PONG" && node.stats().presence.resp_dropped == 1);
-    assert!(other.send_command("GET served").read_frame().unwrap().text().parse::<u32>().unwrap() < 100);
+    until("it is disconnected", || {
+        other.call("PING") == "+PONG" && node.stats().presence.resp_dropped == 1
+    });
+    assert!(
+        other
+            .send_command("GET served")
+            .read_frame()
+            .unwrap()
+            .text()
+            .parse::<u32>()
+            .unwrap()
+            < 100
+    );
 }
 
 #[test]
@@ -70,17 +96,26 @@ fn a_subscriber_that_never_reads_is_disconnected_and_the_other_misses_nothing() 
     let padding = "x".repeat(100_000);
     let last = (0..2000).find(|n| {
         let receivers = publisher.call(&format!("PUBLISH news {n}{padding}"));
-        assert_eq!(reader.read_frame().unwrap().items().pop().unwrap().text(), format!("{n}{padding}"));
+        assert_eq!(
+            reader.read_frame().unwrap().items().pop().unwrap().text(),
+            format!("{n}{padding}")
+        );
         receivers == ":1"
     });
-    assert!(std::iter::from_fn(|| stalled.read_frame()).count() < last.expect("it is disconnected"));
+    assert!(
+        std::iter::from_fn(|| stalled.read_frame()).count() < last.expect("it is disconnected")
+    );
     // The connection is gone, so at the latest the second write fails.
-    until("writes fail", || stalled.0.get_mut().write_all(b"PING\r\n").is_err());
+    until("writes fail", || {
+        stalled.0.get_mut().write_all(b"PING\r\n").is_err()
+    });
 }
 
 #[test]
 fn a_command_over_a_limit_names_the_limit_and_writes_nothing() {
-    let node = start_with("a", |config| (config.limits.max_arguments, config.limits.max_value_bytes) = (4, 8));
+    let node = start_with("a", |config| {
+        (config.limits.max_arguments, config.limits.max_value_bytes) = (4, 8)
+    });
     assert_replies(
         &mut connect(&node),
         r#"

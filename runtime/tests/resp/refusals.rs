@@ -24,9 +24,19 @@ fn a_client_whose_select_was_refused_reaches_no_key() {
             PING -> +PONG",
         );
         // Channels belong to no database. A command behind one must not share its admission.
-        assert_eq!(client.send("PUBLISH news x\r\nDEL score\r\n").read_reply(), ":0");
-        assert!(client.read_reply().starts_with("-ERR this connection has no database"));
-        assert_replies(&mut client, &format!("{way_back}\nGET score -> \"10\"\nLLEN jobs -> :1"));
+        assert_eq!(
+            client.send("PUBLISH news x\r\nDEL score\r\n").read_reply(),
+            ":0"
+        );
+        assert!(
+            client
+                .read_reply()
+                .starts_with("-ERR this connection has no database")
+        );
+        assert_replies(
+            &mut client,
+            &format!("{way_back}\nGET score -> \"10\"\nLLEN jobs -> :1"),
+        );
     }
 }
 
@@ -62,8 +72,14 @@ fn a_transaction_whose_watch_was_refused_executes_nothing() {
         "MULTI -> +OK\nDISCARD -> +OK",
         "RESET -> +RESET",
     ] {
-        assert_replies(&mut client, "SET gold 500 -> +OK\nwatch gold -> -ERR unknown command..");
-        assert_replies(&mut client, &format!("{end_of_watch}\nGET gold -> \"500\"\n{transaction}*[+OK]"));
+        assert_replies(
+            &mut client,
+            "SET gold 500 -> +OK\nwatch gold -> -ERR unknown command..",
+        );
+        assert_replies(
+            &mut client,
+            &format!("{end_of_watch}\nGET gold -> \"500\"\n{transaction}*[+OK]"),
+        );
     }
 }
 
@@ -74,7 +90,9 @@ fn a_pipeline_is_executed_although_its_client_closes_without_reading() {
     connect(&nodes[0]).send(pipeline.concat());
     let mut reader = connect(&nodes[0]);
     until("all were executed", || reader.call("DBSIZE") == ":500");
-    until("the connection has ended", || nodes[0].stats().presence.resp_connections == 1);
+    until("the connection has ended", || {
+        nodes[0].stats().presence.resp_connections == 1
+    });
 }
 
 #[test]
@@ -82,19 +100,34 @@ fn commands_behind_a_pop_that_blocks_a_closed_connection_are_reported_as_dropped
     let node = single_node();
     connect(&node).send("BLPOP jobs 0\r\nSET done 1\r\n");
     until("it is counted", || node.stats().presence.resp_dropped == 1);
-    assert_replies(&mut connect(&node), "RPUSH jobs a -> :1\nLPOP jobs -> \"a\"\nEXISTS done -> :0");
+    assert_replies(
+        &mut connect(&node),
+        "RPUSH jobs a -> :1\nLPOP jobs -> \"a\"\nEXISTS done -> :0",
+    );
 }
 
-/// A client cannot see a refusal of `CLIENT REPLY OFF`, and would take each later reply for that of another command.
+/// A client cannot see a refusal of `CLIENT REPLY OFF`, and would take each later reply for that of
+/// another command.
 #[test]
 fn a_client_that_turns_replies_off_gets_none() {
     let nodes = three_nodes();
     let mut client = connect(&nodes[0]);
     let counts: Vec<String> = (0..20).map(|key| format!("INCR k{key}\r\n")).collect();
-    client.send(format!("CLIENT REPLY OFF\r\n{}GET\r\nCLIENT REPLY SKIP\r\nPING\r\nPING\r\n", counts.concat()));
+    client.send(format!(
+        "CLIENT REPLY OFF\r\n{}GET\r\nCLIENT REPLY SKIP\r\nPING\r\nPING\r\n",
+        counts.concat()
+    ));
     assert_replies(&mut client, "CLIENT REPLY ON -> +OK\nDBSIZE -> :20");
-    assert_eq!(client.send("CLIENT REPLY SKIP\r\nSET a 1\r\nGET a\r\n").read_reply(), "\"1\"");
+    assert_eq!(
+        client
+            .send("CLIENT REPLY SKIP\r\nSET a 1\r\nGET a\r\n")
+            .read_reply(),
+        "\"1\""
+    );
     client.send("CLIENT REPLY OFF\r\nMULTI\r\nINCR a\r\nEXEC\r\n");
-    assert_replies(&mut client, "SUBSCRIBE news -> *[\"subscribe\" \"news\" :1]\nRESET -> +RESET\nGET a -> \"2\"");
+    assert_replies(
+        &mut client,
+        "SUBSCRIBE news -> *[\"subscribe\" \"news\" :1]\nRESET -> +RESET\nGET a -> \"2\"",
+    );
     assert_replies(&mut client, "CLIENT REPLY SOMETIMES -> -ERR syntax error");
 }

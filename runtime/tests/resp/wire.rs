@@ -21,7 +21,14 @@ impl fmt::Display for Frame {
             Self::Line(line) => f.write_str(line),
             Self::Bulk(bytes) => write!(f, "\"{}\"", bytes.escape_ascii()),
             Self::Aggregate(kind, all) => {
-                write!(f, "{kind}[{}]", all.iter().map(Self::to_string).collect::<Vec<_>>().join(" "))
+                write!(
+                    f,
+                    "{kind}[{}]",
+                    all.iter()
+                        .map(Self::to_string)
+                        .collect::<Vec<_>>()
+                        .join(" ")
+                )
             }
         }
     }
@@ -29,17 +36,28 @@ impl fmt::Display for Frame {
 
 impl Frame {
     pub(crate) fn items(self) -> Vec<Self> {
-        if let Self::Aggregate(_, items) = self { items } else { panic!("{self} is not an array") }
+        if let Self::Aggregate(_, items) = self {
+            items
+        } else {
+            panic!("{self} is not an array")
+        }
     }
 
     pub(crate) fn text(self) -> String {
-        if let Self::Bulk(bytes) = self { String::from_utf8(bytes).unwrap() } else { panic!("{self} is not a string") }
+        if let Self::Bulk(bytes) = self {
+            String::from_utf8(bytes).unwrap()
+        } else {
+            panic!("{self} is not a string")
+        }
     }
 }
 
 pub(crate) fn encode_command(args: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let bulk = |arg: &[u8]| [format!("${}\r\n", arg.len()).as_bytes(), arg, b"\r\n"].concat();
-    format!("*{}\r\n", args.len()).bytes().chain(args.iter().flat_map(|arg| bulk(arg.as_ref()))).collect()
+    format!("*{}\r\n", args.len())
+        .bytes()
+        .chain(args.iter().flat_map(|arg| bulk(arg.as_ref())))
+        .collect()
 }
 
 pub(crate) struct Client<S = TcpStream>(pub(crate) BufReader<S>);
@@ -70,28 +88,38 @@ impl<S: Read + Write> Client<S> {
     }
 
     pub(crate) fn read_reply(&mut self) -> String {
-        self.read_frame().map_or_else(|| "closed".to_owned(), |frame| frame.to_string())
+        self.read_frame()
+            .map_or_else(|| "closed".to_owned(), |frame| frame.to_string())
     }
 
     /// The next reply; `Disconnected` when the connection has ended.
     pub(crate) fn read_frame(&mut self) -> Option<Frame> {
         let mut line = Vec::new();
         if let Err(error) = self.0.read_until(b'\n', &mut line) {
-            assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "no reply came");
+            assert_ne!(
+                error.kind(),
+                std::io::ErrorKind::WouldBlock,
+                "no reply came"
+            );
         }
         let line = String::from_utf8_lossy(line.strip_suffix(b"\r\n")?).into_owned();
-        Some(match (line.chars().next().unwrap(), line[1..].parse::<usize>()) {
-            ('$' | '=', Ok(len)) => {
-                let mut bytes = vec![0; len + 2];
-                self.0.read_exact(&mut bytes).ok()?;
-                assert_eq!(bytes.split_off(len), b"\r\n");
-                Frame::Bulk(bytes)
-            }
-            (kind @ ('*' | '~' | '>' | '%'), Ok(len)) => {
-                let len = if kind == '%' { 2 * len } else { len };
-                Frame::Aggregate(kind, (0..len).map(|_| self.read_frame()).collect::<Option<_>>()?)
-            }
-            _ => Frame::Line(line),
-        })
+        Some(
+            match (line.chars().next().unwrap(), line[1..].parse::<usize>()) {
+                ('$' | '=', Ok(len)) => {
+                    let mut bytes = vec![0; len + 2];
+                    self.0.read_exact(&mut bytes).ok()?;
+                    assert_eq!(bytes.split_off(len), b"\r\n");
+                    Frame::Bulk(bytes)
+                }
+                (kind @ ('*' | '~' | '>' | '%'), Ok(len)) => {
+                    let len = if kind == '%' { 2 * len } else { len };
+                    Frame::Aggregate(
+                        kind,
+                        (0..len).map(|_| self.read_frame()).collect::<Option<_>>()?,
+                    )
+                }
+                _ => Frame::Line(line),
+            },
+        )
     }
 }

@@ -66,8 +66,17 @@ mod over_redis {
             let mut nodes = Vec::new();
             for index in 0..3 {
                 // A long timeout, so that an overloaded test machine does not fail the test.
-                let options = options.clone().limits(limits.clone()).command_timeout(TIMEOUT);
-                nodes.push(Node::builder(format!("n{index}")).redis(options).start().await.unwrap());
+                let options = options
+                    .clone()
+                    .limits(limits.clone())
+                    .command_timeout(TIMEOUT);
+                nodes.push(
+                    Node::builder(format!("n{index}"))
+                        .redis(options)
+                        .start()
+                        .await
+                        .unwrap(),
+                );
             }
             Self { nodes, server }
         }

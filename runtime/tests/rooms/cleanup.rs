@@ -16,11 +16,16 @@ async fn a_dropped_socket_leaves_all_rooms_and_frees_its_id<B: Backend>() {
     let alice = client(&rooms, 0, "alice", &["red", "blue"]).await;
     drop(alice);
     if B::REMOVES_SYNCHRONOUSLY {
-        assert_eq!(rooms[0].all_rooms().await.unwrap(), [""; 0], "at once on its own node");
+        assert_eq!(
+            rooms[0].all_rooms().await.unwrap(),
+            [""; 0],
+            "at once on its own node"
+        );
     }
     for rooms in &rooms {
         until("nothing is left", async || {
-            rooms.all().ids().await.unwrap().is_empty() && rooms.all_rooms().await.unwrap().is_empty()
+            rooms.all().ids().await.unwrap().is_empty()
+                && rooms.all_rooms().await.unwrap().is_empty()
         })
         .await;
         assert_eq!(rooms.rooms_of("alice").await.unwrap(), [""; 0]);
@@ -35,13 +40,17 @@ async fn a_killed_nodes_sockets_leave_all_rooms_and_other_nodes_continue<B: Back
     nodes.kill_last();
     for rooms in &rooms[..2] {
         until("it is out of every room", async || {
-            rooms.sockets("red").await.unwrap() == ["alice"] && rooms.all_rooms().await.unwrap() == ["red"]
+            rooms.sockets("red").await.unwrap() == ["alice"]
+                && rooms.all_rooms().await.unwrap() == ["red"]
         })
         .await;
     }
     rooms[1].to("red").broadcast("still here").await.unwrap();
     assert_eq!(next_packet(&mut alice).await, "still here from a server");
-    until("the node is no longer counted", async || rooms[0].server_count() == 2).await;
+    until("the node is no longer counted", async || {
+        rooms[0].server_count() == 2
+    })
+    .await;
 }
 
 async fn a_node_that_leaves_ends_its_sockets<B: Backend>() {
@@ -49,13 +58,19 @@ async fn a_node_that_leaves_ends_its_sockets<B: Backend>() {
     let mut alice = client(&rooms, 2, "alice", &["red"]).await;
     nodes.leave_last().await;
     assert!(rooms[2].to("red").broadcast("too late").await.is_err());
-    until("she is gone", async || rooms[0].sockets("red").await.unwrap().is_empty()).await;
+    until("she is gone", async || {
+        rooms[0].sockets("red").await.unwrap().is_empty()
+    })
+    .await;
     assert_eq!(next(&mut alice).await, "the end");
 }
 
 async fn namespaces_are_independent<B: Backend>() {
     let (nodes, rooms) = servers::<B>().await;
-    let chat = [nodes.rooms(0, "/chat").await.unwrap(), nodes.rooms(1, "/chat").await.unwrap()];
+    let chat = [
+        nodes.rooms(0, "/chat").await.unwrap(),
+        nodes.rooms(1, "/chat").await.unwrap(),
+    ];
     let mut alice = client(&rooms, 0, "alice", &["red"]).await;
     let mut other_alice = client(&chat, 0, "alice", &["red"]).await;
     chat[1].to("red").broadcast("chat").await.unwrap();
@@ -64,5 +79,8 @@ async fn namespaces_are_independent<B: Backend>() {
     rooms[1].to("red").broadcast("root").await.unwrap();
     assert_eq!(next(&mut alice).await, "root from a server");
     let again = nodes.rooms(1, "/chat").await.unwrap();
-    until("the other namespace is empty", async || again.all().ids().await.unwrap().is_empty()).await;
+    until("the other namespace is empty", async || {
+        again.all().ids().await.unwrap().is_empty()
+    })
+    .await;
 }

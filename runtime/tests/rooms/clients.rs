@@ -15,7 +15,10 @@ pub(crate) async fn servers<B: Backend>() -> (B, [Rooms; 3]) {
         rooms.push(nodes.rooms(node, "/").await.unwrap());
     }
     let rooms: [Rooms; 3] = rooms.try_into().unwrap();
-    until("each knows the others", async || rooms.iter().all(|rooms| rooms.server_count() == 3)).await;
+    until("each knows the others", async || {
+        rooms.iter().all(|rooms| rooms.server_count() == 3)
+    })
+    .await;
     (nodes, rooms)
 }
 
@@ -25,11 +28,15 @@ pub(crate) async fn client(all: &[Rooms], at: usize, id: &str, rooms: &[&str]) -
     socket.join(rooms).await.unwrap();
     for other in all {
         until("every node sees the socket", async || {
-            other.to(id).ids().await.unwrap() == [id] && other.rooms_of(id).await.unwrap().len() == rooms.len()
+            other.to(id).ids().await.unwrap() == [id]
+                && other.rooms_of(id).await.unwrap().len() == rooms.len()
         })
         .await;
         for room in rooms {
-            until("it has joined", async || other.sockets(*room).await.unwrap().contains(&id.to_owned())).await;
+            until("it has joined", async || {
+                other.sockets(*room).await.unwrap().contains(&id.to_owned())
+            })
+            .await;
         }
     }
     socket
@@ -47,7 +54,9 @@ pub(crate) async fn next_packet(socket: &mut Socket) -> String {
 
 /// The next packet, with its sender.
 pub(crate) async fn next(socket: &mut Socket) -> String {
-    let event = tokio::time::timeout(TIMEOUT, socket.recv()).await.expect("a packet comes");
+    let event = tokio::time::timeout(TIMEOUT, socket.recv())
+        .await
+        .expect("a packet comes");
     match event {
         Some(SocketEvent::Packet(packet)) => {
             format!(
@@ -61,7 +70,8 @@ pub(crate) async fn next(socket: &mut Socket) -> String {
     }
 }
 
-/// Whether no event is pending. This is meaningful only after something that was sent later has arrived.
+/// Whether no event is pending. This is meaningful only after something that was sent later has
+/// arrived.
 pub(crate) fn has_no_event(socket: &mut Socket) -> bool {
     socket.recv().now_or_never().is_none()
 }

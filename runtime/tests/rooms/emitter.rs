@@ -1,4 +1,5 @@
-//! The emitter, which sends packets from a process that is not a node: delivery, and failover when nodes stop.
+//! The emitter, which sends packets from a process that is not a node: delivery, and failover when
+//! nodes stop.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -47,23 +48,43 @@ async fn its_packets_reach_the_sockets_of_all_nodes_once_and_in_order() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn it_supports_selections_even_if_its_node_has_not_opened_the_namespace() {
     let [closed, here, there] = &nodes(Limits::default()).await;
-    let rooms = [here.rooms("/chat").await.unwrap(), there.rooms("chat").await.unwrap()];
+    let rooms = [
+        here.rooms("/chat").await.unwrap(),
+        there.rooms("chat").await.unwrap(),
+    ];
     let mut alice = client(&rooms, 0, "alice", &["red"]).await;
     let mut bob = client(&rooms, 1, "bob", &["red", "afk"]).await;
     let emitter = emitter([closed]).await.namespace("/chat");
-    until("its node knows them", async || emitter.to("red").fetch_sockets().await.unwrap().len() == 2).await;
+    until("its node knows them", async || {
+        emitter.to("red").fetch_sockets().await.unwrap().len() == 2
+    })
+    .await;
     let found = emitter.to("bob").fetch_sockets().await.unwrap();
     assert_eq!(found, rooms[0].to("bob").fetch_sockets().await.unwrap());
 
-    assert_eq!(emitter.to("red").except("afk").broadcast("not bob").await, Ok(1));
+    assert_eq!(
+        emitter.to("red").except("afk").broadcast("not bob").await,
+        Ok(1)
+    );
     assert_eq!(emitter.except("red").broadcast("nobody").await, Ok(0));
     assert_eq!(emitter.to([""; 0]).broadcast("nobody").await, Ok(0));
-    emitter.namespace("/").all().broadcast("another namespace").await.unwrap();
+    emitter
+        .namespace("/")
+        .all()
+        .broadcast("another namespace")
+        .await
+        .unwrap();
     emitter.all().volatile().broadcast("all").await.unwrap();
-    assert_eq!([next(&mut bob).await, next(&mut alice).await], ["all from a server", "not bob from a server"]);
+    assert_eq!(
+        [next(&mut bob).await, next(&mut alice).await],
+        ["all from a server", "not bob from a server"]
+    );
 
     emitter.to("red").join("blue").await.unwrap();
-    assert_eq!([alice.rooms(), bob.rooms()], [vec!["blue", "red"], vec!["afk", "blue", "red"]]);
+    assert_eq!(
+        [alice.rooms(), bob.rooms()],
+        [vec!["blue", "red"], vec!["afk", "blue", "red"]]
+    );
     emitter.to("bob").leave(["blue", "afk"]).await.unwrap();
     assert_eq!(bob.rooms(), ["red"]);
     emitter.to("bob").disconnect().await.unwrap();
@@ -76,15 +97,27 @@ async fn a_refused_call_reports_the_reason_and_was_not_executed() {
     let emitter = emitter([node]).await;
     let huge = |bytes| emitter.all().broadcast(vec![0; bytes]);
     let refused = [
-        (emitter.all().join("").await.err(), "is not a valid room name"),
-        (emitter.to("").broadcast("").await.err(), "is not a valid room name"),
-        (emitter.namespace("").all().broadcast("").await.err(), "is not a valid namespace name"),
+        (
+            emitter.all().join("").await.err(),
+            "is not a valid room name",
+        ),
+        (
+            emitter.to("").broadcast("").await.err(),
+            "is not a valid room name",
+        ),
+        (
+            emitter.namespace("").all().broadcast("").await.err(),
+            "is not a valid namespace name",
+        ),
         (huge((64 << 20) + 1).await.err(), "max_message_bytes"),
         (huge(67 << 20).await.err(), "max_frame_bytes"),
     ];
     for (error, expected) in refused {
         let error = error.unwrap();
-        assert!(error.to_string().contains(expected) && !error.may_have_been_executed(), "{error}");
+        assert!(
+            error.to_string().contains(expected) && !error.may_have_been_executed(),
+            "{error}"
+        );
     }
     emitter.all().broadcast("fine").await.unwrap();
 }
@@ -112,27 +145,46 @@ async fn a_failed_connection_reports_the_reason_for_each_address() {
     let released = mock_server(encode_as(versions, &refused)).await;
     let closed = mock_server(Vec::new()).await;
     let cases = [
-        (address(&node), "it belongs to the cluster \"headcount\", and not to \"other\""),
+        (
+            address(&node),
+            "it belongs to the cluster \"headcount\", and not to \"other\"",
+        ),
         (http, "does not speak headcount's link protocol"),
-        (released, "supports protocol versions 1 to 1, and clients need version 101; upgrade"),
+        (
+            released,
+            "supports protocol versions 1 to 1, and clients need version 101; upgrade",
+        ),
         (closed, "the handshake failed"),
         ("127.0.0.1".to_owned(), "must be host:port"),
     ];
     let addresses: Vec<&String> = cases.iter().map(|(address, _)| address).collect();
     let error = Emitter::connect_to("other", &addresses).await.unwrap_err();
-    let ClientError::NoNode { tried } = &error else { panic!("{error}") };
+    let ClientError::NoNode { tried } = &error else {
+        panic!("{error}")
+    };
     for ((tried, reason), (address, expected)) in tried.iter().zip(&cases) {
-        assert!(tried == address && reason.contains(expected), "{tried}: {reason}");
+        assert!(
+            tried == address && reason.contains(expected),
+            "{tried}: {reason}"
+        );
     }
     assert_eq!(tried.len(), cases.len());
-    assert!(error.to_string().starts_with("no node accepted the connection; tried: 5\n  127.0.0.1:"), "{error}");
+    assert!(
+        error
+            .to_string()
+            .starts_with("no node accepted the connection; tried: 5\n  127.0.0.1:"),
+        "{error}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn when_its_node_is_killed_it_fails_over_and_reports_possible_losses() {
     let (Cluster(nodes), rooms) = servers().await;
     let [killed, second, third] = nodes.try_into().unwrap();
-    let mut sockets = [client(&rooms, 1, "a", &[]).await, client(&rooms, 2, "b", &[]).await];
+    let mut sockets = [
+        client(&rooms, 1, "a", &[]).await,
+        client(&rooms, 2, "b", &[]).await,
+    ];
     let emitter = emitter([&killed, &second, &third]).await;
     let mut killed = Some(killed);
     let mut uncertain = BTreeSet::new();
@@ -153,14 +205,21 @@ async fn when_its_node_is_killed_it_fails_over_and_reports_possible_losses() {
     for socket in &mut sockets {
         let mut got = Vec::new();
         loop {
-            match next_packet(socket).await.strip_suffix(" from a server").unwrap() {
+            match next_packet(socket)
+                .await
+                .strip_suffix(" from a server")
+                .unwrap()
+            {
                 "end" => break,
                 n => got.push(n.parse::<usize>().unwrap()),
             }
         }
         assert!(got.is_sorted_by(|a, b| a < b), "once and in order");
         let lost: BTreeSet<usize> = (0..1000).filter(|n| !got.contains(n)).collect();
-        assert!(lost.is_subset(&uncertain), "lost {lost:?}, reported {uncertain:?}");
+        assert!(
+            lost.is_subset(&uncertain),
+            "lost {lost:?}, reported {uncertain:?}"
+        );
     }
 }
 
@@ -190,9 +249,20 @@ async fn without_a_node_a_call_waits_until_its_deadline_and_was_not_sent() {
     let [node] = nodes(Limits::default()).await;
     let emitter = emitter([&node]).await;
     node.kill();
-    until("the loss is detected", async || emitter.node().is_none() && !emitter.failed().is_empty()).await;
-    let error = emitter.timeout(Duration::from_millis(50)).all().broadcast("").await.unwrap_err();
-    assert!(matches!(&error, ClientError::NotSent { tried, .. } if tried.len() == 1), "{error}");
+    until("the loss is detected", async || {
+        emitter.node().is_none() && !emitter.failed().is_empty()
+    })
+    .await;
+    let error = emitter
+        .timeout(Duration::from_millis(50))
+        .all()
+        .broadcast("")
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(&error, ClientError::NotSent { tried, .. } if tried.len() == 1),
+        "{error}"
+    );
     assert!(!error.may_have_been_executed());
 }
 
@@ -208,20 +278,32 @@ async fn a_thousand_idle_clients_are_limited_and_do_not_block_joining_nodes() {
     for _ in MAX_CLIENTS..1000 {
         without_handshake.push(TcpStream::connect(node.me().addr).await.unwrap());
     }
-    let other = Node::builder("other").listen("127.0.0.1:0").seeds([address(&node)]).require_join(true);
+    let other = Node::builder("other")
+        .listen("127.0.0.1:0")
+        .seeds([address(&node)])
+        .require_join(true);
     let other = other.start().await.unwrap();
     other.ready().await.unwrap();
     assert_eq!(other.linked().len(), 1);
 
     let (connected, refused) = dialer.connect_any().await;
-    assert!(connected.is_none() && refused[0].1.contains("it has reached its limit of 512 clients"), "{refused:?}");
+    assert!(
+        connected.is_none()
+            && refused[0]
+                .1
+                .contains("it has reached its limit of 512 clients"),
+        "{refused:?}"
+    );
     until("they are counted", async || {
         let stats = node.stats().cluster;
         (stats.clients, stats.refused_clients) == (MAX_CLIENTS, 1)
     })
     .await;
     idle.pop();
-    until("its slot is free", async || dialer.connect_any().await.0.is_some()).await;
+    until("its slot is free", async || {
+        dialer.connect_any().await.0.is_some()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -236,6 +318,9 @@ async fn garbage_after_the_handshake_is_counted_and_affects_no_other_client() {
         let closed = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut Vec::new())).await;
         assert!(closed.is_ok(), "the node closes the connection");
     }
-    until("they are counted", async || node.stats().cluster.garbage_clients == 2).await;
+    until("they are counted", async || {
+        node.stats().cluster.garbage_clients == 2
+    })
+    .await;
     emitter.all().broadcast("fine").await.unwrap();
 }

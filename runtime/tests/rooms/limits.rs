@@ -18,17 +18,46 @@ async fn invalid_calls_are_refused_without_side_effects<B: Backend>() {
     let mut alice = client(&rooms, 0, "alice", &["red"]).await;
     for rooms in &rooms[..2] {
         let taken = rooms.connect("alice", "").await.unwrap_err();
-        assert_eq!(taken, RoomsError::SocketExists { id: "alice".into(), node: "n0".into() });
+        assert_eq!(
+            taken,
+            RoomsError::SocketExists {
+                id: "alice".into(),
+                node: "n0".into()
+            }
+        );
     }
     for name in ["", "zero\0byte"] {
-        assert!(matches!(rooms[0].connect(name, "").await, Err(RoomsError::BadName { what: "socket", .. })));
-        assert!(matches!(alice.join(["green", name]).await, Err(RoomsError::BadName { what: "room", .. })));
-        assert!(matches!(nodes.rooms(0, name).await, Err(RoomsError::BadName { what: "namespace", .. })));
+        assert!(matches!(
+            rooms[0].connect(name, "").await,
+            Err(RoomsError::BadName { what: "socket", .. })
+        ));
+        assert!(matches!(
+            alice.join(["green", name]).await,
+            Err(RoomsError::BadName { what: "room", .. })
+        ));
+        assert!(matches!(
+            nodes.rooms(0, name).await,
+            Err(RoomsError::BadName {
+                what: "namespace",
+                ..
+            })
+        ));
     }
-    assert_eq!(alice.rooms(), ["red"], "no room of a refused call was joined");
+    assert_eq!(
+        alice.rooms(),
+        ["red"],
+        "no room of a refused call was joined"
+    );
     let huge = vec![0; Limits::default().max_message_bytes + 1];
-    assert!(matches!(rooms[1].to("red").broadcast(huge).await, Err(Error::TooLarge { .. })));
-    rooms[1].to(["red", "<b>no markup</b>", "no such room"]).broadcast("fine").await.unwrap();
+    assert!(matches!(
+        rooms[1].to("red").broadcast(huge).await,
+        Err(Error::TooLarge { .. })
+    ));
+    rooms[1]
+        .to(["red", "<b>no markup</b>", "no such room"])
+        .broadcast("fine")
+        .await
+        .unwrap();
     assert_eq!(next(&mut alice).await, "fine from a server");
 }
 
@@ -40,9 +69,17 @@ async fn a_join_that_fails_joins_nothing_on_any_node() {
     let wanted = [&*long, "green"];
     assert!(alice.join(wanted).await.is_err());
     let elsewhere = rooms[1].to("alice").join(wanted).await;
-    assert!(matches!(elsewhere, Err(RoomsError::NotAll { changed: 0, .. })), "{elsewhere:?}");
-    let emitter = Emitter::connect([nodes[1].me().addr.to_string()]).await.unwrap();
-    assert!(matches!(emitter.to("alice").join(wanted).await, Err(ClientError::Refused { .. })));
+    assert!(
+        matches!(elsewhere, Err(RoomsError::NotAll { changed: 0, .. })),
+        "{elsewhere:?}"
+    );
+    let emitter = Emitter::connect([nodes[1].me().addr.to_string()])
+        .await
+        .unwrap();
+    assert!(matches!(
+        emitter.to("alice").join(wanted).await,
+        Err(ClientError::Refused { .. })
+    ));
     for rooms in &rooms {
         assert_eq!(rooms.all_rooms().await.unwrap(), ["red"]);
     }
@@ -61,7 +98,9 @@ async fn an_empty_room_list_selects_no_sockets<B: Backend>() {
     }
 }
 
-async fn a_socket_may_join_ten_thousand_rooms_and_a_room_may_have_ten_thousand_sockets<B: Backend>() {
+async fn a_socket_may_join_ten_thousand_rooms_and_a_room_may_have_ten_thousand_sockets<
+    B: Backend,
+>() {
     let (_nodes, [here, there, _]) = servers::<B>().await;
     let busy = here.connect("busy", "").await.unwrap();
     let names: Vec<String> = (0..10_000).map(|n| format!("room {n}")).collect();
@@ -72,9 +111,14 @@ async fn a_socket_may_join_ten_thousand_rooms_and_a_room_may_have_ten_thousand_s
         socket.join("crowded").await.unwrap();
         socket
     };
-    let mut crowd: Vec<Socket> = futures::stream::iter(0..10_000).map(enter).buffered(100).collect().await;
+    let mut crowd: Vec<Socket> = futures::stream::iter(0..10_000)
+        .map(enter)
+        .buffered(100)
+        .collect()
+        .await;
     until("the other node has all", async || {
-        there.all_rooms().await.unwrap().len() == 10_002 && there.size("crowded").await.unwrap() == 10_000
+        there.all_rooms().await.unwrap().len() == 10_002
+            && there.size("crowded").await.unwrap() == 10_000
     })
     .await;
     there.to("crowded").broadcast("hello").await.unwrap();
@@ -82,5 +126,8 @@ async fn a_socket_may_join_ten_thousand_rooms_and_a_room_may_have_ten_thousand_s
         assert_eq!(next(socket).await, "hello from a server");
     }
     drop((busy, crowd));
-    until("all rooms are removed", async || there.all_rooms().await.unwrap().is_empty()).await;
+    until("all rooms are removed", async || {
+        there.all_rooms().await.unwrap().is_empty()
+    })
+    .await;
 }

@@ -20,14 +20,29 @@ async fn any_node_can_query_all_sockets<B: Backend>() {
     let _bob = client(&rooms, 1, "bob", &["red"]).await;
     for rooms in &rooms {
         assert_eq!(rooms.sockets("red").await.unwrap(), ["alice", "bob"]);
-        assert_eq!(rooms.sockets(["red", "blue"]).await.unwrap(), ["alice", "bob"]);
-        assert_eq!(rooms.sockets("alice").await.unwrap(), ["alice"], "its own room");
+        assert_eq!(
+            rooms.sockets(["red", "blue"]).await.unwrap(),
+            ["alice", "bob"]
+        );
+        assert_eq!(
+            rooms.sockets("alice").await.unwrap(),
+            ["alice"],
+            "its own room"
+        );
         assert_eq!(rooms.rooms_of("alice").await.unwrap(), ["blue", "red"]);
         assert_eq!(rooms.all_rooms().await.unwrap(), ["blue", "red"]);
-        let sizes = [rooms.size("red").await, rooms.size("blue").await, rooms.size("bob").await, rooms.size("x").await];
+        let sizes = [
+            rooms.size("red").await,
+            rooms.size("blue").await,
+            rooms.size("bob").await,
+            rooms.size("x").await,
+        ];
         assert_eq!(sizes.map(Result::unwrap), [2, 1, 1, 0]);
         let found = rooms.to("blue").fetch_sockets().await.unwrap();
-        assert_eq!((&*found[0].id, &*found[0].node, &found[0].data), ("alice", "n0", &Bytes::from("ALICE")));
+        assert_eq!(
+            (&*found[0].id, &*found[0].node, &found[0].data),
+            ("alice", "n0", &Bytes::from("ALICE"))
+        );
         assert_eq!(found[0].rooms, ["blue", "red"]);
         assert_eq!(rooms.rooms_of("nobody").await.unwrap(), [""; 0]);
     }
@@ -35,7 +50,9 @@ async fn any_node_can_query_all_sockets<B: Backend>() {
     alice.leave("blue").await.unwrap();
     until("the change is replicated", async || {
         let sockets = rooms[2].to("alice").fetch_sockets().await.unwrap();
-        sockets[0].data == "away" && sockets[0].rooms == ["red"] && rooms[2].all_rooms().await.unwrap() == ["red"]
+        sockets[0].data == "away"
+            && sockets[0].rooms == ["red"]
+            && rooms[2].all_rooms().await.unwrap() == ["red"]
     })
     .await;
     alice.leave_all().await.unwrap();
@@ -47,19 +64,34 @@ async fn a_selection_joins_leaves_and_disconnects_on_all_nodes<B: Backend>() {
     let mut alice = client(&rooms, 0, "alice", &["red"]).await;
     let _bob = client(&rooms, 1, "bob", &["red"]).await;
     rooms[2].to("red").join(["blue", "green"]).await.unwrap();
-    until("they have joined", async || rooms[2].sockets("blue").await.unwrap() == ["alice", "bob"]).await;
+    until("they have joined", async || {
+        rooms[2].sockets("blue").await.unwrap() == ["alice", "bob"]
+    })
+    .await;
     rooms[2].to("bob").leave("blue").await.unwrap();
-    until("bob has left", async || rooms[2].sockets("blue").await.unwrap() == ["alice"]).await;
+    until("bob has left", async || {
+        rooms[2].sockets("blue").await.unwrap() == ["alice"]
+    })
+    .await;
     rooms[2].to("blue").disconnect().await.unwrap();
     assert!(alice.recv().await.is_none());
-    until("alice is removed", async || rooms[1].all().ids().await.unwrap() == ["bob"]).await;
-    assert!(alice.join("red").await.is_err(), "a disconnected socket cannot join");
+    until("alice is removed", async || {
+        rooms[1].all().ids().await.unwrap() == ["bob"]
+    })
+    .await;
+    assert!(
+        alice.join("red").await.is_err(),
+        "a disconnected socket cannot join"
+    );
 }
 
 /// This is how a server forms a match from waiting players and then notifies them.
 async fn a_packet_reaches_sockets_that_its_sender_just_added_to_the_room<B: Backend>() {
     let (_nodes, rooms) = servers::<B>().await;
-    let mut players = [client(&rooms, 0, "alice", &[]).await, client(&rooms, 1, "bob", &[]).await];
+    let mut players = [
+        client(&rooms, 0, "alice", &[]).await,
+        client(&rooms, 1, "bob", &[]).await,
+    ];
     for n in 0..100 {
         let game = format!("match {n}");
         rooms[0].to(["alice", "bob"]).join(&game).await.unwrap();
@@ -77,15 +109,30 @@ async fn room_changes_reach_every_node_starting_with_the_current_state() {
     let mut changes = rooms[2].changes().await.unwrap();
     let bob = client(&rooms, 1, "bob", &["red"]).await;
     drop(alice);
-    until("alice is gone", async || rooms[2].sockets("red").await.unwrap() == ["bob"]).await;
+    until("alice is gone", async || {
+        rooms[2].sockets("red").await.unwrap() == ["bob"]
+    })
+    .await;
     drop(bob);
     let (room, socket) = (|| "red".to_owned(), |id: &str| id.to_owned());
     let expected = [
         RoomChange::Created { room: room() },
-        RoomChange::Joined { room: room(), socket: socket("alice") },
-        RoomChange::Joined { room: room(), socket: socket("bob") },
-        RoomChange::Left { room: room(), socket: socket("alice") },
-        RoomChange::Left { room: room(), socket: socket("bob") },
+        RoomChange::Joined {
+            room: room(),
+            socket: socket("alice"),
+        },
+        RoomChange::Joined {
+            room: room(),
+            socket: socket("bob"),
+        },
+        RoomChange::Left {
+            room: room(),
+            socket: socket("alice"),
+        },
+        RoomChange::Left {
+            room: room(),
+            socket: socket("bob"),
+        },
         RoomChange::Deleted { room: room() },
     ];
     for change in expected {
@@ -102,5 +149,8 @@ async fn server_side_emit_reaches_other_servers_and_collects_replies<B: Backend>
     }
     let replies = collect_replies(rooms[0].server_side_emit("hello").unwrap()).await;
     let hello = || Ok(Bytes::from("HELLO"));
-    assert_eq!(replies, [("n1".to_owned(), hello()), ("n2".to_owned(), hello())]);
+    assert_eq!(
+        replies,
+        [("n1".to_owned(), hello()), ("n2".to_owned(), hello())]
+    );
 }

@@ -11,5 +11,7 @@ pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
             sleep(Duration::from_millis(5)).await;
         }
     };
-    timeout(Duration::from_mins(1), reached).await.unwrap_or_else(|_| panic!("timed out waiting until {what}"));
+    timeout(Duration::from_mins(1), reached)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting until {what}"));
 }

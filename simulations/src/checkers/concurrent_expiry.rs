@@ -1,9 +1,11 @@
-//! G5, concurrent expiries: of deadlines set concurrently on a key, the latest wins, and no deadline wins over any.
+//! G5, concurrent expiries: of deadlines set concurrently on a key, the latest wins, and no
+//! deadline wins over any.
 //!
-//! It checks keys that were filled by one command, after which only the deadline changed. A command that sets or
-//! removes a deadline replaces those that its node had seen, so a node's vector determines which deadlines are
-//! concurrent there. No node may remove the key until some clock reaches the earliest deadline. While readers see the
-//! key, `TTL` reports the winning deadline. Once that has passed on their own clock, they see nothing.
+//! It checks keys that were filled by one command, after which only the deadline changed. A command
+//! that sets or removes a deadline replaces those that its node had seen, so a node's vector
+//! determines which deadlines are concurrent there. No node may remove the key until some clock
+//! reaches the earliest deadline. While readers see the key, `TTL` reports the winning deadline.
+//! Once that has passed on their own clock, they see nothing.
 
 use std::collections::BTreeMap;
 
@@ -34,10 +36,17 @@ struct ExpiringKey<'a> {
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::new("lives", "of several concurrent deadlines for a key, the latest wins");
+    let mut verdict = Verdict::new(
+        "lives",
+        "of several concurrent deadlines for a key, the latest wins",
+    );
     let (clocks, loads) = (Clocks::new(history), SnapshotLoads::new(history));
     let mut keys: BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> = BTreeMap::new();
-    for request in history.asked.iter().filter(|request| request.begun.is_some()) {
+    for request in history
+        .asked
+        .iter()
+        .filter(|request| request.begun.is_some())
+    {
         let named = match &request.ask {
             ClientRequest::CompareAndSet { key, .. } => vec![(Bytes::from(key.clone()), None)],
             action => {
@@ -48,14 +57,19 @@ pub(super) fn check(history: &History) -> Verdict {
         };
         for (key, command) in named {
             // Treat a compare-and-set as a deletion, which excludes the key from this check.
-            let command = command.unwrap_or_else(|| Command::Del { keys: vec![key.clone()] });
+            let command = command.unwrap_or_else(|| Command::Del {
+                keys: vec![key.clone()],
+            });
             keys.entry(key).or_default().push((request, command));
         }
     }
     for (name, requests) in keys {
-        let Some(key) = ExpiringKey::new(name, requests, &clocks) else { continue };
+        let Some(key) = ExpiringKey::new(name, requests, &clocks) else {
+            continue;
+        };
         for (read, command) in &key.reads {
-            if let Some((_, Ok(reply))) = read.answer.as_ref().filter(|_| !loads.may_see_more(read)) {
+            if let Some((_, Ok(reply))) = read.answer.as_ref().filter(|_| !loads.may_see_more(read))
+            {
                 key.check_read(&clocks, read, command, reply, &mut verdict);
             }
         }
@@ -65,7 +79,11 @@ pub(super) fn check(history: &History) -> Verdict {
 
 impl<'a> ExpiringKey<'a> {
     /// Returns the key if one command created it and all others only read it or change its expiry.
-    fn new(name: Bytes, requests: Vec<(&'a RequestRecord, Command)>, clocks: &Clocks) -> Option<Self> {
+    fn new(
+        name: Bytes,
+        requests: Vec<(&'a RequestRecord, Command)>,
+        clocks: &Clocks,
+    ) -> Option<Self> {
         let (mut created, mut changes, mut reads) = (None, Vec::new(), Vec::new());
         for (request, command) in requests {
             let deadline = match command {
@@ -73,11 +91,16 @@ impl<'a> ExpiringKey<'a> {
                     reads.push((request, command));
                     continue;
                 }
-                Command::Expire { seconds: seconds @ 1.., .. } => {
-                    Some(clocks.at(request.done_at()).plus(seconds * 1_000))
-                }
+                Command::Expire {
+                    seconds: seconds @ 1..,
+                    ..
+                } => Some(clocks.at(request.done_at()).plus(seconds * 1_000)),
                 Command::Persist { .. } => None,
-                Command::Set { seconds: None, nx: false, .. }
+                Command::Set {
+                    seconds: None,
+                    nx: false,
+                    ..
+                }
                 | Command::Sadd { .. }
                 | Command::Hset { .. }
                 | Command::Rpush { .. }
@@ -93,11 +116,25 @@ impl<'a> ExpiringKey<'a> {
             }
         }
         let created = created?;
-        let is_shared =
-            |request: &RequestRecord| matches!(request.ask, ClientRequest::Command { via: HandleKind::Shared, .. });
+        let is_shared = |request: &RequestRecord| {
+            matches!(
+                request.ask,
+                ClientRequest::Command {
+                    via: HandleKind::Shared,
+                    ..
+                }
+            )
+        };
         let is_checkable = is_shared(created)
-            && changes.iter().all(|change| is_shared(change.request) && change.request.has_seen(created));
-        is_checkable.then_some(Self { name, created, changes, reads })
+            && changes
+                .iter()
+                .all(|change| is_shared(change.request) && change.request.has_seen(created));
+        is_checkable.then_some(Self {
+            name,
+            created,
+            changes,
+            reads,
+        })
     }
 
     fn check_read(
@@ -108,14 +145,24 @@ impl<'a> ExpiringKey<'a> {
         reply: &Reply,
         verdict: &mut Verdict,
     ) {
-        let known: Vec<&ExpiryChange> = self.changes.iter().filter(|change| read.has_seen(change.request)).collect();
+        let known: Vec<&ExpiryChange> = self
+            .changes
+            .iter()
+            .filter(|change| read.has_seen(change.request))
+            .collect();
         if !read.has_seen(self.created) || known.is_empty() {
             return;
         }
-        let is_current = |change: &&&ExpiryChange| known.iter().all(|other| !other.request.has_seen(change.request));
+        let is_current = |change: &&&ExpiryChange| {
+            known
+                .iter()
+                .all(|other| !other.request.has_seen(change.request))
+        };
         let current: Vec<&&ExpiryChange> = known.iter().filter(is_current).collect();
-        let latest =
-            |one: TimeRange, other: TimeRange| TimeRange { min: one.min.max(other.min), max: one.max.max(other.max) };
+        let latest = |one: TimeRange, other: TimeRange| TimeRange {
+            min: one.min.max(other.min),
+            max: one.max.max(other.max),
+        };
         let deadline: Option<Option<TimeRange>> = current
             .iter()
             .map(|change| change.deadline)
@@ -128,7 +175,12 @@ impl<'a> ExpiringKey<'a> {
         };
         let describe = |what: &str| {
             let of = |change: &&ExpiryChange| {
-                format!("`{}` on n{} at {} ms", change.request.ask, change.request.node, change.request.done_at())
+                format!(
+                    "`{}` on n{} at {} ms",
+                    change.request.ask,
+                    change.request.node,
+                    change.request.done_at()
+                )
             };
             let lines: Vec<String> = known.iter().map(of).collect();
             format!(
@@ -151,7 +203,10 @@ impl<'a> ExpiringKey<'a> {
         }
         if let (Command::Ttl { .. }, Reply::Integer(ttl @ -1..)) = (command, reply) {
             let expected = deadline.map_or((-1, -1), |deadline| {
-                (round_to_seconds(deadline.min - now.max), round_to_seconds(deadline.max - now.min))
+                (
+                    round_to_seconds(deadline.min - now.max),
+                    round_to_seconds(deadline.max - now.min),
+                )
             });
             verdict.check((expected.0..=expected.1).contains(ttl), read.at, || {
                 describe(&format!("should have a TTL of {expected:?} s"))
@@ -159,11 +214,14 @@ impl<'a> ExpiringKey<'a> {
         }
     }
 
-    /// Whether any clock has reached any of the deadlines, so that a node unaware of a later one may have removed the
-    /// key.
+    /// Whether any clock has reached any of the deadlines, so that a node unaware of a later one
+    /// may have removed the key.
     fn may_be_removed(&self, clocks: &Clocks, by: u64) -> bool {
         let times = clocks.between(self.created.done_at(), by.max(self.created.done_at()));
-        self.changes.iter().filter_map(|change| change.deadline).any(|deadline| !times.is_before(deadline))
+        self.changes
+            .iter()
+            .filter_map(|change| change.deadline)
+            .any(|deadline| !times.is_before(deadline))
     }
 }
 

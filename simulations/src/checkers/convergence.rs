@@ -1,10 +1,13 @@
-//! G1, convergence: once faults stop, live nodes reconnect within [`RECONNECT_TIMEOUT_MS`] and then hold the same entries.
+//! G1, convergence: once faults stop, live nodes reconnect within [`RECONNECT_TIMEOUT_MS`] and then
+//! hold the same entries.
 //!
-//! Nodes have reconnected when they consider each other Up, are linked and ready, and have finished loading snapshots.
-//! The time that takes depends on link timeouts and backoff, not on the data. Afterwards they may differ for up to
-//! [`CONVERGENCE_ROUNDS`] gossip intervals at a time, because entries still expire and removals take time to replicate. With a
-//! short operation log, a write may be trimmed before it is sent and then arrives by snapshot, so a node that loads one
-//! soon after a write still counts as connected. Powered-off machines are not live, and may be in any membership state.
+//! Nodes have reconnected when they consider each other Up, are linked and ready, and have finished
+//! loading snapshots. The time that takes depends on link timeouts and backoff, not on the data.
+//! Afterwards they may differ for up to [`CONVERGENCE_ROUNDS`] gossip intervals at a time, because
+//! entries still expire and removals take time to replicate. With a short operation log, a write
+//! may be trimmed before it is sent and then arrives by snapshot, so a node that loads one soon
+//! after a write still counts as connected. Powered-off machines are not live, and may be in any
+//! membership state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,31 +20,42 @@ use crate::knobs;
 use crate::model::commands;
 use crate::plan::Settings;
 
-/// The time allowed for reconnecting. A silent link is closed after 4 s and redialled after up to 5 s plus 50% jitter.
-/// Connecting and the handshake may take 2 s each, and then the missed data is loaded.
+/// The time allowed for reconnecting. A silent link is closed after 4 s and redialled after up to 5
+/// s plus 50% jitter. Connecting and the handshake may take 2 s each, and then the missed data is
+/// loaded.
 pub(super) const RECONNECT_TIMEOUT_MS: u64 = 20_000;
 
-/// How long a link may be up but stalled after a heal. Data sent during the partition is retransmitted with backoff
-/// until the link is closed as silent.
+/// How long a link may be up but stalled after a heal. Data sent during the partition is
+/// retransmitted with backoff until the link is closed as silent.
 pub(super) const MAX_STALL_MS: u64 = 4_000;
 
 /// The number of gossip intervals within which connected nodes must hold the same entries.
 const CONVERGENCE_ROUNDS: u64 = 5;
 
-/// The number of gossip intervals allowed for loading a write that was trimmed from its author's log. Peers learn of it
-/// from vectors, request it, are referred to a snapshot, and then pass the news on.
+/// The number of gossip intervals allowed for loading a write that was trimmed from its author's
+/// log. Peers learn of it from vectors, request it, are referred to a snapshot, and then pass the
+/// news on.
 const SNAPSHOT_ROUNDS: u64 = 25;
 
-/// The number of gossip intervals allowed for the background comparison to find and repair the differences that evicted
-/// tombstones leave. The first snapshot may repair only one of two nodes, and each pauses the comparison for 25 rounds.
+/// The number of gossip intervals allowed for the background comparison to find and repair the
+/// differences that evicted tombstones leave. The first snapshot may repair only one of two nodes,
+/// and each pauses the comparison for 25 rounds.
 const REPAIRED_ROUNDS: u64 = 200;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict =
-        Verdict::new("G1", "once faults stop, live nodes hold identical digests within 5 gossip intervals");
-    let recovery: Vec<&Sample> = history.samples.iter().filter(|sample| sample.at >= history.calm_at).collect();
-    let Some(last) = recovery.last() else { return verdict };
+    let mut verdict = Verdict::new(
+        "G1",
+        "once faults stop, live nodes hold identical digests within 5 gossip intervals",
+    );
+    let recovery: Vec<&Sample> = history
+        .samples
+        .iter()
+        .filter(|sample| sample.at >= history.calm_at)
+        .collect();
+    let Some(last) = recovery.last() else {
+        return verdict;
+    };
     let evicts_tombstones = knobs::evicts_tombstones(&history.plan);
     if !evicts_tombstones {
         check_no_repairs(history, &mut verdict);
@@ -50,11 +64,17 @@ pub(super) fn check(history: &History) -> Verdict {
     let is_early = |sample: &Sample| sample.at < history.calm_at + MAX_STALL_MS;
     let is_repairing = |sample: &Sample| evicts_tombstones && sample.is_connected_ignoring_loads();
     let is_disconnected = |sample: &Sample| {
-        is_early(sample) || !(sample.is_connected() || loaded.contains(&sample.at) || is_repairing(sample))
+        is_early(sample)
+            || !(sample.is_connected() || loaded.contains(&sample.at) || is_repairing(sample))
     };
-    let start = recovery.iter().rposition(|sample| is_disconnected(sample)).map_or(0, |start| start + 1);
+    let start = recovery
+        .iter()
+        .rposition(|sample| is_disconnected(sample))
+        .map_or(0, |start| start + 1);
     // A node that is still loading missed data has not reconnected yet.
-    let first = recovery[start..].iter().position(|sample| sample.is_connected());
+    let first = recovery[start..]
+        .iter()
+        .position(|sample| sample.is_connected());
     let Some(connected @ [first, ..]) = first.map(|offset| &recovery[start + offset..]) else {
         if last.at >= history.calm_at + RECONNECT_TIMEOUT_MS {
             verdict.fail(last.at, || {
@@ -67,15 +87,23 @@ pub(super) fn check(history: &History) -> Verdict {
         }
         return verdict;
     };
-    verdict.check(first.at <= history.calm_at + RECONNECT_TIMEOUT_MS, first.at, || {
-        format!(
-            "the nodes were fully connected only {} ms after faults stopped; the limit is {RECONNECT_TIMEOUT_MS} ms",
-            first.at - history.calm_at
-        )
-    });
+    verdict.check(
+        first.at <= history.calm_at + RECONNECT_TIMEOUT_MS,
+        first.at,
+        || {
+            format!(
+                "the nodes were fully connected only {} ms after faults stopped; the limit is \
+                 {RECONNECT_TIMEOUT_MS} ms",
+                first.at - history.calm_at
+            )
+        },
+    );
     // If the run ends before the allowed time has passed, nothing is reported.
-    let allowed =
-        if evicts_tombstones { REPAIRED_ROUNDS } else { CONVERGENCE_ROUNDS } * history.plan.settings.gossip_ms;
+    let allowed = if evicts_tombstones {
+        REPAIRED_ROUNDS
+    } else {
+        CONVERGENCE_ROUNDS
+    } * history.plan.settings.gossip_ms;
     let mut equal_at = first.at;
     for sample in connected {
         if sample.has_converged() || !sample.is_connected() {
@@ -97,14 +125,19 @@ pub(super) fn check(history: &History) -> Verdict {
 /// The background comparison repairs differences, which would hide them from the digests here.
 fn check_no_repairs(history: &History, verdict: &mut Verdict) {
     for sample in &history.samples {
-        if let Some((node, _)) = sample.running().find(|(_, observed)| observed.stats.differing_rows > 0) {
-            return verdict.fail(sample.at, || format!("n{node} found entries that differ from a peer's"));
+        if let Some((node, _)) = sample
+            .running()
+            .find(|(_, observed)| observed.stats.differing_rows > 0)
+        {
+            return verdict.fail(sample.at, || {
+                format!("n{node} found entries that differ from a peer's")
+            });
         }
     }
 }
 
-/// The sample times at which nodes were connected, except that some were loading a recent write that had been trimmed
-/// from a log.
+/// The sample times at which nodes were connected, except that some were loading a recent write
+/// that had been trimmed from a log.
 fn allowed_load_times(history: &History, recovery: &[&Sample]) -> BTreeSet<u64> {
     let settings = &history.plan.settings;
     if settings.oplog_bytes >= Settings::default().oplog_bytes {
@@ -122,17 +155,27 @@ fn allowed_load_times(history: &History, recovery: &[&Sample]) -> BTreeSet<u64> 
     moments.collect()
 }
 
-/// Checks that nodes with the same entries show readers the same data at the end, so that conflict resolution does not
-/// depend on the node. Keys with an expiry are skipped, because each node hides them by its own clock.
+/// Checks that nodes with the same entries show readers the same data at the end, so that conflict
+/// resolution does not depend on the node. Keys with an expiry are skipped, because each node hides
+/// them by its own clock.
 fn check_same_reads(history: &History, last: &Sample, verdict: &mut Verdict) {
     let mut running = last.running();
-    let Some((first, observed)) = running.next().filter(|_| last.has_converged()) else { return };
+    let Some((first, observed)) = running.next().filter(|_| last.has_converged()) else {
+        return;
+    };
     let expiring = expiring_keys(history);
     for (node, other) in running {
-        for (key, visible) in observed.keys.iter().filter(|(key, _)| !expiring.contains(*key)) {
+        for (key, visible) in observed
+            .keys
+            .iter()
+            .filter(|(key, _)| !expiring.contains(*key))
+        {
             let same = other.keys.get(key);
             verdict.check(same == Some(visible), last.at, || {
-                format!("with identical entries, n{first} shows {visible:?} under {key}, but n{node} shows {same:?}")
+                format!(
+                    "with identical entries, n{first} shows {visible:?} under {key}, but n{node} \
+                     shows {same:?}"
+                )
             });
         }
     }
@@ -140,9 +183,19 @@ fn check_same_reads(history: &History, last: &Sample, verdict: &mut Verdict) {
 
 /// The keys on which any client tried to set an expiry.
 fn expiring_keys(history: &History) -> BTreeSet<String> {
-    let commands = history.asked.iter().filter_map(|request| commands::parse(&request.ask));
+    let commands = history
+        .asked
+        .iter()
+        .filter_map(|request| commands::parse(&request.ask));
     let expiring = commands.filter(|command| {
-        matches!(command, Command::Set { seconds: Some(_), .. } | Command::Expire { .. } | Command::Hincrbyex { .. })
+        matches!(
+            command,
+            Command::Set {
+                seconds: Some(_),
+                ..
+            } | Command::Expire { .. }
+                | Command::Hincrbyex { .. }
+        )
     });
     expiring
         .flat_map(|command| commands::keys(&command))
@@ -160,14 +213,26 @@ impl Sample {
 
     /// The sequence number of each running node's last write.
     fn last_writes(&self) -> BTreeMap<Origin, Option<u64>> {
-        self.running().map(|(_, observed)| (observed.origin, observed.vector.get(&observed.origin).copied())).collect()
+        self.running()
+            .map(|(_, observed)| {
+                (
+                    observed.origin,
+                    observed.vector.get(&observed.origin).copied(),
+                )
+            })
+            .collect()
     }
 
     fn describe_membership(&self) -> String {
         let line = |(node, observed): (usize, &crate::history::NodeSample)| {
             format!(
                 "  n{node} is {}: ready {}, paused {}, loading {}, members {:?}, linked {:?}",
-                observed.origin, observed.ready, observed.paused, observed.loading, observed.members, observed.linked
+                observed.origin,
+                observed.ready,
+                observed.paused,
+                observed.loading,
+                observed.members,
+                observed.linked
             )
         };
         self.running().map(line).collect::<Vec<_>>().join("\n")
@@ -177,7 +242,11 @@ impl Sample {
         let line = |(node, observed): (usize, &crate::history::NodeSample)| {
             format!(
                 "  n{node} ({}): digest {:016x}, {} keys, {} entries, vector {:?}",
-                observed.origin, observed.digest, observed.stats.keys, observed.stats.rows, observed.vector
+                observed.origin,
+                observed.digest,
+                observed.stats.keys,
+                observed.stats.rows,
+                observed.vector
             )
         };
         self.running().map(line).collect::<Vec<_>>().join("\n")

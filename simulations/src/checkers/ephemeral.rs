@@ -1,8 +1,9 @@
 //! Ephemeral entries that clients added: their owners, and whether they should still exist.
 //!
-//! Set members and hash values are covered. A member written by one command has one owner, and must be invisible once
-//! that owner ends. A member added by several commands has an entry for each, and is visible while any of the owners
-//! lives. A value that was written twice is excluded. An owner keeps its entries when it takes a new incarnation.
+//! Set members and hash values are covered. A member written by one command has one owner, and must
+//! be invisible once that owner ends. A member added by several commands has an entry for each, and
+//! is visible while any of the owners lives. A value that was written twice is excluded. An owner
+//! keeps its entries when it takes a new incarnation.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +33,8 @@ pub(super) struct EphemeralEntry<'a> {
     pub(super) request: &'a RequestRecord,
     /// The origin that wrote it, and the later origins of the same process.
     pub(super) owners: Vec<Origin>,
-    /// Whether no other request wrote the same data, so that seeing the data means seeing this entry.
+    /// Whether no other request wrote the same data, so that seeing the data means seeing this
+    /// entry.
     pub(super) is_unique: bool,
     /// When the first request that may remove it was issued, if any.
     pub(super) contested_at: Option<u64>,
@@ -43,9 +45,9 @@ impl VisibleEntry {
     pub(super) fn is_visible(&self, observed: &NodeSample) -> bool {
         match (observed.keys.get(&self.key), &self.value) {
             (Some(KeyContents::Set(members)), None) => members.binary_search(&self.name).is_ok(),
-            (Some(KeyContents::Hash(fields)), Some(value)) => {
-                fields.binary_search_by(|(name, of)| (name, of).cmp(&(&self.name, value))).is_ok()
-            }
+            (Some(KeyContents::Hash(fields)), Some(value)) => fields
+                .binary_search_by(|(name, of)| (name, of).cmp(&(&self.name, value)))
+                .is_ok(),
             (
                 None
                 | Some(
@@ -61,8 +63,8 @@ impl VisibleEntry {
     }
 }
 
-/// A cached visibility check for one entry. Most samples of a node share their keys with the previous one, and are
-/// examined only once.
+/// A cached visibility check for one entry. Most samples of a node share their keys with the
+/// previous one, and are examined only once.
 pub(super) struct VisibilityCache<'a> {
     entry: &'a VisibleEntry,
     /// Each node's last keys, and whether they contained the entry.
@@ -71,7 +73,10 @@ pub(super) struct VisibilityCache<'a> {
 
 impl<'a> VisibilityCache<'a> {
     pub(super) fn new(entry: &'a VisibleEntry) -> Self {
-        Self { entry, last: Vec::new() }
+        Self {
+            entry,
+            last: Vec::new(),
+        }
     }
 
     /// Whether readers see it.
@@ -93,8 +98,9 @@ impl<'a> VisibilityCache<'a> {
 impl EphemeralEntry<'_> {
     /// Whether the node is one of the owners, or considers one of them Up.
     pub(super) fn has_live_owner(&self, observed: &NodeSample) -> bool {
-        let is_live =
-            |owner: &Origin| *owner == observed.origin || observed.members.get(owner) == Some(&MemberState::Up);
+        let is_live = |owner: &Origin| {
+            *owner == observed.origin || observed.members.get(owner) == Some(&MemberState::Up)
+        };
         self.owners.iter().any(is_live)
     }
 }
@@ -102,23 +108,46 @@ impl EphemeralEntry<'_> {
 /// The ephemeral entries that can be identified unambiguously.
 pub(super) fn entries(history: &History) -> Vec<EphemeralEntry<'_>> {
     let mut found: BTreeMap<VisibleEntry, Vec<EphemeralEntry>> = BTreeMap::new();
-    for request in history.asked.iter().filter(|request| request.wrote.is_some()) {
-        let Some(process) = request.process else { continue };
+    for request in history
+        .asked
+        .iter()
+        .filter(|request| request.wrote.is_some())
+    {
+        let Some(process) = request.process else {
+            continue;
+        };
         for entry in added_entries(request) {
             let (owners, is_unique) = (history.lineage(process), false);
-            let owned = EphemeralEntry { entry: entry.clone(), request, owners, is_unique, contested_at: None };
+            let owned = EphemeralEntry {
+                entry: entry.clone(),
+                request,
+                owners,
+                is_unique,
+                contested_at: None,
+            };
             found.entry(entry).or_default().push(owned);
         }
     }
     let mut by_key: BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> = BTreeMap::new();
     for request in &history.asked {
-        let Some(command) = commands::parse(&request.ask) else { continue };
+        let Some(command) = commands::parse(&request.ask) else {
+            continue;
+        };
         for key in commands::keys(&command) {
-            by_key.entry(key).or_default().push((request, command.clone()));
+            by_key
+                .entry(key)
+                .or_default()
+                .push((request, command.clone()));
         }
     }
     let is_owned = |owned: &EphemeralEntry| {
-        matches!(owned.request.ask, ClientRequest::Command { via: HandleKind::Node | HandleKind::Session, .. })
+        matches!(
+            owned.request.ask,
+            ClientRequest::Command {
+                via: HandleKind::Node | HandleKind::Session,
+                ..
+            }
+        )
     };
     let mut entries: Vec<EphemeralEntry> = Vec::new();
     for (entry, mut same) in found {
@@ -131,7 +160,9 @@ pub(super) fn entries(history: &History) -> Vec<EphemeralEntry<'_>> {
         entries.extend(same.into_iter().filter(is_owned));
     }
     for owned in &mut entries {
-        let requests = by_key.get(owned.entry.key.as_bytes()).map_or(&[][..], |requests| requests);
+        let requests = by_key
+            .get(owned.entry.key.as_bytes())
+            .map_or(&[][..], |requests| requests);
         owned.contested_at = contested_at(history, owned, requests);
     }
     entries
@@ -141,36 +172,59 @@ pub(super) fn entries(history: &History) -> Vec<EphemeralEntry<'_>> {
 fn added_entries(request: &RequestRecord) -> Vec<VisibleEntry> {
     let text = |key: &Bytes| String::from_utf8_lossy(key).into_owned();
     match commands::parse(&request.ask) {
-        Some(Command::Sadd { key, members }) => {
-            members.into_iter().map(|name| VisibleEntry { key: text(&key), name, value: None }).collect()
-        }
-        Some(Command::Hset { key, pairs }) => {
-            pairs.into_iter().map(|(name, value)| VisibleEntry { key: text(&key), name, value: Some(value) }).collect()
-        }
+        Some(Command::Sadd { key, members }) => members
+            .into_iter()
+            .map(|name| VisibleEntry {
+                key: text(&key),
+                name,
+                value: None,
+            })
+            .collect(),
+        Some(Command::Hset { key, pairs }) => pairs
+            .into_iter()
+            .map(|(name, value)| VisibleEntry {
+                key: text(&key),
+                name,
+                value: Some(value),
+            })
+            .collect(),
         _ => Vec::new(),
     }
 }
 
-/// When the first request that may remove the entry was issued. That is any write to its key, except additions of other
-/// entries and commands that completed earlier.
-fn contested_at(history: &History, owned: &EphemeralEntry, requests: &[(&RequestRecord, Command)]) -> Option<u64> {
+/// When the first request that may remove the entry was issued. That is any write to its key,
+/// except additions of other entries and commands that completed earlier.
+fn contested_at(
+    history: &History,
+    owned: &EphemeralEntry,
+    requests: &[(&RequestRecord, Command)],
+) -> Option<u64> {
     let removes = |(request, command): &&(&RequestRecord, Command)| {
         !std::ptr::eq(*request, owned.request)
             && may_remove(command, &owned.entry)
             && !ran_before(request, command, owned)
     };
-    let others = requests.iter().filter(removes).map(|(request, _)| request.at);
-    history.session_ends(owned.request).map(|end| end.at).chain(others).min()
+    let others = requests
+        .iter()
+        .filter(removes)
+        .map(|(request, _)| request.at);
+    history
+        .session_ends(owned.request)
+        .map(|end| end.at)
+        .chain(others)
+        .min()
 }
 
-/// Whether a command ran before the entry was written and so cannot affect it. A removal affects only what it has seen,
-/// and a write replaces what it has seen.
+/// Whether a command ran before the entry was written and so cannot affect it. A removal affects
+/// only what it has seen, and a write replaces what it has seen.
 fn ran_before(
     asked: &RequestRecord,
     command: &Command,
     EphemeralEntry { entry, request, .. }: &EphemeralEntry,
 ) -> bool {
-    let is_earlier = asked.begun.is_none_or(|begun| request.begun.is_some_and(|later| begun < later));
+    let is_earlier = asked
+        .begun
+        .is_none_or(|begun| request.begun.is_some_and(|later| begun < later));
     let is_seen = asked.wrote.is_none() || request.has_seen(asked);
     match command {
         Command::Del { .. } | Command::Srem { .. } | Command::Hdel { .. } => is_earlier,
@@ -184,7 +238,11 @@ fn may_remove(command: &Command, entry: &VisibleEntry) -> bool {
     match command {
         // If a key holds two types, one is hidden.
         Command::Sadd { .. } => entry.value.is_some(),
-        Command::Hset { .. } | Command::Hincrby { .. } | Command::Hincrbyex { .. } if entry.value.is_none() => true,
+        Command::Hset { .. } | Command::Hincrby { .. } | Command::Hincrbyex { .. }
+            if entry.value.is_none() =>
+        {
+            true
+        }
         Command::Smembers { .. }
         | Command::Sismember { .. }
         | Command::Scard { .. }

@@ -1,9 +1,10 @@
 //! G5, expiry: no node shows a value at or after its deadline, or hides it earlier.
 //!
-//! It checks reads of keys that are only ever set with a TTL, against what the node had seen. A value that was not
-//! overwritten is visible until its deadline and not afterwards, whichever node removes it. Nodes agree on the time
-//! only approximately, so a value must be visible for as long as no node's clock can have reached the deadline. A
-//! [single wrong clock](super::wrong_clock) does not count.
+//! It checks reads of keys that are only ever set with a TTL, against what the node had seen. A
+//! value that was not overwritten is visible until its deadline and not afterwards, whichever node
+//! removes it. Nodes agree on the time only approximately, so a value must be visible for as long
+//! as no node's clock can have reached the deadline. A [single wrong clock](super::wrong_clock)
+//! does not count.
 
 use std::collections::BTreeMap;
 
@@ -28,21 +29,40 @@ struct ExpiringWrite<'a> {
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::new("deadlines", "a key with a TTL is visible until its deadline, and not afterwards");
+    let mut verdict = Verdict::new(
+        "deadlines",
+        "a key with a TTL is visible until its deadline, and not afterwards",
+    );
     let clocks = Clocks::new(history);
     let true_until = wrong_clock::is_outvoted_until(history);
     let mut keys: BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> = BTreeMap::new();
-    for request in history.asked.iter().filter(|request| request.begun.is_some()) {
-        let Some(command) = commands::parse(&request.ask) else { continue };
+    for request in history
+        .asked
+        .iter()
+        .filter(|request| request.begun.is_some())
+    {
+        let Some(command) = commands::parse(&request.ask) else {
+            continue;
+        };
         for key in commands::keys(&command) {
-            keys.entry(key).or_default().push((request, command.clone()));
+            keys.entry(key)
+                .or_default()
+                .push((request, command.clone()));
         }
     }
     for (key, requests) in &keys {
-        let Some(writes) = expiring_writes(requests, &clocks) else { continue };
+        let Some(writes) = expiring_writes(requests, &clocks) else {
+            continue;
+        };
         for (request, command) in requests {
             if let (Command::Get { .. }, Some((_, Ok(reply)))) = (command, &request.answer) {
-                check_read(key, &writes, (&clocks, true_until), (request, reply), &mut verdict);
+                check_read(
+                    key,
+                    &writes,
+                    (&clocks, true_until),
+                    (request, reply),
+                    &mut verdict,
+                );
             }
         }
     }
@@ -50,17 +70,35 @@ pub(super) fn check(history: &History) -> Verdict {
 }
 
 /// The writes to a key, or `None` unless it is only read and set with a TTL.
-fn expiring_writes<'a>(requests: &[(&'a RequestRecord, Command)], clocks: &Clocks) -> Option<Vec<ExpiringWrite<'a>>> {
+fn expiring_writes<'a>(
+    requests: &[(&'a RequestRecord, Command)],
+    clocks: &Clocks,
+) -> Option<Vec<ExpiringWrite<'a>>> {
     let mut writes = Vec::new();
     for (request, command) in requests {
         match command {
             Command::Get { .. } | Command::Ttl { .. } | Command::Exists { .. } => {}
-            Command::Set { value, seconds: Some(seconds @ 1..), nx: false, .. }
-                if matches!(request.ask, ClientRequest::Command { via: HandleKind::Shared, .. }) =>
+            Command::Set {
+                value,
+                seconds: Some(seconds @ 1..),
+                nx: false,
+                ..
+            } if matches!(
+                request.ask,
+                ClientRequest::Command {
+                    via: HandleKind::Shared,
+                    ..
+                }
+            ) =>
             {
                 let deadline = clocks.at(request.done_at()).plus(seconds * 1_000);
                 let true_deadline = request.done_at() + seconds.unsigned_abs() * 1_000;
-                writes.push(ExpiringWrite { request, value: value.clone(), deadline, true_deadline });
+                writes.push(ExpiringWrite {
+                    request,
+                    value: value.clone(),
+                    deadline,
+                    true_deadline,
+                });
             }
             _ => return None,
         }
@@ -78,11 +116,14 @@ fn check_read(
     if request.loading {
         return;
     }
-    let known: Vec<&ExpiringWrite> = writes.iter().filter(|write| request.has_seen(write.request)).collect();
+    let known: Vec<&ExpiringWrite> = writes
+        .iter()
+        .filter(|write| request.has_seen(write.request))
+        .collect();
     let describe = |what: &str, write: &ExpiringWrite| {
         format!(
-            "client {} on n{} sent `{}` at {} ms and received {reply:?}; for {key:?}, {what} {:?} at {} ms, with the \
-             deadline {:?} ms",
+            "client {} on n{} sent `{}` at {} ms and received {reply:?}; for {key:?}, {what} {:?} \
+             at {} ms, with the deadline {:?} ms",
             request.client,
             request.node,
             request.ask,
@@ -101,9 +142,11 @@ fn check_read(
         });
     }
     // Find a write that had seen all the others, so that only its own deadline can remove it.
-    let last = known
-        .iter()
-        .find(|write| known.iter().all(|other| std::ptr::eq(*other, **write) || write.request.has_seen(other.request)));
+    let last = known.iter().find(|write| {
+        known
+            .iter()
+            .all(|other| std::ptr::eq(*other, **write) || write.request.has_seen(other.request))
+    });
     // A node that is not ready may not have compared its clock yet.
     let is_truly_alive = |write: &ExpiringWrite| {
         write.request.ready
@@ -113,10 +156,14 @@ fn check_read(
     };
     if let Some(write) = last
         && (is_truly_alive(write)
-            || clocks.between(write.request.done_at(), request.done_at()).is_before(write.deadline))
+            || clocks
+                .between(write.request.done_at(), request.done_at())
+                .is_before(write.deadline))
     {
-        verdict.check(*reply == Reply::Bulk(write.value.clone()), request.at, || {
-            describe("the latest value was set by client", write)
-        });
+        verdict.check(
+            *reply == Reply::Bulk(write.value.clone()),
+            request.at,
+            || describe("the latest value was set by client", write),
+        );
     }
 }

@@ -1,9 +1,10 @@
-//! G4, monotonic replication: a node's sequence number for an origin never decreases, and never exceeds what that
-//! origin has written.
+//! G4, monotonic replication: a node's sequence number for an origin never decreases, and never
+//! exceeds what that origin has written.
 //!
-//! An origin that is Gone may be forgotten. It then leaves the vector, and the record that replaces it is at least as
-//! high. The plan runner samples a process just before killing it, so a dead author's last sequence number is known.
-//! That of an author that left is not, because it may have written while leaving.
+//! An origin that is Gone may be forgotten. It then leaves the vector, and the record that replaces
+//! it is at least as high. The plan runner samples a process just before killing it, so a dead
+//! author's last sequence number is known. That of an author that left is not, because it may have
+//! written while leaving.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,10 @@ use crate::history::{History, ProcessEnd, Sample, Vector};
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::new("G4", "per origin, the applied sequence never goes back and never skips");
+    let mut verdict = Verdict::new(
+        "G4",
+        "per origin, the applied sequence never goes back and never skips",
+    );
     // For each process, the highest sequence number that it has had for each origin.
     let mut known: BTreeMap<Origin, Vector> = BTreeMap::new();
     let mut written = Vector::new();
@@ -28,13 +32,18 @@ pub(super) fn check(history: &History) -> Verdict {
             let before = known.entry(observed.origin).or_default();
             for (author, previous) in before.iter() {
                 // A current member cannot have been forgotten.
-                let may_be_forgotten = *author != observed.origin && !observed.members.contains_key(author);
-                let now =
-                    if may_be_forgotten { observed.applied_seq(*author) } else { observed.vector.get(author).copied() };
+                let may_be_forgotten =
+                    *author != observed.origin && !observed.members.contains_key(author);
+                let now = if may_be_forgotten {
+                    observed.applied_seq(*author)
+                } else {
+                    observed.vector.get(author).copied()
+                };
                 let holds = now.map_or(may_have_evicted, |now| now >= *previous);
                 verdict.check(holds, sample.at, || {
                     format!(
-                        "n{node} ({}) had applied {author} up to {previous}, and now has it up to {now:?}",
+                        "n{node} ({}) had applied {author} up to {previous}, and now has it up to \
+                         {now:?}",
                         observed.origin
                     )
                 });
@@ -43,7 +52,8 @@ pub(super) fn check(history: &History) -> Verdict {
                 if let Some(limit) = last_written(&ends, *author, &written) {
                     verdict.check(*seq <= limit, sample.at, || {
                         format!(
-                            "n{node} ({}) has applied {author} up to {seq}, but that origin wrote only {limit}",
+                            "n{node} ({}) has applied {author} up to {seq}, but that origin wrote \
+                             only {limit}",
                             observed.origin
                         )
                     });
@@ -65,7 +75,11 @@ fn record_written(sample: &Sample, written: &mut Vector) {
 }
 
 /// An author's last sequence number, if it is known.
-fn last_written(ends: &BTreeMap<Origin, Option<ProcessEnd>>, author: Origin, written: &Vector) -> Option<u64> {
+fn last_written(
+    ends: &BTreeMap<Origin, Option<ProcessEnd>>,
+    author: Origin,
+    written: &Vector,
+) -> Option<u64> {
     match ends.get(&author)? {
         Some(ProcessEnd::Left | ProcessEnd::Reincarnated) => None,
         Some(ProcessEnd::Died) | None => written.get(&author).copied(),
@@ -74,5 +88,9 @@ fn last_written(ends: &BTreeMap<Origin, Option<ProcessEnd>>, author: Origin, wri
 
 /// How each process ended.
 fn ends(history: &History) -> BTreeMap<Origin, Option<ProcessEnd>> {
-    history.processes.iter().map(|process| (process.origin, process.until.map(|(_, end)| end))).collect()
+    history
+        .processes
+        .iter()
+        .map(|process| (process.origin, process.until.map(|(_, end)| end)))
+        .collect()
 }

@@ -1,9 +1,9 @@
-//! G2, no orphans: a node shows no entries of an owner that it considers Down or Gone, and at the end no node shows
-//! entries of a process that has ended.
+//! G2, no orphans: a node shows no entries of an owner that it considers Down or Gone, and at the
+//! end no node shows entries of a process that has ended.
 //!
-//! The data layer learns of a membership change slightly later, so a state is checked once it has lasted for
-//! [`PROPAGATION_MS`]. A session's entries are removed everywhere soon after it ends. No node considers another Up that has
-//! been dead for [`DETECTION_TIMEOUT_MS`].
+//! The data layer learns of a membership change slightly later, so a state is checked once it has
+//! lasted for [`PROPAGATION_MS`]. A session's entries are removed everywhere soon after it ends. No
+//! node considers another Up that has been dead for [`DETECTION_TIMEOUT_MS`].
 
 use std::collections::BTreeMap;
 
@@ -18,16 +18,21 @@ use crate::history::{History, NodeSample, Process, ProcessEnd, Sample};
 /// How long a membership change may take to reach readers on the same node.
 const PROPAGATION_MS: u64 = 200;
 
-/// How long an unpaused node may consider a dead one Up while no link is delayed. Detection takes about three seconds,
-/// or longer if earlier heartbeats were infrequent.
+/// How long an unpaused node may consider a dead one Up while no link is delayed. Detection takes
+/// about three seconds, or longer if earlier heartbeats were infrequent.
 const DETECTION_TIMEOUT_MS: u64 = 10_000;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new("G2", "no entry of a Gone owner is visible anywhere");
     let mut ownerless: BTreeMap<Vec<Origin>, Vec<OwnerlessSample>> = BTreeMap::new();
-    for owned in ephemeral::entries(history).into_iter().filter(|owned| owned.is_unique) {
-        let moments = ownerless.entry(owned.owners.clone()).or_insert_with(|| ownerless_samples(history, &owned));
+    for owned in ephemeral::entries(history)
+        .into_iter()
+        .filter(|owned| owned.is_unique)
+    {
+        let moments = ownerless
+            .entry(owned.owners.clone())
+            .or_insert_with(|| ownerless_samples(history, &owned));
         check_during_run(&owned, moments, &mut verdict);
         check_final_state(history, &owned, &mut verdict);
     }
@@ -38,7 +43,8 @@ pub(super) fn check(history: &History) -> Verdict {
     verdict
 }
 
-/// For each sample and node, the index of the sample since which the same process has run without a pause.
+/// For each sample and node, the index of the sample since which the same process has run without a
+/// pause.
 fn unpaused_since(history: &History) -> Vec<Vec<usize>> {
     let mut since: Vec<Vec<usize>> = Vec::with_capacity(history.samples.len());
     for (index, sample) in history.samples.iter().enumerate() {
@@ -48,9 +54,14 @@ fn unpaused_since(history: &History) -> Vec<Vec<usize>> {
                 observed
                     .as_ref()
                     .zip(before)
-                    .is_some_and(|(observed, before)| !observed.paused && observed.origin == before.origin)
+                    .is_some_and(|(observed, before)| {
+                        !observed.paused && observed.origin == before.origin
+                    })
             };
-            Some(index).filter(|index| *index > 0).filter(continues).map_or(index, |index| since[index - 1][node])
+            Some(index)
+                .filter(|index| *index > 0)
+                .filter(continues)
+                .map_or(index, |index| since[index - 1][node])
         });
         let began = began.collect();
         since.push(began);
@@ -65,12 +76,17 @@ fn check_death_detected(
     process: &Process,
     verdict: &mut Verdict,
 ) {
-    let Some((until, ProcessEnd::Died | ProcessEnd::Left)) = process.until else { return };
+    let Some((until, ProcessEnd::Died | ProcessEnd::Left)) = process.until else {
+        return;
+    };
     let samples = &stability.history.samples;
     let after = stability.history.samples_before(until).len();
-    for (index, sample) in
-        samples.iter().enumerate().skip(stability.history.samples_before(until + DETECTION_TIMEOUT_MS).len())
-    {
+    for (index, sample) in samples.iter().enumerate().skip(
+        stability
+            .history
+            .samples_before(until + DETECTION_TIMEOUT_MS)
+            .len(),
+    ) {
         for (node, observed) in sample.running() {
             let since = samples[unpaused_since[index][node].max(after)].at;
             if sample.at < since + DETECTION_TIMEOUT_MS {
@@ -78,7 +94,8 @@ fn check_death_detected(
             }
             let is_up = observed.members.get(&process.origin) == Some(&MemberState::Up);
             // A delayed message arrives late, and then counts as a sign of life.
-            let is_late = is_up && stability.is_undisturbed(sample.at - DETECTION_TIMEOUT_MS, sample.at);
+            let is_late =
+                is_up && stability.is_undisturbed(sample.at - DETECTION_TIMEOUT_MS, sample.at);
             verdict.check(!is_late, sample.at, || {
                 format!(
                     "n{node} ({}) considers {} of n{} Up, although it ended at {until} ms",
@@ -113,7 +130,12 @@ fn ownerless_samples<'a>(history: &'a History, owned: &EphemeralEntry) -> Vec<Ow
             let run = previous.map_or(runs, |(_, run)| run);
             runs += usize::from(previous.is_none());
             current[node] = Some((observed.origin, run));
-            moments.push(OwnerlessSample { sample, node, observed, run });
+            moments.push(OwnerlessSample {
+                sample,
+                node,
+                observed,
+                run,
+            });
         }
     }
     moments
@@ -123,8 +145,14 @@ fn check_during_run(owned: &EphemeralEntry, moments: &[OwnerlessSample], verdict
     let mut visibility = VisibilityCache::new(&owned.entry);
     // Each node's current stretch, and its first sample time after the entry was written.
     let mut current: BTreeMap<usize, (usize, u64)> = BTreeMap::new();
-    for moment in &moments[moments.partition_point(|moment| moment.sample.at < owned.request.at)..] {
-        let OwnerlessSample { sample, node, observed, run } = *moment;
+    for moment in &moments[moments.partition_point(|moment| moment.sample.at < owned.request.at)..]
+    {
+        let OwnerlessSample {
+            sample,
+            node,
+            observed,
+            run,
+        } = *moment;
         let (current_run, from) = current.entry(node).or_insert((run, sample.at));
         if *current_run != run {
             (*current_run, *from) = (run, sample.at);
@@ -137,29 +165,48 @@ fn check_during_run(owned: &EphemeralEntry, moments: &[OwnerlessSample], verdict
     }
 }
 
-fn describe_orphan(owned: &EphemeralEntry, node: usize, observed: &NodeSample, from: u64) -> String {
+fn describe_orphan(
+    owned: &EphemeralEntry,
+    node: usize,
+    observed: &NodeSample,
+    from: u64,
+) -> String {
     format!(
-        "n{node} ({}) shows {:?}, which client {} wrote on n{} at {} ms, although since {from} ms it has considered \
-         none of its owners {:?} Up",
-        observed.origin, owned.entry, owned.request.client, owned.request.node, owned.request.at, owned.owners
+        "n{node} ({}) shows {:?}, which client {} wrote on n{} at {} ms, although since {from} ms \
+         it has considered none of its owners {:?} Up",
+        observed.origin,
+        owned.entry,
+        owned.request.client,
+        owned.request.node,
+        owned.request.at,
+        owned.owners
     )
 }
 
 fn check_final_state(history: &History, owned: &EphemeralEntry, verdict: &mut Verdict) {
-    let Some(last) =
-        history.samples.last().filter(|last| last.at >= history.calm_at + convergence::RECONNECT_TIMEOUT_MS)
+    let Some(last) = history
+        .samples
+        .last()
+        .filter(|last| last.at >= history.calm_at + convergence::RECONNECT_TIMEOUT_MS)
     else {
         return;
     };
-    let is_live = last.running().any(|(_, observed)| owned.owners.contains(&observed.origin));
+    let is_live = last
+        .running()
+        .any(|(_, observed)| owned.owners.contains(&observed.origin));
     if is_live && !has_session_ended(history, owned) {
         return;
     }
     for (node, observed) in last.running() {
         verdict.check(!owned.entry.is_visible(observed), last.at, || {
             format!(
-                "at the end n{node} ({}) shows {:?}, which client {} wrote on n{} at {} ms and whose owner has ended",
-                observed.origin, owned.entry, owned.request.client, owned.request.node, owned.request.at
+                "at the end n{node} ({}) shows {:?}, which client {} wrote on n{} at {} ms and \
+                 whose owner has ended",
+                observed.origin,
+                owned.entry,
+                owned.request.client,
+                owned.request.node,
+                owned.request.at
             )
         });
     }
@@ -167,5 +214,7 @@ fn check_final_state(history: &History, owned: &EphemeralEntry, verdict: &mut Ve
 
 /// Whether the client ended the entry's session, and its process lived long enough to confirm it.
 fn has_session_ended(history: &History, owned: &EphemeralEntry) -> bool {
-    history.session_ends(owned.request).any(|end| end.answer.is_some())
+    history
+        .session_ends(owned.request)
+        .any(|end| end.answer.is_some())
 }

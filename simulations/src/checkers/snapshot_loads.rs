@@ -1,8 +1,10 @@
-//! Finds the periods in which a node's readers can see more than its version vector says: while it loads a snapshot,
-//! and afterwards until it has everything that was written before the load finished.
+//! Finds the periods in which a node's readers can see more than its version vector says: while it
+//! loads a snapshot, and afterwards until it has everything that was written before the load
+//! finished.
 //!
-//! A snapshot's entries may be newer than its vector, so the vector is then only a lower bound on what a command
-//! observed. Loads are detected from a flag on each request and from counters in the samples.
+//! A snapshot's entries may be newer than its vector, so the vector is then only a lower bound on
+//! what a command observed. Loads are detected from a flag on each request and from counters in the
+//! samples.
 
 use headcount_cluster::Origin;
 
@@ -15,7 +17,8 @@ pub(super) struct SnapshotLoads {
 
 struct Load {
     process: Origin,
-    /// The time of the last sample before the load finished. Earlier requests rely on their own `loading` flag.
+    /// The time of the last sample before the load finished. Earlier requests rely on their own
+    /// `loading` flag.
     from: u64,
     /// The union of all nodes' vectors when the load finished.
     written: Vector,
@@ -27,13 +30,20 @@ impl SnapshotLoads {
         for node in 0..history.plan.nodes {
             let mut previous: Option<(&Sample, &NodeSample)> = None;
             for sample in &history.samples {
-                let Some(observed) = sample.nodes[node].as_ref() else { continue };
-                let same_process =
-                    previous.filter(|(_, before)| before.stats.snapshots_loaded <= observed.stats.snapshots_loaded);
+                let Some(observed) = sample.nodes[node].as_ref() else {
+                    continue;
+                };
+                let same_process = previous.filter(|(_, before)| {
+                    before.stats.snapshots_loaded <= observed.stats.snapshots_loaded
+                });
                 let before = same_process.map_or(0, |(_, before)| before.stats.snapshots_loaded);
                 if observed.stats.snapshots_loaded > before {
                     let from = same_process.map_or(0, |(before, _)| before.at);
-                    loads.push(Load { process: observed.origin, from, written: merged_vector(sample) });
+                    loads.push(Load {
+                        process: observed.origin,
+                        from,
+                        written: merged_vector(sample),
+                    });
                 }
                 previous = Some((sample, observed));
             }
@@ -45,9 +55,14 @@ impl SnapshotLoads {
     pub(super) fn may_see_more(&self, request: &RequestRecord) -> bool {
         let done_by = request.answer.as_ref().map_or(u64::MAX, |(at, _)| *at);
         let covers = |written: &Vector| {
-            written.iter().all(|(origin, seq)| request.saw.get(origin).is_some_and(|known| known >= seq))
+            written
+                .iter()
+                .all(|(origin, seq)| request.saw.get(origin).is_some_and(|known| known >= seq))
         };
-        let mut loads = self.loads.iter().filter(|load| Some(load.process) == request.process && load.from <= done_by);
+        let mut loads = self
+            .loads
+            .iter()
+            .filter(|load| Some(load.process) == request.process && load.from <= done_by);
         request.loading || loads.any(|load| !covers(&load.written))
     }
 }

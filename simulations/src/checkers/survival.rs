@@ -1,8 +1,9 @@
 //! Determines whether the nodes that are running at the end have a write.
 //!
-//! The evidence is the version vectors and, for dead origins that were dropped from them, the records of forgotten
-//! origins. If no surviving node ever heard of the author, the write was lost with the nodes that had it. Entries from
-//! an unfinished snapshot may then remain, but the history cannot show which.
+//! The evidence is the version vectors and, for dead origins that were dropped from them, the
+//! records of forgotten origins. If no surviving node ever heard of the author, the write was lost
+//! with the nodes that had it. Entries from an unfinished snapshot may then remain, but the history
+//! cannot show which.
 
 use headcount_cluster::Origin;
 
@@ -21,8 +22,13 @@ pub(super) enum Survival {
 
 /// The fate of an origin's writes with these sequence numbers.
 pub(super) fn survival(history: &History, author: Origin, (first, last): (u64, u64)) -> Survival {
-    let Some(end) = history.samples.last() else { return Survival::Unknown };
-    let known: Vec<u64> = end.running().filter_map(|(_, observed)| observed.applied_seq(author)).collect();
+    let Some(end) = history.samples.last() else {
+        return Survival::Unknown;
+    };
+    let known: Vec<u64> = end
+        .running()
+        .filter_map(|(_, observed)| observed.applied_seq(author))
+        .collect();
     match (known.iter().min(), known.iter().max()) {
         (Some(lowest), _) if *lowest >= last => Survival::Survived,
         (_, Some(highest)) if *highest < first => Survival::Lost,
@@ -33,6 +39,9 @@ pub(super) fn survival(history: &History, author: Origin, (first, last): (u64, u
 impl NodeSample {
     /// The last sequence number that the node has applied from an origin, even a forgotten one.
     pub(super) fn applied_seq(&self, origin: Origin) -> Option<u64> {
-        self.vector.get(&origin).or_else(|| self.forgotten.get(&origin)).copied()
+        self.vector
+            .get(&origin)
+            .or_else(|| self.forgotten.get(&origin))
+            .copied()
     }
 }

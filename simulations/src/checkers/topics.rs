@@ -1,6 +1,7 @@
-//! G7, pub/sub: a subscription receives the messages published to its topic or pattern at most once, in order for each
-//! publisher and topic, and every missed message is counted ([`message_loss`]). Messages are identified by payload. For a
-//! payload that was published twice, only the number of deliveries is checked.
+//! G7, pub/sub: a subscription receives the messages published to its topic or pattern at most
+//! once, in order for each publisher and topic, and every missed message is counted
+//! ([`message_loss`]). Messages are identified by payload. For a payload that was published twice,
+//! only the number of deliveries is checked.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,8 @@ pub(super) enum SubscriptionTarget<'a> {
     Pattern(&'a str),
 }
 
-/// Identifies a subscription: its client, its target, and its index among that client's subscriptions to the target.
+/// Identifies a subscription: its client, its target, and its index among that client's
+/// subscriptions to the target.
 pub(super) type SubscriptionKey<'a> = (u32, SubscriptionTarget<'a>, u32);
 
 /// A subscription and its lifetime.
@@ -45,12 +47,19 @@ pub(super) struct SubscriptionRecord<'a> {
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::new("G7", "topics: FIFO, at most once, no duplicates; every loss is counted");
+    let mut verdict = Verdict::new(
+        "G7",
+        "topics: FIFO, at most once, no duplicates; every loss is counted",
+    );
     let published: Vec<Published> = history.asked.iter().filter_map(publication).collect();
     let mut received: BTreeMap<SubscriptionKey, Vec<&ReceivedEvent>> = BTreeMap::new();
     for event in &history.heard {
         received
-            .entry((event.client, SubscriptionTarget::of_event(event), event.subscription))
+            .entry((
+                event.client,
+                SubscriptionTarget::of_event(event),
+                event.subscription,
+            ))
             .or_default()
             .push(event);
     }
@@ -62,17 +71,28 @@ pub(super) fn check(history: &History) -> Verdict {
 }
 
 pub(super) fn publication(request: &RequestRecord) -> Option<Published<'_>> {
-    let (Some(Command::Publish { topic, message }), Some(_)) = (commands::parse(&request.ask), request.process) else {
+    let (Some(Command::Publish { topic, message }), Some(_)) =
+        (commands::parse(&request.ask), request.process)
+    else {
         return None;
     };
     let at = request.answer.as_ref().map_or(request.at, |(at, _)| *at);
-    Some(Published { request, topic, message, at })
+    Some(Published {
+        request,
+        topic,
+        message,
+        at,
+    })
 }
 
 impl<'a> SubscriptionTarget<'a> {
     /// The target of the subscription that received an event.
     fn of_event(received: &'a ReceivedEvent) -> Self {
-        if received.is_pattern { Self::Pattern(&received.topic) } else { Self::Topic(&received.topic) }
+        if received.is_pattern {
+            Self::Pattern(&received.topic)
+        } else {
+            Self::Topic(&received.topic)
+        }
     }
 
     /// The target that a request subscribes to, if any.
@@ -84,8 +104,8 @@ impl<'a> SubscriptionTarget<'a> {
         }
     }
 
-    /// Whether a request unsubscribes from this target. For a topic, a request that was cancelled before the node
-    /// accepted it does not. A pattern subscription ends immediately.
+    /// Whether a request unsubscribes from this target. For a topic, a request that was cancelled
+    /// before the node accepted it does not. A pattern subscription ends immediately.
     fn is_ended_by(self, request: &'a RequestRecord) -> bool {
         let never_accepted = request.begun.is_none() && request.given_up.is_some();
         match &request.ask {
@@ -112,17 +132,27 @@ impl<'a> SubscriptionTarget<'a> {
     }
 }
 
-/// Checks that every message was published, is not duplicated, and is in order for its publisher and topic.
+/// Checks that every message was published, is not duplicated, and is in order for its publisher
+/// and topic.
 fn check_received(published: &[Published], events: &[&ReceivedEvent], verdict: &mut Verdict) {
     let mut last: BTreeMap<(Origin, &Bytes), usize> = BTreeMap::new();
     let mut times: BTreeMap<&Bytes, usize> = BTreeMap::new();
     for received in events {
-        let Event::Message { topic, pattern, payload } = &received.event else { continue };
+        let Event::Message {
+            topic,
+            pattern,
+            payload,
+        } = &received.event
+        else {
+            continue;
+        };
         let target = SubscriptionTarget::of_event(received);
         let same: Vec<usize> = published
             .iter()
             .enumerate()
-            .filter(|(_, one)| one.message == *payload && one.topic == *topic && target.matches_topic(topic))
+            .filter(|(_, one)| {
+                one.message == *payload && one.topic == *topic && target.matches_topic(topic)
+            })
             .filter(|(_, one)| one.request.at <= received.at)
             .map(|(index, _)| index)
             .collect();
@@ -134,22 +164,36 @@ fn check_received(published: &[Published], events: &[&ReceivedEvent], verdict: &
         };
         let count = times.entry(payload).or_default();
         *count += 1;
-        verdict.check(target.matches_pattern(pattern.as_ref()), received.at, || {
-            format!("{}, as a match for {pattern:?}", describe())
+        verdict.check(
+            target.matches_pattern(pattern.as_ref()),
+            received.at,
+            || format!("{}, as a match for {pattern:?}", describe()),
+        );
+        verdict.check(!same.is_empty(), received.at, || {
+            format!("{}, which was never published there", describe())
         });
-        verdict.check(!same.is_empty(), received.at, || format!("{}, which was never published there", describe()));
         verdict.check(same.is_empty() || *count <= same.len(), received.at, || {
-            format!("{} {count} times, but it was published {} times", describe(), same.len())
+            format!(
+                "{} {count} times, but it was published {} times",
+                describe(),
+                same.len()
+            )
         });
         let [index] = same[..] else { continue };
-        let Some(author) = published[index].request.process else { continue };
+        let Some(author) = published[index].request.process else {
+            continue;
+        };
         let previous = last.insert((author, topic), index);
         verdict.check(
-            previous.is_none_or(|previous| previous < index || published[previous].message == *payload),
+            previous
+                .is_none_or(|previous| previous < index || published[previous].message == *payload),
             received.at,
             || {
                 let previous = previous.map(|previous| &published[previous].message);
-                format!("{} after {previous:?}, which {author} published later", describe())
+                format!(
+                    "{} after {previous:?}, which {author} published later",
+                    describe()
+                )
             },
         );
     }
@@ -161,18 +205,29 @@ pub(super) fn subscriptions(history: &History) -> Vec<SubscriptionRecord<'_>> {
     let end = history.samples.last().map_or(0, |last| last.at);
     let mut found = Vec::new();
     for (index, request) in history.asked.iter().enumerate() {
-        let (Some(target), Some(process)) = (SubscriptionTarget::of_request(&request.ask), request.process) else {
+        let (Some(target), Some(process)) = (
+            SubscriptionTarget::of_request(&request.ask),
+            request.process,
+        ) else {
             continue;
         };
         let number = numbers.entry((request.client, target)).or_default();
-        let ends = |later: &&RequestRecord| later.client == request.client && target.is_ended_by(later);
-        let unsubscribed = history.asked[index..].iter().find(ends).map(|later| later.at);
+        let ends =
+            |later: &&RequestRecord| later.client == request.client && target.is_ended_by(later);
+        let unsubscribed = history.asked[index..]
+            .iter()
+            .find(ends)
+            .map(|later| later.at);
         let died = history.ended_at(process);
         found.push(SubscriptionRecord {
             request,
             target,
             number: *number,
-            confirmed: request.answer.as_ref().filter(|(_, reply)| reply.is_ok()).map(|(at, _)| *at),
+            confirmed: request
+                .answer
+                .as_ref()
+                .filter(|(_, reply)| reply.is_ok())
+                .map(|(at, _)| *at),
             ended: unsubscribed
                 .unwrap_or(end)
                 .min(died.map_or(end, |died| last_read_time(history, request, process, died))),
@@ -187,26 +242,46 @@ pub(super) fn subscriptions(history: &History) -> Vec<SubscriptionRecord<'_>> {
 enum ReadBlocker {
     /// The client has chosen to stop reading.
     ClientStopped,
-    /// Its process is paused. Reading happens in the process, so it cannot resume before the process does.
+    /// Its process is paused. Reading happens in the process, so it cannot resume before the
+    /// process does.
     ProcessPaused,
 }
 
-/// The last time at which a client read from a process that died. Unread messages are lost with the process. Reading is
-/// instantaneous, but needs an unhindered interval of nonzero length.
-fn last_read_time(history: &History, subscription: &RequestRecord, process: Origin, died: u64) -> u64 {
+/// The last time at which a client read from a process that died. Unread messages are lost with the
+/// process. Reading is instantaneous, but needs an unhindered interval of nonzero length.
+fn last_read_time(
+    history: &History,
+    subscription: &RequestRecord,
+    process: Origin,
+    died: u64,
+) -> u64 {
     let is_on_process = |request: &&RequestRecord| {
         let lineage = request.process.map(|of| history.lineage(of));
-        request.at <= died && lineage.is_some_and(|lineage| lineage.last() == history.lineage(process).last())
+        request.at <= died
+            && lineage.is_some_and(|lineage| lineage.last() == history.lineage(process).last())
     };
-    let toggles =
-        history.asked.iter().filter(|request| matches!(request.ask, ClientRequest::Dawdle | ClientRequest::Listen));
-    let toggles = toggles.filter(|request| request.client == subscription.client).filter(is_on_process);
-    let pauses = history.samples_between(subscription.at, died).iter().filter_map(|sample| {
-        let observed = sample.nodes[subscription.node].as_ref()?;
-        Some((sample.at, ReadBlocker::ProcessPaused, observed.paused))
-    });
+    let toggles = history
+        .asked
+        .iter()
+        .filter(|request| matches!(request.ask, ClientRequest::Dawdle | ClientRequest::Listen));
+    let toggles = toggles
+        .filter(|request| request.client == subscription.client)
+        .filter(is_on_process);
+    let pauses = history
+        .samples_between(subscription.at, died)
+        .iter()
+        .filter_map(|sample| {
+            let observed = sample.nodes[subscription.node].as_ref()?;
+            Some((sample.at, ReadBlocker::ProcessPaused, observed.paused))
+        });
     let mut changes: Vec<(u64, ReadBlocker, bool)> = toggles
-        .map(|request| (request.at, ReadBlocker::ClientStopped, request.ask == ClientRequest::Dawdle))
+        .map(|request| {
+            (
+                request.at,
+                ReadBlocker::ClientStopped,
+                request.ask == ClientRequest::Dawdle,
+            )
+        })
         .chain(pauses)
         .collect();
     changes.sort_by_key(|(at, ..)| *at);
@@ -222,16 +297,26 @@ fn last_read_time(history: &History, subscription: &RequestRecord, process: Orig
         };
         since = at;
     }
-    if blockers.is_empty() && since < died { died } else { read_until }
+    if blockers.is_empty() && since < died {
+        died
+    } else {
+        read_until
+    }
 }
 
 /// The subscriptions that are active at the end, by process.
-pub(super) fn live_subscriptions(history: &History) -> BTreeMap<Origin, Vec<SubscriptionTarget<'_>>> {
+pub(super) fn live_subscriptions(
+    history: &History,
+) -> BTreeMap<Origin, Vec<SubscriptionTarget<'_>>> {
     let end = history.samples.last().map_or(0, |last| last.at);
     let mut live: BTreeMap<Origin, Vec<SubscriptionTarget>> = BTreeMap::new();
     for subscription in subscriptions(history) {
         let has_begun = subscription.confirmed.is_some();
-        if let Some(process) = subscription.request.process.filter(|_| has_begun && subscription.ended >= end) {
+        if let Some(process) = subscription
+            .request
+            .process
+            .filter(|_| has_begun && subscription.ended >= end)
+        {
             let now = history.lineage(process).last().copied().unwrap_or(process);
             live.entry(now).or_default().push(subscription.target);
         }

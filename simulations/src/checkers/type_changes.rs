@@ -1,10 +1,10 @@
-//! G5, keys that change type or expire: the final value is what the causally last commands would leave on a single
-//! Redis server.
+//! G5, keys that change type or expire: the final value is what the causally last commands would
+//! leave on a single Redis server.
 //!
-//! Clocks decide which type and deadline win, so little can be said about concurrent writes. However, a `SET` or `DEL`
-//! resets the key if it had seen every earlier command and every later command has seen it. If each later command had
-//! also seen all before it, only one order is possible. Keys are checked only if none of those commands sets a deadline
-//! or an owner.
+//! Clocks decide which type and deadline win, so little can be said about concurrent writes.
+//! However, a `SET` or `DEL` resets the key if it had seen every earlier command and every later
+//! command has seen it. If each later command had also seen all before it, only one order is
+//! possible. Keys are checked only if none of those commands sets a deadline or an owner.
 
 use std::collections::BTreeMap;
 
@@ -26,20 +26,29 @@ type Write<'a> = (&'a RequestRecord, Command);
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new(
         "types",
-        "for a key written with several types, the write that follows all others determines the result",
+        "for a key written with several types, the write that follows all others determines the \
+         result",
     );
-    let Some(last) = history.samples.last().filter(|last| last.at >= history.calm_at && last.is_connected()) else {
+    let Some(last) = history
+        .samples
+        .last()
+        .filter(|last| last.at >= history.calm_at && last.is_connected())
+    else {
         return verdict;
     };
     for (key, writes) in writes_by_key(history) {
-        let Some(expected) = final_value(history, &writes) else { continue };
+        let Some(expected) = final_value(history, &writes) else {
+            continue;
+        };
         let text = String::from_utf8_lossy(&key).into_owned();
         for (node, observed) in last.running() {
-            let Some(visible) = observed.keys.get(&text) else { continue };
+            let Some(visible) = observed.keys.get(&text) else {
+                continue;
+            };
             verdict.check(*visible == expected, last.at, || {
                 format!(
-                    "at the end n{node} shows {visible:?} under {text}, but {expected:?} is what the last writer \
-                    left: {}",
+                    "at the end n{node} shows {visible:?} under {text}, but {expected:?} is what \
+                     the last writer left: {}",
                     describe(&writes)
                 )
             });
@@ -52,41 +61,65 @@ pub(super) fn check(history: &History) -> Verdict {
 fn writes_by_key(history: &History) -> BTreeMap<Bytes, Vec<Write<'_>>> {
     let mut keys: BTreeMap<Bytes, Vec<Write>> = BTreeMap::new();
     let mut atomic_keys: Vec<Bytes> = Vec::new();
-    for request in history.asked.iter().filter(|request| request.process.is_some()) {
+    for request in history
+        .asked
+        .iter()
+        .filter(|request| request.process.is_some())
+    {
         if let ClientRequest::CompareAndSet { key, .. } = &request.ask {
             atomic_keys.push(Bytes::copy_from_slice(key.as_bytes()));
         }
-        let Some(command) = commands::parse(&request.ask) else { continue };
+        let Some(command) = commands::parse(&request.ask) else {
+            continue;
+        };
         for key in commands::keys(&command) {
             if is_atomic(request, &command) {
                 atomic_keys.push(key);
             } else if request.wrote.is_some() {
-                keys.entry(key).or_default().push((request, command.clone()));
+                keys.entry(key)
+                    .or_default()
+                    .push((request, command.clone()));
             }
         }
     }
-    // A new incarnation rewrites its ephemeral entries, regardless of writes that it has not received.
-    let has_reincarnated =
-        history.processes.iter().any(|process| matches!(process.until, Some((_, ProcessEnd::Reincarnated))));
+    // A new incarnation rewrites its ephemeral entries, regardless of writes that it has not
+    // received.
+    let has_reincarnated = history
+        .processes
+        .iter()
+        .any(|process| matches!(process.until, Some((_, ProcessEnd::Reincarnated))));
     let is_owned = |(request, _): &Write| {
-        matches!(request.ask, ClientRequest::Command { via: HandleKind::Node | HandleKind::Session, .. })
+        matches!(
+            request.ask,
+            ClientRequest::Command {
+                via: HandleKind::Node | HandleKind::Session,
+                ..
+            }
+        )
     };
-    keys.retain(|key, writes| !(atomic_keys.contains(key) || has_reincarnated && writes.iter().any(is_owned)));
+    keys.retain(|key, writes| {
+        !(atomic_keys.contains(key) || has_reincarnated && writes.iter().any(is_owned))
+    });
     keys
 }
 
 fn is_atomic(request: &RequestRecord, command: &Command) -> bool {
-    matches!(request.ask, ClientRequest::Command { via: HandleKind::Homed, .. })
-        || matches!(
-            command,
-            Command::Set { nx: true, .. }
-                | Command::Setnx { .. }
-                | Command::Getset { .. }
-                | Command::Rpop { .. }
-                | Command::Lpop { .. }
-                | Command::Brpop { .. }
-                | Command::Blpop { .. }
-        )
+    matches!(
+        request.ask,
+        ClientRequest::Command {
+            via: HandleKind::Homed,
+            ..
+        }
+    ) || matches!(
+        command,
+        Command::Set { nx: true, .. }
+            | Command::Setnx { .. }
+            | Command::Getset { .. }
+            | Command::Rpop { .. }
+            | Command::Lpop { .. }
+            | Command::Brpop { .. }
+            | Command::Blpop { .. }
+    )
 }
 
 /// Whether `by` had seen the write of `other`, or is the same request.
@@ -105,15 +138,29 @@ fn final_value(history: &History, writes: &[Write]) -> Option<KeyContents> {
         }
     }
     let resets_key = |(request, command): &&&Write| {
-        let is_reset = matches!(command, Command::Set { seconds: None, .. } | Command::Del { .. });
-        is_reset && known.iter().all(|(other, _)| has_seen(request, other) || has_seen(other, request))
+        let is_reset = matches!(
+            command,
+            Command::Set { seconds: None, .. } | Command::Del { .. }
+        );
+        is_reset
+            && known
+                .iter()
+                .all(|(other, _)| has_seen(request, other) || has_seen(other, request))
     };
     let (first, _) = known.iter().rfind(resets_key)?;
-    let mut since: Vec<&Write> = known.iter().filter(|(other, _)| has_seen(other, first)).copied().collect();
+    let mut since: Vec<&Write> = known
+        .iter()
+        .filter(|(other, _)| has_seen(other, first))
+        .copied()
+        .collect();
     since.sort_by_key(|(request, _)| request.at);
-    // Check all predecessors, not only the last. Each origin replicates separately, so seeing a write does not imply
-    // seeing what its author had seen.
-    let has_seen_all = |at: usize| since[..at].iter().all(|(before, _)| has_seen(since[at].0, before));
+    // Check all predecessors, not only the last. Each origin replicates separately, so seeing a
+    // write does not imply seeing what its author had seen.
+    let has_seen_all = |at: usize| {
+        since[..at]
+            .iter()
+            .all(|(before, _)| has_seen(since[at].0, before))
+    };
     let is_in_order = (0..since.len()).all(has_seen_all);
     let is_checkable = |(request, command): &&Write| {
         let is_shared = matches!(
@@ -123,9 +170,19 @@ fn final_value(history: &History, writes: &[Write]) -> Option<KeyContents> {
                 ..
             }
         );
-        let is_supported = matches!(command, Command::Set { seconds: None, .. } | Command::Del { .. })
-            || KeyKind::of(command).is_some();
-        is_shared && is_supported && !matches!(command, Command::Set { seconds: Some(_), .. })
+        let is_supported = matches!(
+            command,
+            Command::Set { seconds: None, .. } | Command::Del { .. }
+        ) || KeyKind::of(command).is_some();
+        is_shared
+            && is_supported
+            && !matches!(
+                command,
+                Command::Set {
+                    seconds: Some(_),
+                    ..
+                }
+            )
     };
     if !is_in_order || !since.iter().all(is_checkable) {
         return None;
@@ -139,7 +196,13 @@ fn final_value(history: &History, writes: &[Write]) -> Option<KeyContents> {
 
 fn describe(writes: &[Write]) -> String {
     let last = writes.iter().skip(writes.len().saturating_sub(6));
-    let lines: Vec<String> =
-        last.map(|(request, _)| format!("`{}` on n{} at {} ms", request.ask, request.node, request.at)).collect();
+    let lines: Vec<String> = last
+        .map(|(request, _)| {
+            format!(
+                "`{}` on n{} at {} ms",
+                request.ask, request.node, request.at
+            )
+        })
+        .collect();
     lines.join("; ")
 }

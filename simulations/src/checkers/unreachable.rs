@@ -1,8 +1,10 @@
-//! Fault isolation checker: an unreachable node does not delay the others once the failure detection time has passed.
+//! Fault isolation checker: an unreachable node does not delay the others once the failure
+//! detection time has passed.
 //!
-//! It checks requests made while all nodes but one are stable among themselves, and that one has for some time been
-//! dead, paused, or partitioned from each of them, on any protocol and in either direction. Requests that inherently
-//! wait for other nodes, or may legitimately be rejected, are excluded.
+//! It checks requests made while all nodes but one are stable among themselves, and that one has
+//! for some time been dead, paused, or partitioned from each of them, on any protocol and in either
+//! direction. Requests that inherently wait for other nodes, or may legitimately be rejected, are
+//! excluded.
 
 use headcount::Command;
 
@@ -12,8 +14,8 @@ use crate::history::{History, RequestRecord};
 use crate::model::commands;
 use crate::plan::{ClientRequest, Fault, HandleKind, HomeRequires};
 
-/// A silent link is closed after four thirds of the detection time, and all nodes know a second later. A home node
-/// waits two seconds for silent nodes, and a lease may last as long.
+/// A silent link is closed after four thirds of the detection time, and all nodes know a second
+/// later. A home node waits two seconds for silent nodes, and a lease may last as long.
 const DETECTION_MS: u64 = 9_000;
 
 /// The time limit for a request, equal to the failure detection time.
@@ -23,7 +25,11 @@ const REPLY_TIMEOUT_MS: u64 = 3_000;
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new("reach", "an unreachable node does not delay the others");
     let stability = Stability::new(history);
-    for request in history.asked.iter().filter(|request| is_checkable(history, request)) {
+    for request in history
+        .asked
+        .iter()
+        .filter(|request| is_checkable(history, request))
+    {
         let Some(begun) = request.begun else { continue };
         let (from, by) = (begun.saturating_sub(DETECTION_MS), begun + REPLY_TIMEOUT_MS);
         let is_over = history.samples.last().is_none_or(|last| last.at < by);
@@ -31,14 +37,21 @@ pub(super) fn check(history: &History) -> Verdict {
             continue;
         }
         let mut others = (0..history.plan.nodes).filter(|other| *other != request.node);
-        if let Some(isolated) = others.find(|isolated| is_only_unreachable(&stability, *isolated, from, by)) {
-            verdict.check(request.answer.as_ref().is_some_and(|(at, _)| *at < by), by, || {
-                format!(
-                    "client {} sent n{} at {begun} ms `{}`, which had to complete within {REPLY_TIMEOUT_MS} ms because \
-                     n{isolated} had long been unreachable; the reply was {:?}",
-                    request.client, request.node, request.ask, request.answer
-                )
-            });
+        if let Some(isolated) =
+            others.find(|isolated| is_only_unreachable(&stability, *isolated, from, by))
+        {
+            verdict.check(
+                request.answer.as_ref().is_some_and(|(at, _)| *at < by),
+                by,
+                || {
+                    format!(
+                        "client {} sent n{} at {begun} ms `{}`, which had to complete within \
+                         {REPLY_TIMEOUT_MS} ms because n{isolated} had long been unreachable; the \
+                         reply was {:?}",
+                        request.client, request.node, request.ask, request.answer
+                    )
+                },
+            );
         }
     }
     verdict
@@ -46,7 +59,8 @@ pub(super) fn check(history: &History) -> Verdict {
 
 /// Whether the request completes promptly in a healthy cluster.
 fn is_checkable(history: &History, request: &RequestRecord) -> bool {
-    let is_enough = history.plan.settings.home_requires == HomeRequires::Any || history.plan.nodes > 2;
+    let is_enough =
+        history.plan.settings.home_requires == HomeRequires::Any || history.plan.nodes > 2;
     match &request.ask {
         ClientRequest::Subscribe { .. } | ClientRequest::SubscribePattern { .. } => true,
         ClientRequest::Command {
@@ -60,29 +74,56 @@ fn is_checkable(history: &History, request: &RequestRecord) -> bool {
     }
 }
 
-/// Whether a node was unreachable throughout the period, while all others were stable among themselves.
+/// Whether a node was unreachable throughout the period, while all others were stable among
+/// themselves.
 fn is_only_unreachable(stability: &Stability<'_>, isolated: usize, from: u64, by: u64) -> bool {
-    let others: Vec<usize> = (0..stability.history.plan.nodes).filter(|node| *node != isolated).collect();
+    let others: Vec<usize> = (0..stability.history.plan.nodes)
+        .filter(|node| *node != isolated)
+        .collect();
     is_unreachable(stability, isolated, &others, from, by)
-        && others.iter().all(|one| others.iter().all(|other| stability.is_quiet_between(*one, *other, from, by)))
+        && others.iter().all(|one| {
+            others
+                .iter()
+                .all(|other| stability.is_quiet_between(*one, *other, from, by))
+        })
 }
 
-fn is_unreachable(stability: &Stability<'_>, isolated: usize, others: &[usize], from: u64, by: u64) -> bool {
-    let processes_of = |node: usize| stability.history.processes.iter().filter(move |process| process.node == node);
+fn is_unreachable(
+    stability: &Stability<'_>,
+    isolated: usize,
+    others: &[usize],
+    from: u64,
+    by: u64,
+) -> bool {
+    let processes_of = |node: usize| {
+        stability
+            .history
+            .processes
+            .iter()
+            .filter(move |process| process.node == node)
+    };
     let changes = processes_of(isolated)
         .flat_map(|process| [Some(process.from), process.until.map(|(until, _)| until)])
         .flatten();
     if changes.into_iter().any(|at| (from..=by).contains(&at)) {
         return false;
     }
-    let runs =
-        processes_of(isolated).any(|process| process.from < from && process.until.is_none_or(|(until, _)| until > by));
+    let runs = processes_of(isolated)
+        .any(|process| process.from < from && process.until.is_none_or(|(until, _)| until > by));
     let lasts = |is_selected: &dyn Fn(&Fault) -> bool| {
-        stability.faults().any(|(at, until, fault)| is_selected(fault) && at <= from && until >= by)
+        stability
+            .faults()
+            .any(|(at, until, fault)| is_selected(fault) && at <= from && until >= by)
     };
     // Data that it sent over a slow link keeps arriving, so it appears alive.
     let is_still_arriving = stability.faults().any(|(at, until, fault)| {
-        let is_slow = matches!(fault, Fault::Narrow { bytes_per_second: 1.., .. } | Fault::Clog { .. });
+        let is_slow = matches!(
+            fault,
+            Fault::Narrow {
+                bytes_per_second: 1..,
+                ..
+            } | Fault::Clog { .. }
+        );
         is_slow && fault.ends().0 == isolated && at <= by && until >= from
     });
     if is_still_arriving {
@@ -92,7 +133,12 @@ fn is_unreachable(stability: &Stability<'_>, isolated: usize, others: &[usize], 
         lasts(&|fault| {
             let is_total = matches!(
                 fault,
-                Fault::Cut { .. } | Fault::Lose { percent: 100, .. } | Fault::Narrow { bytes_per_second: 0, .. }
+                Fault::Cut { .. }
+                    | Fault::Lose { percent: 100, .. }
+                    | Fault::Narrow {
+                        bytes_per_second: 0,
+                        ..
+                    }
             );
             is_total && [(isolated, other), (other, isolated)].contains(&fault.ends())
         })

@@ -22,19 +22,28 @@ pub struct Violation {
     pub words: String,
 }
 
-/// The maximum number of violations reported for one guarantee in one history. A rerun after a fix shows the rest.
+/// The maximum number of violations reported for one guarantee in one history. A rerun after a fix
+/// shows the rest.
 const MAX_VIOLATIONS: usize = 10;
 
 impl Verdict {
     pub(super) fn new(guarantee: &'static str, description: &'static str) -> Self {
-        Self { promise: guarantee, words: description, judged: 0, broken: Vec::new() }
+        Self {
+            promise: guarantee,
+            words: description,
+            judged: 0,
+            broken: Vec::new(),
+        }
     }
 
     /// Records one check, and a violation unless `holds`.
     pub(super) fn check(&mut self, holds: bool, at: u64, message: impl FnOnce() -> String) {
         self.judged += 1;
         if !holds && self.broken.len() < MAX_VIOLATIONS {
-            self.broken.push(Violation { at, words: message() });
+            self.broken.push(Violation {
+                at,
+                words: message(),
+            });
         }
     }
 

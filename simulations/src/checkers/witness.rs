@@ -1,16 +1,19 @@
-//! G5, serial witness: the final state follows from the merge rules, some serial order of the commands on a single
-//! Redis server explains it, and each local reply matches what its node had seen.
+//! G5, serial witness: the final state follows from the merge rules, some serial order of the
+//! commands on a single Redis server explains it, and each local reply matches what its node had
+//! seen.
 //!
-//! The history records which operations each operation's author had seen. Three things are checked: (a) the final
-//! state, exactly for sets, lists and increments, and up to the choice of winner for values ([`crate::model::rows`]);
-//! (b) for each entry with at most [`MAX_PERMUTED_OPS`] operations, that some causal order produces the final state on the
-//! Redis model ([`crate::model::redis`]); (c) replies, by applying (a) to what the node knew at the time.
+//! The history records which operations each operation's author had seen. Three things are checked:
+//! (a) the final state, exactly for sets, lists and increments, and up to the choice of winner for
+//! values ([`crate::model::rows`]); (b) for each entry with at most [`MAX_PERMUTED_OPS`]
+//! operations, that some causal order produces the final state on the Redis model
+//! ([`crate::model::redis`]); (c) replies, by applying (a) to what the node knew at the time.
 //!
-//! Keys are excluded if the history does not show what each command observed: keys with deadlines (any node may emit
-//! the expiry), atomic commands (see G6), ephemeral entries (a removal observes them only while they are visible; see
-//! G2 and G3) or several types (clocks pick the winner). A dead process's write with an unknown fate may be present or
-//! not. A command issued during a snapshot load may have observed more than its vector says ([`super::snapshot_loads`]), so such
-//! a removal may or may not have taken effect, and such a reply is not checked.
+//! Keys are excluded if the history does not show what each command observed: keys with deadlines
+//! (any node may emit the expiry), atomic commands (see G6), ephemeral entries (a removal observes
+//! them only while they are visible; see G2 and G3) or several types (clocks pick the winner). A
+//! dead process's write with an unknown fate may be present or not. A command issued during a
+//! snapshot load may have observed more than its vector says ([`super::snapshot_loads`]), so such a
+//! removal may or may not have taken effect, and such a reply is not checked.
 
 use std::collections::BTreeMap;
 
@@ -30,13 +33,16 @@ use crate::plan::{ClientRequest, HandleKind};
 /// The maximum number of operations on an entry for which all orders are tried.
 const MAX_PERMUTED_OPS: usize = 7;
 
-/// The maximum number of operations on a key for which replies are checked. More would take longer than the run.
+/// The maximum number of operations on a key for which replies are checked. More would take longer
+/// than the run.
 const MAX_OPS_FOR_REPLIES: usize = 1_000;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict =
-        Verdict::new("G5", "every outcome has a serial witness, and no write loses to a removal that had not seen it");
+    let mut verdict = Verdict::new(
+        "G5",
+        "every outcome has a serial witness, and no write loses to a removal that had not seen it",
+    );
     let loads = SnapshotLoads::new(history);
     let requests = by_key(history);
     let operation = |request: &RequestRecord, command: &Command| {
@@ -55,14 +61,20 @@ pub(super) fn check(history: &History) -> Verdict {
         let Some(kind) = kind(requests) else { continue };
         let mut requests: Vec<_> = requests.iter().collect();
         requests.sort_by_key(|(request, _)| request.done_at());
-        let operations = requests.into_iter().filter_map(|(request, command)| operation(request, command)).collect();
+        let operations = requests
+            .into_iter()
+            .filter_map(|(request, command)| operation(request, command))
+            .collect();
         keys.insert(name, KeyModel::new(kind, operations));
     }
     for (name, key) in &keys {
         check_final_state(history, name, key, &mut verdict);
     }
     for (name, requests) in &requests {
-        for (request, command) in requests.iter().filter(|(request, _)| !loads.may_see_more(request)) {
+        for (request, command) in requests
+            .iter()
+            .filter(|(request, _)| !loads.may_see_more(request))
+        {
             check_reply(&keys, name, request, command, &mut verdict);
         }
     }
@@ -72,15 +84,24 @@ pub(super) fn check(history: &History) -> Verdict {
 /// The commands that reached a process, by key.
 fn by_key(history: &History) -> BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> {
     let mut keys: BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> = BTreeMap::new();
-    for request in history.asked.iter().filter(|request| request.process.is_some()) {
-        let Some(command) = commands::parse(&request.ask) else { continue };
+    for request in history
+        .asked
+        .iter()
+        .filter(|request| request.process.is_some())
+    {
+        let Some(command) = commands::parse(&request.ask) else {
+            continue;
+        };
         for key in commands::keys(&command) {
-            keys.entry(key).or_default().push((request, command.clone()));
+            keys.entry(key)
+                .or_default()
+                .push((request, command.clone()));
         }
     }
     // A deleted counter may reappear once its tombstone is evicted.
     if knobs::evicts_tombstones(&history.plan) {
-        let counts = |command: &Command| matches!(command, Command::Incrby { .. } | Command::Hincrby { .. });
+        let counts =
+            |command: &Command| matches!(command, Command::Incrby { .. } | Command::Hincrby { .. });
         keys.retain(|_, requests| !requests.iter().any(|(_, command)| counts(command)));
     }
     for request in &history.asked {
@@ -102,13 +123,22 @@ fn kind(requests: &[(&RequestRecord, Command)]) -> Option<KeyKind> {
                 ..
             }
         );
-        let has_deadline = matches!(command, Command::Set { seconds: Some(_), .. } | Command::Set { nx: true, .. });
+        let has_deadline = matches!(
+            command,
+            Command::Set {
+                seconds: Some(_),
+                ..
+            } | Command::Set { nx: true, .. }
+        );
         if !is_shared || has_deadline {
             return None;
         }
         let of = match command {
             // These accept a key of any type, or read a set without changing it.
-            Command::Del { .. } | Command::Exists { .. } | Command::Ttl { .. } | Command::Sinter { .. } => continue,
+            Command::Del { .. }
+            | Command::Exists { .. }
+            | Command::Ttl { .. }
+            | Command::Sinter { .. } => continue,
             other => KeyKind::of(other)?,
         };
         if *kind.get_or_insert(of) != of {
@@ -119,11 +149,18 @@ fn kind(requests: &[(&RequestRecord, Command)]) -> Option<KeyKind> {
 }
 
 fn check_final_state(history: &History, name: &Bytes, key: &KeyModel, verdict: &mut Verdict) {
-    let Some(last) = history.samples.last().filter(|last| last.at >= history.calm_at && last.is_connected()) else {
+    let Some(last) = history
+        .samples
+        .last()
+        .filter(|last| last.at >= history.calm_at && last.is_connected())
+    else {
         return;
     };
-    let survivals: Vec<Survival> =
-        key.operations.iter().map(|operation| survival(history, operation.author, operation.numbers)).collect();
+    let survivals: Vec<Survival> = key
+        .operations
+        .iter()
+        .map(|operation| survival(history, operation.author, operation.numbers))
+        .collect();
     let known = |outcome: &Survival| match outcome {
         Survival::Survived => Certainty::Yes,
         Survival::Unknown => Certainty::Maybe,
@@ -133,13 +170,24 @@ fn check_final_state(history: &History, name: &Bytes, key: &KeyModel, verdict: &
     let text = String::from_utf8_lossy(name).into_owned();
     let mut checked: Vec<&KeyContents> = Vec::new();
     for (node, observed) in last.running() {
-        let Some(visible) = observed.keys.get(&text).filter(|visible| !checked.contains(visible)) else { continue };
+        let Some(visible) = observed
+            .keys
+            .get(&text)
+            .filter(|visible| !checked.contains(visible))
+        else {
+            continue;
+        };
         checked.push(visible);
         let mismatch = key.mismatch(&known, visible);
         verdict.check(mismatch.is_none(), last.at, || {
-            format!("at the end n{node} shows under {text}: {}", mismatch.unwrap_or_default())
+            format!(
+                "at the end n{node} shows under {text}: {}",
+                mismatch.unwrap_or_default()
+            )
         });
-        check_permutations(key, &known, visible, verdict, last.at, |entry| format!("{text} {entry:?} on n{node}"));
+        check_permutations(key, &known, visible, verdict, last.at, |entry| {
+            format!("{text} {entry:?} on n{node}")
+        });
     }
 }
 
@@ -153,24 +201,43 @@ fn check_permutations(
     describe: impl Fn(&Bytes) -> String,
 ) {
     for (name, relevant) in key.operations_by_entry() {
-        let entry: Vec<(usize, Command)> =
-            relevant.into_iter().filter(|(index, _)| known[*index] != Certainty::No).collect();
-        let is_unsure = entry.iter().any(|(index, _)| known[*index] == Certainty::Maybe);
-        let entry: Vec<(&Operation, Command)> =
-            entry.into_iter().map(|(index, part)| (&key.operations[index], part)).collect();
+        let entry: Vec<(usize, Command)> = relevant
+            .into_iter()
+            .filter(|(index, _)| known[*index] != Certainty::No)
+            .collect();
+        let is_unsure = entry
+            .iter()
+            .any(|(index, _)| known[*index] == Certainty::Maybe);
+        let entry: Vec<(&Operation, Command)> = entry
+            .into_iter()
+            .map(|(index, part)| (&key.operations[index], part))
+            .collect();
         if is_unsure || entry.len() > MAX_PERMUTED_OPS {
             continue;
         }
         let wanted = entry_value(visible, &name, key.kind);
-        let explains = |value: &Value| entry_value(&value.clone().into(), &name, key.kind) == wanted;
-        verdict.check(is_explained(&entry, &mut vec![false; entry.len()], &Value::Missing, &explains), at, || {
-            let steps: Vec<String> = entry.iter().map(|(by, part)| format!("{part:?} by {}", by.author)).collect();
-            format!(
-                "no serial order on a single Redis explains {}, which is {wanted:?}: {}",
-                describe(&name),
-                steps.join("; ")
-            )
-        });
+        let explains =
+            |value: &Value| entry_value(&value.clone().into(), &name, key.kind) == wanted;
+        verdict.check(
+            is_explained(
+                &entry,
+                &mut vec![false; entry.len()],
+                &Value::Missing,
+                &explains,
+            ),
+            at,
+            || {
+                let steps: Vec<String> = entry
+                    .iter()
+                    .map(|(by, part)| format!("{part:?} by {}", by.author))
+                    .collect();
+                format!(
+                    "no serial order on a single Redis explains {}, which is {wanted:?}: {}",
+                    describe(&name),
+                    steps.join("; ")
+                )
+            },
+        );
     }
 }
 
@@ -186,7 +253,8 @@ fn is_explained(
     }
     for next in 0..entry.len() {
         let saw = &entry[next].0.saw;
-        let waits = (0..entry.len()).any(|other| !done[other] && other != next && entry[other].0.is_in(saw));
+        let waits = (0..entry.len())
+            .any(|other| !done[other] && other != next && entry[other].0.is_in(saw));
         if done[next] || waits {
             continue;
         }
@@ -206,9 +274,11 @@ fn is_explained(
 fn entry_value(visible: &KeyContents, name: &Bytes, kind: KeyKind) -> Vec<Bytes> {
     match (kind, visible) {
         (KeyKind::String, KeyContents::Value(value)) => vec![value.clone()],
-        (KeyKind::Set, KeyContents::Set(members)) => {
-            members.binary_search(name).map(|at| members[at].clone()).into_iter().collect()
-        }
+        (KeyKind::Set, KeyContents::Set(members)) => members
+            .binary_search(name)
+            .map(|at| members[at].clone())
+            .into_iter()
+            .collect(),
         (KeyKind::Hash, KeyContents::Hash(fields)) => {
             let found = fields.binary_search_by(|(field, _)| field.cmp(name));
             found.map(|at| fields[at].1.clone()).into_iter().collect()
@@ -238,12 +308,19 @@ fn check_reply(
     command: &Command,
     verdict: &mut Verdict,
 ) {
-    let Some((at, Ok(reply))) = &request.answer else { return };
+    let Some((at, Ok(reply))) = &request.answer else {
+        return;
+    };
     let named = commands::keys(command);
     let involved: Option<Vec<&KeyModel>> = named.iter().map(|name| keys.get(name)).collect();
     // A command with several keys is checked only once.
-    let Some(involved) = involved.filter(|_| named.first() == Some(name)) else { return };
-    if involved.iter().any(|key| key.operations.len() > MAX_OPS_FOR_REPLIES) {
+    let Some(involved) = involved.filter(|_| named.first() == Some(name)) else {
+        return;
+    };
+    if involved
+        .iter()
+        .any(|key| key.operations.len() > MAX_OPS_FOR_REPLIES)
+    {
         return;
     }
     let mismatch = match (&involved[..], command) {
@@ -265,7 +342,16 @@ fn check_reply(
 
 /// Which of a key's operations the node had seen when it ran the request.
 fn known_to(key: &KeyModel, request: &RequestRecord) -> Vec<Certainty> {
-    key.operations.iter().map(|one| if one.is_in(&request.saw) { Certainty::Yes } else { Certainty::No }).collect()
+    key.operations
+        .iter()
+        .map(|one| {
+            if one.is_in(&request.saw) {
+                Certainty::Yes
+            } else {
+                Certainty::No
+            }
+        })
+        .collect()
 }
 
 /// Describes what is wrong with a reply, given what the node had seen.
@@ -283,10 +369,15 @@ fn reply_mismatch(
             KeyContents::Set(members.iter().cloned().collect())
         }
         (Command::Hgetall { .. }, Reply::Map(fields)) => KeyContents::Hash(fields.clone()),
-        (Command::Lrange { start: 0, stop: -1, .. }, Reply::Array(elements)) => {
-            KeyContents::List(elements.iter().cloned().collect())
+        (
+            Command::Lrange {
+                start: 0, stop: -1, ..
+            },
+            Reply::Array(elements),
+        ) => KeyContents::List(elements.iter().cloned().collect()),
+        (Command::Hget { field, .. }, Reply::Nil | Reply::Bulk(_)) => {
+            return field_mismatch(key, known, field, reply);
         }
-        (Command::Hget { field, .. }, Reply::Nil | Reply::Bulk(_)) => return field_mismatch(key, known, field, reply),
         (Command::Incrby { .. } | Command::Hincrby { .. }, Reply::Integer(sum)) => {
             return sum_mismatch(key, known, request, command, *sum);
         }
@@ -297,21 +388,40 @@ fn reply_mismatch(
 }
 
 /// Checks the reply to `SINTER`.
-fn intersection_mismatch(keys: &[&KeyModel], request: &RequestRecord, reply: &Reply) -> Option<String> {
-    let Reply::Array(members) = reply else { return Some("the reply is not a set".to_owned()) };
-    let names_by_key: Vec<BTreeMap<Bytes, CountRange>> =
-        keys.iter().map(|key| key.names(&known_to(key, request))).collect();
+fn intersection_mismatch(
+    keys: &[&KeyModel],
+    request: &RequestRecord,
+    reply: &Reply,
+) -> Option<String> {
+    let Reply::Array(members) = reply else {
+        return Some("the reply is not a set".to_owned());
+    };
+    let names_by_key: Vec<BTreeMap<Bytes, CountRange>> = keys
+        .iter()
+        .map(|key| key.names(&known_to(key, request)))
+        .collect();
     let is_wrong = |name: &&Bytes| {
         let is_returned = members.contains(*name);
-        let must_be = names_by_key.iter().all(|names| names.get(*name).is_some_and(|count| count.min > 0));
+        let must_be = names_by_key
+            .iter()
+            .all(|names| names.get(*name).is_some_and(|count| count.min > 0));
         let may_be = names_by_key.iter().all(|names| names.contains_key(*name));
         (is_returned && !may_be) || (!is_returned && must_be)
     };
-    let wrong = names_by_key.iter().flat_map(BTreeMap::keys).chain(members.iter()).find(is_wrong)?;
+    let wrong = names_by_key
+        .iter()
+        .flat_map(BTreeMap::keys)
+        .chain(members.iter())
+        .find(is_wrong)?;
     Some(format!("given what its node had seen, {wrong:?} is wrong"))
 }
 
-fn field_mismatch(key: &KeyModel, known: &[Certainty], field: &Bytes, reply: &Reply) -> Option<String> {
+fn field_mismatch(
+    key: &KeyModel,
+    known: &[Certainty],
+    field: &Bytes,
+    reply: &Reply,
+) -> Option<String> {
     let fields = key.fields(known);
     let is_right = match (fields.get(field), reply) {
         (candidates, Reply::Nil) => candidates.is_none_or(|candidates| candidates.may_be_missing),
@@ -329,29 +439,68 @@ fn sum_mismatch(
     command: &Command,
     sum: i64,
 ) -> Option<String> {
-    let name = if let Command::Hincrby { field, .. } = command { field.clone() } else { Bytes::new() };
+    let name = if let Command::Hincrby { field, .. } = command {
+        field.clone()
+    } else {
+        Bytes::new()
+    };
     let mut after = known.to_vec();
-    let own =
-        |operation: &Operation| Some(operation.author) == request.process && Some(operation.numbers) == request.wrote;
-    let Some(index) = key.operations.iter().position(own) else { return Some("it wrote nothing".to_owned()) };
+    let own = |operation: &Operation| {
+        Some(operation.author) == request.process && Some(operation.numbers) == request.wrote
+    };
+    let Some(index) = key.operations.iter().position(own) else {
+        return Some("it wrote nothing".to_owned());
+    };
     after[index] = Certainty::Yes;
     let fields = key.fields(&after);
-    let is_right = fields.get(&name).is_some_and(|candidates| candidates.allows(sum.to_string().as_bytes()));
-    (!is_right).then(|| format!("given what its node had seen, it may only be {:?}", fields.get(&name)))
+    let is_right = fields
+        .get(&name)
+        .is_some_and(|candidates| candidates.allows(sum.to_string().as_bytes()));
+    (!is_right).then(|| {
+        format!(
+            "given what its node had seen, it may only be {:?}",
+            fields.get(&name)
+        )
+    })
 }
 
 /// Checks a reply that counts added, removed or existing entries.
-fn count_mismatch(key: &KeyModel, known: &[Certainty], command: &Command, count: i64) -> Option<String> {
+fn count_mismatch(
+    key: &KeyModel,
+    known: &[Certainty],
+    command: &Command,
+    count: i64,
+) -> Option<String> {
     let (names, fields) = (key.names(known), key.fields(known));
-    let one = |is_sure: bool, may_be: bool| CountRange { min: usize::from(is_sure), max: usize::from(may_be) };
-    let member = |name: &Bytes| names.get(name).map_or(one(false, false), |count| one(count.min > 0, true));
-    let in_field = |of: Option<&Candidates>| of.map_or(one(false, false), |of| one(!of.may_be_missing, true));
-    let field = |name: &Bytes| in_field(fields.get(name));
-    let not = |there: CountRange| CountRange { min: 1 - there.max, max: 1 - there.min };
-    let sum = |counts: &mut dyn Iterator<Item = CountRange>| {
-        counts.fold(CountRange::default(), |sum, one| CountRange { min: sum.min + one.min, max: sum.max + one.max })
+    let one = |is_sure: bool, may_be: bool| CountRange {
+        min: usize::from(is_sure),
+        max: usize::from(may_be),
     };
-    let distinct = |names: &[Bytes]| names.iter().cloned().collect::<std::collections::BTreeSet<_>>().into_iter();
+    let member = |name: &Bytes| {
+        names
+            .get(name)
+            .map_or(one(false, false), |count| one(count.min > 0, true))
+    };
+    let in_field =
+        |of: Option<&Candidates>| of.map_or(one(false, false), |of| one(!of.may_be_missing, true));
+    let field = |name: &Bytes| in_field(fields.get(name));
+    let not = |there: CountRange| CountRange {
+        min: 1 - there.max,
+        max: 1 - there.min,
+    };
+    let sum = |counts: &mut dyn Iterator<Item = CountRange>| {
+        counts.fold(CountRange::default(), |sum, one| CountRange {
+            min: sum.min + one.min,
+            max: sum.max + one.max,
+        })
+    };
+    let distinct = |names: &[Bytes]| {
+        names
+            .iter()
+            .cloned()
+            .collect::<std::collections::BTreeSet<_>>()
+            .into_iter()
+    };
     let elements = || sum(&mut names.values().copied());
     let expected = match command {
         Command::Sadd { members, .. } => sum(&mut distinct(members).map(|name| not(member(&name)))),
@@ -368,10 +517,14 @@ fn count_mismatch(key: &KeyModel, known: &[Certainty], command: &Command, count:
         Command::Del { .. } | Command::Exists { .. } => one(elements().min > 0, elements().max > 0),
         Command::Rpush { values, .. } | Command::Lpush { values, .. } => {
             let before = elements();
-            CountRange { min: before.min + values.len(), max: before.max + values.len() }
+            CountRange {
+                min: before.min + values.len(),
+                max: before.max + values.len(),
+            }
         }
         _ => return None,
     };
-    let is_right = usize::try_from(count).is_ok_and(|count| expected.min <= count && count <= expected.max);
+    let is_right =
+        usize::try_from(count).is_ok_and(|count| expected.min <= count && count <= expected.max);
     (!is_right).then(|| format!("given what its node had seen, it must be {expected:?}"))
 }

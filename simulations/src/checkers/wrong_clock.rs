@@ -1,7 +1,8 @@
 //! Finds how long the cluster's time must be the true time, because at most one clock is wrong.
 //!
-//! The guarantee ends for the rest of the run when a second clock is wrong, or when a node with a wrong clock may have
-//! had no established peers to compare it with: its time may then spread to others.
+//! The guarantee ends for the rest of the run when a second clock is wrong, or when a node with a
+//! wrong clock may have had no established peers to compare it with: its time may then spread to
+//! others.
 
 use super::stability::Stability;
 use crate::history::{History, NodeSample, Process, ProcessEnd};
@@ -26,7 +27,9 @@ pub(super) fn is_outvoted_until(history: &History) -> u64 {
     let stability = Stability::new(history);
     let mut ends = Vec::new();
     for skew in &skews {
-        let overlaps = |other: &Skew| other.node != skew.node && (other.from..other.until).contains(&skew.from);
+        let overlaps = |other: &Skew| {
+            other.node != skew.node && (other.from..other.until).contains(&skew.from)
+        };
         if skews.iter().any(overlaps) || !has_compared(history, skew) {
             ends.push(skew.from);
         }
@@ -35,32 +38,48 @@ pub(super) fn is_outvoted_until(history: &History) -> u64 {
                 && (skew.from..skew.until).contains(&process.from)
                 && !is_reincarnation(history, process)
         });
-        ends.extend(starts.filter(|process| !joins_a_cluster(&stability, process)).map(|process| process.from));
+        ends.extend(
+            starts
+                .filter(|process| !joins_a_cluster(&stability, process))
+                .map(|process| process.from),
+        );
     }
     // A process is first sampled some time after it starts.
-    ends.into_iter().min().map_or(u64::MAX, |end| end.saturating_sub(REMEMBERED_MS))
+    ends.into_iter()
+        .min()
+        .map_or(u64::MAX, |end| end.saturating_sub(REMEMBERED_MS))
 }
 
 fn skews(history: &History) -> Vec<Skew> {
     let mut skews: Vec<Skew> = Vec::new();
     for (at, fault) in history.plan.faults() {
-        let Fault::SetClock { node, ahead_ms } = *fault else { continue };
+        let Fault::SetClock { node, ahead_ms } = *fault else {
+            continue;
+        };
         if let Some(former) = skews.iter_mut().rfind(|skew| skew.node == node) {
             former.until = former.until.min(at + REMEMBERED_MS);
         }
         if ahead_ms != 0 {
-            skews.push(Skew { node, from: at, until: history.calm_at + REMEMBERED_MS });
+            skews.push(Skew {
+                node,
+                from: at,
+                until: history.calm_at + REMEMBERED_MS,
+            });
         }
     }
     skews
 }
 
-/// Whether the process whose clock is stepped, if there is one, has had a peer. A lone node follows its own clock.
+/// Whether the process whose clock is stepped, if there is one, has had a peer. A lone node follows
+/// its own clock.
 fn has_compared(history: &History, skew: &Skew) -> bool {
-    let runs =
-        |process: &&Process| process.node == skew.node && process.from <= skew.from && process.could_receive(skew.from);
+    let runs = |process: &&Process| {
+        process.node == skew.node && process.from <= skew.from && process.could_receive(skew.from)
+    };
     history.processes.iter().filter(runs).all(|process| {
-        let has_peer = |seen: &NodeSample| seen.origin == process.origin && seen.ready && !seen.linked.is_empty();
+        let has_peer = |seen: &NodeSample| {
+            seen.origin == process.origin && seen.ready && !seen.linked.is_empty()
+        };
         history
             .samples_between(process.from, skew.from)
             .iter()
@@ -70,21 +89,28 @@ fn has_compared(history: &History, skew: &Skew) -> bool {
 
 fn is_reincarnation(history: &History, process: &Process) -> bool {
     let ends_here = Some((process.from, ProcessEnd::Reincarnated));
-    history.processes.iter().any(|other| other.node == process.node && other.until == ends_here)
+    history
+        .processes
+        .iter()
+        .any(|other| other.node == process.node && other.until == ends_here)
 }
 
 /// Whether a process found established peers as it started, with no fault in between.
 fn joins_a_cluster(stability: &Stability, process: &Process) -> bool {
     let history = stability.history;
     let ready_in = history.samples.iter().find_map(|sample| {
-        let seen = sample.nodes[process.node].as_ref().filter(|seen| seen.origin == process.origin && seen.ready)?;
+        let seen = sample.nodes[process.node]
+            .as_ref()
+            .filter(|seen| seen.origin == process.origin && seen.ready)?;
         Some((sample.at, seen))
     });
-    let (Some(before), Some((ready_at, seen))) = (history.samples_before(process.from).last(), ready_in) else {
+    let (Some(before), Some((ready_at, seen))) =
+        (history.samples_before(process.from).last(), ready_in)
+    else {
         return false;
     };
-    let established = before
-        .running()
-        .filter(|(_, other)| other.ready && !other.linked.is_empty() && seen.linked.contains(&other.origin));
+    let established = before.running().filter(|(_, other)| {
+        other.ready && !other.linked.is_empty() && seen.linked.contains(&other.origin)
+    });
     established.count() >= 2 && stability.is_undisturbed(before.at, ready_at)
 }

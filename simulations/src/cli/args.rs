@@ -10,7 +10,8 @@ use headcount_simulations::trial::WorldKind;
 /// The allowed number of nodes in a generated plan.
 const NODE_RANGE: RangeInclusive<u64> = 2..=Plan::MOST_NODES as u64;
 
-/// Simulates one cluster per seed and checks headcount's guarantees; replays and shrinks the plans that fail
+/// Simulates one cluster per seed and checks headcount's guarantees; replays and shrinks the plans
+/// that fail
 #[derive(Debug, Parser)]
 #[command(name = "headcount-simulations", version, arg_required_else_help = true)]
 pub(super) struct Cli {
@@ -43,7 +44,9 @@ impl CliCommand {
     /// Whether a visible subcommand has this name.
     pub(super) fn exists(name: &str) -> bool {
         let arguments = Cli::command();
-        arguments.find_subcommand(name).is_some_and(|subcommand| !subcommand.is_hide_set())
+        arguments
+            .find_subcommand(name)
+            .is_some_and(|subcommand| !subcommand.is_hide_set())
     }
 }
 
@@ -62,8 +65,8 @@ pub(super) struct PlanArgs {
     /// Minutes of virtual time during which faults are injected
     #[arg(long, default_value_t = 10, value_parser = integer_in::<u64>(1..=10_000))]
     pub(super) minutes: u64,
-    /// `core` runs only the state machines of the nodes, which is fast; `full` runs complete nodes on a simulated
-    /// network
+    /// `core` runs only the state machines of the nodes, which is fast; `full` runs complete nodes
+    /// on a simulated network
     #[arg(long, value_enum, default_value_t = WorldArg::Core)]
     pub(super) world: WorldArg,
 }
@@ -106,7 +109,8 @@ pub(super) struct SwarmArgs {
     /// The first seed
     #[arg(long, default_value_t = 0, value_parser = integer_in::<u64>(0..=u64::MAX))]
     pub(super) from: u64,
-    /// Run only this scenario [default: a storm for every other seed, and the other scenarios in turn]
+    /// Run only this scenario [default: a storm for every other seed, and the other scenarios in
+    /// turn]
     #[arg(long)]
     pub(super) scenario: Option<String>,
     /// The number of nodes [default: set by each scenario]
@@ -115,8 +119,8 @@ pub(super) struct SwarmArgs {
     /// Minutes of virtual time during which faults are injected, per seed
     #[arg(long, default_value_t = 10, value_parser = integer_in::<u64>(1..=10_000))]
     pub(super) minutes: u64,
-    /// `core` runs only the state machines of the nodes, which is fast; `full` runs complete nodes on a simulated
-    /// network
+    /// `core` runs only the state machines of the nodes, which is fast; `full` runs complete nodes
+    /// on a simulated network
     #[arg(long, value_enum, default_value_t = WorldArg::Core)]
     pub(super) world: WorldArg,
     /// The number of seeds to run in parallel [default: the number of cores]
@@ -174,7 +178,8 @@ pub(super) struct MetaArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct ScaleArgs {
-    /// The numbers of nodes to measure, separated by commas; the run time grows faster than their square
+    /// The numbers of nodes to measure, separated by commas; the run time grows faster than their
+    /// square
     #[arg(long, value_delimiter = ',', default_values_t = [10, 30, 100, 300], value_parser = integer_in::<u32>(NODE_RANGE))]
     pub(super) nodes: Vec<u32>,
     /// The file for the plots
@@ -183,13 +188,17 @@ pub(super) struct ScaleArgs {
 }
 
 /// A parser for an integer in this range. Its error message states the range.
-fn integer_in<T: TryFrom<u64>>(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<T, String> + Clone {
+fn integer_in<T: TryFrom<u64>>(
+    range: RangeInclusive<u64>,
+) -> impl Fn(&str) -> Result<T, String> + Clone {
     move |text| {
         let number = text.parse().ok().filter(|number| range.contains(number));
-        number.and_then(|number| T::try_from(number).ok()).ok_or_else(|| match (range.start(), range.end()) {
-            (min, &u64::MAX) => format!("expected an integer, {min} or more"),
-            (min, max) => format!("expected an integer from {min} to {max}"),
-        })
+        number
+            .and_then(|number| T::try_from(number).ok())
+            .ok_or_else(|| match (range.start(), range.end()) {
+                (min, &u64::MAX) => format!("expected an integer, {min} or more"),
+                (min, max) => format!("expected an integer from {min} to {max}"),
+            })
     }
 }
 
@@ -226,7 +235,9 @@ mod tests {
             "shrink x.json --seed 0",
             "fly",
         ] {
-            let error = Cli::try_parse_from(format!("x {line}").split(' ')).unwrap_err().to_string();
+            let error = Cli::try_parse_from(format!("x {line}").split(' '))
+                .unwrap_err()
+                .to_string();
             assert!(error.starts_with("error:"), "{line}: {error}");
         }
     }
@@ -234,12 +245,26 @@ mod tests {
     #[test]
     fn an_invalid_number_is_rejected_with_the_allowed_range() {
         for (line, expected) in [
-            ("swarm --seeds abc", "'abc' for '--seeds <SEEDS>': expected an integer, 1 or more"),
-            ("swarm --seeds 0", "'0' for '--seeds <SEEDS>': expected an integer, 1 or more"),
-            ("run --seed 1.5", "'1.5' for '--seed <SEED>': expected an integer, 0 or more"),
-            ("run --nodes 1", "'1' for '--nodes <NODES>': expected an integer from 2 to 2000"),
+            (
+                "swarm --seeds abc",
+                "'abc' for '--seeds <SEEDS>': expected an integer, 1 or more",
+            ),
+            (
+                "swarm --seeds 0",
+                "'0' for '--seeds <SEEDS>': expected an integer, 1 or more",
+            ),
+            (
+                "run --seed 1.5",
+                "'1.5' for '--seed <SEED>': expected an integer, 0 or more",
+            ),
+            (
+                "run --nodes 1",
+                "'1' for '--nodes <NODES>': expected an integer from 2 to 2000",
+            ),
         ] {
-            let error = Cli::try_parse_from(format!("x {line}").split(' ')).unwrap_err().to_string();
+            let error = Cli::try_parse_from(format!("x {line}").split(' '))
+                .unwrap_err()
+                .to_string();
             assert!(error.contains(expected), "{line}: {error}");
         }
     }

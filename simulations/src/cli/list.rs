@@ -6,7 +6,15 @@ use super::stdout::outln;
 
 pub(super) fn print() {
     for scenario in scenarios::all() {
-        outln!("{:<26} {} ({} nodes)", scenario.name, scenario.about, scenario.nodes);
+        outln!(
+            "{:<26} {} ({} nodes)",
+            scenario.name,
+            scenario.about,
+            scenario.nodes
+        );
     }
-    outln!("\nAppend +knobs to a name to run it with some internal limits shrunk, as a swarm does by default.");
+    outln!(
+        "\nAppend +knobs to a name to run it with some internal limits shrunk, as a swarm does by \
+         default."
+    );
 }

@@ -1,7 +1,8 @@
-//! The `meta` subcommand: checks that a seed produces the same history in any process and environment.
+//! The `meta` subcommand: checks that a seed produces the same history in any process and
+//! environment.
 //!
-//! Each seed runs in two processes. The second has different environment variables and another working directory. Hash
-//! keys and addresses differ between processes anyway.
+//! Each seed runs in two processes. The second has different environment variables and another
+//! working directory. Hash keys and addresses differ between processes anyway.
 
 use std::process::Command;
 
@@ -15,7 +16,9 @@ use super::stdout::outln;
 
 pub(super) fn run(args: &MetaArgs) -> Result<bool, ErrorMessage> {
     let only = args.scenario.as_deref().map(find_scenario).transpose()?;
-    let worlds = args.world.map_or_else(|| vec![WorldArg::Core, WorldArg::Full], |world| vec![world]);
+    let worlds = args
+        .world
+        .map_or_else(|| vec![WorldArg::Core, WorldArg::Full], |world| vec![world]);
     let mut passed = true;
     for world in worlds.into_iter().map(WorldKind::from) {
         for scenario in only.map_or_else(|| scenarios::all().collect(), |only| vec![only]) {
@@ -24,19 +27,42 @@ pub(super) fn run(args: &MetaArgs) -> Result<bool, ErrorMessage> {
             }
         }
     }
-    outln!("{}", if passed { "every seed was deterministic" } else { "a seed produced two different histories" });
+    outln!(
+        "{}",
+        if passed {
+            "every seed was deterministic"
+        } else {
+            "a seed produced two different histories"
+        }
+    );
     Ok(passed)
 }
 
 /// Runs a seed twice. Returns whether the traces match.
-fn compare(scenario: &str, seed: u64, minutes: u64, world: WorldKind) -> Result<bool, ErrorMessage> {
+fn compare(
+    scenario: &str,
+    seed: u64,
+    minutes: u64,
+    world: WorldKind,
+) -> Result<bool, ErrorMessage> {
     let mut first = trace_command(scenario, seed, minutes, world)?;
     let mut second = trace_command(scenario, seed, minutes, world)?;
-    second.env_clear().env("LANG", "tlh").env("TZ", "Asia/Kathmandu").env("RUST_LOG", "trace");
+    second
+        .env_clear()
+        .env("LANG", "tlh")
+        .env("TZ", "Asia/Kathmandu")
+        .env("RUST_LOG", "trace");
     second.current_dir(std::env::temp_dir());
     let (first, second) = (stdout_of(&mut first)?, stdout_of(&mut second)?);
     let same = first == second;
-    outln!("{world} {scenario} seed {seed}: {first} {}", if same { "twice" } else { "but the second run differed" });
+    outln!(
+        "{world} {scenario} seed {seed}: {first} {}",
+        if same {
+            "twice"
+        } else {
+            "but the second run differed"
+        }
+    );
     if !same {
         outln!("  second run: {second}");
     }
@@ -44,19 +70,40 @@ fn compare(scenario: &str, seed: u64, minutes: u64, world: WorldKind) -> Result<
 }
 
 /// The command that runs a seed in a child process of this executable.
-fn trace_command(scenario: &str, seed: u64, minutes: u64, world: WorldKind) -> Result<Command, ErrorMessage> {
-    let program = std::env::current_exe().map_err(|error| format!("the path of this program is unknown: {error}"))?;
+fn trace_command(
+    scenario: &str,
+    seed: u64,
+    minutes: u64,
+    world: WorldKind,
+) -> Result<Command, ErrorMessage> {
+    let program = std::env::current_exe()
+        .map_err(|error| format!("the path of this program is unknown: {error}"))?;
     let (seed, minutes, world) = (seed.to_string(), minutes.to_string(), world.to_string());
     let mut command = Command::new(program);
-    command.args(["trace", "--scenario", scenario, "--seed", &seed, "--minutes", &minutes, "--world", &world]);
+    command.args([
+        "trace",
+        "--scenario",
+        scenario,
+        "--seed",
+        &seed,
+        "--minutes",
+        &minutes,
+        "--world",
+        &world,
+    ]);
     Ok(command)
 }
 
 /// Runs a command and returns its standard output.
 fn stdout_of(command: &mut Command) -> Result<String, ErrorMessage> {
-    let output = command.output().map_err(|error| format!("a second process cannot be started: {error}"))?;
+    let output = command
+        .output()
+        .map_err(|error| format!("a second process cannot be started: {error}"))?;
     if !output.status.success() {
-        return Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr).trim()));
+        return Err(format!(
+            "{command:?}: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        ));
     }
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
@@ -65,10 +112,18 @@ fn stdout_of(command: &mut Command) -> Result<String, ErrorMessage> {
 pub(super) fn print_trace(args: &PlanArgs) -> Result<bool, ErrorMessage> {
     let trial = Trial::of(&args.plan()?, args.world.into());
     let Some(history) = &trial.history else {
-        let messages = trial.broken().flat_map(|verdict| &verdict.broken).map(|violation| violation.words.as_str());
+        let messages = trial
+            .broken()
+            .flat_map(|verdict| &verdict.broken)
+            .map(|violation| violation.words.as_str());
         return Err(messages.collect::<Vec<_>>().join("; "));
     };
     let carried = &history.carried;
-    outln!("{:016x} {} frames {} datagrams", trial.trace_hash(), carried.frames, carried.datagrams);
+    outln!(
+        "{:016x} {} frames {} datagrams",
+        trial.trace_hash(),
+        carried.frames,
+        carried.datagrams
+    );
     Ok(true)
 }

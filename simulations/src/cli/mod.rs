@@ -1,6 +1,7 @@
 //! The CLI, with one file for each subcommand.
 //!
-//! - `args`: the arguments; `plans`: selecting, loading and saving plans, and the commands that replay them
+//! - `args`: the arguments; `plans`: selecting, loading and saving plans, and the commands that
+//!   replay them
 //! - `play`: `run` and `replay`; `swarm`; `shrink`; `meta`; `list`; `scale`
 //! - `stdout`: output
 

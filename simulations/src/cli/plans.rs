@@ -29,8 +29,12 @@ impl PlanArgs {
         Ok(scenario.plan(self.seed, nodes, Duration::from_mins(self.minutes)))
     }
 
-    /// Loads the plan in `file`, or else generates the seed's plan. Also returns the command that replays it.
-    pub(super) fn load_or_generate(&self, file: Option<&Path>) -> Result<(Plan, String), ErrorMessage> {
+    /// Loads the plan in `file`, or else generates the seed's plan. Also returns the command that
+    /// replays it.
+    pub(super) fn load_or_generate(
+        &self,
+        file: Option<&Path>,
+    ) -> Result<(Plan, String), ErrorMessage> {
         let Some(file) = file else {
             let plan = self.plan()?;
             let command = replay_command(&plan, self.minutes, self.world.into());
@@ -38,7 +42,15 @@ impl PlanArgs {
         };
         let plan = read_plan(file)?;
         check_nodes(plan.nodes, self.world.into())?;
-        Ok((plan, format!("{} replay {} --world {}", executable_name(), file.display(), WorldKind::from(self.world))))
+        Ok((
+            plan,
+            format!(
+                "{} replay {} --world {}",
+                executable_name(),
+                file.display(),
+                WorldKind::from(self.world)
+            ),
+        ))
     }
 }
 
@@ -63,7 +75,10 @@ fn read_error(file: &Path, error: &io::Error) -> ErrorMessage {
     let path = file.display();
     match file.to_str().and_then(|name| name.parse::<u64>().ok()) {
         Some(seed) => {
-            format!("{path} cannot be read: {error}; this argument is a plan file, so pass a seed as `--seed {seed}`")
+            format!(
+                "{path} cannot be read: {error}; this argument is a plan file, so pass a seed as \
+                 `--seed {seed}`"
+            )
         }
         None => format!("{path} cannot be read: {error}"),
     }
@@ -73,21 +88,32 @@ fn read_error(file: &Path, error: &io::Error) -> ErrorMessage {
 pub(super) fn find_scenario(name: &str) -> Result<&'static Scenario, ErrorMessage> {
     scenarios::by_name(name).ok_or_else(|| {
         if CliCommand::exists(name) {
-            return format!("there is no scenario {name:?}; it is a subcommand: {} {name}", executable_name());
+            return format!(
+                "there is no scenario {name:?}; it is a subcommand: {} {name}",
+                executable_name()
+            );
         }
         let names: Vec<&str> = scenarios::all().map(|scenario| scenario.name).collect();
-        let nearest = names.iter().max_by(|a, b| jaro_winkler(name, a).total_cmp(&jaro_winkler(name, b)));
+        let nearest = names
+            .iter()
+            .max_by(|a, b| jaro_winkler(name, a).total_cmp(&jaro_winkler(name, b)));
         let nearest = nearest.filter(|nearest| jaro_winkler(name, nearest) > MIN_SIMILARITY);
-        let suggestion = nearest.map_or_else(|| ".".to_owned(), |nearest| format!("; did you mean {nearest:?}?"));
-        format!("there is no scenario {name:?}{suggestion} The scenarios are {}", names.join(", "))
+        let suggestion = nearest.map_or_else(
+            || ".".to_owned(),
+            |nearest| format!("; did you mean {nearest:?}?"),
+        );
+        format!(
+            "there is no scenario {name:?}{suggestion} The scenarios are {}",
+            names.join(", ")
+        )
     })
 }
 
 pub(super) fn check_nodes(nodes: usize, world: WorldKind) -> Result<(), ErrorMessage> {
     match world {
         WorldKind::Full if nodes > MAX_FULL_NODES => Err(format!(
-            "the full world supports at most {MAX_FULL_NODES} nodes, not {nodes}; use fewer with --nodes, or --world \
-             core"
+            "the full world supports at most {MAX_FULL_NODES} nodes, not {nodes}; use fewer with \
+             --nodes, or --world core"
         )),
         WorldKind::Full | WorldKind::Core => Ok(()),
     }
@@ -95,16 +121,24 @@ pub(super) fn check_nodes(nodes: usize, world: WorldKind) -> Result<(), ErrorMes
 
 /// The command that replays a seed's plan.
 pub(super) fn replay_command(plan: &Plan, minutes: u64, world: WorldKind) -> String {
-    let Plan { scenario, seed, nodes, .. } = plan;
+    let Plan {
+        scenario,
+        seed,
+        nodes,
+        ..
+    } = plan;
     let executable = executable_name();
     format!(
-        "{executable} replay --scenario {scenario} --seed {seed} --nodes {nodes} --minutes {minutes} --world {world}"
+        "{executable} replay --scenario {scenario} --seed {seed} --nodes {nodes} --minutes \
+         {minutes} --world {world}"
     )
 }
 
 /// The name by which this executable was invoked, so that printed commands can be copied.
 pub(super) fn executable_name() -> String {
-    std::env::args().next().unwrap_or_else(|| "headcount-simulations".to_owned())
+    std::env::args()
+        .next()
+        .unwrap_or_else(|| "headcount-simulations".to_owned())
 }
 
 /// The commit from which the CLI was built, as recorded by `build.rs`.
@@ -112,15 +146,18 @@ pub(super) const COMMIT: &str = env!("HEADCOUNT_COMMIT");
 
 /// Writes a plan to a file.
 pub(super) fn save_plan(plan: &Plan, file: &Path) -> Result<(), ErrorMessage> {
-    let text =
-        serde_json::to_string_pretty(plan).map_err(|error| format!("the plan cannot be written as JSON: {error}"))?;
+    let text = serde_json::to_string_pretty(plan)
+        .map_err(|error| format!("the plan cannot be written as JSON: {error}"))?;
     write_file(file, &text)
 }
 
-/// Checks that a file is writable, before its contents are computed. Existing contents are preserved.
+/// Checks that a file is writable, before its contents are computed. Existing contents are
+/// preserved.
 pub(super) fn check_writable(file: &Path) -> Result<(), ErrorMessage> {
     let opened = fs::OpenOptions::new().append(true).create(true).open(file);
-    opened.map(drop).map_err(|error| format!("{} cannot be written: {error}", file.display()))
+    opened
+        .map(drop)
+        .map_err(|error| format!("{} cannot be written: {error}", file.display()))
 }
 
 /// Writes a file.

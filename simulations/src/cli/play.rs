@@ -22,11 +22,20 @@ pub(super) fn replay(args: &ReplayArgs) -> Result<bool, ErrorMessage> {
     play(&plan, args.selection.world.into(), &command, &args.output)
 }
 
-fn play(plan: &Plan, world: WorldKind, command: &str, output: &OutputArgs) -> Result<bool, ErrorMessage> {
+fn play(
+    plan: &Plan,
+    world: WorldKind,
+    command: &str,
+    output: &OutputArgs,
+) -> Result<bool, ErrorMessage> {
     output.report.as_deref().map_or(Ok(()), check_writable)?;
     if output.print {
         for step in &plan.steps {
-            outln!("{}  {}", report::format_time(step.at_ms), report::describe_step(&step.event));
+            outln!(
+                "{}  {}",
+                report::format_time(step.at_ms),
+                report::describe_step(&step.event)
+            );
         }
     }
     if let Some(file) = &output.plan {
@@ -37,7 +46,12 @@ fn play(plan: &Plan, world: WorldKind, command: &str, output: &OutputArgs) -> Re
         print_replies(&trial);
     }
     for verdict in &trial.verdicts {
-        outln!("{:<9} {:<24}  {}", verdict.promise, format_result(verdict), verdict.words);
+        outln!(
+            "{:<9} {:<24}  {}",
+            verdict.promise,
+            format_result(verdict),
+            verdict.words
+        );
     }
     outln!("trace {:016x}", trial.trace_hash());
     if !trial.is_good() {
@@ -59,12 +73,23 @@ fn format_result(verdict: &Verdict) -> String {
     }
 }
 
-/// Prints the clients' requests, replies and received events, ordered by the time of the reply or event.
+/// Prints the clients' requests, replies and received events, ordered by the time of the reply or
+/// event.
 fn print_replies(trial: &Trial) {
-    let Some(history) = &trial.history else { return };
+    let Some(history) = &trial.history else {
+        return;
+    };
     let request = history.asked.iter().map(|request| {
         let (at, text) = report::describe_reply(request);
-        (at, format!("n{} client {} at {}: {text}", request.node, request.client, report::format_time(request.at)))
+        (
+            at,
+            format!(
+                "n{} client {} at {}: {text}",
+                request.node,
+                request.client,
+                report::format_time(request.at)
+            ),
+        )
     });
     let received = history.heard.iter().map(|received| {
         (
@@ -88,14 +113,24 @@ const MAX_PRINTED_VIOLATIONS: usize = 5;
 /// Describes the violations and how to reproduce them.
 pub(super) fn describe_failure(trial: &Trial, command: &str) -> String {
     let plan = &trial.plan;
-    let mut lines = vec![format!("{} seed {} violated a guarantee (commit {COMMIT}):", plan.scenario, plan.seed)];
+    let mut lines = vec![format!(
+        "{} seed {} violated a guarantee (commit {COMMIT}):",
+        plan.scenario, plan.seed
+    )];
     for verdict in trial.broken() {
         lines.push(format!("  {}: {}", verdict.promise, verdict.words));
         for violation in verdict.broken.iter().take(MAX_PRINTED_VIOLATIONS) {
-            lines.push(format!("    {}  {}", report::format_time(violation.at), violation.words));
+            lines.push(format!(
+                "    {}  {}",
+                report::format_time(violation.at),
+                violation.words
+            ));
         }
         if verdict.broken.len() > MAX_PRINTED_VIOLATIONS {
-            lines.push(format!("    and {} more", verdict.broken.len() - MAX_PRINTED_VIOLATIONS));
+            lines.push(format!(
+                "    and {} more",
+                verdict.broken.len() - MAX_PRINTED_VIOLATIONS
+            ));
         }
     }
     let knobs = trial.knobs();

@@ -1,7 +1,8 @@
-//! The `scale` subcommand: measures how the cost of idling, of a write and of a join grows with the cluster.
+//! The `scale` subcommand: measures how the cost of idling, of a write and of a join grows with the
+//! cluster.
 //!
-//! It uses the core world, which counts all traffic between nodes. Growth is reported as a power of the number of
-//! nodes, fitted to the logarithms by least squares.
+//! It uses the core world, which counts all traffic between nodes. Growth is reported as a power of
+//! the number of nodes, fitted to the logarithms by least squares.
 
 use futures::FutureExt as _;
 use headcount::Presence as _;
@@ -61,26 +62,51 @@ pub(super) fn run(args: &ScaleArgs) -> Result<bool, ErrorMessage> {
         measured.push(result);
     }
     let of = |value: fn(&Measurement) -> f64| {
-        measured.iter().map(|result| (result.nodes as f64, value(result))).collect::<Vec<_>>()
+        measured
+            .iter()
+            .map(|result| (result.nodes as f64, value(result)))
+            .collect::<Vec<_>>()
     };
     let series: [(&str, Vec<(f64, f64)>); 7] = [
-        ("messages per node per second, idle", of(|result| result.idle_messages)),
-        ("bytes per node per second, idle", of(|result| result.idle_bytes)),
+        (
+            "messages per node per second, idle",
+            of(|result| result.idle_messages),
+        ),
+        (
+            "bytes per node per second, idle",
+            of(|result| result.idle_bytes),
+        ),
         ("messages per write", of(|result| result.write_messages)),
         ("bytes per write", of(|result| result.write_bytes)),
-        ("milliseconds until a write reaches all nodes", of(|result| result.converged_ms as f64)),
-        ("bytes per join, summed over all nodes", of(|result| result.join_bytes)),
-        ("milliseconds until a joining node is ready and linked with all nodes", of(|result| result.joined_ms as f64)),
+        (
+            "milliseconds until a write reaches all nodes",
+            of(|result| result.converged_ms as f64),
+        ),
+        (
+            "bytes per join, summed over all nodes",
+            of(|result| result.join_bytes),
+        ),
+        (
+            "milliseconds until a joining node is ready and linked with all nodes",
+            of(|result| result.joined_ms as f64),
+        ),
     ];
     let mut notes: Vec<String> = Vec::new();
     if measured.len() > 1 {
-        notes.extend(series.iter().map(|(name, points)| format!("{name}: {}", describe_growth(points))));
+        notes.extend(
+            series
+                .iter()
+                .map(|(name, points)| format!("{name}: {}", describe_growth(points))),
+        );
         notes.extend(describe_size_limit(&series[1].1));
     }
     for note in &notes {
         outln!("{note}");
     }
-    write_file(&args.report, &report::growth("Cost by cluster size", &notes, &series))?;
+    write_file(
+        &args.report,
+        &report::growth("Cost by cluster size", &notes, &series),
+    )?;
     outln!("report: {}", args.report.display());
     Ok(true)
 }
@@ -98,14 +124,15 @@ fn describe_growth(points: &[(f64, f64)]) -> String {
     format!("n^{power:.2}, {description}")
 }
 
-/// Estimates the largest practical size of a full mesh, in which every node constantly gossips about every other.
+/// Estimates the largest practical size of a full mesh, in which every node constantly gossips
+/// about every other.
 fn describe_size_limit(idle_bytes: &[(f64, f64)]) -> Option<String> {
     let power = exponent(idle_bytes);
     let (nodes, bytes) = *idle_bytes.last()?;
     let max_nodes = nodes * (MAX_IDLE_BYTES_PER_SECOND / bytes).powf(1.0 / power);
     Some(format!(
-        "from {max_nodes:.0} nodes upwards, an idle node receives more than 1 Mbit/s: a full mesh does not suit larger \
-         clusters"
+        "from {max_nodes:.0} nodes upwards, an idle node receives more than 1 Mbit/s: a full mesh \
+         does not suit larger clusters"
     ))
 }
 
@@ -119,8 +146,15 @@ const STEP_MS: u64 = 5;
 
 fn measure(nodes: usize) -> Result<Measurement, ErrorMessage> {
     let settings = Settings::default();
-    let plan =
-        Plan { scenario: "scale".to_owned(), seed: 1, nodes, settings, storm_ms: 0, calm_ms: 0, steps: Vec::new() };
+    let plan = Plan {
+        scenario: "scale".to_owned(),
+        seed: 1,
+        nodes,
+        settings,
+        storm_ms: 0,
+        calm_ms: 0,
+        steps: Vec::new(),
+    };
     let mut world = CoreWorld::of(&plan);
     wait_for_mesh(&mut world, nodes)?;
     let before = world.carried();
@@ -145,12 +179,16 @@ fn measure(nodes: usize) -> Result<Measurement, ErrorMessage> {
 /// Waits until all nodes are ready and fully linked. Returns the time taken, in milliseconds.
 fn wait_for_mesh(world: &mut CoreWorld, nodes: usize) -> Result<u64, ErrorMessage> {
     let started_at = world.now_ms();
-    let is_linked =
-        |world: &CoreWorld, node| world.look(node).is_some_and(|probe| probe.ready && probe.linked.len() == nodes - 1);
+    let is_linked = |world: &CoreWorld, node| {
+        world
+            .look(node)
+            .is_some_and(|probe| probe.ready && probe.linked.len() == nodes - 1)
+    };
     while !(0..nodes).all(|node| is_linked(world, node)) {
         if world.now_ms() - started_at > TIMEOUT_MS {
             return Err(format!(
-                "not all of {nodes} nodes were ready and linked with each other after {} s of virtual time",
+                "not all of {nodes} nodes were ready and linked with each other after {} s of \
+                 virtual time",
                 TIMEOUT_MS / 1000
             ));
         }
@@ -165,11 +203,17 @@ fn advance(world: &mut CoreWorld, ms: u64) {
 }
 
 /// Measures the link messages and bytes per write, excluding idle traffic.
-fn measure_writes(world: &mut CoreWorld, nodes: usize, idle: &Traffic) -> Result<(f64, f64), ErrorMessage> {
+fn measure_writes(
+    world: &mut CoreWorld,
+    nodes: usize,
+    idle: &Traffic,
+) -> Result<(f64, f64), ErrorMessage> {
     let (before, started_at) = (world.carried(), world.now_ms());
     for number in 0..WRITES {
         let node = number % nodes.min(WRITERS);
-        let Some(probe) = world.look(node) else { return Err(format!("n{node} is not running")) };
+        let Some(probe) = world.look(node) else {
+            return Err(format!("n{node} is not running"));
+        };
         let job = async move { drop(probe.presence.sadd("scale", format!("m{number}")).await) };
         world.run(node, Box::pin(job));
         advance(world, WRITE_GAP_MS);
@@ -177,12 +221,19 @@ fn measure_writes(world: &mut CoreWorld, nodes: usize, idle: &Traffic) -> Result
     let written = difference(&world.carried(), &before);
     let share = (world.now_ms() - started_at) as f64 / IDLE_MS as f64;
     let per_write = |all: u64, idle: u64| (all as f64 - idle as f64 * share) / WRITES as f64;
-    Ok((per_write(written.frames, idle.frames), per_write(written.frame_bytes, idle.frame_bytes)))
+    Ok((
+        per_write(written.frames, idle.frames),
+        per_write(written.frame_bytes, idle.frame_bytes),
+    ))
 }
 
-/// Restarts the last node gracefully. Returns the time until it is ready and fully linked, and the total bytes that the
-/// join cost.
-fn measure_join(world: &mut CoreWorld, nodes: usize, idle: &Traffic) -> Result<(u64, f64), ErrorMessage> {
+/// Restarts the last node gracefully. Returns the time until it is ready and fully linked, and the
+/// total bytes that the join cost.
+fn measure_join(
+    world: &mut CoreWorld,
+    nodes: usize,
+    idle: &Traffic,
+) -> Result<(u64, f64), ErrorMessage> {
     let node = nodes - 1;
     world.inject(&Fault::Leave { node });
     while world.look(node).is_some() {
@@ -201,10 +252,17 @@ fn measure_join(world: &mut CoreWorld, nodes: usize, idle: &Traffic) -> Result<(
 /// Measures how long a write on the first node takes to reach all nodes.
 fn measure_convergence(world: &mut CoreWorld, nodes: usize) -> Result<u64, ErrorMessage> {
     let started_at = world.now_ms();
-    let Some(probe) = world.look(0) else { return Err("n0 is not running".to_owned()) };
-    world.run(0, Box::pin(async move { drop(probe.presence.set("scale:last", "x").await) }));
+    let Some(probe) = world.look(0) else {
+        return Err("n0 is not running".to_owned());
+    };
+    world.run(
+        0,
+        Box::pin(async move { drop(probe.presence.set("scale:last", "x").await) }),
+    );
     let has = |world: &CoreWorld, node: usize| {
-        let found = world.look(node).and_then(|probe| probe.presence.get("scale:last").now_or_never());
+        let found = world
+            .look(node)
+            .and_then(|probe| probe.presence.get("scale:last").now_or_never());
         matches!(found, Some(Ok(Some(_))))
     };
     while !(0..nodes).all(|node| has(world, node)) {
@@ -231,13 +289,22 @@ fn difference(after: &Traffic, before: &Traffic) -> Traffic {
 
 /// The exponent of the power law that best fits the points.
 fn exponent(points: &[(f64, f64)]) -> f64 {
-    let logs: Vec<(f64, f64)> = points.iter().map(|(x, y)| (x.max(1e-9).ln(), y.max(1e-9).ln())).collect();
+    let logs: Vec<(f64, f64)> = points
+        .iter()
+        .map(|(x, y)| (x.max(1e-9).ln(), y.max(1e-9).ln()))
+        .collect();
     let count = logs.len() as f64;
-    let (mean_x, mean_y) =
-        (logs.iter().map(|p| p.0).sum::<f64>() / count, logs.iter().map(|p| p.1).sum::<f64>() / count);
+    let (mean_x, mean_y) = (
+        logs.iter().map(|p| p.0).sum::<f64>() / count,
+        logs.iter().map(|p| p.1).sum::<f64>() / count,
+    );
     let covariance: f64 = logs.iter().map(|(x, y)| (x - mean_x) * (y - mean_y)).sum();
     let variance: f64 = logs.iter().map(|(x, _)| (x - mean_x).powi(2)).sum();
-    if variance == 0.0 { 0.0 } else { covariance / variance }
+    if variance == 0.0 {
+        0.0
+    } else {
+        covariance / variance
+    }
 }
 
 #[cfg(test)]
@@ -246,7 +313,10 @@ mod tests {
 
     #[test]
     fn the_exponent_of_a_power_law_is_recovered() {
-        let points: Vec<(f64, f64)> = [10.0_f64, 100.0, 300.0].iter().map(|n| (*n, 3.0 * n.powf(1.5))).collect();
+        let points: Vec<(f64, f64)> = [10.0_f64, 100.0, 300.0]
+            .iter()
+            .map(|n| (*n, 3.0 * n.powf(1.5)))
+            .collect();
         assert!((exponent(&points) - 1.5).abs() < 1e-9);
     }
 }

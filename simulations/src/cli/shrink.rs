@@ -14,7 +14,11 @@ use super::stdout::outln;
 pub(super) fn run(args: &ShrinkArgs) -> Result<bool, ErrorMessage> {
     let (plan, _) = args.selection.load_or_generate(args.file.as_deref())?;
     let world: WorldKind = args.selection.world.into();
-    let Some(guarantee) = Trial::of(&plan, world).broken().map(|verdict| verdict.promise).next() else {
+    let Some(guarantee) = Trial::of(&plan, world)
+        .broken()
+        .map(|verdict| verdict.promise)
+        .next()
+    else {
         return Err("the plan violates no guarantee, so there is nothing to shrink".to_owned());
     };
     check_writable(&args.output)?;
@@ -28,12 +32,25 @@ pub(super) fn run(args: &ShrinkArgs) -> Result<bool, ErrorMessage> {
     save_plan(&small, &args.output)?;
     outln!("and still by {}", describe_size(&small));
     for step in &small.steps {
-        outln!("  {}  {}", report::format_time(step.at_ms), report::describe_step(&step.event));
+        outln!(
+            "  {}  {}",
+            report::format_time(step.at_ms),
+            report::describe_step(&step.event)
+        );
     }
-    outln!("to reproduce: {} replay {} --world {world}", executable_name(), args.output.display());
+    outln!(
+        "to reproduce: {} replay {} --world {world}",
+        executable_name(),
+        args.output.display()
+    );
     Ok(true)
 }
 
 fn describe_size(plan: &Plan) -> String {
-    format!("{} nodes, {} steps, {}", plan.nodes, plan.steps.len(), report::format_time(plan.storm_ms))
+    format!(
+        "{} nodes, {} steps, {}",
+        plan.nodes,
+        plan.steps.len(),
+        report::format_time(plan.storm_ms)
+    )
 }

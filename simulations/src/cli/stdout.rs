@@ -1,7 +1,8 @@
 //! Line output that handles a closed pipe.
 //!
-//! If the reader exits early, as `head` does, the CLI exits silently. It uses the exit code that shells show for
-//! SIGPIPE, because the lower codes report test results. Restoring the signal's default action would need `unsafe`.
+//! If the reader exits early, as `head` does, the CLI exits silently. It uses the exit code that
+//! shells show for SIGPIPE, because the lower codes report test results. Restoring the signal's
+//! default action would need `unsafe`.
 
 use std::fmt;
 use std::io::{self, ErrorKind, Write};
@@ -20,7 +21,9 @@ macro_rules! outln {
 pub(super) use outln;
 
 pub(super) fn print_line(text: fmt::Arguments) {
-    let Err(error) = writeln!(io::stdout().lock(), "{text}") else { return };
+    let Err(error) = writeln!(io::stdout().lock(), "{text}") else {
+        return;
+    };
     if error.kind() == ErrorKind::BrokenPipe {
         process::exit(EXIT_BROKEN_PIPE);
     }
@@ -28,7 +31,8 @@ pub(super) fn print_line(text: fmt::Arguments) {
     process::exit(EXIT_WRITE_ERROR);
 }
 
-/// Prints an error message. A failure to write to standard error is ignored, since it cannot be reported.
+/// Prints an error message. A failure to write to standard error is ignored, since it cannot be
+/// reported.
 pub(super) fn print_error(text: &str) {
     let _ = writeln!(io::stderr().lock(), "error: {text}");
 }

@@ -1,4 +1,5 @@
-//! The `swarm` subcommand: runs many seeds, and checks that together they cover every required event.
+//! The `swarm` subcommand: runs many seeds, and checks that together they cover every required
+//! event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -52,7 +53,11 @@ struct CheckCount {
 
 impl From<&Verdict> for CheckCount {
     fn from(verdict: &Verdict) -> Self {
-        Self { guarantee: verdict.promise, description: verdict.words, cases: verdict.judged }
+        Self {
+            guarantee: verdict.promise,
+            description: verdict.words,
+            cases: verdict.judged,
+        }
     }
 }
 
@@ -64,14 +69,22 @@ enum SwarmEvent {
     Interrupted,
 }
 
-/// The number of seeds, and their total minutes, from which a swarm must cover every required event.
+/// The number of seeds, and their total minutes, from which a swarm must cover every required
+/// event.
 const MIN_COVERAGE_SEEDS: u64 = 100;
 const MIN_COVERAGE_MINUTES: u64 = 100;
 
 pub(super) fn run(args: &SwarmArgs) -> Result<ExitStatus, ErrorMessage> {
     let seed = seed_source(args)?;
-    let count = if args.regressions { regressions::all().len() as u64 } else { args.seeds };
-    let jobs = args.jobs.map_or_else(|| thread::available_parallelism().map_or(1, usize::from), usize::from);
+    let count = if args.regressions {
+        regressions::all().len() as u64
+    } else {
+        args.seeds
+    };
+    let jobs = args.jobs.map_or_else(
+        || thread::available_parallelism().map_or(1, usize::from),
+        usize::from,
+    );
     let bar = progress_bar(count);
     #[allow(clippy::disallowed_methods)] // Real time is only reported, and affects no history.
     let started_at = Instant::now();
@@ -106,7 +119,8 @@ fn coverage_exemption(args: &SwarmArgs, runs: u64) -> Option<String> {
     if args.scenario.as_deref().is_some_and(|name| name != "storm") {
         return Some("one scenario does not cover".to_owned());
     }
-    let is_enough = runs >= MIN_COVERAGE_SEEDS && runs.saturating_mul(args.minutes) >= MIN_COVERAGE_MINUTES;
+    let is_enough =
+        runs >= MIN_COVERAGE_SEEDS && runs.saturating_mul(args.minutes) >= MIN_COVERAGE_MINUTES;
     let seeds = if runs == 1 { "seed is" } else { "seeds are" };
     (!is_enough).then(|| format!("{runs} {seeds} too few to cover"))
 }
@@ -117,15 +131,25 @@ fn resume_hint(args: &SwarmArgs, completed: u64) -> String {
         return "a swarm of regression seeds always starts with the first; run it again".to_owned();
     }
     let from = args.from.saturating_add(completed);
-    let (seeds, minutes, world) = (args.seeds - completed, args.minutes, WorldKind::from(args.world));
-    let mut command =
-        format!("{} swarm --from {from} --seeds {seeds} --minutes {minutes} --world {world}", plans::executable_name());
+    let (seeds, minutes, world) = (
+        args.seeds - completed,
+        args.minutes,
+        WorldKind::from(args.world),
+    );
+    let mut command = format!(
+        "{} swarm --from {from} --seeds {seeds} --minutes {minutes} --world {world}",
+        plans::executable_name()
+    );
     for (flag, value) in [
         ("--scenario", args.scenario.clone()),
         ("--nodes", args.nodes.map(|nodes| nodes.to_string())),
         ("--jobs", args.jobs.map(|jobs| jobs.to_string())),
     ] {
-        command.extend(value.into_iter().flat_map(|value| [" ".to_owned(), flag.to_owned(), " ".to_owned(), value]));
+        command.extend(
+            value
+                .into_iter()
+                .flat_map(|value| [" ".to_owned(), flag.to_owned(), " ".to_owned(), value]),
+        );
     }
     if args.until_broken {
         command.push_str(" --until-broken");
@@ -154,11 +178,15 @@ impl Progress {
 fn progress_bar(count: u64) -> ProgressBar {
     let bar = ProgressBar::new(count);
     // The template is a constant that parses.
-    if let Ok(style) = ProgressStyle::with_template("{bar:20} {pos}/{len} seeds, {per_sec}, {eta} left; {msg}") {
-        bar.set_style(style.with_key("per_sec", |state: &ProgressState, text: &mut dyn Write| {
-            // A failure to draw the progress bar does not affect the swarm.
-            let _ = write!(text, "{:.1} per second", state.per_sec());
-        }));
+    if let Ok(style) =
+        ProgressStyle::with_template("{bar:20} {pos}/{len} seeds, {per_sec}, {eta} left; {msg}")
+    {
+        bar.set_style(
+            style.with_key("per_sec", |state: &ProgressState, text: &mut dyn Write| {
+                // A failure to draw the progress bar does not affect the swarm.
+                let _ = write!(text, "{:.1} per second", state.per_sec());
+            }),
+        );
     }
     bar.set_message("no violations");
     bar
@@ -178,7 +206,11 @@ fn seed_source(args: &SwarmArgs) -> Result<SeedSource, ErrorMessage> {
         let known = regressions::all();
         return Ok(Arc::new(move |number| {
             let regression = &known[number];
-            SeedRun { plan: regression.plan(), minutes: regression.minutes, world: regression.world }
+            SeedRun {
+                plan: regression.plan(),
+                minutes: regression.minutes,
+                world: regression.world,
+            }
         }));
     }
     let only = args.scenario.as_deref().map(find_scenario).transpose()?;
@@ -189,14 +221,28 @@ fn seed_source(args: &SwarmArgs) -> Result<SeedSource, ErrorMessage> {
     Ok(Arc::new(move |index| {
         let seed = numbers[index];
         let scenario = only.unwrap_or_else(|| scenarios::of_seed(seed));
-        let plan = scenario.plan(seed, nodes.unwrap_or(scenario.nodes), Duration::from_mins(minutes));
-        SeedRun { plan, minutes, world }
+        let plan = scenario.plan(
+            seed,
+            nodes.unwrap_or(scenario.nodes),
+            Duration::from_mins(minutes),
+        );
+        SeedRun {
+            plan,
+            minutes,
+            world,
+        }
     }))
 }
 
-/// Runs the seeds on `jobs` threads. Passes each index and outcome to the callback, until it returns false. Returns
-/// whether Ctrl-C interrupted the swarm. Seeds that are still running after an early stop are abandoned.
-fn run_all(seed: &SeedSource, count: usize, jobs: usize, mut on_outcome: impl FnMut(usize, &Outcome) -> bool) -> bool {
+/// Runs the seeds on `jobs` threads. Passes each index and outcome to the callback, until it
+/// returns false. Returns whether Ctrl-C interrupted the swarm. Seeds that are still running after
+/// an early stop are abandoned.
+fn run_all(
+    seed: &SeedSource,
+    count: usize,
+    jobs: usize,
+    mut on_outcome: impl FnMut(usize, &Outcome) -> bool,
+) -> bool {
     let next = Arc::new(AtomicUsize::new(0));
     let (sender, receiver) = mpsc::channel();
     for _ in 0..jobs {
@@ -204,7 +250,13 @@ fn run_all(seed: &SeedSource, count: usize, jobs: usize, mut on_outcome: impl Fn
         thread::spawn(move || {
             loop {
                 let index = next.fetch_add(1, Ordering::Relaxed);
-                if index >= count || sender.send(SwarmEvent::Finished(index, Box::new(run_seed(&seed(index))))).is_err()
+                if index >= count
+                    || sender
+                        .send(SwarmEvent::Finished(
+                            index,
+                            Box::new(run_seed(&seed(index))),
+                        ))
+                        .is_err()
                 {
                     return;
                 }
@@ -224,7 +276,12 @@ fn run_all(seed: &SeedSource, count: usize, jobs: usize, mut on_outcome: impl Fn
 
 /// Waits for Ctrl-C and reports it. Returns immediately if the signal cannot be handled.
 fn forward_interrupt(sender: &Sender<SwarmEvent>) {
-    let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_io().build() else { return };
+    let Ok(runtime) = tokio::runtime::Builder::new_current_thread()
+        .enable_io()
+        .build()
+    else {
+        return;
+    };
     if runtime.block_on(tokio::signal::ctrl_c()).is_ok() {
         // The swarm may already have finished.
         let _ = sender.send(SwarmEvent::Interrupted);
@@ -233,11 +290,26 @@ fn forward_interrupt(sender: &Sender<SwarmEvent>) {
 
 fn run_seed(seed: &SeedRun) -> Outcome {
     let trial = Trial::of(&seed.plan, seed.world);
-    let occurred = trial.history.as_ref().map(sometimes::in_history).unwrap_or_default();
-    let situations = trial.history.as_ref().map(Situation::count_in).unwrap_or_default();
-    let violations =
-        (!trial.is_good()).then(|| describe_failure(&trial, &replay_command(&seed.plan, seed.minutes, seed.world)));
-    let requests = trial.history.as_ref().map_or(0, |history| history.asked.len() as u64);
+    let occurred = trial
+        .history
+        .as_ref()
+        .map(sometimes::in_history)
+        .unwrap_or_default();
+    let situations = trial
+        .history
+        .as_ref()
+        .map(Situation::count_in)
+        .unwrap_or_default();
+    let violations = (!trial.is_good()).then(|| {
+        describe_failure(
+            &trial,
+            &replay_command(&seed.plan, seed.minutes, seed.world),
+        )
+    });
+    let requests = trial
+        .history
+        .as_ref()
+        .map_or(0, |history| history.asked.len() as u64);
     // After a panic, no checker ran.
     let verdicts = trial.history.iter().flat_map(|_| &trial.verdicts);
     let checked = verdicts.map(CheckCount::from).collect();
@@ -276,7 +348,11 @@ impl Totals {
             *self.situations.entry(*situation).or_default() += count;
         }
         for one in &outcome.checked {
-            match self.checked.iter_mut().find(|totals| totals.guarantee == one.guarantee) {
+            match self
+                .checked
+                .iter_mut()
+                .find(|totals| totals.guarantee == one.guarantee)
+            {
                 Some(totals) => totals.cases += one.cases,
                 None => self.checked.push(*one),
             }
@@ -285,29 +361,38 @@ impl Totals {
 
     /// A short summary for the progress bar.
     fn summary(&self) -> String {
-        let status = if self.failed == 0 { "no violations".to_owned() } else { format!("{} FAILED", self.failed) };
+        let status = if self.failed == 0 {
+            "no violations".to_owned()
+        } else {
+            format!("{} FAILED", self.failed)
+        };
         format!("{status}, {} faults", self.faults())
     }
 
     /// How often faults took effect.
     fn faults(&self) -> u64 {
         let is_fault = |occurrence: &Occurrence| matches!(occurrence, Occurrence::Fault(_));
-        self.occurred.iter().filter(|(occurrence, _)| is_fault(occurrence)).map(|(_, count)| count).sum()
+        self.occurred
+            .iter()
+            .filter(|(occurrence, _)| is_fault(occurrence))
+            .map(|(_, count)| count)
+            .sum()
     }
 
     fn print(&self, elapsed: Duration) {
         let seconds = elapsed.as_secs_f64().max(0.001);
         let hours = self.virtual_ms as f64 / 3_600_000.0;
         outln!(
-            "{} seeds, {} of them violated a guarantee; {} commands sent, {} faults that had an effect",
+            "{} seeds, {} of them violated a guarantee; {} commands sent, {} faults that had an \
+             effect",
             self.runs,
             self.failed,
             self.requests,
             self.faults()
         );
         outln!(
-            "{seconds:.1} s, {:.2} seeds and {:.0} commands per second; {hours:.1} virtual hours, {:.1} per real \
-             minute",
+            "{seconds:.1} s, {:.2} seeds and {:.0} commands per second; {hours:.1} virtual hours, \
+             {:.1} per real minute",
             self.runs as f64 / seconds,
             self.requests as f64 / seconds,
             hours * 60.0 / seconds
@@ -319,24 +404,34 @@ impl Totals {
             outln!("  {count:>9}  {situation}");
         }
         outln!("checks:");
-        for CheckCount { guarantee, description, cases } in &self.checked {
+        for CheckCount {
+            guarantee,
+            description,
+            cases,
+        } in &self.checked
+        {
             outln!("  {cases:>9}  {guarantee:<9} {description}");
         }
     }
 
-    /// Prints the events that never occurred and the guarantees that were never checked. Returns whether the coverage
-    /// is acceptable.
+    /// Prints the events that never occurred and the guarantees that were never checked. Returns
+    /// whether the coverage is acceptable.
     fn print_missing(&self, args: &SwarmArgs, exemption: Option<String>) -> bool {
         // `storm` alone generates none of the situations.
-        let situations = Situation::all().filter(|one| args.scenario.is_none() && !self.situations.contains_key(one));
+        let situations = Situation::all()
+            .filter(|one| args.scenario.is_none() && !self.situations.contains_key(one));
         let missing: Vec<String> = sometimes::all()
             .into_iter()
             .filter(|one| !self.occurred.contains_key(one))
             .map(|one| one.to_string())
             .chain(situations.map(|one| one.to_string()))
             .collect();
-        let unchecked: Vec<&str> =
-            self.checked.iter().filter(|totals| totals.cases == 0).map(|totals| totals.guarantee).collect();
+        let unchecked: Vec<&str> = self
+            .checked
+            .iter()
+            .filter(|totals| totals.cases == 0)
+            .map(|totals| totals.guarantee)
+            .collect();
         let count = missing.len() + unchecked.len();
         if count == 0 {
             return true;
@@ -351,7 +446,10 @@ impl Totals {
         if !unchecked.is_empty() {
             outln!("never checked: {}", unchecked.join(", "));
         }
-        outln!("with this many seeds, each of these must occur at least once, so the swarm covers less than it should");
+        outln!(
+            "with this many seeds, each of these must occur at least once, so the swarm covers \
+             less than it should"
+        );
         false
     }
 }

@@ -22,7 +22,10 @@ pub(crate) struct MachineClock {
 
 impl MachineClock {
     pub(crate) fn new(now: &SharedTime) -> Self {
-        Self { now: Arc::clone(now), skew_ms: AtomicI64::new(0) }
+        Self {
+            now: Arc::clone(now),
+            skew_ms: AtomicI64::new(0),
+        }
     }
 
     /// Sets the skew; a positive value is ahead of true time. Returns whether it changed.

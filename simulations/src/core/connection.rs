@@ -1,8 +1,9 @@
 //! Simulated connections: two ends, and the data in flight in each direction.
 //!
-//! Each direction preserves order. Data sent during a partition waits here, like TCP's unacknowledged bytes. So does
-//! data behind a bandwidth limit, because the limit may be lifted before it is delivered. A connection is removed once
-//! its close has arrived, after which its [`ConnectionId`] matches nothing.
+//! Each direction preserves order. Data sent during a partition waits here, like TCP's
+//! unacknowledged bytes. So does data behind a bandwidth limit, because the limit may be lifted
+//! before it is delivered. A connection is removed once its close has arrived, after which its
+//! [`ConnectionId`] matches nothing.
 
 use std::collections::VecDeque;
 
@@ -82,15 +83,29 @@ pub(crate) struct Connections {
 impl Connections {
     /// Opens a connection and returns the dialer's end.
     pub(crate) fn open(&mut self, dialer: u32, process_id: u32, acceptor: u32) -> Endpoint {
-        let half = |node, process_id| Half { node, process_id, is_open: true, out: Flow::default() };
-        let connection = Connection { dialer: half(dialer, Some(process_id)), acceptor: half(acceptor, None) };
+        let half = |node, process_id| Half {
+            node,
+            process_id,
+            is_open: true,
+            out: Flow::default(),
+        };
+        let connection = Connection {
+            dialer: half(dialer, Some(process_id)),
+            acceptor: half(acceptor, None),
+        };
         let index = self.free.pop().unwrap_or_else(|| {
             self.slots.push((0, None));
             self.slots.len() as u32 - 1
         });
         let (generation, slot) = &mut self.slots[index as usize];
         *slot = Some(connection);
-        Endpoint { connection: ConnectionId { index, generation: *generation }, side: Side::Dialer }
+        Endpoint {
+            connection: ConnectionId {
+                index,
+                generation: *generation,
+            },
+            side: Side::Dialer,
+        }
     }
 
     /// Forgets a connection.
@@ -106,7 +121,9 @@ impl Connections {
 
     pub(crate) fn half(&self, end: Endpoint) -> Option<&Half> {
         let (generation, connection) = self.slots.get(end.connection.index as usize)?;
-        let connection = connection.as_ref().filter(|_| *generation == end.connection.generation)?;
+        let connection = connection
+            .as_ref()
+            .filter(|_| *generation == end.connection.generation)?;
         Some(match end.side {
             Side::Dialer => &connection.dialer,
             Side::Acceptor => &connection.acceptor,
@@ -115,7 +132,9 @@ impl Connections {
 
     pub(crate) fn half_mut(&mut self, end: Endpoint) -> Option<&mut Half> {
         let (generation, connection) = self.slots.get_mut(end.connection.index as usize)?;
-        let connection = connection.as_mut().filter(|_| *generation == end.connection.generation)?;
+        let connection = connection
+            .as_mut()
+            .filter(|_| *generation == end.connection.generation)?;
         Some(match end.side {
             Side::Dialer => &mut connection.dialer,
             Side::Acceptor => &mut connection.acceptor,
@@ -126,13 +145,24 @@ impl Connections {
     pub(crate) fn endpoints(&self, filter: impl Fn(&Half, &Half) -> bool) -> Vec<Endpoint> {
         let mut ends = Vec::new();
         for (index, (generation, connection)) in self.slots.iter().enumerate() {
-            let Some(Connection { dialer, acceptor }) = connection else { continue };
-            let connection = ConnectionId { index: index as u32, generation: *generation };
+            let Some(Connection { dialer, acceptor }) = connection else {
+                continue;
+            };
+            let connection = ConnectionId {
+                index: index as u32,
+                generation: *generation,
+            };
             if filter(dialer, acceptor) {
-                ends.push(Endpoint { connection, side: Side::Dialer });
+                ends.push(Endpoint {
+                    connection,
+                    side: Side::Dialer,
+                });
             }
             if filter(acceptor, dialer) {
-                ends.push(Endpoint { connection, side: Side::Acceptor });
+                ends.push(Endpoint {
+                    connection,
+                    side: Side::Acceptor,
+                });
             }
         }
         ends

@@ -17,9 +17,17 @@ pub(crate) enum Event {
     /// An end retransmits the data that a partition blocked.
     Retransmit(Endpoint),
     /// A datagram arrives.
-    Datagram { from: u32, to: u32, message: Message },
+    Datagram {
+        from: u32,
+        to: u32,
+        message: Message,
+    },
     /// A process's timer fires. It is ignored if the process has ended.
-    Timer { node: u32, process_id: u32, timer: Timer },
+    Timer {
+        node: u32,
+        process_id: u32,
+        timer: Timer,
+    },
 }
 
 /// A segment of a connection.

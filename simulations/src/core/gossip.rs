@@ -1,10 +1,12 @@
-//! A model of chitchat's gossip: the members that a node knows, and which of them it considers alive.
+//! A model of chitchat's gossip: the members that a node knows, and which of them it considers
+//! alive.
 //!
-//! In each round a node sends its table (the latest known heartbeat of each incarnation) to three peers, which reply
-//! with theirs, as chitchat does with digests. Each message also counts as a heartbeat. A failure detector with
-//! chitchat's algorithm and settings computes the live set. State is not transmitted: knowing a heartbeat implies
-//! knowing what its sender had published by then, and the heartbeat's lowest bit says whether it has left. The datagram
-//! size limit is not modelled. The model is deterministic because incarnations are indexes, not hash map keys.
+//! In each round a node sends its table (the latest known heartbeat of each incarnation) to three
+//! peers, which reply with theirs, as chitchat does with digests. Each message also counts as a
+//! heartbeat. A failure detector with chitchat's algorithm and settings computes the live set.
+//! State is not transmitted: knowing a heartbeat implies knowing what its sender had published by
+//! then, and the heartbeat's lowest bit says whether it has left. The datagram size limit is not
+//! modelled. The model is deterministic because incarnations are indexes, not hash map keys.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -24,7 +26,8 @@ const WINDOW: f32 = 100.0;
 /// The weight of the prior, as a number of intervals of the expected length.
 const PRIOR_INTERVALS: f32 = 5.0;
 
-/// How long a dead incarnation is remembered, in microseconds. It is no longer gossiped after half of that.
+/// How long a dead incarnation is remembered, in microseconds. It is no longer gossiped after half
+/// of that.
 const FORGET_AFTER_MICROS: u64 = 30_000_000;
 
 /// The size of a datagram's header and of each entry, as in chitchat.
@@ -40,7 +43,8 @@ pub(crate) struct Table(Rc<TableData>);
 
 #[derive(Debug)]
 struct TableData {
-    /// Heartbeats by incarnation index, with 0 for unknown ones. The lowest bit says whether it has left.
+    /// Heartbeats by incarnation index, with 0 for unknown ones. The lowest bit says whether it has
+    /// left.
     heartbeats: Vec<u32>,
     entries: usize,
     hash: u64,
@@ -51,10 +55,17 @@ impl Table {
         let (mut entries, mut hash) = (0, 0);
         let accumulate = |heartbeat: &u32| {
             entries += usize::from(*heartbeat > 0);
-            hash = u64::wrapping_add(u64::wrapping_mul(hash, HASH_MULTIPLIER), u64::from(*heartbeat));
+            hash = u64::wrapping_add(
+                u64::wrapping_mul(hash, HASH_MULTIPLIER),
+                u64::from(*heartbeat),
+            );
         };
         let heartbeats = heartbeats.inspect(accumulate).collect();
-        Self(Rc::new(TableData { heartbeats, entries, hash }))
+        Self(Rc::new(TableData {
+            heartbeats,
+            entries,
+            hash,
+        }))
     }
 }
 
@@ -68,18 +79,30 @@ pub(crate) struct Incarnation {
 
 impl Incarnation {
     pub(crate) fn new(member: Member) -> Self {
-        Self { member, published: Vec::new() }
+        Self {
+            member,
+            published: Vec::new(),
+        }
     }
 
     /// How many of its publications are known to a node that knows this heartbeat.
     fn publications_at(&self, heartbeat: u32) -> usize {
-        self.published.partition_point(|(published_at, _)| *published_at <= heartbeat)
+        self.published
+            .partition_point(|(published_at, _)| *published_at <= heartbeat)
     }
 
     fn sighting(&self, live: LiveMember) -> LiveNode {
-        let last = live.publications.checked_sub(1).and_then(|last| self.published.get(last));
+        let last = live
+            .publications
+            .checked_sub(1)
+            .and_then(|last| self.published.get(last));
         let broken_links = Some(last.map(|(_, broken)| broken.clone()).unwrap_or_default());
-        LiveNode { member: self.member.clone(), left: live.left, broken_links, version: None }
+        LiveNode {
+            member: self.member.clone(),
+            left: live.left,
+            broken_links,
+            version: None,
+        }
     }
 }
 
@@ -102,7 +125,10 @@ pub(crate) enum Message {
 impl Message {
     /// Its size on the wire.
     pub(crate) fn bytes(&self) -> usize {
-        DATAGRAM_BYTES + self.table().map_or(0, |table| ENTRY_BYTES * table.0.entries)
+        DATAGRAM_BYTES
+            + self
+                .table()
+                .map_or(0, |table| ENTRY_BYTES * table.0.entries)
     }
 
     /// A hash of the message.
@@ -176,9 +202,15 @@ impl Gossip {
     }
 
     /// Publishes which of this node's links are broken.
-    pub(crate) fn announce_broken_links(&mut self, broken: BTreeSet<Origin>, incarnations: &mut [Incarnation]) {
+    pub(crate) fn announce_broken_links(
+        &mut self,
+        broken: BTreeSet<Origin>,
+        incarnations: &mut [Incarnation],
+    ) {
         self.bump_heartbeat();
-        incarnations[self.me as usize].published.push((self.heartbeats[self.me as usize], broken));
+        incarnations[self.me as usize]
+            .published
+            .push((self.heartbeats[self.me as usize], broken));
     }
 
     /// The message that opens an exchange, with this node's table.
@@ -206,7 +238,8 @@ impl Gossip {
         pool.clear();
         if self.live.is_empty() {
             pool.extend(
-                (0..self.heartbeats.len() as u32).filter(|id| *id != self.me && self.heartbeats[*id as usize] > 0),
+                (0..self.heartbeats.len() as u32)
+                    .filter(|id| *id != self.me && self.heartbeats[*id as usize] > 0),
             );
         } else {
             pool.extend(self.live.iter().map(|live| live.id));
@@ -226,7 +259,11 @@ impl Gossip {
     }
 
     /// Runs the failure detector. Returns all live incarnations if anything has changed.
-    pub(crate) fn detect_failures(&mut self, now: u64, incarnations: &[Incarnation]) -> Option<Vec<LiveNode>> {
+    pub(crate) fn detect_failures(
+        &mut self,
+        now: u64,
+        incarnations: &[Incarnation],
+    ) -> Option<Vec<LiveNode>> {
         let mut changed = false;
         let mut alive = 0;
         self.dead.clear();
@@ -249,8 +286,10 @@ impl Gossip {
                 alive += 1;
             } else if self.is_expired(now, id) {
                 let detector = &mut self.detectors[id as usize];
-                *detector =
-                    FailureDetector { forgotten_at: self.heartbeats[id as usize], ..FailureDetector::default() };
+                *detector = FailureDetector {
+                    forgotten_at: self.heartbeats[id as usize],
+                    ..FailureDetector::default()
+                };
                 self.heartbeats[id as usize] = 0;
             } else {
                 self.dead.push(id);
@@ -258,14 +297,21 @@ impl Gossip {
         }
         changed |= self.live.len() > alive;
         self.live.truncate(alive);
-        changed.then(|| self.live.iter().map(|live| incarnations[live.id as usize].sighting(*live)).collect())
+        changed.then(|| {
+            self.live
+                .iter()
+                .map(|live| incarnations[live.id as usize].sighting(*live))
+                .collect()
+        })
     }
 
     fn is_alive(&mut self, now: u64, id: u32) -> bool {
         let (threshold, expected) = (self.phi_threshold, self.expected_interval);
         let detector = &mut self.detectors[id as usize];
-        let mean = (detector.interval_sum + PRIOR_INTERVALS * expected) / (detector.intervals + PRIOR_INTERVALS);
-        detector.is_live = detector.intervals > 0.0 && (now - detector.last) as f32 / mean <= threshold;
+        let mean = (detector.interval_sum + PRIOR_INTERVALS * expected)
+            / (detector.intervals + PRIOR_INTERVALS);
+        detector.is_live =
+            detector.intervals > 0.0 && (now - detector.last) as f32 / mean <= threshold;
         if detector.is_live {
             detector.dead_since = None;
         } else {
@@ -277,7 +323,9 @@ impl Gossip {
     }
 
     fn is_expired(&self, now: u64, id: u32) -> bool {
-        self.detectors[id as usize].dead_since.is_some_and(|since| now >= since + FORGET_AFTER_MICROS)
+        self.detectors[id as usize]
+            .dead_since
+            .is_some_and(|since| now >= since + FORGET_AFTER_MICROS)
     }
 
     fn bump_heartbeat(&mut self) {
@@ -293,9 +341,14 @@ impl Gossip {
 
     fn table(&self, now: u64) -> Table {
         let is_gossiped = |detector: &FailureDetector| {
-            detector.is_live || detector.dead_since.is_none_or(|since| now <= since + FORGET_AFTER_MICROS / 2)
+            detector.is_live
+                || detector
+                    .dead_since
+                    .is_none_or(|since| now <= since + FORGET_AFTER_MICROS / 2)
         };
-        let data = |(heartbeat, detector): (&u32, &FailureDetector)| if is_gossiped(detector) { *heartbeat } else { 0 };
+        let data = |(heartbeat, detector): (&u32, &FailureDetector)| {
+            if is_gossiped(detector) { *heartbeat } else { 0 }
+        };
         Table::new(self.heartbeats.iter().zip(&self.detectors).map(data))
     }
 

@@ -1,8 +1,9 @@
 //! A deterministic executor for client jobs: futures that use a process's handles.
 //!
-//! Handles use tokio's timers, so jobs run in their own runtime, whose clock is paused until the world advances it. It
-//! advances only while there are jobs, in whole milliseconds, and stops when a timer wakes one. Invariants: a job is
-//! polled only in its process's turn, and jobs are polled in the order in which they were woken.
+//! Handles use tokio's timers, so jobs run in their own runtime, whose clock is paused until the
+//! world advances it. It advances only while there are jobs, in whole milliseconds, and stops when
+//! a timer wakes one. Invariants: a job is polled only in its process's turn, and jobs are polled
+//! in the order in which they were woken.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,10 +60,19 @@ impl ArcWake for JobWaker {
 
 impl Jobs {
     pub(crate) fn new() -> Self {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build();
         let runtime = runtime.expect("building a runtime without I/O cannot fail");
         let epoch = runtime.block_on(async { Instant::now() });
-        Self { runtime, epoch, running: BTreeMap::new(), started: 0, woken: Arc::default() }
+        Self {
+            runtime,
+            epoch,
+            running: BTreeMap::new(),
+            started: 0,
+            woken: Arc::default(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -72,9 +82,21 @@ impl Jobs {
     /// Adds a job. It is first polled together with the woken jobs.
     pub(crate) fn start(&mut self, node: u32, future: LocalBoxFuture<'static, ()>) {
         self.started += 1;
-        let wake = Arc::new(JobWaker { id: self.started, is_woken: AtomicBool::new(false), woken: self.woken.clone() });
+        let wake = Arc::new(JobWaker {
+            id: self.started,
+            is_woken: AtomicBool::new(false),
+            woken: self.woken.clone(),
+        });
         JobWaker::wake_by_ref(&wake);
-        self.running.insert(self.started, Job { node, future, waker: waker(Arc::clone(&wake)), wake });
+        self.running.insert(
+            self.started,
+            Job {
+                node,
+                future,
+                waker: waker(Arc::clone(&wake)),
+                wake,
+            },
+        );
     }
 
     /// Drops the jobs of a process that has ended.
@@ -109,24 +131,39 @@ impl Jobs {
 
     /// Polls a job.
     pub(crate) fn poll(&mut self, id: u64) {
-        let Some(job) = self.running.get_mut(&id) else { return };
+        let Some(job) = self.running.get_mut(&id) else {
+            return;
+        };
         let _guard = self.runtime.enter();
         job.wake.is_woken.store(false, Ordering::Relaxed);
-        if let Poll::Ready(()) = job.future.as_mut().poll(&mut Context::from_waker(&job.waker)) {
+        if let Poll::Ready(()) = job
+            .future
+            .as_mut()
+            .poll(&mut Context::from_waker(&job.waker))
+        {
             self.running.remove(&id);
         }
     }
 
-    /// Advances the timer clock to `until_ms` after the world's start, or until a job is woken. Returns the time
-    /// reached.
+    /// Advances the timer clock to `until_ms` after the world's start, or until a job is woken.
+    /// Returns the time reached.
     pub(crate) fn advance_clock(&mut self, until_ms: u64) -> u64 {
-        let Self { runtime, epoch, woken, .. } = self;
+        let Self {
+            runtime,
+            epoch,
+            woken,
+            ..
+        } = self;
         let target = *epoch + Duration::from_millis(until_ms);
         runtime.block_on(async {
             let mut arrived = std::pin::pin!(sleep_until(target));
             std::future::poll_fn(|context| {
                 woken.clock.register(context.waker());
-                if woken.any.load(Ordering::Relaxed) { Poll::Ready(()) } else { arrived.as_mut().poll(context) }
+                if woken.any.load(Ordering::Relaxed) {
+                    Poll::Ready(())
+                } else {
+                    arrived.as_mut().poll(context)
+                }
             })
             .await;
             (Instant::now() - *epoch).as_millis() as u64
@@ -136,6 +173,8 @@ impl Jobs {
 
 impl std::fmt::Debug for Jobs {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Jobs").field("count", &self.running.len()).finish_non_exhaustive()
+        f.debug_struct("Jobs")
+            .field("count", &self.running.len())
+            .finish_non_exhaustive()
     }
 }

@@ -1,7 +1,7 @@
 //! A machine: an address, a clock, and the process that may run on it.
 //!
-//! While a process is paused, its input is buffered here as in a kernel: all stream data, and as many datagrams as a
-//! socket holds. Its timers are also deferred, and fire late.
+//! While a process is paused, its input is buffered here as in a kernel: all stream data, and as
+//! many datagrams as a socket holds. Its timers are also deferred, and fire late.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,9 +1,10 @@
 //! The core world: a discrete-event simulation of the nodes' state machines.
 //!
-//! There are no sockets, tasks or ticks. Time jumps from event to event, so hours pass in seconds and hundreds of nodes
-//! are feasible. All decisions are made by the production cluster and presence cores; this module only moves bytes and
-//! time between them. It omits chitchat, which `gossip` models, and the bytes of frame headers. It is deterministic:
-//! one thread, one queue, two random generators, and no map whose order the seed does not fix.
+//! There are no sockets, tasks or ticks. Time jumps from event to event, so hours pass in seconds
+//! and hundreds of nodes are feasible. All decisions are made by the production cluster and
+//! presence cores; this module only moves bytes and time between them. It omits chitchat, which
+//! `gossip` models, and the bytes of frame headers. It is deterministic: one thread, one queue, two
+//! random generators, and no map whose order the seed does not fix.
 //!
 //! # Layout
 //! - `queue`, `event`: scheduled events; `net`: the network between machines
@@ -69,7 +70,10 @@ impl CoreWorld {
     /// Creates the world for a plan and starts all of its nodes. It does not run the plan's steps.
     pub fn of(plan: &Plan) -> Self {
         let knobs = KnobGuard::set(&knobs::of(plan));
-        Self { _knobs: Some(knobs), ..Self::new(plan.seed, plan.nodes, &plan.settings) }
+        Self {
+            _knobs: Some(knobs),
+            ..Self::new(plan.seed, plan.nodes, &plan.settings)
+        }
     }
 
     /// Creates a world and starts `nodes` nodes simultaneously.
@@ -79,10 +83,20 @@ impl CoreWorld {
     pub fn new(seed: u64, nodes: usize, settings: &Settings) -> Self {
         let net = Net::new(entropy::derive(seed, u64::MAX), settings.latency_ms);
         let machines = (0..nodes).map(|_| Machine::new(net.clock())).collect();
-        let configs = (0..nodes as u32).map(|node| Rc::new(node_config(node, nodes, settings.config()))).collect();
+        let configs = (0..nodes as u32)
+            .map(|node| Rc::new(node_config(node, nodes, settings.config())))
+            .collect();
         let limits = settings.config().presence_limits();
-        let mut world =
-            Self { seed, configs, limits, net, machines, jobs: Jobs::new(), last_process_id: 0, _knobs: None };
+        let mut world = Self {
+            seed,
+            configs,
+            limits,
+            net,
+            machines,
+            jobs: Jobs::new(),
+            last_process_id: 0,
+            _knobs: None,
+        };
         for node in 0..nodes as u32 {
             world.start(node);
         }
@@ -152,9 +166,17 @@ impl CoreWorld {
                     self.handle_input(to, Input::Datagram { from, message });
                 }
             }
-            Event::Timer { node, process_id, timer } => {
+            Event::Timer {
+                node,
+                process_id,
+                timer,
+            } => {
                 let machine = &mut self.machines[node as usize];
-                if machine.process.as_ref().is_none_or(|process| process.process_id() != process_id) {
+                if machine
+                    .process
+                    .as_ref()
+                    .is_none_or(|process| process.process_id() != process_id)
+                {
                     return;
                 }
                 if machine.is_paused {
@@ -167,7 +189,9 @@ impl CoreWorld {
     }
 
     fn deliver_segment(&mut self, to: Endpoint, segment: Segment) {
-        let Some(half) = self.net.connections.half(to) else { return };
+        let Some(half) = self.net.connections.half(to) else {
+            return;
+        };
         let (node, process_id, is_open) = (half.node, half.process_id, half.is_open);
         let machine = &mut self.machines[node as usize];
         let is_end = matches!(segment, Segment::Close(_));
@@ -179,7 +203,8 @@ impl CoreWorld {
         }
         self.net.record_segment(to, &segment);
         let running_id = machine.process.as_ref().map(|process| process.process_id());
-        let is_known = is_open && (process_id == running_id || process_id.is_none()) && running_id.is_some();
+        let is_known =
+            is_open && (process_id == running_id || process_id.is_none()) && running_id.is_some();
         match (is_known, is_end) {
             (false, true) => self.net.close_silently(to),
             (false, false) => self.net.send_reset(to),
@@ -191,18 +216,24 @@ impl CoreWorld {
     fn handle_input(&mut self, node: u32, input: Input) {
         match input {
             Input::Datagram { from, message } => {
-                self.run_turn(node, |process, net| process.handle_datagram(net, from, &message));
+                self.run_turn(node, |process, net| {
+                    process.handle_datagram(net, from, &message)
+                });
             }
             Input::Segment { to, segment } => {
                 self.net.release_window(to, wire_size(&segment));
-                self.run_turn(node, |process, net| process.handle_segment(net, to, segment));
+                self.run_turn(node, |process, net| {
+                    process.handle_segment(net, to, segment)
+                });
             }
         }
     }
 
     /// Runs one turn of a process, including its follow-up work.
     fn run_turn(&mut self, node: u32, act: impl FnOnce(&mut Process, &mut Net)) {
-        let Some(process) = &mut self.machines[node as usize].process else { return };
+        let Some(process) = &mut self.machines[node as usize].process else {
+            return;
+        };
         act(process, &mut self.net);
         process.run_pending(&mut self.net);
         if process.has_ended() {
@@ -214,7 +245,9 @@ impl CoreWorld {
     fn poll_woken(&mut self) {
         while self.jobs.has_woken() {
             for number in self.jobs.take_woken() {
-                let Some(node) = self.jobs.node_of(number) else { continue };
+                let Some(node) = self.jobs.node_of(number) else {
+                    continue;
+                };
                 if self.machines[node as usize].is_paused {
                     self.machines[node as usize].buffer_job(number);
                 } else {
@@ -263,9 +296,15 @@ impl CoreWorld {
         was_running
     }
 
-    fn remove_process(&mut self, node: u32, mut disconnect: impl FnMut(&mut Net, Endpoint)) -> bool {
+    fn remove_process(
+        &mut self,
+        node: u32,
+        mut disconnect: impl FnMut(&mut Net, Endpoint),
+    ) -> bool {
         let machine = &mut self.machines[node as usize];
-        let Some(process) = machine.process.take() else { return false };
+        let Some(process) = machine.process.take() else {
+            return false;
+        };
         machine.is_paused = false;
         machine.take_inbox();
         for end in self.net.endpoints_of(node, process.process_id()) {
@@ -277,7 +316,10 @@ impl CoreWorld {
 
     fn leave(&mut self, node: u32) -> bool {
         let machine = &mut self.machines[node as usize];
-        let left = machine.process.as_mut().is_some_and(|process| process.leave(&mut self.net));
+        let left = machine
+            .process
+            .as_mut()
+            .is_some_and(|process| process.leave(&mut self.net));
         self.run_turn(node, |_, _| {});
         left
     }
@@ -293,12 +335,18 @@ impl CoreWorld {
         if !std::mem::take(&mut machine.is_paused) {
             return false;
         }
-        let Some(process) = &machine.process else { return false };
+        let Some(process) = &machine.process else {
+            return false;
+        };
         let process_id = process.process_id();
         let inbox = machine.take_inbox();
         for input in inbox.input {
             let is_open = match &input {
-                Input::Segment { to, .. } => self.net.connections.half(*to).is_some_and(|half| half.is_open),
+                Input::Segment { to, .. } => self
+                    .net
+                    .connections
+                    .half(*to)
+                    .is_some_and(|half| half.is_open),
                 Input::Datagram { .. } => true,
             };
             if is_open {
@@ -306,7 +354,8 @@ impl CoreWorld {
             }
         }
         for timer in inbox.timers {
-            self.net.schedule_timer(self.net.now, node, process_id, timer);
+            self.net
+                .schedule_timer(self.net.now, node, process_id, timer);
         }
         self.jobs.requeue(&inbox.jobs);
         self.poll_woken();
@@ -317,24 +366,41 @@ impl CoreWorld {
 fn node_config(node: u32, nodes: usize, mut config: Config) -> ClusterConfig {
     config.name = Some(format!("n{node}"));
     config.listen = addr_of(node).to_string();
-    config.seeds = (0..nodes.min(SEED_NODES) as u32).map(|seed| addr_of(seed).to_string()).collect();
-    config.cluster_config().unwrap_or_else(|error| panic!("the plan's settings are invalid: {error}"))
+    config.seeds = (0..nodes.min(SEED_NODES) as u32)
+        .map(|seed| addr_of(seed).to_string())
+        .collect();
+    config
+        .cluster_config()
+        .unwrap_or_else(|error| panic!("the plan's settings are invalid: {error}"))
 }
 
 impl fmt::Debug for CoreWorld {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "seed {} at {:.3} s", self.seed, self.net.now as f64 / 1e6)?;
+        write!(
+            f,
+            "seed {} at {:.3} s",
+            self.seed,
+            self.net.now as f64 / 1e6
+        )?;
         for (node, machine) in self.machines.iter().enumerate() {
             let Some(process) = &machine.process else {
                 write!(f, "\n  n{node}: not running")?;
                 continue;
             };
-            let members = process.members().map(|(member, state)| format!("{}={state:?}", member.node));
-            let linked = process.linked().iter().map(|peer| peer.node.to_string()).collect::<Vec<_>>();
+            let members = process
+                .members()
+                .map(|(member, state)| format!("{}={state:?}", member.node));
+            let linked = process
+                .linked()
+                .iter()
+                .map(|peer| peer.node.to_string())
+                .collect::<Vec<_>>();
             write!(f, "\n  n{node}: {}", members.collect::<Vec<_>>().join(" "))?;
             write!(f, "; linked with {}", linked.join(" "))?;
             if let Some(presence) = process.presence() {
-                let (digest, ready) = presence.shared().read(|state, _| (state.digest(), state.ready().cloned()));
+                let (digest, ready) = presence
+                    .shared()
+                    .read(|state, _| (state.digest(), state.ready().cloned()));
                 write!(f, "; digest {digest:016x}, ready {ready:?}")?;
             }
         }

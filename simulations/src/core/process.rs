@@ -1,8 +1,8 @@
 //! A node's process: the production cores, driven by the simulated network and clock.
 //!
-//! It is called with each input (a datagram, a segment or a timer) and acts on the [`Net`]. The cluster core's outputs
-//! are executed here, and the presence layer's by the [`Shell`]. The limit on incarnations, which comes from the
-//! datagram size, is not modelled.
+//! It is called with each input (a datagram, a segment or a timer) and acts on the [`Net`]. The
+//! cluster core's outputs are executed here, and the presence layer's by the [`Shell`]. The limit
+//! on incarnations, which comes from the datagram size, is not modelled.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -84,7 +84,14 @@ pub(crate) struct ProcessParams {
 impl Process {
     /// Starts the process, which first contacts its seed nodes.
     pub(crate) fn start(params: ProcessParams, net: &Net) -> Self {
-        let ProcessParams { node, process_id, config, limits, clock, seed } = params;
+        let ProcessParams {
+            node,
+            process_id,
+            config,
+            limits,
+            clock,
+            seed,
+        } = params;
         let mut core = Core::new(Rc::clone(&config), from_micros(net.now), clock.now(), seed);
         core.start();
         Self {
@@ -117,7 +124,10 @@ impl Process {
 
     /// A presence handle, from when the node is listening until it starts to leave.
     pub(crate) fn presence(&self) -> Option<&ClusterPresence> {
-        self.shell.as_ref().filter(|_| self.leaving.is_none()).map(Shell::presence)
+        self.shell
+            .as_ref()
+            .filter(|_| self.leaving.is_none())
+            .map(Shell::presence)
     }
 
     /// The node's current incarnation.
@@ -143,7 +153,9 @@ impl Process {
     /// Handles a datagram.
     pub(crate) fn handle_datagram(&mut self, net: &mut Net, from: u32, message: &Message) {
         self.tcp_fallback.record_datagram(addr_of(from));
-        let Some(gossip) = &mut self.gossip else { return };
+        let Some(gossip) = &mut self.gossip else {
+            return;
+        };
         if let Some(reply) = gossip.handle(net.now, message) {
             net.send_datagram(self.node, from, reply);
         }
@@ -155,14 +167,18 @@ impl Process {
             Segment::Hello(hello) => self.handle_hello(net, to, &hello),
             Segment::Answer(reply) => {
                 let outcome = match *reply {
-                    HelloReply::Accepted { member, version } => DialResult::Accepted(member, version),
+                    HelloReply::Accepted { member, version } => {
+                        DialResult::Accepted(member, version)
+                    }
                     HelloReply::Refused(refusal) => DialResult::Refused(refusal),
                 };
                 self.finish_dial(net, to, outcome);
             }
             Segment::Frame(class, payload) => self.handle_frame(net, to, class, &payload),
             Segment::Gossip(message) => {
-                let (Some(link), Some(gossip)) = (self.links.get(&to), &mut self.gossip) else { return };
+                let (Some(link), Some(gossip)) = (self.links.get(&to), &mut self.gossip) else {
+                    return;
+                };
                 link.record_received(from_micros(net.now));
                 if let Some(reply) = gossip.handle(net.now, &message) {
                     net.send(to, Segment::Gossip(reply));
@@ -194,7 +210,11 @@ impl Process {
             Timer::Work => self.run_shell(net, Shell::continue_work),
             Timer::ConnectTimeout(end) => {
                 if self.dials.contains_key(&end) {
-                    self.finish_dial(net, end, DialResult::Unreachable("nothing answered in time".to_owned()));
+                    self.finish_dial(
+                        net,
+                        end,
+                        DialResult::Unreachable("nothing answered in time".to_owned()),
+                    );
                 }
             }
             Timer::Writable(end) => self.write(net, end),
@@ -215,7 +235,9 @@ impl Process {
                 net.schedule_timer(net.now + micros(after), self.node, self.process_id, timer)
             });
         }
-        if matches!(self.leaving, Some(LeavePhase::Announcing)) && self.core.leave_outcome().is_some() {
+        if matches!(self.leaving, Some(LeavePhase::Announcing))
+            && self.core.leave_outcome().is_some()
+        {
             self.has_ended = true;
         }
         self.wake_core(net);
@@ -223,7 +245,10 @@ impl Process {
 
     fn wake_core(&mut self, net: &mut Net) {
         // Round up, or the core would be woken early and request the same time again.
-        let due = self.core.next_wake().map(|at| at.as_nanos().div_ceil(1_000) as u64);
+        let due = self
+            .core
+            .next_wake()
+            .map(|at| at.as_nanos().div_ceil(1_000) as u64);
         if let Some(at) = due.filter(|at| self.wakes_at.is_none_or(|planned| *at < planned)) {
             self.wakes_at = Some(at);
             self.schedule_at(net, at.max(net.now), Timer::Core(at));
@@ -240,7 +265,12 @@ impl Process {
         match output {
             Output::Resolve { name, .. } => unreachable!("{name} is not an IP address"),
             Output::Dial { number, to, hello } => {
-                let end = net.dial(self.node, self.process_id, node_at(to), Segment::Hello(hello));
+                let end = net.dial(
+                    self.node,
+                    self.process_id,
+                    node_at(to),
+                    Segment::Hello(hello),
+                );
                 self.dials.insert(end, number);
                 self.schedule_after(net, self.config.connect_timeout, Timer::ConnectTimeout(end));
             }
@@ -286,10 +316,16 @@ impl Process {
     // ---- gossip
 
     fn start_gossip(&mut self, net: &mut Net) {
-        net.incarnations.push(Incarnation::new(self.core.me().clone()));
+        net.incarnations
+            .push(Incarnation::new(self.core.me().clone()));
         self.gossip = Some(Gossip::new(net.incarnations.len() as u32 - 1, &self.config));
         if self.shell.is_none() {
-            self.shell = Some(Shell::new(self.core.me(), self.limits.clone(), Arc::clone(&self.clock) as _, self.seed));
+            self.shell = Some(Shell::new(
+                self.core.me(),
+                self.limits.clone(),
+                Arc::clone(&self.clock) as _,
+                self.seed,
+            ));
             self.schedule_at(net, net.now, Timer::GossipRound);
         }
         self.core.handle_gossip_started();
@@ -298,10 +334,15 @@ impl Process {
     fn gossip_round(&mut self, net: &mut Net) {
         self.schedule_after(net, self.config.gossip_interval, Timer::GossipRound);
         self.send_table(net);
-        if let Some(live) = self.gossip.as_mut().and_then(|gossip| gossip.detect_failures(net.now, &net.incarnations)) {
+        if let Some(live) = self
+            .gossip
+            .as_mut()
+            .and_then(|gossip| gossip.detect_failures(net.now, &net.incarnations))
+        {
             self.core.handle_live(from_micros(net.now), &live);
         }
-        self.core.handle_round(from_micros(net.now), self.machine_clock.now());
+        self.core
+            .handle_round(from_micros(net.now), self.machine_clock.now());
         self.drain_core(net);
         if let Some(shell) = &self.shell {
             shell.shared().write(State::handle_gossip);
@@ -311,7 +352,9 @@ impl Process {
     }
 
     fn send_table(&mut self, net: &mut Net) {
-        let Some(gossip) = &mut self.gossip else { return };
+        let Some(gossip) = &mut self.gossip else {
+            return;
+        };
         let chosen: [Option<u32>; 4] = {
             let mut chosen = gossip.round(&mut self.rng);
             std::array::from_fn(|_| chosen.next())
@@ -327,7 +370,11 @@ impl Process {
 
     /// Sends the gossip table to a node, also over the link if datagrams go unanswered.
     fn send_syn(&mut self, net: &mut Net, addr: SocketAddr, syn: Message) {
-        let link = self.links.iter().find(|(_, link)| link.peer().addr == addr).map(|(end, _)| *end);
+        let link = self
+            .links
+            .iter()
+            .find(|(_, link)| link.peer().addr == addr)
+            .map(|(end, _)| *end);
         if self.tcp_fallback.route_request(addr) != GossipRoute::Datagram
             && let Some(end) = link
         {
@@ -345,18 +392,24 @@ impl Process {
         }
         let reply = self.core.handle_hello(hello, PROTOCOL_MAX);
         let accepted_as = match &reply {
-            HelloReply::Accepted { member, .. } if hello.intent == Intent::Link => Some(member.clone()),
+            HelloReply::Accepted { member, .. } if hello.intent == Intent::Link => {
+                Some(member.clone())
+            }
             HelloReply::Accepted { .. } | HelloReply::Refused(_) => None,
         };
         net.send(end, Segment::Answer(Box::new(reply)));
-        let link = accepted_as
-            .and_then(|me| self.core.handle_accepted(from_micros(net.now), &me, &hello.member, PROTOCOL_MAX));
+        let link = accepted_as.and_then(|me| {
+            self.core
+                .handle_accepted(from_micros(net.now), &me, &hello.member, PROTOCOL_MAX)
+        });
         self.attach_link(net, end, link);
     }
 
     fn finish_dial(&mut self, net: &mut Net, end: Endpoint, outcome: DialResult) {
         if let Some(number) = self.dials.remove(&end) {
-            let link = self.core.handle_dial_result(from_micros(net.now), number, outcome);
+            let link = self
+                .core
+                .handle_dial_result(from_micros(net.now), number, outcome);
             self.attach_link(net, end, link);
         }
     }
@@ -381,39 +434,68 @@ impl Process {
     }
 
     fn handle_frame(&mut self, net: &mut Net, to: Endpoint, class: Class, payload: &Bytes) {
-        let Some(link) = self.links.get(&to).cloned() else { return };
+        let Some(link) = self.links.get(&to).cloned() else {
+            return;
+        };
         let now = from_micros(net.now);
         link.record_received(now);
         match class {
             Class::Stream | Class::Bulk => {
                 let is_running = self.core.phase() == Phase::Running;
-                let Some(shell) = self.shell.as_ref().filter(|_| is_running && !link.is_closed()) else { return };
+                let Some(shell) = self
+                    .shell
+                    .as_ref()
+                    .filter(|_| is_running && !link.is_closed())
+                else {
+                    return;
+                };
                 if shell.handle_frame(link.peer().origin(), payload) {
                     self.run_shell(net, Shell::start_work);
                 } else {
-                    self.core.handle_lost(now, &link, "a frame could not be decoded");
+                    self.core
+                        .handle_lost(now, &link, "a frame could not be decoded");
                 }
             }
             Class::Control => match ControlFrame::parse(payload) {
                 // In this world, gossip has its own kind of segment.
                 Ok(ControlFrame::Heartbeat | ControlFrame::Gossip(_)) => {}
-                Ok(ControlFrame::Ping(number)) => self.core.handle_ping(now, &link, number, self.machine_clock.now()),
-                Ok(ControlFrame::Pong { ping, wall, correction }) => {
-                    self.core.handle_pong(now, &link, ping, (wall, correction), self.machine_clock.now());
+                Ok(ControlFrame::Ping(number)) => {
+                    self.core
+                        .handle_ping(now, &link, number, self.machine_clock.now())
+                }
+                Ok(ControlFrame::Pong {
+                    ping,
+                    wall,
+                    correction,
+                }) => {
+                    self.core.handle_pong(
+                        now,
+                        &link,
+                        ping,
+                        (wall, correction),
+                        self.machine_clock.now(),
+                    );
                 }
                 Ok(ControlFrame::Leave) => self.core.handle_peer_leave(now, &link),
                 Ok(ControlFrame::LeaveAck) => link.mark_leave_acked(),
-                Err(_) => self.core.handle_lost(now, &link, "a control frame could not be decoded"),
+                Err(_) => self
+                    .core
+                    .handle_lost(now, &link, "a control frame could not be decoded"),
             },
         }
     }
 
-    /// Sends a link's queued frames while the window allows, and closes the connection after a confirmed goodbye.
+    /// Sends a link's queued frames while the window allows, and closes the connection after a
+    /// confirmed goodbye.
     fn write(&mut self, net: &mut Net, end: Endpoint) {
-        let Some(link) = self.links.get(&end) else { return };
+        let Some(link) = self.links.get(&end) else {
+            return;
+        };
         let mut outbox = link.outbox_mut();
         while net.has_window(end) {
-            let Some((class, payload)) = outbox.pop() else { break };
+            let Some((class, payload)) = outbox.pop() else {
+                break;
+            };
             net.send(end, Segment::Frame(class, payload));
             link.record_sent(from_micros(net.now));
         }
@@ -428,11 +510,14 @@ impl Process {
         }
     }
 
-    /// Counts partial segments as activity, because a segment behind a bandwidth limit arrives byte by byte.
+    /// Counts partial segments as activity, because a segment behind a bandwidth limit arrives byte
+    /// by byte.
     fn record_partial_reads(&self, net: &Net) {
         if net.has_bandwidth_limit() {
             for (end, link) in &self.links {
-                link.record_received(from_micros(net.silent_since(*end, micros(link.last_received()))));
+                link.record_received(from_micros(
+                    net.silent_since(*end, micros(link.last_received())),
+                ));
             }
         }
     }
@@ -454,16 +539,20 @@ impl Process {
         }
     }
 
-    /// Sends pending frames on all links with room. Returns whether the state had signalled any work.
+    /// Sends pending frames on all links with room. Returns whether the state had signalled any
+    /// work.
     fn pump(&mut self, net: &mut Net) -> bool {
-        let Some(pumped) = self.shell.as_ref().and_then(Shell::pump) else { return false };
+        let Some(pumped) = self.shell.as_ref().and_then(Shell::pump) else {
+            return false;
+        };
         for link in pumped.filled {
             if let Some(end) = self.endpoints.get(&link.number()) {
                 self.write(net, *end);
             }
         }
         for link in pumped.overloaded {
-            self.core.handle_lost(from_micros(net.now), &link, "the peer is not reading");
+            self.core
+                .handle_lost(from_micros(net.now), &link, "the peer is not reading");
         }
         if pumped.assumes_clock {
             self.core.trust_clock();
@@ -476,9 +565,12 @@ impl Process {
 
     // ---- graceful leave
 
-    /// Starts a graceful leave. Returns `false` if the process is already leaving or has not started.
+    /// Starts a graceful leave. Returns `false` if the process is already leaving or has not
+    /// started.
     pub(crate) fn leave(&mut self, net: &mut Net) -> bool {
-        let Some(shell) = self.shell.as_ref().filter(|_| self.leaving.is_none()) else { return false };
+        let Some(shell) = self.shell.as_ref().filter(|_| self.leaving.is_none()) else {
+            return false;
+        };
         shell.shared().write(|state, _| state.drain_calls());
         self.leaving = Some(LeavePhase::Finishing { since: net.now });
         self.schedule_at(net, net.now, Timer::Leave);
@@ -487,13 +579,20 @@ impl Process {
 
     fn continue_leave(&mut self, net: &mut Net) {
         if let (Some(LeavePhase::Finishing { since }), Some(shell)) = (&self.leaving, &self.shell) {
-            if net.now < since + micros(FINISH_DEADLINE) && !shell.shared().write(|state, _| state.drain_calls()) {
+            if net.now < since + micros(FINISH_DEADLINE)
+                && !shell.shared().write(|state, _| state.drain_calls())
+            {
                 return self.schedule_after(net, FLUSH_INTERVAL, Timer::Leave);
             }
             shell.shared().write(|state, _| state.close());
-            self.leaving = Some(LeavePhase::Flushing { until: since + micros(LEAVE_DEADLINE / 2) });
+            self.leaving = Some(LeavePhase::Flushing {
+                until: since + micros(LEAVE_DEADLINE / 2),
+            });
         }
-        let (Some(LeavePhase::Flushing { until }), Some(shell)) = (&self.leaving, &self.shell) else { return };
+        let (Some(LeavePhase::Flushing { until }), Some(shell)) = (&self.leaving, &self.shell)
+        else {
+            return;
+        };
         if net.now < *until && !shell.shared().read(|state, _| state.is_flushed()) {
             self.schedule_after(net, FLUSH_INTERVAL, Timer::Leave);
         } else {

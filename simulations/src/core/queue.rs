@@ -1,9 +1,10 @@
 //! The event queue, ordered by time and then by insertion.
 //!
-//! The insertion counter makes the order deterministic, which a heap alone does not for equal times. Only events in the
-//! next four milliseconds are in the `near` heap. Later ones wait unsorted in a timer wheel, because hundreds of nodes
-//! have hundreds of thousands of timers, and a single heap took a third of the run time. Invariant: all entries up to
-//! the current slot are in `near`.
+//! The insertion counter makes the order deterministic, which a heap alone does not for equal
+//! times. Only events in the next four milliseconds are in the `near` heap. Later ones wait
+//! unsorted in a timer wheel, because hundreds of nodes have hundreds of thousands of timers, and a
+//! single heap took a third of the run time. Invariant: all entries up to the current slot are in
+//! `near`.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -53,7 +54,11 @@ impl<T> EventQueue<T> {
 
     pub(crate) fn schedule(&mut self, at: u64, event: T) {
         self.last_seq += 1;
-        let entry = Entry { at, seq: self.last_seq, event };
+        let entry = Entry {
+            at,
+            seq: self.last_seq,
+            event,
+        };
         let slot = entry.slot();
         if slot <= self.current_slot {
             self.near.push(entry);
@@ -87,7 +92,11 @@ impl<T> EventQueue<T> {
         let slot = &mut self.slots[(self.current_slot % SLOTS) as usize];
         self.waiting -= slot.len();
         self.near.extend(slot.drain(..));
-        while self.far.peek().is_some_and(|first| first.slot() <= self.current_slot) {
+        while self
+            .far
+            .peek()
+            .is_some_and(|first| first.slot() <= self.current_slot)
+        {
             self.near.extend(self.far.pop());
         }
     }

@@ -1,7 +1,9 @@
-//! The core world's replacement for the presence actor: it passes inputs to the state and executes its outputs.
+//! The core world's replacement for the presence actor: it passes inputs to the state and executes
+//! its outputs.
 //!
-//! The state is behind the same [`Shared`] as in production, so jobs use real handles. One pump collects the output for
-//! all links under a single lock. Work that would block readers is done in slices, with other events in between.
+//! The state is behind the same [`Shared`] as in production, so jobs use real handles. One pump
+//! collects the output for all links under a single lock. Work that would block readers is done in
+//! slices, with other events in between.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +53,13 @@ impl Shell {
         let mut state = State::clustered(me, limits, clock.now(), seed);
         state.await_clock_check();
         let presence = ClusterPresence::new(&Shared::with_actor(state, clock));
-        Self { presence, links: BTreeMap::new(), is_working: false, has_deadline_timer: false, has_ack_timer: false }
+        Self {
+            presence,
+            links: BTreeMap::new(),
+            is_working: false,
+            has_deadline_timer: false,
+            has_ack_timer: false,
+        }
     }
 
     pub(super) fn presence(&self) -> &ClusterPresence {
@@ -64,7 +72,8 @@ impl Shell {
 
     /// Passes a cluster event to the state.
     pub(super) fn handle_event(&mut self, event: ClusterEvent) {
-        self.shared().write(|state, now| state.handle_cluster(&event, now));
+        self.shared()
+            .write(|state, now| state.handle_cluster(&event, now));
         match event {
             ClusterEvent::LinkUp { peer, link } => {
                 self.links.insert(peer.origin(), link);
@@ -81,8 +90,11 @@ impl Shell {
     /// Passes a frame to the state. Returns `false` if it is invalid.
     pub(super) fn handle_frame(&self, from: Origin, payload: &Bytes) -> bool {
         let shared = self.shared();
-        let mut handled =
-            shared.write(|state, now| state.handle_frame(from, payload, now).map(|()| state.has_backlog()));
+        let mut handled = shared.write(|state, now| {
+            state
+                .handle_frame(from, payload, now)
+                .map(|()| state.has_backlog())
+        });
         while let Ok(true) = handled {
             handled = shared.write(State::handle_backlog);
         }
@@ -123,8 +135,9 @@ impl Shell {
 
     /// Runs the next slice of work. Handles [`Timer::Work`].
     pub(super) fn continue_work(&mut self, schedule: Scheduler<'_>) {
-        let (is_working, _deferred_drop) =
-            self.shared().write(|state, now| (state.work(now), state.take_deferred_drop()));
+        let (is_working, _deferred_drop) = self
+            .shared()
+            .write(|state, now| (state.work(now), state.take_deferred_drop()));
         let was_working = std::mem::replace(&mut self.is_working, is_working);
         if is_working {
             schedule(SLICE_DURATION, Timer::Work);
@@ -133,7 +146,8 @@ impl Shell {
         }
     }
 
-    /// Queues pending frames on the links with room. Returns `None` unless the state has signalled work.
+    /// Queues pending frames on the links with room. Returns `None` unless the state has signalled
+    /// work.
     pub(super) fn pump(&self) -> Option<PumpOutput> {
         let shared = self.shared();
         if !shared.take_wake() {
@@ -142,8 +156,14 @@ impl Shell {
         let mut output = PumpOutput::default();
         shared.write(|state, _| {
             for origin in state.peers_with_output() {
-                let Some(link) = self.links.get(&origin) else { continue };
-                fill(link, Class::Stream, || state.poll_stream(origin).or_else(|| state.poll_part(origin)));
+                let Some(link) = self.links.get(&origin) else {
+                    continue;
+                };
+                fill(link, Class::Stream, || {
+                    state
+                        .poll_stream(origin)
+                        .or_else(|| state.poll_part(origin))
+                });
                 fill(link, Class::Bulk, || state.poll_bulk(origin));
                 output.filled.push(link.clone());
                 if state.is_peer_overflowing(origin) {
@@ -167,7 +187,9 @@ fn fill(link: &Link, class: Class, mut next: impl FnMut() -> Option<Bytes>) {
     while link.has_capacity(class) {
         let Some(frame) = next() else { return };
         if let Err(refused) = link.try_send(class, frame) {
-            unreachable!("the link has room, and every command limit is below the frame limit: {refused}");
+            unreachable!(
+                "the link has room, and every command limit is below the frame limit: {refused}"
+            );
         }
     }
 }

@@ -53,7 +53,12 @@ impl Stage for CoreWorld {
                 self.wire(from, to).duplicate_percent = percent;
                 false
             }
-            Fault::Delay { from, to, min_ms, max_ms } => {
+            Fault::Delay {
+                from,
+                to,
+                min_ms,
+                max_ms,
+            } => {
                 self.wire(from, to).delay = Some(micros((min_ms, max_ms)));
                 false
             }
@@ -62,13 +67,24 @@ impl Stage for CoreWorld {
                 self.wire(from, to).clogged_until = until;
                 false
             }
-            Fault::Narrow { from, to, bytes_per_second: 0 } => {
+            Fault::Narrow {
+                from,
+                to,
+                bytes_per_second: 0,
+            } => {
                 let now = self.net.now;
                 self.wire(from, to).streams_blocked_since.get_or_insert(now);
                 false
             }
-            Fault::Narrow { from, to, bytes_per_second } => {
-                let bandwidth = Bandwidth { bytes_per_second: u64::from(bytes_per_second), free_at: self.net.now };
+            Fault::Narrow {
+                from,
+                to,
+                bytes_per_second,
+            } => {
+                let bandwidth = Bandwidth {
+                    bytes_per_second: u64::from(bytes_per_second),
+                    free_at: self.net.now,
+                };
                 self.wire(from, to).bandwidth = Some(bandwidth);
                 false
             }
@@ -96,7 +112,10 @@ impl Stage for CoreWorld {
         let presence = process.presence()?;
         Some(NodeProbe {
             me: process.me().clone(),
-            members: process.members().map(|(member, state)| (member.clone(), state)).collect(),
+            members: process
+                .members()
+                .map(|(member, state)| (member.clone(), state))
+                .collect(),
             linked: process.linked(),
             ready: presence.shared().read(|state, _| state.ready().is_some()),
             paused: machine.is_paused,
@@ -110,12 +129,15 @@ impl Stage for CoreWorld {
     }
 
     fn run(&mut self, node: usize, job: LocalBoxFuture<'static, ()>) -> bool {
-        let process = self.machines.get(node).and_then(|machine| machine.process.as_ref());
+        let process = self
+            .machines
+            .get(node)
+            .and_then(|machine| machine.process.as_ref());
         if process.is_none_or(|process| process.presence().is_none()) {
             return false;
         }
-        // The jobs' clock stops when a job is woken, so it can lag if a process ended with a woken job. Catch up, or
-        // the new job's timers would all fire at once.
+        // The jobs' clock stops when a job is woken, so it can lag if a process ended with a woken
+        // job. Catch up, or the new job's timers would all fire at once.
         let now = self.net.now / 1000;
         while self.jobs.advance_clock(now) < now {
             self.poll_woken();

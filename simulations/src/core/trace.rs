@@ -1,7 +1,8 @@
-//! The delivery trace: a hash of all deliveries and, if enabled in advance, a line of text for each.
+//! The delivery trace: a hash of all deliveries and, if enabled in advance, a line of text for
+//! each.
 //!
-//! Two runs are identical if their hashes are equal. Otherwise, the lines show where they diverge. Each delivery is
-//! chained into the previous hash, so order matters and memory use is constant.
+//! Two runs are identical if their hashes are equal. Otherwise, the lines show where they diverge.
+//! Each delivery is chained into the previous hash, so order matters and memory use is constant.
 
 use std::fmt::Write;
 
@@ -31,7 +32,10 @@ impl Trace {
     /// Records a delivery. `at` is in microseconds.
     pub(crate) fn record(&mut self, at: u64, from: u32, to: u32, kind: &'static str, bytes: &[u8]) {
         let position = at.rotate_left(20) ^ (u64::from(from) << 32) ^ u64::from(to);
-        self.hash = xxh3_64_with_seed(bytes, self.hash ^ position.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+        self.hash = xxh3_64_with_seed(
+            bytes,
+            self.hash ^ position.wrapping_mul(0x9e37_79b9_7f4a_7c15),
+        );
         if let Some(lines) = &mut self.lines {
             // Writing to a string does not fail.
             let _ = writeln!(

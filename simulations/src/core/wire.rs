@@ -1,14 +1,15 @@
 //! One direction between two machines, and its faults.
 //!
-//! A wire decides whether a packet that is sent now is lost, and when it arrives. It holds no data in flight.
-//! Connections preserve order, and buffer data during a partition.
+//! A wire decides whether a packet that is sent now is lost, and when it arrives. It holds no data
+//! in flight. Connections preserve order, and buffer data during a partition.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt};
 
 use crate::plan::FaultKind;
 
-/// The maximum queueing delay behind a bandwidth limit, in microseconds. Further datagrams are dropped.
+/// The maximum queueing delay behind a bandwidth limit, in microseconds. Further datagrams are
+/// dropped.
 const MAX_QUEUE_MICROS: u64 = 500_000;
 
 /// The bounds of TCP's initial retransmission timeout, in microseconds.
@@ -47,7 +48,11 @@ pub(crate) struct Transit {
 
 /// A uniformly distributed random number, including both bounds.
 pub(crate) fn random_between(rng: &mut SmallRng, (min, max): (u64, u64)) -> u64 {
-    if max <= min { min } else { min + rng.next_u64() % (max - min + 1) }
+    if max <= min {
+        min
+    } else {
+        min + rng.next_u64() % (max - min + 1)
+    }
 }
 
 fn chance(rng: &mut SmallRng, percent: u8) -> bool {
@@ -60,7 +65,8 @@ impl Wire {
         self.cut_since.is_some() || self.streams_blocked_since.is_some()
     }
 
-    /// The timing of a datagram, or `None` if it is lost. The callback receives each fault that affected it.
+    /// The timing of a datagram, or `None` if it is lost. The callback receives each fault that
+    /// affected it.
     pub(crate) fn send_datagram(
         &mut self,
         now: u64,
@@ -77,7 +83,11 @@ impl Wire {
             on_fault(FaultKind::Lose);
             return None;
         }
-        if self.bandwidth.as_ref().is_some_and(|bandwidth| bandwidth.free_at > now + MAX_QUEUE_MICROS) {
+        if self
+            .bandwidth
+            .as_ref()
+            .is_some_and(|bandwidth| bandwidth.free_at > now + MAX_QUEUE_MICROS)
+        {
             on_fault(FaultKind::Narrow);
             return None;
         }
@@ -106,7 +116,10 @@ impl Wire {
             0
         };
         let transit = self.transit(now, bytes, latency, rng, on_fault);
-        Transit { arrives: transit.arrives + late, ..transit }
+        Transit {
+            arrives: transit.arrives + late,
+            ..transit
+        }
     }
 
     fn transit(
@@ -129,13 +142,22 @@ impl Wire {
         }
         if at < self.clogged_until {
             on_fault(FaultKind::Clog);
-            return Transit { duration: 0, arrives: self.clogged_until + latency.0 };
+            return Transit {
+                duration: 0,
+                arrives: self.clogged_until + latency.0,
+            };
         }
         if let Some(delay) = self.delay {
             on_fault(FaultKind::Delay);
-            return Transit { duration, arrives: at + random_between(rng, delay) };
+            return Transit {
+                duration,
+                arrives: at + random_between(rng, delay),
+            };
         }
-        Transit { duration, arrives: at + random_between(rng, latency) }
+        Transit {
+            duration,
+            arrives: at + random_between(rng, latency),
+        }
     }
 }
 
@@ -148,13 +170,20 @@ mod tests {
     const LATENCY: (u64, u64) = (1000, 1000);
 
     fn arrives(wire: &mut Wire, now: u64, bytes: usize) -> u64 {
-        wire.send_segment(now, bytes, LATENCY, &mut SmallRng::seed_from_u64(1), |_| {}).arrives
+        wire.send_segment(now, bytes, LATENCY, &mut SmallRng::seed_from_u64(1), |_| {})
+            .arrives
     }
 
     #[test]
     fn a_bandwidth_limit_sends_segments_one_after_another() {
-        let bandwidth = Some(Bandwidth { bytes_per_second: 1_000_000, free_at: 0 });
-        let mut wire = Wire { bandwidth, ..Wire::default() };
+        let bandwidth = Some(Bandwidth {
+            bytes_per_second: 1_000_000,
+            free_at: 0,
+        });
+        let mut wire = Wire {
+            bandwidth,
+            ..Wire::default()
+        };
         assert_eq!(arrives(&mut wire, 0, 500), 500 + 1000);
         assert_eq!(arrives(&mut wire, 0, 500), 1000 + 1000);
         assert_eq!(arrives(&mut wire, 5000, 500), 5500 + 1000);
@@ -162,7 +191,10 @@ mod tests {
 
     #[test]
     fn clogged_segments_arrive_together() {
-        let mut wire = Wire { clogged_until: 70_000, ..Wire::default() };
+        let mut wire = Wire {
+            clogged_until: 70_000,
+            ..Wire::default()
+        };
         assert_eq!(arrives(&mut wire, 0, 1), 71_000);
         assert_eq!(arrives(&mut wire, 60_000, 1), 71_000);
         assert_eq!(arrives(&mut wire, 70_000, 1), 71_000);
@@ -170,10 +202,16 @@ mod tests {
 
     #[test]
     fn a_cut_wire_drops_datagrams_and_reports_the_fault() {
-        let mut wire = Wire { cut_since: Some(0), ..Wire::default() };
+        let mut wire = Wire {
+            cut_since: Some(0),
+            ..Wire::default()
+        };
         let mut faults = Vec::new();
         let rng = &mut SmallRng::seed_from_u64(1);
-        assert_eq!(wire.send_datagram(1, 1, LATENCY, rng, |kind| faults.push(kind)), None);
+        assert_eq!(
+            wire.send_datagram(1, 1, LATENCY, rng, |kind| faults.push(kind)),
+            None
+        );
         assert_eq!(faults, [FaultKind::Cut]);
     }
 }

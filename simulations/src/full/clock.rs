@@ -1,9 +1,9 @@
 //! Virtual time, and the wall clocks derived from it.
 //!
-//! Time advances only while the world steps. Within a step each machine runs independently, so code on a machine reads
-//! that machine's time, and the scenario reads the time of the last completed step. The operating system's clocks are
-//! never used, so two runs of a seed see identical clock readings. Wall time is [`EPOCH`] plus virtual time plus the
-//! machine's skew.
+//! Time advances only while the world steps. Within a step each machine runs independently, so code
+//! on a machine reads that machine's time, and the scenario reads the time of the last completed
+//! step. The operating system's clocks are never used, so two runs of a seed see identical clock
+//! readings. Wall time is [`EPOCH`] plus virtual time plus the machine's skew.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -24,15 +24,21 @@ pub struct VirtualTime {
 impl VirtualTime {
     /// The time since the world started.
     pub fn now(&self) -> Duration {
-        // Outside a runtime, such as while a machine is being torn down, tokio would read the system clock.
+        // Outside a runtime, such as while a machine is being torn down, tokio would read the
+        // system clock.
         let on_machine = tokio::runtime::Handle::try_current().is_ok();
-        let exact = if on_machine { turmoil::sim_elapsed() } else { None };
+        let exact = if on_machine {
+            turmoil::sim_elapsed()
+        } else {
+            None
+        };
         exact.unwrap_or_else(|| Duration::from_nanos(self.stepped.load(Ordering::Relaxed)))
     }
 
     /// Records that a step ended at `elapsed`.
     pub(crate) fn advance_to(&self, elapsed: Duration) {
-        self.stepped.store(elapsed.as_nanos() as u64, Ordering::Relaxed);
+        self.stepped
+            .store(elapsed.as_nanos() as u64, Ordering::Relaxed);
     }
 }
 
@@ -45,7 +51,10 @@ pub struct MachineClock {
 
 impl MachineClock {
     pub(crate) fn new(time: &Arc<VirtualTime>) -> Self {
-        Self { time: Arc::clone(time), skew_ms: AtomicI64::new(0) }
+        Self {
+            time: Arc::clone(time),
+            skew_ms: AtomicI64::new(0),
+        }
     }
 
     /// Sets the clock's skew in milliseconds. A positive value is ahead of true time.

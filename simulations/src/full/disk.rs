@@ -43,8 +43,17 @@ struct File {
 
 impl Disk {
     pub(super) fn new(seed: u64) -> Self {
-        let (rng, replaced) = (Xoshiro256PlusPlus::seed_from_u64(seed), Replacement::Durable);
-        Self(Arc::new(Mutex::new(Files { current: None, next: None, replaced, capacity: usize::MAX, rng })))
+        let (rng, replaced) = (
+            Xoshiro256PlusPlus::seed_from_u64(seed),
+            Replacement::Durable,
+        );
+        Self(Arc::new(Mutex::new(Files {
+            current: None,
+            next: None,
+            replaced,
+            capacity: usize::MAX,
+            rng,
+        })))
     }
 
     pub(super) fn set_capacity(&self, bytes: usize) {
@@ -52,7 +61,13 @@ impl Disk {
     }
 
     pub(super) fn crash(&self) {
-        let Files { current, next, replaced, rng, .. } = &mut *self.0.lock();
+        let Files {
+            current,
+            next,
+            replaced,
+            rng,
+            ..
+        } = &mut *self.0.lock();
         if let Replacement::Revertible(previous) = std::mem::replace(replaced, Replacement::Durable)
             && rng.random()
         {
@@ -77,7 +92,15 @@ impl DiskStorage for Disk {
     }
 
     fn read(&self) -> LocalBoxFuture<'_, io::Result<Option<Vec<u8>>>> {
-        async { Ok(self.0.lock().current.as_ref().map(|file| file.bytes.clone())) }.boxed_local()
+        async {
+            Ok(self
+                .0
+                .lock()
+                .current
+                .as_ref()
+                .map(|file| file.bytes.clone()))
+        }
+        .boxed_local()
     }
 
     fn free_bytes(&self) -> LocalBoxFuture<'_, Option<u64>> {
@@ -102,7 +125,11 @@ impl Files {
             StorageOp::Append(which, length, bytes) => {
                 let free = self.free_bytes();
                 let file = self.file(which);
-                assert_eq!(file.bytes.len() as u64, length, "the append offset must equal the file's length");
+                assert_eq!(
+                    file.bytes.len() as u64,
+                    length,
+                    "the append offset must equal the file's length"
+                );
                 file.bytes.extend(bytes.iter().take(free));
                 if bytes.len() > free {
                     return Err(io::ErrorKind::StorageFull.into());
@@ -118,7 +145,8 @@ impl Files {
                 file.synced_len = file.bytes.len();
             }
             StorageOp::Replace => {
-                self.replaced = Replacement::Revertible(std::mem::replace(&mut self.current, self.next.take()));
+                self.replaced =
+                    Replacement::Revertible(std::mem::replace(&mut self.current, self.next.take()));
             }
             StorageOp::SyncDir => self.replaced = Replacement::Durable,
             StorageOp::Discard => self.next = None,
@@ -127,7 +155,13 @@ impl Files {
     }
 
     fn free_bytes(&self) -> usize {
-        self.capacity.saturating_sub(self.current.iter().chain(&self.next).map(|file| file.bytes.len()).sum())
+        self.capacity.saturating_sub(
+            self.current
+                .iter()
+                .chain(&self.next)
+                .map(|file| file.bytes.len())
+                .sum(),
+        )
     }
 
     fn file(&mut self, which: FileKind) -> &mut File {

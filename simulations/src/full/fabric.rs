@@ -1,11 +1,12 @@
-//! The state of the simulated network: connections, datagrams in flight, listening sockets, and which machines are
-//! partitioned, paused or powered off.
+//! The state of the simulated network: connections, datagrams in flight, listening sockets, and
+//! which machines are partitioned, paused or powered off.
 //!
-//! Sent data waits here until the arrival time that its [route](super::route) chose, and the sockets in
-//! [`network`](super::network) poll for it. Streams behave like TCP wherever a node can observe it: bytes wait for a
-//! partition to heal, a window bounds the data in flight, and a close arrives after the data. A machine closes the
-//! connections of a dead process, a powered-off machine is silent, and a write to a closed connection causes a reset.
-//! turmoil's own sockets are less faithful: a partition loses bytes permanently, and a single direction cannot be held.
+//! Sent data waits here until the arrival time that its [route](super::route) chose, and the
+//! sockets in [`network`](super::network) poll for it. Streams behave like TCP wherever a node can
+//! observe it: bytes wait for a partition to heal, a window bounds the data in flight, and a close
+//! arrives after the data. A machine closes the connections of a dead process, a powered-off
+//! machine is silent, and a write to a closed connection causes a reset. turmoil's own sockets are
+//! less faithful: a partition loses bytes permanently, and a single direction cannot be held.
 //!
 //! There is one lock, used by one thread. Wakers are called after it is released.
 
@@ -26,7 +27,8 @@ use crate::entropy;
 use crate::plan::FaultKind;
 use crate::stage::Traffic;
 
-/// The bytes that may be in flight or unread in one direction of a connection. Further writes block.
+/// The bytes that may be in flight or unread in one direction of a connection. Further writes
+/// block.
 const WINDOW_BYTES: usize = 256 << 10;
 
 /// The number of datagrams that a socket can buffer. Further ones are dropped.
@@ -90,7 +92,8 @@ struct Side {
     last_arrival: Duration,
     /// Bytes sent to this end that have not been acknowledged.
     window_used: usize,
-    /// The part of the window that has been read, but whose acknowledgement is blocked by a partition.
+    /// The part of the window that has been read, but whose acknowledgement is blocked by a
+    /// partition.
     unacknowledged: usize,
     reader: Option<Waker>,
     /// The task at this end that is waiting for window space.
@@ -171,7 +174,13 @@ impl Fabric {
     ) -> Self {
         let state = State {
             rng: NetworkRng::new(entropy::derive(seed, RNG_STREAM)),
-            machines: machines.iter().map(|ip| MachineState { ip: Some(*ip), ..MachineState::default() }).collect(),
+            machines: machines
+                .iter()
+                .map(|ip| MachineState {
+                    ip: Some(*ip),
+                    ..MachineState::default()
+                })
+                .collect(),
             routes: vec![Route::new(latency); machines.len() * machines.len()],
             connections: BTreeMap::new(),
             next_connection: 0,
@@ -183,7 +192,10 @@ impl Fabric {
             traffic: Traffic::default(),
             woken: Vec::new(),
         };
-        Self { time: Arc::clone(time), state: Mutex::new(state) }
+        Self {
+            time: Arc::clone(time),
+            state: Mutex::new(state),
+        }
     }
 
     pub(crate) fn now(&self) -> Duration {
@@ -193,7 +205,12 @@ impl Fabric {
     // Operations for the world.
 
     /// Modifies the route in one direction.
-    pub(crate) fn update_route<T>(&self, from: usize, to: usize, change: impl FnOnce(&mut Route) -> T) -> T {
+    pub(crate) fn update_route<T>(
+        &self,
+        from: usize,
+        to: usize,
+        change: impl FnOnce(&mut Route) -> T,
+    ) -> T {
         self.with(|state| {
             let at = state.route_index(from, to);
             change(&mut state.routes[at])
@@ -270,14 +287,22 @@ impl Fabric {
         let now = self.now();
         self.with(|state| {
             let open = |(id, connection): (&u64, &Connection)| {
-                let side = connection.sides.iter().position(|side| side.machine == machine && side.open)?;
-                Some(Endpoint { connection: *id, side })
+                let side = connection
+                    .sides
+                    .iter()
+                    .position(|side| side.machine == machine && side.open)?;
+                Some(Endpoint {
+                    connection: *id,
+                    side,
+                })
             };
             let ends: Vec<Endpoint> = state.connections.iter().filter_map(open).collect();
             for end in ends {
                 state.close(end, now);
             }
-            let Some(ip) = state.machines[machine].ip else { return };
+            let Some(ip) = state.machines[machine].ip else {
+                return;
+            };
             state.listeners.retain(|addr, _| addr.ip() != ip);
             state.sockets.retain(|addr, _| addr.ip() != ip);
         });
@@ -287,10 +312,20 @@ impl Fabric {
     pub(crate) fn set_powered_off(&self, machine: usize, powered_off: bool) {
         self.with(|state| {
             state.machines[machine].powered_off = powered_off;
-            let touched = |connection: &&mut Connection| connection.sides.iter().any(|side| side.machine == machine);
-            for connection in state.connections.values_mut().filter(touched).filter(|_| powered_off) {
+            let touched = |connection: &&mut Connection| {
+                connection.sides.iter().any(|side| side.machine == machine)
+            };
+            for connection in state
+                .connections
+                .values_mut()
+                .filter(touched)
+                .filter(|_| powered_off)
+            {
                 connection.silent = true;
-                connection.sides.iter_mut().for_each(|side| side.inbox.clear());
+                connection
+                    .sides
+                    .iter_mut()
+                    .for_each(|side| side.inbox.clear());
             }
         });
     }
@@ -330,25 +365,51 @@ impl Fabric {
         self.with(|state| insert_unused(&mut state.listeners, at))
     }
 
-    pub(crate) fn poll_accept(&self, at: SocketAddr, context: &Context<'_>) -> Poll<(Endpoint, SocketAddr)> {
+    pub(crate) fn poll_accept(
+        &self,
+        at: SocketAddr,
+        context: &Context<'_>,
+    ) -> Poll<(Endpoint, SocketAddr)> {
         let now = self.now();
         self.with(|state| {
-            let Some(backlog) = state.listeners.get_mut(&at) else { return Poll::Pending };
+            let Some(backlog) = state.listeners.get_mut(&at) else {
+                return Poll::Pending;
+            };
             let Some(connection) = backlog.waiting.pop_front() else {
                 backlog.acceptor = Some(context.waker().clone());
                 return Poll::Pending;
             };
-            let from = state.connections.get(&connection).map_or(at, |connection| connection.sides[0].addr);
+            let from = state
+                .connections
+                .get(&connection)
+                .map_or(at, |connection| connection.sides[0].addr);
             state.trace.record(now, from, at, Kind::Accepted, &[]);
-            Poll::Ready((Endpoint { connection, side: 1 }, from))
+            Poll::Ready((
+                Endpoint {
+                    connection,
+                    side: 1,
+                },
+                from,
+            ))
         })
     }
 
     pub(crate) fn stop_listening(&self, at: SocketAddr) {
         let now = self.now();
         self.with(|state| {
-            for connection in state.listeners.remove(&at).into_iter().flat_map(|backlog| backlog.waiting) {
-                state.close(Endpoint { connection, side: 1 }, now);
+            for connection in state
+                .listeners
+                .remove(&at)
+                .into_iter()
+                .flat_map(|backlog| backlog.waiting)
+            {
+                state.close(
+                    Endpoint {
+                        connection,
+                        side: 1,
+                    },
+                    now,
+                );
             }
         });
     }
@@ -372,12 +433,16 @@ impl Fabric {
     pub(crate) fn confirm_connect(&self, end: Endpoint) -> bool {
         let now = self.now();
         self.with(|state| {
-            let Some(connection) = state.connections.get(&end.connection) else { return true };
+            let Some(connection) = state.connections.get(&end.connection) else {
+                return true;
+            };
             let (side, other) = (&connection.sides[end.side], &connection.sides[1 - end.side]);
             let at = state.route_index(other.machine, side.machine);
             let is_reachable = !state.routes[at].blocks_streams() && !connection.silent;
             if is_reachable {
-                state.trace.record(now, side.addr, other.addr, Kind::Connected, &[]);
+                state
+                    .trace
+                    .record(now, side.addr, other.addr, Kind::Connected, &[]);
             }
             is_reachable
         })
@@ -393,7 +458,12 @@ impl Fabric {
         self.with(|state| state.read(end, now, context, buffer))
     }
 
-    pub(crate) fn poll_write(&self, end: Endpoint, context: &Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    pub(crate) fn poll_write(
+        &self,
+        end: Endpoint,
+        context: &Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let now = self.now();
         self.with(|state| state.write(end, now, context, bytes))
     }
@@ -448,7 +518,9 @@ impl State {
     }
 
     fn machine_index(&self, ip: IpAddr) -> Option<usize> {
-        self.machines.iter().position(|machine| machine.ip == Some(ip))
+        self.machines
+            .iter()
+            .position(|machine| machine.ip == Some(ip))
     }
 
     fn arrival(&mut self, from: usize, to: usize, now: Duration) -> Duration {
@@ -483,7 +555,9 @@ impl State {
             for index in 0..2 {
                 let [side, other] = ends(&mut connection.sides, index);
                 if (other.machine, side.machine) == (from, to) {
-                    side.inbox.iter_mut().for_each(|segment| segment.arrives = segment.arrives.min(soon));
+                    side.inbox
+                        .iter_mut()
+                        .for_each(|segment| segment.arrives = segment.arrives.min(soon));
                     side.last_arrival = side.last_arrival.min(soon);
                     self.woken.extend(side.reader.take());
                 }
@@ -492,7 +566,10 @@ impl State {
     }
 
     fn dial(&mut self, from: usize, to: SocketAddr, now: Duration) -> DialOutcome {
-        let Some(target) = self.machine_index(to.ip()).filter(|target| !self.machines[*target].powered_off) else {
+        let Some(target) = self
+            .machine_index(to.ip())
+            .filter(|target| !self.machines[*target].powered_off)
+        else {
             return DialOutcome::Lost;
         };
         let at = self.route_index(from, target);
@@ -501,21 +578,39 @@ impl State {
             return DialOutcome::Lost;
         }
         let reply_at = self.arrival(target, from, now);
-        let Some(ip) = self.machines[from].ip else { return DialOutcome::Lost };
+        let Some(ip) = self.machines[from].ip else {
+            return DialOutcome::Lost;
+        };
         let Some(backlog) = self.listeners.get_mut(&to) else {
-            self.trace.record(now, SocketAddr::new(ip, 0), to, Kind::Refused, &[]);
+            self.trace
+                .record(now, SocketAddr::new(ip, 0), to, Kind::Refused, &[]);
             return DialOutcome::Refused(reply_at);
         };
         let machine = &mut self.machines[from];
-        let local = SocketAddr::new(ip, FIRST_PORT + machine.ports_used % (u16::MAX - FIRST_PORT));
+        let local = SocketAddr::new(
+            ip,
+            FIRST_PORT + machine.ports_used % (u16::MAX - FIRST_PORT),
+        );
         machine.ports_used = machine.ports_used.wrapping_add(1);
         let connection = self.next_connection;
         self.next_connection += 1;
         backlog.waiting.push_back(connection);
         self.woken.extend(backlog.acceptor.take());
         let sides = [Side::new(local, from), Side::new(to, target)];
-        self.connections.insert(connection, Connection { sides, silent: false });
-        DialOutcome::Connected(Endpoint { connection, side: 0 }, reply_at)
+        self.connections.insert(
+            connection,
+            Connection {
+                sides,
+                silent: false,
+            },
+        );
+        DialOutcome::Connected(
+            Endpoint {
+                connection,
+                side: 0,
+            },
+            reply_at,
+        )
     }
 
     fn read(
@@ -526,7 +621,9 @@ impl State {
         buffer: &mut ReadBuf<'_>,
     ) -> Result<io::Result<()>, Wait> {
         let machine_count = self.machines.len();
-        let Some(connection) = self.connections.get_mut(&end.connection) else { return Ok(Err(reset())) };
+        let Some(connection) = self.connections.get_mut(&end.connection) else {
+            return Ok(Err(reset()));
+        };
         let silent = connection.silent;
         let [side, other] = ends(&mut connection.sides, end.side);
         match side.ended {
@@ -535,7 +632,9 @@ impl State {
             None => {}
         }
         side.reader = Some(context.waker().clone());
-        let Some(segment) = side.inbox.front_mut() else { return Err(Wait::Wake) };
+        let Some(segment) = side.inbox.front_mut() else {
+            return Err(Wait::Wake);
+        };
         if segment.arrives > now {
             return Err(Wait::Until(segment.arrives));
         }
@@ -556,7 +655,8 @@ impl State {
         let count = buffer.remaining().min(bytes.len() - *read);
         let taken = &bytes[*read..*read + count];
         buffer.put_slice(taken);
-        self.trace.record(now, other.addr, side.addr, Kind::Segment, taken);
+        self.trace
+            .record(now, other.addr, side.addr, Kind::Segment, taken);
         *read += count;
         if *read == bytes.len() {
             self.traffic.frames += segment.counts.frames;
@@ -573,9 +673,17 @@ impl State {
         Ok(Ok(()))
     }
 
-    fn write(&mut self, end: Endpoint, now: Duration, context: &Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn write(
+        &mut self,
+        end: Endpoint,
+        now: Duration,
+        context: &Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let count = self.machines.len();
-        let Some(connection) = self.connections.get_mut(&end.connection) else { return Poll::Ready(Err(reset())) };
+        let Some(connection) = self.connections.get_mut(&end.connection) else {
+            return Poll::Ready(Err(reset()));
+        };
         let silent = connection.silent;
         let [side, other] = ends(&mut connection.sides, end.side);
         if side.finished || side.ended == Some(Kind::Reset) {
@@ -589,7 +697,9 @@ impl State {
             self.woken.extend(side.reader.take());
             return Poll::Ready(Ok(bytes.len()));
         }
-        let room = WINDOW_BYTES.saturating_sub(other.window_used).min(bytes.len());
+        let room = WINDOW_BYTES
+            .saturating_sub(other.window_used)
+            .min(bytes.len());
         if room == 0 {
             side.writer = Some(context.waker().clone());
             return Poll::Pending;
@@ -618,7 +728,9 @@ impl State {
 
     fn finish(&mut self, end: Endpoint, now: Duration) {
         let count = self.machines.len();
-        let Some(connection) = self.connections.get_mut(&end.connection) else { return };
+        let Some(connection) = self.connections.get_mut(&end.connection) else {
+            return;
+        };
         let silent = connection.silent;
         let [side, other] = ends(&mut connection.sides, end.side);
         if std::mem::replace(&mut side.finished, true) || silent {
@@ -632,7 +744,9 @@ impl State {
 
     fn close(&mut self, end: Endpoint, now: Duration) {
         self.finish(end, now);
-        let Some(connection) = self.connections.get_mut(&end.connection) else { return };
+        let Some(connection) = self.connections.get_mut(&end.connection) else {
+            return;
+        };
         let [side, other] = ends(&mut connection.sides, end.side);
         side.open = false;
         side.inbox.clear();
@@ -644,17 +758,31 @@ impl State {
         }
     }
 
-    fn send(&mut self, machine: usize, from: SocketAddr, to: SocketAddr, bytes: &[u8], now: Duration) {
-        let Some(target) = self.machine_index(to.ip()) else { return };
+    fn send(
+        &mut self,
+        machine: usize,
+        from: SocketAddr,
+        to: SocketAddr,
+        bytes: &[u8],
+        now: Duration,
+    ) {
+        let Some(target) = self.machine_index(to.ip()) else {
+            return;
+        };
         let at = self.route_index(machine, target);
-        let arrivals = self.routes[at].send_datagram(now, bytes.len(), &mut self.rng, &mut self.fault_counts);
-        let Some(socket) = self.sockets.get_mut(&to) else { return };
+        let arrivals =
+            self.routes[at].send_datagram(now, bytes.len(), &mut self.rng, &mut self.fault_counts);
+        let Some(socket) = self.sockets.get_mut(&to) else {
+            return;
+        };
         for arrives in arrivals.into_iter().flatten() {
             if socket.arriving.len() == MAX_BUFFERED_DATAGRAMS {
                 return;
             }
             self.datagrams_sent += 1;
-            socket.arriving.insert((arrives, self.datagrams_sent), (from, bytes.to_vec()));
+            socket
+                .arriving
+                .insert((arrives, self.datagrams_sent), (from, bytes.to_vec()));
         }
         self.woken.extend(socket.reader.take());
     }
@@ -667,7 +795,9 @@ impl State {
         buffer: &mut [u8],
     ) -> Result<(usize, SocketAddr), Wait> {
         let here = self.machine_index(at.ip());
-        let Some(socket) = self.sockets.get_mut(&at) else { return Err(Wait::Wake) };
+        let Some(socket) = self.sockets.get_mut(&at) else {
+            return Err(Wait::Wake);
+        };
         while let Some(first) = socket.arriving.first_entry() {
             let arrives = first.key().0;
             if arrives > now {
@@ -675,8 +805,13 @@ impl State {
                 return Err(Wait::Until(arrives));
             }
             let (from, bytes) = first.remove();
-            let sender = self.machines.iter().position(|machine| machine.ip == Some(from.ip()));
-            let route = sender.zip(here).map(|(sender, here)| sender * self.machines.len() + here);
+            let sender = self
+                .machines
+                .iter()
+                .position(|machine| machine.ip == Some(from.ip()));
+            let route = sender
+                .zip(here)
+                .map(|(sender, here)| sender * self.machines.len() + here);
             if route.is_some_and(|route| self.routes[route].is_cut()) {
                 count_fault(&mut self.fault_counts, FaultKind::Cut);
                 continue;
@@ -714,17 +849,29 @@ impl Side {
     /// Queues a segment for this end. It never overtakes earlier ones.
     fn push(&mut self, arrives: Duration, payload: SegmentPayload, counts: FrameCounts) {
         self.last_arrival = self.last_arrival.max(arrives);
-        self.inbox.push_back(Segment { arrives: self.last_arrival, payload, counts, blocked: false });
+        self.inbox.push_back(Segment {
+            arrives: self.last_arrival,
+            payload,
+            counts,
+            blocked: false,
+        });
     }
 }
 
 /// This end and the other.
 fn ends(sides: &mut [Side; 2], side: usize) -> [&mut Side; 2] {
     let [first, second] = sides;
-    if side == 0 { [first, second] } else { [second, first] }
+    if side == 0 {
+        [first, second]
+    } else {
+        [second, first]
+    }
 }
 
-fn insert_unused<T: Default>(table: &mut BTreeMap<SocketAddr, T>, at: SocketAddr) -> io::Result<()> {
+fn insert_unused<T: Default>(
+    table: &mut BTreeMap<SocketAddr, T>,
+    at: SocketAddr,
+) -> io::Result<()> {
     if table.contains_key(&at) {
         return Err(io::ErrorKind::AddrInUse.into());
     }

@@ -1,13 +1,15 @@
 //! A simulated machine, and the node that may run on it.
 //!
-//! The machine's address, clock and disk outlive its processes. A process consists of a complete node, started by the
-//! same builder as in production, and the user's server, if any. Its randomness is derived from the seed, the machine
-//! and the start count. The scenario's commands also run on the machine, as a game server's would, so they are subject
-//! to its clock and scheduling.
+//! The machine's address, clock and disk outlive its processes. A process consists of a complete
+//! node, started by the same builder as in production, and the user's server, if any. Its
+//! randomness is derived from the seed, the machine and the start count. The scenario's commands
+//! also run on the machine, as a game server's would, so they are subject to its clock and
+//! scheduling.
 //!
-//! A process's local tasks share a task set, which is not polled while the process is paused. Time continues, so its
-//! timers fire late afterwards. Tasks from `tokio::spawn` are outside that set. In headcount that is only gossip, which
-//! stalls because its socket does. Your own server should use `spawn_local`.
+//! A process's local tasks share a task set, which is not polled while the process is paused. Time
+//! continues, so its timers fire late afterwards. Tasks from `tokio::spawn` are outside that set.
+//! In headcount that is only gossip, which stalls because its socket does. Your own server should
+//! use `spawn_local`.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -89,7 +91,9 @@ impl Machine {
             process: RefCell::new(None),
             failure: RefCell::new(None),
         };
-        Self { inner: Rc::new(inner) }
+        Self {
+            inner: Rc::new(inner),
+        }
     }
 
     /// The name of the machine and its node.
@@ -109,12 +113,20 @@ impl Machine {
 
     /// The node, once it is listening.
     pub fn node(&self) -> Option<Node> {
-        self.inner.process.borrow().as_ref().map(|process| process.node.clone())
+        self.inner
+            .process
+            .borrow()
+            .as_ref()
+            .map(|process| process.node.clone())
     }
 
     /// A handle to the node's presence, once it is listening.
     pub(crate) fn presence(&self) -> Option<ClusterPresence> {
-        self.inner.process.borrow().as_ref().map(|process| process.node.presence())
+        self.inner
+            .process
+            .borrow()
+            .as_ref()
+            .map(|process| process.node.presence())
     }
 
     pub(super) fn disk(&self) -> &Disk {
@@ -144,23 +156,34 @@ impl Machine {
     /// Runs `job` in the process. Returns `false` if no node is listening.
     pub(crate) fn run(&self, job: impl Future<Output = ()> + 'static) -> bool {
         let process = self.inner.process.borrow();
-        process.as_ref().is_some_and(|process| process.jobs.send(Box::pin(job)).is_ok())
+        process
+            .as_ref()
+            .is_some_and(|process| process.jobs.send(Box::pin(job)).is_ok())
     }
 
-    /// Cancels the user's server, as `main` would on a shutdown signal. Its state is dropped and no result is reported.
+    /// Cancels the user's server, as `main` would on a shutdown signal. Its state is dropped and no
+    /// result is reported.
     pub(crate) fn abort_server(&self) {
-        if let Some(server) = self.inner.process.borrow().as_ref().and_then(|process| process.server.as_ref()) {
+        if let Some(server) = self
+            .inner
+            .process
+            .borrow()
+            .as_ref()
+            .and_then(|process| process.server.as_ref())
+        {
             server.abort();
         }
     }
 
-    /// Takes the node out of the process. The process accepts no more jobs, but its existing jobs continue.
+    /// Takes the node out of the process. The process accepts no more jobs, but its existing jobs
+    /// continue.
     pub(crate) fn take_node(&self) -> Option<Node> {
         self.inner.should_run.set(false);
         self.inner.process.take().map(|process| process.node)
     }
 
-    /// Runs the machine after a boot: either its process, or only a kernel that refuses connections.
+    /// Runs the machine after a boot: either its process, or only a kernel that refuses
+    /// connections.
     pub(crate) async fn boot(self) -> turmoil::Result {
         if !self.inner.should_run.get() {
             return std::future::pending().await;
@@ -179,7 +202,15 @@ impl Machine {
     }
 
     async fn serve(&self) -> turmoil::Result {
-        let MachineParams { name, index, seed, config, server_fn, fabric, clock } = &self.inner.params;
+        let MachineParams {
+            name,
+            index,
+            seed,
+            config,
+            server_fn,
+            fabric,
+            clock,
+        } = &self.inner.params;
         let start = self.inner.starts.get();
         let environment = Outside {
             network: Arc::new(SimulatedNetwork::new(*index, self.ip(), fabric)),
@@ -194,7 +225,13 @@ impl Machine {
         let (jobs, mut queued) = mpsc::unbounded_channel();
         let server = server_fn.clone().map(|server_fn| {
             let (fabric, clock) = (Arc::clone(fabric), Arc::clone(clock));
-            let server = Server { name: name.clone(), start, node: node.clone(), clock, fabric };
+            let server = Server {
+                name: name.clone(),
+                start,
+                node: node.clone(),
+                clock,
+                fabric,
+            };
             let machine = self.clone();
             let running = tokio::task::spawn_local(async move {
                 let failure = server_fn.run(server).await;
@@ -221,6 +258,9 @@ fn new_task_set() -> LocalSet {
 
 impl fmt::Debug for Machine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Machine").field("name", &self.name()).field("ip", &self.ip()).finish_non_exhaustive()
+        f.debug_struct("Machine")
+            .field("name", &self.name())
+            .field("ip", &self.ip())
+            .finish_non_exhaustive()
     }
 }

@@ -1,8 +1,9 @@
 //! Frame counting for the bytes written to a link.
 //!
-//! The production decoder buffers payloads. The meter needs only headers, and must know whether a frame belongs to a
-//! snapshot while it is still in transit. A stream consists of one handshake message followed by frames. On an
-//! encrypted link, each record counts as a frame that is not part of a snapshot. Other streams are not counted.
+//! The production decoder buffers payloads. The meter needs only headers, and must know whether a
+//! frame belongs to a snapshot while it is still in transit. A stream consists of one handshake
+//! message followed by frames. On an encrypted link, each record counts as a frame that is not part
+//! of a snapshot. Other streams are not counted.
 
 use headcount_cluster::Class;
 use headcount_cluster::encryption;
@@ -12,7 +13,8 @@ use headcount_cluster::link::handshake::{PREFIX_BYTES, decode_prefix};
 /// The counts for a range of bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct FrameCounts {
-    /// The frames that start in the range, excluding control frames such as heartbeats and goodbyes.
+    /// The frames that start in the range, excluding control frames such as heartbeats and
+    /// goodbyes.
     pub(crate) frames: u64,
     /// Bytes of those frames, with their headers.
     pub(crate) frame_bytes: u64,
@@ -65,7 +67,8 @@ impl FrameMeter {
         if let Ok(prefix) = <&[u8; PREFIX_BYTES]>::try_from(&self.partial[..]) {
             match decode_prefix(prefix) {
                 Ok((versions, body)) => {
-                    (self.has_handshake, self.encrypted, self.skip) = (true, encryption::is_encrypted(versions), body);
+                    (self.has_handshake, self.encrypted, self.skip) =
+                        (true, encryption::is_encrypted(versions), body);
                 }
                 Err(_) => self.invalid = true,
             }
@@ -77,7 +80,9 @@ impl FrameMeter {
             counts.frame_bytes += (encryption::LENGTH_BYTES + self.skip) as u64;
             return;
         }
-        let &[a, b, c, d, class] = &self.partial[..] else { return };
+        let &[a, b, c, d, class] = &self.partial[..] else {
+            return;
+        };
         let length = u32::from_le_bytes([a, b, c, d]) as usize;
         self.skip = length.saturating_sub(CLASS_BYTES);
         let is_class = |of| header(of, 0)[HEADER_BYTES - 1] == class;
@@ -111,7 +116,15 @@ mod tests {
                 sum.frame_bytes += counts.frame_bytes;
                 sum.snapshot |= counts.snapshot;
             }
-            assert_eq!(sum, FrameCounts { frames: 2, frame_bytes: 330, snapshot: true }, "in chunks of {size}");
+            assert_eq!(
+                sum,
+                FrameCounts {
+                    frames: 2,
+                    frame_bytes: 330,
+                    snapshot: true
+                },
+                "in chunks of {size}"
+            );
         }
     }
 
@@ -122,11 +135,21 @@ mod tests {
             bytes.extend(length.to_le_bytes());
             bytes.resize(bytes.len() + usize::from(length), 7);
         }
-        assert_eq!(FrameMeter::default().read(&bytes), FrameCounts { frames: 2, frame_bytes: 324, snapshot: false });
+        assert_eq!(
+            FrameMeter::default().read(&bytes),
+            FrameCounts {
+                frames: 2,
+                frame_bytes: 324,
+                snapshot: false
+            }
+        );
     }
 
     #[test]
     fn a_stream_that_is_not_a_link_is_not_counted() {
-        assert_eq!(FrameMeter::default().read(&[7; 100]), FrameCounts::default());
+        assert_eq!(
+            FrameMeter::default().read(&[7; 100]),
+            FrameCounts::default()
+        );
     }
 }

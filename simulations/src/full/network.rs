@@ -1,8 +1,8 @@
 //! Simulated sockets: the cluster's network interface for one machine, implemented on the fabric.
 //!
-//! A socket polls the fabric, which decides what is delivered and when, and then waits for a timer or a waker. While
-//! the machine's process is paused, it receives nothing and sends no datagrams, from any task. There is no name
-//! resolution, so seeds must be given as `ip:port`.
+//! A socket polls the fabric, which decides what is delivered and when, and then waits for a timer
+//! or a waker. While the machine's process is paused, it receives nothing and sends no datagrams,
+//! from any task. There is no name resolution, so seeds must be given as `ip:port`.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -32,12 +32,20 @@ pub struct SimulatedNetwork {
 
 impl SimulatedNetwork {
     pub(crate) fn new(machine: usize, ip: IpAddr, fabric: &Arc<Fabric>) -> Self {
-        Self { machine, ip, fabric: Arc::clone(fabric) }
+        Self {
+            machine,
+            ip,
+            fabric: Arc::clone(fabric),
+        }
     }
 
     /// Resolves an unspecified address to the machine's only address.
     fn bind_addr(&self, addr: SocketAddr) -> SocketAddr {
-        if addr.ip().is_unspecified() { SocketAddr::new(self.ip, addr.port()) } else { addr }
+        if addr.ip().is_unspecified() {
+            SocketAddr::new(self.ip, addr.port())
+        } else {
+            addr
+        }
     }
 
     async fn dial(&self, to: SocketAddr) -> io::Result<Box<dyn Stream>> {
@@ -68,14 +76,24 @@ impl SimulatedNetwork {
 impl Network for SimulatedNetwork {
     fn bind_tcp(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         let at = self.bind_addr(addr);
-        let listener = || Box::new(SimulatedListener { at, fabric: Arc::clone(&self.fabric) }) as Box<dyn Listener>;
+        let listener = || {
+            Box::new(SimulatedListener {
+                at,
+                fabric: Arc::clone(&self.fabric),
+            }) as Box<dyn Listener>
+        };
         std::future::ready(self.fabric.listen(at).map(|()| listener())).boxed()
     }
 
     fn bind_udp(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Datagrams>>> {
         let (machine, at) = (self.machine, self.bind_addr(addr));
-        let socket =
-            || Arc::new(SimulatedDatagrams { machine, at, fabric: Arc::clone(&self.fabric) }) as Arc<dyn Datagrams>;
+        let socket = || {
+            Arc::new(SimulatedDatagrams {
+                machine,
+                at,
+                fabric: Arc::clone(&self.fabric),
+            }) as Arc<dyn Datagrams>
+        };
         std::future::ready(self.fabric.bind(at).map(|()| socket())).boxed()
     }
 
@@ -84,8 +102,12 @@ impl Network for SimulatedNetwork {
     }
 
     fn resolve<'a>(&'a self, host_port: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
-        let no_name =
-            |_| io::Error::new(io::ErrorKind::NotFound, "the simulated network does not resolve names; use ip:port");
+        let no_name = |_| {
+            io::Error::new(
+                io::ErrorKind::NotFound,
+                "the simulated network does not resolve names; use ip:port",
+            )
+        };
         async move { host_port.parse().map(|addr| vec![addr]).map_err(no_name) }.boxed()
     }
 }
@@ -103,7 +125,10 @@ impl Listener for SimulatedListener {
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
         async move {
             let (end, from) = poll_fn(|context| self.fabric.poll_accept(self.at, context)).await;
-            Ok((Box::new(SimulatedStream::new(end, &self.fabric)) as Box<dyn Stream>, from))
+            Ok((
+                Box::new(SimulatedStream::new(end, &self.fabric)) as Box<dyn Stream>,
+                from,
+            ))
         }
         .boxed()
     }
@@ -124,7 +149,11 @@ struct SimulatedStream {
 
 impl SimulatedStream {
     fn new(end: Endpoint, fabric: &Arc<Fabric>) -> Self {
-        Self { end, fabric: Arc::clone(fabric), timer: None }
+        Self {
+            end,
+            fabric: Arc::clone(fabric),
+            timer: None,
+        }
     }
 }
 
@@ -148,7 +177,11 @@ impl AsyncRead for SimulatedStream {
 }
 
 impl AsyncWrite for SimulatedStream {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.fabric.poll_write(self.end, context, bytes)
     }
 
@@ -175,7 +208,10 @@ fn poll_timer(
     now: Duration,
     context: &mut Context<'_>,
 ) -> Poll<()> {
-    if timer.as_ref().is_none_or(|(set_for, _)| *set_for != deadline) {
+    if timer
+        .as_ref()
+        .is_none_or(|(set_for, _)| *set_for != deadline)
+    {
         *timer = Some((deadline, Box::pin(sleep(deadline.saturating_sub(now)))));
     }
     if let Some((_, sleep)) = timer {
@@ -205,7 +241,10 @@ impl Datagrams for SimulatedDatagrams {
         .boxed()
     }
 
-    fn recv_from<'a>(&'a self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
+    fn recv_from<'a>(
+        &'a self,
+        buffer: &'a mut [u8],
+    ) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
         let mut timer = None;
         poll_fn(move |context| {
             ready!(self.fabric.poll_unpaused(self.machine, context));

@@ -1,8 +1,9 @@
 //! Latency and loss for one direction between two machines.
 //!
-//! A route decides arrival times and losses, and the [fabric](super::fabric) delivers. Latency is uniformly distributed
-//! between two bounds. Datagrams may be lost, duplicated or reordered. Streams lose nothing, as in TCP: a lost segment
-//! is delayed by a retransmission timeout, and later segments wait for it.
+//! A route decides arrival times and losses, and the [fabric](super::fabric) delivers. Latency is
+//! uniformly distributed between two bounds. Datagrams may be lost, duplicated or reordered.
+//! Streams lose nothing, as in TCP: a lost segment is delayed by a retransmission timeout, and
+//! later segments wait for it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,13 +11,15 @@ use std::time::Duration;
 use crate::entropy;
 use crate::plan::FaultKind;
 
-/// The initial TCP retransmission timeout, which is the minimum on Linux. It doubles with each retry.
+/// The initial TCP retransmission timeout, which is the minimum on Linux. It doubles with each
+/// retry.
 pub(crate) const RETRANSMISSION_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The maximum number of simulated retransmissions of a segment.
 const MAX_RETRANSMISSIONS: u32 = 4;
 
-/// The maximum queueing delay on a bandwidth-limited route. Further datagrams are dropped, as by a router.
+/// The maximum queueing delay on a bandwidth-limited route. Further datagrams are dropped, as by a
+/// router.
 const MAX_QUEUE_DELAY: Duration = Duration::from_secs(1);
 
 /// How often each kind of fault had an effect.
@@ -125,7 +128,8 @@ impl Route {
         self.breaks_snapshot = true;
     }
 
-    /// Whether to break a connection that is carrying part of a snapshot. Returns `true` once for each injected fault.
+    /// Whether to break a connection that is carrying part of a snapshot. Returns `true` once for
+    /// each injected fault.
     pub(crate) fn take_snapshot_break(&mut self, counts: &mut FaultCounts) -> bool {
         let breaks = std::mem::take(&mut self.breaks_snapshot);
         if breaks {
@@ -160,7 +164,9 @@ impl Route {
             count_fault(counts, FaultKind::Lose);
             return [None, None];
         }
-        if self.bytes_per_second.is_some_and(|bandwidth| bandwidth > 0) && self.busy_until > now + MAX_QUEUE_DELAY {
+        if self.bytes_per_second.is_some_and(|bandwidth| bandwidth > 0)
+            && self.busy_until > now + MAX_QUEUE_DELAY
+        {
             count_fault(counts, FaultKind::Narrow);
             return [None, None];
         }
@@ -173,7 +179,8 @@ impl Route {
         [Some(first), second]
     }
 
-    /// The arrival time of a stream segment that is sent now, before ordering behind earlier segments.
+    /// The arrival time of a stream segment that is sent now, before ordering behind earlier
+    /// segments.
     pub(crate) fn send_segment(
         &mut self,
         now: Duration,
@@ -198,7 +205,9 @@ impl Route {
 
     /// Queues `bytes` behind the bandwidth limit, and returns when they will have been sent.
     fn enqueue(&mut self, now: Duration, bytes: usize, counts: &mut FaultCounts) -> Duration {
-        let Some(bandwidth) = self.bytes_per_second.filter(|bandwidth| *bandwidth > 0) else { return now };
+        let Some(bandwidth) = self.bytes_per_second.filter(|bandwidth| *bandwidth > 0) else {
+            return now;
+        };
         if self.busy_until > now {
             count_fault(counts, FaultKind::Narrow);
         }
@@ -207,7 +216,13 @@ impl Route {
         self.busy_until
     }
 
-    fn transit(&self, now: Duration, sent_at: Duration, rng: &mut NetworkRng, counts: &mut FaultCounts) -> Duration {
+    fn transit(
+        &self,
+        now: Duration,
+        sent_at: Duration,
+        rng: &mut NetworkRng,
+        counts: &mut FaultCounts,
+    ) -> Duration {
         if self.latency_override.is_some() {
             count_fault(counts, FaultKind::Delay);
         }
@@ -229,13 +244,19 @@ mod tests {
     }
 
     fn route() -> (Route, NetworkRng, FaultCounts) {
-        (Route::new((ms(1), ms(10))), NetworkRng::new(7), FaultCounts::new())
+        (
+            Route::new((ms(1), ms(10))),
+            NetworkRng::new(7),
+            FaultCounts::new(),
+        )
     }
 
     #[test]
     fn latency_stays_within_its_bounds_and_reaches_both_ends() {
         let (mut route, mut rng, mut counts) = route();
-        let took: Vec<_> = (0..500).map(|_| route.send_segment(ms(100), 10, &mut rng, &mut counts)).collect();
+        let took: Vec<_> = (0..500)
+            .map(|_| route.send_segment(ms(100), 10, &mut rng, &mut counts))
+            .collect();
         assert!(took.iter().all(|at| (ms(101)..=ms(110)).contains(at)));
         assert!(took.iter().any(|at| *at < ms(103)) && took.iter().any(|at| *at > ms(108)));
         route.set_latency(Some((ms(300), ms(400))));
@@ -247,10 +268,15 @@ mod tests {
     fn loss_drops_datagrams_and_delays_streams() {
         let (mut route, mut rng, mut counts) = route();
         route.set_loss(50);
-        let lost = (0..400).filter(|_| route.send_datagram(ms(0), 10, &mut rng, &mut counts)[0].is_none()).count();
+        let lost = (0..400)
+            .filter(|_| route.send_datagram(ms(0), 10, &mut rng, &mut counts)[0].is_none())
+            .count();
         assert!((150..250).contains(&lost), "{lost} of 400");
-        let late =
-            (0..400).filter(|_| route.send_segment(ms(0), 10, &mut rng, &mut counts) > RETRANSMISSION_TIMEOUT).count();
+        let late = (0..400)
+            .filter(|_| {
+                route.send_segment(ms(0), 10, &mut rng, &mut counts) > RETRANSMISSION_TIMEOUT
+            })
+            .count();
         assert!((150..250).contains(&late), "{late} of 400");
         route.heal();
         assert!(route.send_datagram(ms(0), 10, &mut rng, &mut counts)[0].is_some());
@@ -260,7 +286,12 @@ mod tests {
     fn duplication_delivers_a_datagram_twice() {
         let (mut route, mut rng, mut counts) = route();
         route.set_duplication(100);
-        assert!(route.send_datagram(ms(0), 10, &mut rng, &mut counts).iter().all(Option::is_some));
+        assert!(
+            route
+                .send_datagram(ms(0), 10, &mut rng, &mut counts)
+                .iter()
+                .all(Option::is_some)
+        );
         assert_eq!(counts, FaultCounts::from([(FaultKind::Repeat, 1)]));
     }
 
@@ -268,8 +299,14 @@ mod tests {
     fn clogged_segments_arrive_together_and_later_ones_are_not_delayed() {
         let (mut route, mut rng, mut counts) = route();
         route.clog_until(ms(500));
-        assert_eq!(route.send_segment(ms(0), 10, &mut rng, &mut counts), ms(500));
-        assert_eq!(route.send_segment(ms(400), 10, &mut rng, &mut counts), ms(500));
+        assert_eq!(
+            route.send_segment(ms(0), 10, &mut rng, &mut counts),
+            ms(500)
+        );
+        assert_eq!(
+            route.send_segment(ms(400), 10, &mut rng, &mut counts),
+            ms(500)
+        );
         assert!(route.send_segment(ms(500), 10, &mut rng, &mut counts) > ms(500));
         assert_eq!(counts, FaultCounts::from([(FaultKind::Clog, 2)]));
     }
@@ -292,6 +329,9 @@ mod tests {
     fn a_cut_loses_datagrams() {
         let (mut route, mut rng, mut counts) = route();
         assert!(route.set_cut(true) && !route.set_cut(true) && route.is_cut());
-        assert_eq!(route.send_datagram(ms(0), 10, &mut rng, &mut counts), [None, None]);
+        assert_eq!(
+            route.send_datagram(ms(0), 10, &mut rng, &mut counts),
+            [None, None]
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Seed selection for simulation tests.
 //!
-//! A test lists the few seeds that it normally runs. An environment variable overrides them, to run more seeds or to
-//! repeat one without editing the test.
+//! A test lists the few seeds that it normally runs. An environment variable overrides them, to run
+//! more seeds or to repeat one without editing the test.
 
 use std::env::VarError;
 use std::ops::Range;
@@ -10,14 +10,16 @@ use std::ops::Range;
 #[doc(hidden)]
 pub use self::from_env as asked_for;
 
-/// The environment variable that overrides the seeds: `HEADCOUNT_SIMULATION_SEEDS=1..1000` for a range, or
-/// `HEADCOUNT_SIMULATION_SEEDS=7` for one. It is unrelated to `HEADCOUNT_SEEDS`, which lists a node's seed nodes.
+/// The environment variable that overrides the seeds: `HEADCOUNT_SIMULATION_SEEDS=1..1000` for a
+/// range, or `HEADCOUNT_SIMULATION_SEEDS=7` for one. It is unrelated to `HEADCOUNT_SEEDS`, which
+/// lists a node's seed nodes.
 pub const SEEDS_VARIABLE: &str = "HEADCOUNT_SIMULATION_SEEDS";
 
 /// Returns the seeds to run: those in [`SEEDS_VARIABLE`] if it is set, otherwise `default`.
 ///
 /// # Panics
-/// If the variable is neither a number nor a range, or the range is empty, which would let a test pass without running.
+/// If the variable is neither a number nor a range, or the range is empty, which would let a test
+/// pass without running.
 pub fn seeds(default: Range<u64>) -> Range<u64> {
     from_env().unwrap_or(default)
 }
@@ -30,7 +32,10 @@ pub fn from_env() -> Option<Range<u64>> {
     let value = match std::env::var(SEEDS_VARIABLE) {
         Ok(value) => value,
         Err(VarError::NotPresent) => return None,
-        Err(VarError::NotUnicode(value)) => panic!("{SEEDS_VARIABLE} is {}, which is not UTF-8", value.display()),
+        Err(VarError::NotUnicode(value)) => panic!(
+            "{SEEDS_VARIABLE} is {}, which is not UTF-8",
+            value.display()
+        ),
     };
     Some(parse(&value).unwrap_or_else(|why| panic!("{SEEDS_VARIABLE} is {value:?}: {why}")))
 }
@@ -43,7 +48,11 @@ fn parse(value: &str) -> Result<Range<u64>, &'static str> {
         Some((first, end)) => number(first)?..number(end)?,
         None => number(value)?..number(value)?.checked_add(1).ok_or(EXPECTED_FORMAT)?,
     };
-    if range.is_empty() { Err("the range is empty: its end is exclusive") } else { Ok(range) }
+    if range.is_empty() {
+        Err("the range is empty: its end is exclusive")
+    } else {
+        Ok(range)
+    }
 }
 
 #[cfg(test)]
@@ -58,11 +67,26 @@ mod tests {
 
     #[test]
     fn an_invalid_or_empty_range_is_an_error() {
-        for value in ["", "some", "1..", "..5", "1..=5", "-3", "18446744073709551615"] {
-            assert_eq!(parse(value), Err("expected a seed such as 7, or a range such as 1..1000"), "{value}");
+        for value in [
+            "",
+            "some",
+            "1..",
+            "..5",
+            "1..=5",
+            "-3",
+            "18446744073709551615",
+        ] {
+            assert_eq!(
+                parse(value),
+                Err("expected a seed such as 7, or a range such as 1..1000"),
+                "{value}"
+            );
         }
         for value in ["5..5", "9..3"] {
-            assert!(parse(value).unwrap_err().starts_with("the range is empty"), "{value}");
+            assert!(
+                parse(value).unwrap_err().starts_with("the range is empty"),
+                "{value}"
+            );
         }
     }
 }

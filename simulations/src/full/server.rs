@@ -1,8 +1,9 @@
 //! Running your own game server in a simulation, through the [`Server`] handle.
 //!
-//! The server is a function that takes a [`Server`]. It runs in each new process on its machine, once the node is
-//! listening, and ends with the process. It must depend only on its [`Server`] and on virtual time, or the same seed
-//! produces different runs. [`Simulation::run_twice`](super::Simulation::run_twice) detects that.
+//! The server is a function that takes a [`Server`]. It runs in each new process on its machine,
+//! once the node is listening, and ends with the process. It must depend only on its [`Server`] and
+//! on virtual time, or the same seed produces different runs.
+//! [`Simulation::run_twice`](super::Simulation::run_twice) detects that.
 
 use std::error::Error;
 use std::fmt;
@@ -23,7 +24,9 @@ pub type ServerResult = Result<(), Box<dyn Error>>;
 
 /// A type-erased server function.
 #[derive(Clone)]
-pub(crate) struct ServerFn(Arc<dyn Fn(Server) -> LocalBoxFuture<'static, ServerResult> + Send + Sync>);
+pub(crate) struct ServerFn(
+    Arc<dyn Fn(Server) -> LocalBoxFuture<'static, ServerResult> + Send + Sync>,
+);
 
 impl ServerFn {
     pub(crate) fn new<F>(server_fn: impl Fn(Server) -> F + Send + Sync + 'static) -> Self
@@ -39,9 +42,14 @@ impl ServerFn {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(error.to_string()),
             Err(panic) => {
-                let message = panic.downcast_ref::<&str>().map(|message| (*message).to_owned());
+                let message = panic
+                    .downcast_ref::<&str>()
+                    .map(|message| (*message).to_owned());
                 let message = message.or_else(|| panic.downcast_ref::<String>().cloned());
-                Some(format!("it panicked: {}", message.as_deref().unwrap_or("(no message)")))
+                Some(format!(
+                    "it panicked: {}",
+                    message.as_deref().unwrap_or("(no message)")
+                ))
             }
         }
     }
@@ -84,7 +92,8 @@ impl Server {
         self.node.presence()
     }
 
-    /// The virtual time since the world started. A server must measure time only with this and `tokio::time`.
+    /// The virtual time since the world started. A server must measure time only with this and
+    /// `tokio::time`.
     pub fn now(&self) -> Duration {
         self.fabric.now()
     }

@@ -1,7 +1,8 @@
 //! Simulation settings, and the thread on which a simulation runs.
 //!
-//! The seed determines everything random: delays, machine scheduling, jitter, incarnations and map iteration order.
-//! When a scenario fails, its seed is printed, and the same seed reproduces the failure.
+//! The seed determines everything random: delays, machine scheduling, jitter, incarnations and map
+//! iteration order. When a scenario fails, its seed is printed, and the same seed reproduces the
+//! failure.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -28,15 +29,13 @@ const SEED_NODES: usize = 3;
 const CONTEXT_EVENTS: usize = 5;
 
 /// The usual causes of nondeterminism.
-const NONDETERMINISM_HINT: &str = "the sender of the first difference did something that is not determined by the seed. \
-    Check it for:\n  \
-    std::time::Instant or SystemTime (use tokio::time, Server::now, Server::wall_time)\n  \
-    threads, spawn_blocking, actix Arbiters, rayon: the operating system schedules them\n  \
-    sockets, files and processes of the real machine, environment variables that change\n  \
-    random numbers from a source other than getrandom (rdrand, a generator in a static, getrandom 0.2 with a custom \
-    backend)\n  \
-    maps or sorting by address, by pointer or by actor address\n  \
-    statics and thread-locals that the first run has changed";
+const NONDETERMINISM_HINT: &str = "the sender of the first difference did something that is not determined by the seed. Check \
+     it for:\n  std::time::Instant or SystemTime (use tokio::time, Server::now, \
+     Server::wall_time)\n  threads, spawn_blocking, actix Arbiters, rayon: the operating system \
+     schedules them\n  sockets, files and processes of the real machine, environment variables \
+     that change\n  random numbers from a source other than getrandom (rdrand, a generator in a \
+     static, getrandom 0.2 with a custom backend)\n  maps or sorting by address, by pointer or by \
+     actor address\n  statics and thread-locals that the first run has changed";
 
 /// The settings of a world: its seed, its machines, and the configuration of their nodes.
 #[derive(Debug, Clone)]
@@ -60,8 +59,9 @@ impl Simulation {
         Self::of(["n0", "n1", "n2"]).seed(seed)
     }
 
-    /// Creates a simulation with these machine names. Each machine can run one node, which has the same name. The first
-    /// three are the seed nodes. Use at most about 20 machines, because every machine runs in every tick.
+    /// Creates a simulation with these machine names. Each machine can run one node, which has the
+    /// same name. The first three are the seed nodes. Use at most about 20 machines, because every
+    /// machine runs in every tick.
     ///
     /// # Panics
     /// If `names` is empty or contains a duplicate.
@@ -82,11 +82,12 @@ impl Simulation {
         simulation.named(names)
     }
 
-    /// Creates the simulation for a plan. Its nodes are named `n0`, `n1` and so on, and are started automatically. Only
-    /// the hash of the trace is kept.
+    /// Creates the simulation for a plan. Its nodes are named `n0`, `n1` and so on, and are started
+    /// automatically. Only the hash of the trace is kept.
     ///
     /// # Panics
-    /// If the plan has no nodes, or its minimum latency exceeds its maximum. [`Plan::check`] detects both in advance.
+    /// If the plan has no nodes, or its minimum latency exceeds its maximum. [`Plan::check`]
+    /// detects both in advance.
     #[track_caller]
     pub fn of_plan(plan: &Plan) -> Self {
         let mut simulation = Self::new(plan.seed).nodes(plan.nodes);
@@ -120,30 +121,37 @@ impl Simulation {
     fn named(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.names = names.into_iter().map(Into::into).collect();
         assert!(!self.names.is_empty(), "a world needs at least one machine");
-        let duplicate = (1..self.names.len()).find(|index| self.names[..*index].contains(&self.names[*index]));
+        let duplicate =
+            (1..self.names.len()).find(|index| self.names[..*index].contains(&self.names[*index]));
         if let Some(index) = duplicate {
             panic!("duplicate machine name {:?}", self.names[index]);
         }
         let seed_node = |index| format!("{}:{}", super::machine::ip(index), super::machine::PORT);
-        self.config.seeds = (0..self.names.len().min(SEED_NODES)).map(seed_node).collect();
+        self.config.seeds = (0..self.names.len().min(SEED_NODES))
+            .map(seed_node)
+            .collect();
         self
     }
 
-    /// Changes the configuration of all nodes. Names and addresses come from the machines, so changing them has no
-    /// effect.
+    /// Changes the configuration of all nodes. Names and addresses come from the machines, so
+    /// changing them has no effect.
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(&mut self.config);
         self
     }
 
-    /// Sets the virtual duration of one step, at least 1 ms. Longer steps run faster but are coarser, because two
-    /// machines exchange at most one request and its reply in a step. Default 5 ms.
+    /// Sets the virtual duration of one step, at least 1 ms. Longer steps run faster but are
+    /// coarser, because two machines exchange at most one request and its reply in a step. Default
+    /// 5 ms.
     ///
     /// # Panics
     /// When `tick` is less than 1 ms.
     #[track_caller]
     pub fn tick(mut self, tick: Duration) -> Self {
-        assert!(tick >= Duration::from_millis(1), "a tick must be at least 1 ms, not {tick:?}");
+        assert!(
+            tick >= Duration::from_millis(1),
+            "a tick must be at least 1 ms, not {tick:?}"
+        );
         self.tick = tick;
         self
     }
@@ -158,8 +166,8 @@ impl Simulation {
         self
     }
 
-    /// Runs your own game server on each node, each time the node starts. If it returns `Ok`, its node keeps running.
-    /// If it returns an error or panics, the simulation fails.
+    /// Runs your own game server on each node, each time the node starts. If it returns `Ok`, its
+    /// node keeps running. If it returns an error or panics, the simulation fails.
     pub fn node<F>(mut self, server: impl Fn(Server) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = ServerResult> + 'static,
@@ -178,38 +186,42 @@ impl Simulation {
         let time = Arc::new(VirtualTime::default());
         let world_time = Arc::clone(&time);
         let result = thread::scope(|scope| {
-            let handle = thread::Builder::new().name(format!("world-{seed}")).spawn_scoped(scope, move || {
-                entropy::seed_thread(seed);
-                let _knobs = KnobGuard::set(&self.knobs);
-                let auto_start = self.auto_start;
-                let mut world = World::new(self, world_time);
-                if auto_start {
-                    world.boot_all();
-                }
-                scenario(&mut world)
-            });
+            let handle = thread::Builder::new()
+                .name(format!("world-{seed}"))
+                .spawn_scoped(scope, move || {
+                    entropy::seed_thread(seed);
+                    let _knobs = KnobGuard::set(&self.knobs);
+                    let auto_start = self.auto_start;
+                    let mut world = World::new(self, world_time);
+                    if auto_start {
+                        world.boot_all();
+                    }
+                    scenario(&mut world)
+                });
             handle.expect("cannot spawn the simulation's thread").join()
         });
         result.unwrap_or_else(|panic| {
             eprintln!(
-                "\nthe simulation with seed {seed} failed at {:.3} s of virtual time. The same seed always fails in \
-                 the same way: reproduce it with Simulation::new({seed}), or with {SEEDS_VARIABLE}={seed} if the test \
-                 takes its seeds from `seeds`",
+                "\nthe simulation with seed {seed} failed at {:.3} s of virtual time. The same \
+                 seed always fails in the same way: reproduce it with Simulation::new({seed}), or \
+                 with {SEEDS_VARIABLE}={seed} if the test takes its seeds from `seeds`",
                 time.now().as_secs_f64()
             );
             resume_unwind(panic)
         })
     }
 
-    /// Runs the scenario `scenario` twice to check that it is deterministic, and returns the result of the first run.
+    /// Runs the scenario `scenario` twice to check that it is deterministic, and returns the result
+    /// of the first run.
     ///
-    /// Both runs must deliver the same messages at the same times. They differ if code on a node or in the scenario
-    /// depends on anything but the seed and virtual time: real clocks, threads, files or sockets, the order of memory
-    /// addresses, or statics that outlive a run. A difference is detected as soon as it affects network traffic.
+    /// Both runs must deliver the same messages at the same times. They differ if code on a node or
+    /// in the scenario depends on anything but the seed and virtual time: real clocks, threads,
+    /// files or sockets, the order of memory addresses, or statics that outlive a run. A difference
+    /// is detected as soon as it affects network traffic.
     ///
     /// # Panics
-    /// If the scenario panics or the two runs differ. The message shows the first difference, the events before it and
-    /// the usual causes.
+    /// If the scenario panics or the two runs differ. The message shows the first difference, the
+    /// events before it and the usual causes.
     pub fn run_twice<T: Send>(mut self, scenario: impl Fn(&mut World) -> T + Send + Sync) -> T {
         self.keeps_trace = true;
         let seed = self.seed;
@@ -230,14 +242,20 @@ impl Simulation {
 #[track_caller]
 pub(super) fn latency_bounds(bounds: &Range<Duration>) -> (Duration, Duration) {
     let (min, max) = (bounds.start, bounds.end);
-    assert!(min <= max, "the minimum latency {min:?} exceeds the maximum {max:?}");
+    assert!(
+        min <= max,
+        "the minimum latency {min:?} exceeds the maximum {max:?}"
+    );
     (min, max)
 }
 
 /// Panics without `tokio_unstable`, which is needed to seed tokio's own random choices.
 fn require_tokio_unstable() {
     #[cfg(not(tokio_unstable))]
-    panic!("simulations need `rustflags = [\"--cfg\", \"tokio_unstable\"]` under [build] in .cargo/config.toml");
+    panic!(
+        "simulations need `rustflags = [\"--cfg\", \"tokio_unstable\"]` under [build] in \
+         .cargo/config.toml"
+    );
 }
 
 /// Describes the first difference between two traces.

@@ -1,13 +1,16 @@
 //! Plan execution in the full world.
 //!
-//! A plan's node numbers are machine indexes. Time advances in ticks, so a step runs at the first tick at or after its
-//! time. Faults differ from real ones, or from those of the core world, as follows:
-//! - A pause stops a process's local tasks and sockets, but not a `tokio::spawn` task that uses neither. headcount has
-//!   no such task.
-//! - Loss delays stream segments by 200 ms, 400 ms and so on. There is no congestion control, so throughput does not
-//!   fall.
-//! - A bandwidth limit treats each direction as one queue, and drops datagrams that would wait more than a second.
-//! - A broken snapshot resets the connection at the write that starts a snapshot frame. That write's bytes are lost.
+//! A plan's node numbers are machine indexes. Time advances in ticks, so a step runs at the first
+//! tick at or after its time. Faults differ from real ones, or from those of the core world, as
+//! follows:
+//! - A pause stops a process's local tasks and sockets, but not a `tokio::spawn` task that uses
+//!   neither. headcount has no such task.
+//! - Loss delays stream segments by 200 ms, 400 ms and so on. There is no congestion control, so
+//!   throughput does not fall.
+//! - A bandwidth limit treats each direction as one queue, and drops datagrams that would wait more
+//!   than a second.
+//! - A broken snapshot resets the connection at the write that starts a snapshot frame. That
+//!   write's bytes are lost.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -46,7 +49,9 @@ impl Stage for World {
             Fault::Crash { node } => self.crash_machine(node),
             Fault::PowerOff { node } => self.power_off_machine(node),
             Fault::Leave { node } => self.start_leave(node),
-            Fault::Pause { node } => self.machines[node].is_started() && self.set_paused(node, true),
+            Fault::Pause { node } => {
+                self.machines[node].is_started() && self.set_paused(node, true)
+            }
             Fault::Resume { node } => self.set_paused(node, false),
             Fault::SetClock { node, ahead_ms } => {
                 self.machines[node].set_clock(ahead_ms);
@@ -87,8 +92,18 @@ impl Stage for World {
         members.retain(|(member, _)| *member != me);
         let mut linked = node.linked();
         linked.sort();
-        let ready = node.ready().now_or_never().is_some_and(|ready| ready.is_ok());
-        Some(NodeProbe { me, members, linked, ready, paused, presence: node.presence() })
+        let ready = node
+            .ready()
+            .now_or_never()
+            .is_some_and(|ready| ready.is_ok());
+        Some(NodeProbe {
+            me,
+            members,
+            linked,
+            ready,
+            paused,
+            presence: node.presence(),
+        })
     }
 
     fn origin(&self, node: usize) -> Option<Origin> {
@@ -123,7 +138,9 @@ impl World {
     /// Starts a node's graceful leave. Returns `false` if no node was listening.
     fn start_leave(&mut self, node: usize) -> bool {
         let machine = self.machines[node].clone();
-        let Some(leaving) = machine.node() else { return false };
+        let Some(leaving) = machine.node() else {
+            return false;
+        };
         let accepted = machine.run(async move { drop(leaving.leave().await) });
         machine.clear_process();
         accepted
@@ -136,20 +153,41 @@ impl World {
         let fabric = &self.fabric;
         match *fault {
             Fault::Cut { from, to } => drop(fabric.set_cut(from, to, true)),
-            Fault::Lose { from, to, percent } => fabric.update_route(from, to, |route| route.set_loss(percent)),
+            Fault::Lose { from, to, percent } => {
+                fabric.update_route(from, to, |route| route.set_loss(percent))
+            }
             Fault::Repeat { from, to, percent } => {
                 fabric.update_route(from, to, |route| route.set_duplication(percent))
             }
-            Fault::Delay { from, to, min_ms, max_ms } => {
-                fabric.update_route(from, to, |route| route.set_latency(Some((ms(min_ms), ms(max_ms)))));
+            Fault::Delay {
+                from,
+                to,
+                min_ms,
+                max_ms,
+            } => {
+                fabric.update_route(from, to, |route| {
+                    route.set_latency(Some((ms(min_ms), ms(max_ms))))
+                });
             }
-            Fault::Clog { from, to, ms: clog_ms } => {
+            Fault::Clog {
+                from,
+                to,
+                ms: clog_ms,
+            } => {
                 fabric.update_route(from, to, |route| route.clog_until(now + ms(clog_ms)));
             }
-            Fault::Narrow { from, to, bytes_per_second } => {
-                fabric.update_route(from, to, |route| route.set_bandwidth(Some(bytes_per_second)));
+            Fault::Narrow {
+                from,
+                to,
+                bytes_per_second,
+            } => {
+                fabric.update_route(from, to, |route| {
+                    route.set_bandwidth(Some(bytes_per_second))
+                });
             }
-            Fault::BreakSnapshot { from, to } => fabric.update_route(from, to, Route::break_snapshot),
+            Fault::BreakSnapshot { from, to } => {
+                fabric.update_route(from, to, Route::break_snapshot)
+            }
             Fault::Start { .. }
             | Fault::Crash { .. }
             | Fault::PowerOff { .. }

@@ -1,8 +1,10 @@
-//! The delivery trace: every connection, stream segment and datagram, with its time and a hash of its bytes.
+//! The delivery trace: every connection, stream segment and datagram, with its time and a hash of
+//! its bytes.
 //!
-//! Each read from a stream is one event, which may contain several link frames or part of one. Two runs are identical
-//! exactly when their traces are equal. If they differ, [`Trace::first_difference`] identifies the machine that
-//! diverged first. Look there for a clock, a random number or a map order that is not derived from the seed.
+//! Each read from a stream is one event, which may contain several link frames or part of one. Two
+//! runs are identical exactly when their traces are equal. If they differ,
+//! [`Trace::first_difference`] identifies the machine that diverged first. Look there for a clock,
+//! a random number or a map order that is not derived from the seed.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -66,23 +68,48 @@ impl Trace {
         self.hash
     }
 
-    /// Returns the index of the first difference and each trace's event there, or `None` if the traces are equal.
+    /// Returns the index of the first difference and each trace's event there, or `None` if the
+    /// traces are equal.
     pub fn first_difference(&self, other: &Self) -> Option<(usize, Option<Event>, Option<Event>)> {
         let longest = self.events.len().max(other.events.len());
         let at = |trace: &Self, index: usize| trace.events.get(index).copied();
-        (0..longest).map(|index| (index, at(self, index), at(other, index))).find(|(_, mine, theirs)| mine != theirs)
+        (0..longest)
+            .map(|index| (index, at(self, index), at(other, index)))
+            .find(|(_, mine, theirs)| mine != theirs)
     }
 
     /// Creates a trace that keeps only the hash.
     pub(crate) fn hash_only() -> Self {
-        Self { hash_only: true, ..Self::default() }
+        Self {
+            hash_only: true,
+            ..Self::default()
+        }
     }
 
-    pub(crate) fn record(&mut self, at: Duration, from: SocketAddr, to: SocketAddr, kind: Kind, bytes: &[u8]) {
-        let event = Event { at, from, to, kind, bytes: bytes.len(), hash: xxh3_64(bytes) };
-        for number in
-            [at.as_nanos() as u64, pack_addr(from), pack_addr(to), kind as u64, bytes.len() as u64, event.hash]
-        {
+    pub(crate) fn record(
+        &mut self,
+        at: Duration,
+        from: SocketAddr,
+        to: SocketAddr,
+        kind: Kind,
+        bytes: &[u8],
+    ) {
+        let event = Event {
+            at,
+            from,
+            to,
+            kind,
+            bytes: bytes.len(),
+            hash: xxh3_64(bytes),
+        };
+        for number in [
+            at.as_nanos() as u64,
+            pack_addr(from),
+            pack_addr(to),
+            kind as u64,
+            bytes.len() as u64,
+            event.hash,
+        ] {
             self.hash = xxh3_64_with_seed(&number.to_le_bytes(), self.hash);
         }
         if !self.hash_only {
@@ -102,8 +129,19 @@ fn pack_addr(at: SocketAddr) -> u64 {
 
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { at, from, to, kind, bytes, hash } = self;
-        write!(f, "{:>12.6} {from} > {to} {kind:?} {bytes} {hash:016x}", at.as_secs_f64())
+        let Self {
+            at,
+            from,
+            to,
+            kind,
+            bytes,
+            hash,
+        } = self;
+        write!(
+            f,
+            "{:>12.6} {from} > {to} {kind:?} {bytes} {hash:016x}",
+            at.as_secs_f64()
+        )
     }
 }
 
@@ -113,16 +151,29 @@ mod tests {
 
     fn trace(messages: &[&str]) -> Trace {
         let mut trace = Trace::default();
-        let (from, to) = (SocketAddr::from(([10, 0, 0, 1], 1)), SocketAddr::from(([10, 0, 0, 2], 2)));
+        let (from, to) = (
+            SocketAddr::from(([10, 0, 0, 1], 1)),
+            SocketAddr::from(([10, 0, 0, 2], 2)),
+        );
         for message in messages {
-            trace.record(Duration::from_millis(5), from, to, Kind::Datagram, message.as_bytes());
+            trace.record(
+                Duration::from_millis(5),
+                from,
+                to,
+                Kind::Datagram,
+                message.as_bytes(),
+            );
         }
         trace
     }
 
     #[test]
     fn the_first_differing_event_of_two_traces_is_found() {
-        let place = |a: &[&str], b: &[&str]| trace(a).first_difference(&trace(b)).map(|(place, ..)| place);
+        let place = |a: &[&str], b: &[&str]| {
+            trace(a)
+                .first_difference(&trace(b))
+                .map(|(place, ..)| place)
+        };
         assert_eq!(place(&["a", "b"], &["a", "b"]), None);
         assert_eq!(place(&["a", "b"], &["a", "c"]), Some(1));
         assert_eq!(place(&["a", "b"], &["a"]), Some(1));

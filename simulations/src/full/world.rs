@@ -1,14 +1,16 @@
 //! A running simulation: its time, nodes and faults.
 //!
-//! The scenario drives everything. Time advances in steps, faults are injected between steps, and a wait steps until
-//! its condition holds. Waits have timeouts in virtual time. These can be generous, because a wait ends as soon as its
-//! condition holds.
+//! The scenario drives everything. Time advances in steps, faults are injected between steps, and a
+//! wait steps until its condition holds. Waits have timeouts in virtual time. These can be
+//! generous, because a wait ends as soon as its condition holds.
 //!
-//! Peers observe two kinds of node failure. After a [`crash`](World::crash), the machine closes the dead process's
-//! connections. After [`power_off`](World::power_off), peers receive nothing at all. A [`pause`](World::pause) loses no
-//! state: the process stalls while time continues, as after SIGSTOP or while it is swapped out.
+//! Peers observe two kinds of node failure. After a [`crash`](World::crash), the machine closes the
+//! dead process's connections. After [`power_off`](World::power_off), peers receive nothing at all.
+//! A [`pause`](World::pause) loses no state: the process stalls while time continues, as after
+//! SIGSTOP or while it is swapped out.
 //!
-//! A call that names an unknown machine, or requests something impossible, panics at the calling line of the scenario.
+//! A call that names an unknown machine, or requests something impossible, panics at the calling
+//! line of the scenario.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -53,10 +55,29 @@ impl World {
             .tick_duration(simulation.tick)
             .enable_random_order()
             .build();
-        let ips: Vec<IpAddr> = (0..simulation.names.len()).map(super::machine::ip).collect();
-        let trace = if simulation.keeps_trace { Trace::default() } else { Trace::hash_only() };
-        let fabric = Arc::new(Fabric::new(&time, simulation.seed, &ips, simulation.latency, trace));
-        let mut world = Self { simulation, time, fabric, machines: Vec::new(), sim, recent_actions: VecDeque::new() };
+        let ips: Vec<IpAddr> = (0..simulation.names.len())
+            .map(super::machine::ip)
+            .collect();
+        let trace = if simulation.keeps_trace {
+            Trace::default()
+        } else {
+            Trace::hash_only()
+        };
+        let fabric = Arc::new(Fabric::new(
+            &time,
+            simulation.seed,
+            &ips,
+            simulation.latency,
+            trace,
+        ));
+        let mut world = Self {
+            simulation,
+            time,
+            fabric,
+            machines: Vec::new(),
+            sim,
+            recent_actions: VecDeque::new(),
+        };
         for (index, name) in world.simulation.names.iter().enumerate() {
             let machine = Machine::new(MachineParams {
                 name: name.clone(),
@@ -87,7 +108,10 @@ impl World {
         let stepped = self.sim.step();
         for machine in &self.machines {
             if let Some(failure) = machine.take_failure() {
-                panic!("the server of {} failed: {failure}\n{self:?}", machine.name());
+                panic!(
+                    "the server of {} failed: {failure}\n{self:?}",
+                    machine.name()
+                );
             }
         }
         if let Err(error) = stepped {
@@ -107,13 +131,22 @@ impl World {
     /// Advances time until `condition` holds, and returns how long that took.
     ///
     /// # Panics
-    /// If the condition does not hold within `deadline`. The message includes `what` and the state of all nodes.
+    /// If the condition does not hold within `deadline`. The message includes `what` and the state
+    /// of all nodes.
     #[track_caller]
-    pub fn until(&mut self, what: &str, deadline: Duration, mut condition: impl FnMut(&Self) -> bool) -> Duration {
+    pub fn until(
+        &mut self,
+        what: &str,
+        deadline: Duration,
+        mut condition: impl FnMut(&Self) -> bool,
+    ) -> Duration {
         let begin = self.now();
         while !condition(self) {
             let waited = self.since(begin);
-            assert!(waited < deadline, "timed out after {deadline:?} waiting for the condition: {what}\n{self:?}");
+            assert!(
+                waited < deadline,
+                "timed out after {deadline:?} waiting for the condition: {what}\n{self:?}"
+            );
             self.step();
         }
         self.since(begin)
@@ -131,14 +164,18 @@ impl World {
         for name in &names {
             self.boot(name);
         }
-        self.until("all nodes are ready", TIMEOUT, |world| names.iter().all(|name| world.is_ready(name)));
+        self.until("all nodes are ready", TIMEOUT, |world| {
+            names.iter().all(|name| world.is_ready(name))
+        });
     }
 
     /// Starts or restarts a stopped node, and waits until it is ready.
     #[track_caller]
     pub fn start(&mut self, name: &str) {
         self.boot(name);
-        self.until(&format!("{name} is ready"), TIMEOUT, |world| world.is_ready(name));
+        self.until(&format!("{name} is ready"), TIMEOUT, |world| {
+            world.is_ready(name)
+        });
     }
 
     /// Starts a node without waiting until it is ready. This also powers its machine back on.
@@ -151,8 +188,8 @@ impl World {
         assert!(self.boot_machine(index), "{name} is already running");
     }
 
-    /// Kills a node's process without a graceful leave. Its machine closes the process's connections and refuses new
-    /// ones.
+    /// Kills a node's process without a graceful leave. Its machine closes the process's
+    /// connections and refuses new ones.
     ///
     /// # Panics
     /// If the node is not running.
@@ -169,7 +206,8 @@ impl World {
         self.start(name);
     }
 
-    /// Powers off a node's machine. Peers receive nothing more from it, and their connection attempts hang.
+    /// Powers off a node's machine. Peers receive nothing more from it, and their connection
+    /// attempts hang.
     ///
     /// # Panics
     /// If the node is not running.
@@ -179,9 +217,9 @@ impl World {
         assert!(self.power_off_machine(index), "{name} is not running");
     }
 
-    /// Pauses a node's process, like SIGSTOP, until [`resume`](Self::resume). Its connections stay open, but the
-    /// process reads and writes nothing, and its timers fire late. Sockets and `spawn_local` tasks stop; a
-    /// `tokio::spawn` task that uses neither keeps running.
+    /// Pauses a node's process, like SIGSTOP, until [`resume`](Self::resume). Its connections stay
+    /// open, but the process reads and writes nothing, and its timers fire late. Sockets and
+    /// `spawn_local` tasks stop; a `tokio::spawn` task that uses neither keeps running.
     ///
     /// # Panics
     /// If the node is not running.
@@ -199,8 +237,8 @@ impl World {
         self.set_paused(index, false);
     }
 
-    /// Makes a node leave gracefully, as on SIGTERM: its server is dropped, the node leaves the cluster, and the
-    /// process exits. Returns once the process has exited.
+    /// Makes a node leave gracefully, as on SIGTERM: its server is dropped, the node leaves the
+    /// cluster, and the process exits. Returns once the process has exited.
     ///
     /// # Panics
     /// If the node is not running.
@@ -221,29 +259,44 @@ impl World {
         report
     }
 
-    /// Partitions two groups of machines from each other, without affecting traffic within a group. Streams stall until
-    /// the partition heals or they time out. Datagrams are lost.
+    /// Partitions two groups of machines from each other, without affecting traffic within a group.
+    /// Streams stall until the partition heals or they time out. Datagrams are lost.
     #[track_caller]
     pub fn partition(&mut self, one: &[&str], other: &[&str]) {
-        self.record_action(format!("{} | {} are partitioned from each other", one.join(" "), other.join(" ")));
-        for (from, to) in one.iter().flat_map(|a| other.iter().flat_map(move |b| [(a, b), (b, a)])) {
+        self.record_action(format!(
+            "{} | {} are partitioned from each other",
+            one.join(" "),
+            other.join(" ")
+        ));
+        for (from, to) in one
+            .iter()
+            .flat_map(|a| other.iter().flat_map(move |b| [(a, b), (b, a)]))
+        {
             let (from, to) = self.direction(from, to);
             self.fabric.set_cut(from, to, true);
         }
     }
 
-    /// Cuts one direction between two groups: nothing from `from` reaches `to`, and `from` still receives what `to`
-    /// sends.
+    /// Cuts one direction between two groups: nothing from `from` reaches `to`, and `from` still
+    /// receives what `to` sends.
     #[track_caller]
     pub fn partition_one_way(&mut self, from: &[&str], to: &[&str]) {
-        self.record_action(format!("{} no longer receive from {}", to.join(" "), from.join(" ")));
-        for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (from, to))) {
+        self.record_action(format!(
+            "{} no longer receive from {}",
+            to.join(" "),
+            from.join(" ")
+        ));
+        for (from, to) in from
+            .iter()
+            .flat_map(|from| to.iter().map(move |to| (from, to)))
+        {
             let (from, to) = self.direction(from, to);
             self.fabric.set_cut(from, to, true);
         }
     }
 
-    /// Cuts one direction: nothing from `from` reaches `to`, and `from` still receives what `to` sends.
+    /// Cuts one direction: nothing from `from` reaches `to`, and `from` still receives what `to`
+    /// sends.
     #[track_caller]
     pub fn cut(&mut self, from: &str, to: &str) {
         self.record_action(format!("{to} no longer receives from {from}"));
@@ -251,8 +304,8 @@ impl World {
         self.fabric.set_cut(from, to, true);
     }
 
-    /// Restores one direction. Data that was blocked on connections is delivered, unless one side has timed out and
-    /// closed its connection.
+    /// Restores one direction. Data that was blocked on connections is delivered, unless one side
+    /// has timed out and closed its connection.
     #[track_caller]
     pub fn mend(&mut self, from: &str, to: &str) {
         self.record_action(format!("{to} receives from {from} again"));
@@ -260,7 +313,8 @@ impl World {
         self.fabric.set_cut(from, to, false);
     }
 
-    /// Sets the minimum and maximum latency from `from` to `to`. If they differ, datagrams can be reordered.
+    /// Sets the minimum and maximum latency from `from` to `to`. If they differ, datagrams can be
+    /// reordered.
     ///
     /// # Panics
     /// If the minimum exceeds the maximum.
@@ -269,20 +323,27 @@ impl World {
         self.record_action(format!("the latency from {from} to {to} is {bounds:?}"));
         let (from, to) = self.direction(from, to);
         let bounds = latency_bounds(&bounds);
-        self.fabric.update_route(from, to, |route| route.set_latency(Some(bounds)));
+        self.fabric
+            .update_route(from, to, |route| route.set_latency(Some(bounds)));
     }
 
-    /// Drops this percentage of the datagrams from `from` to `to`. The same percentage of stream segments arrives late,
-    /// as after a retransmission, except that 100 blocks only datagrams.
+    /// Drops this percentage of the datagrams from `from` to `to`. The same percentage of stream
+    /// segments arrives late, as after a retransmission, except that 100 blocks only datagrams.
     ///
     /// # Panics
     /// When `percent` is more than 100.
     #[track_caller]
     pub fn lose(&mut self, from: &str, to: &str, percent: u8) {
-        assert!(percent <= 100, "a percentage must be at most 100, not {percent}");
-        self.record_action(format!("{percent} % of the traffic from {from} to {to} is lost"));
+        assert!(
+            percent <= 100,
+            "a percentage must be at most 100, not {percent}"
+        );
+        self.record_action(format!(
+            "{percent} % of the traffic from {from} to {to} is lost"
+        ));
         let (from, to) = self.direction(from, to);
-        self.fabric.update_route(from, to, |route| route.set_loss(percent));
+        self.fabric
+            .update_route(from, to, |route| route.set_loss(percent));
     }
 
     /// Delivers this percentage of the datagrams from `from` to `to` twice.
@@ -291,10 +352,16 @@ impl World {
     /// When `percent` is more than 100.
     #[track_caller]
     pub fn repeat(&mut self, from: &str, to: &str, percent: u8) {
-        assert!(percent <= 100, "a percentage must be at most 100, not {percent}");
-        self.record_action(format!("{percent} % of the traffic from {from} to {to} is duplicated"));
+        assert!(
+            percent <= 100,
+            "a percentage must be at most 100, not {percent}"
+        );
+        self.record_action(format!(
+            "{percent} % of the traffic from {from} to {to} is duplicated"
+        ));
         let (from, to) = self.direction(from, to);
-        self.fabric.update_route(from, to, |route| route.set_duplication(percent));
+        self.fabric
+            .update_route(from, to, |route| route.set_duplication(percent));
     }
 
     /// Removes all network faults. Powered-off machines and paused processes are not affected.
@@ -303,16 +370,17 @@ impl World {
         self.fabric.heal();
     }
 
-    /// Sets a machine's wall clock ahead of the true time by this many milliseconds, or behind it when negative. Each
-    /// call makes the clock jump.
+    /// Sets a machine's wall clock ahead of the true time by this many milliseconds, or behind it
+    /// when negative. Each call makes the clock jump.
     #[track_caller]
     pub fn set_clock(&mut self, name: &str, ahead_ms: i64) {
         self.record_action(format!("{name}'s clock is offset by {ahead_ms:+} ms"));
         self.machine(name).set_clock(ahead_ms);
     }
 
-    /// Sets the capacity of a machine's disk in bytes. The default is `usize::MAX`. A node uses its disk if `data_dir`
-    /// is set, to any path. A crash may lose or tear data that the node had not synced.
+    /// Sets the capacity of a machine's disk in bytes. The default is `usize::MAX`. A node uses its
+    /// disk if `data_dir` is set, to any path. A crash may lose or tear data that the node had not
+    /// synced.
     #[track_caller]
     pub fn set_disk_size(&mut self, name: &str, bytes: usize) {
         self.record_action(format!("{name}'s disk has room for {bytes} bytes"));
@@ -324,10 +392,16 @@ impl World {
     /// # Panics
     /// If they do not complete within a minute of virtual time.
     #[track_caller]
-    pub fn on<T: 'static>(&mut self, name: &str, commands: impl AsyncFnOnce(ClusterPresence) -> T + 'static) -> T {
+    pub fn on<T: 'static>(
+        &mut self,
+        name: &str,
+        commands: impl AsyncFnOnce(ClusterPresence) -> T + 'static,
+    ) -> T {
         let machine = self.machine(name).clone();
         let presence = self.presence(name);
-        self.run_on(&machine, "its commands complete", async move { commands(presence).await })
+        self.run_on(&machine, "its commands complete", async move {
+            commands(presence).await
+        })
     }
 
     /// Reads from a node without advancing time.
@@ -337,7 +411,9 @@ impl World {
     #[track_caller]
     pub fn read<T>(&self, name: &str, commands: impl AsyncFnOnce(ClusterPresence) -> T) -> T {
         let Some(result) = commands(self.presence(name)).now_or_never() else {
-            panic!("the commands on {name} did not complete immediately: use `on` instead of `read`");
+            panic!(
+                "the commands on {name} did not complete immediately: use `on` instead of `read`"
+            );
         };
         result
     }
@@ -348,25 +424,31 @@ impl World {
     /// If the node is not running.
     #[track_caller]
     pub fn node(&self, name: &str) -> Node {
-        let Some(node) = self.machine(name).node() else { panic!("{name} is not running") };
+        let Some(node) = self.machine(name).node() else {
+            panic!("{name} is not running")
+        };
         node
     }
 
-    /// Returns a handle to a node's presence. Once the node has stopped, the handle rejects commands or cannot reach
-    /// other nodes.
+    /// Returns a handle to a node's presence. Once the node has stopped, the handle rejects
+    /// commands or cannot reach other nodes.
     ///
     /// # Panics
     /// If the node is not running.
     #[track_caller]
     pub fn presence(&self, name: &str) -> ClusterPresence {
-        let Some(presence) = self.machine(name).presence() else { panic!("{name} is not running") };
+        let Some(presence) = self.machine(name).presence() else {
+            panic!("{name} is not running")
+        };
         presence
     }
 
     /// Whether a node is running and ready.
     #[track_caller]
     pub fn is_ready(&self, name: &str) -> bool {
-        self.machine(name).node().is_some_and(|node| node.ready().now_or_never().is_some())
+        self.machine(name)
+            .node()
+            .is_some_and(|node| node.ready().now_or_never().is_some())
     }
 
     /// The state of `other` as seen by the node `name`, or `None` if it is Gone or unknown there.
@@ -374,16 +456,23 @@ impl World {
     pub fn state_of(&self, other: &str, name: &str) -> Option<MemberState> {
         let other = NodeId::new(other).ok()?;
         let members = self.node(name).members().current();
-        members.into_iter().find(|(member, _)| member.node == other).map(|(_, state)| state)
+        members
+            .into_iter()
+            .find(|(member, _)| member.node == other)
+            .map(|(_, state)| state)
     }
 
     /// The names of the running nodes.
     pub fn running(&self) -> Vec<&str> {
-        self.machines.iter().filter(|machine| machine.node().is_some()).map(Machine::name).collect()
+        self.machines
+            .iter()
+            .filter(|machine| machine.node().is_some())
+            .map(Machine::name)
+            .collect()
     }
 
-    /// Whether the cluster is quiescent: the running nodes list exactly each other, all Up, are linked, have
-    /// acknowledged each other's writes, and hold the same entries.
+    /// Whether the cluster is quiescent: the running nodes list exactly each other, all Up, are
+    /// linked, have acknowledged each other's writes, and hold the same entries.
     pub fn is_settled(&self) -> bool {
         let running = self.running();
         running.iter().all(|name| {
@@ -391,7 +480,9 @@ impl World {
             let stats = node.stats();
             let members = node.members().current();
             members.len() == running.len()
-                && members.iter().all(|(member, state)| self.is_present(member, *state))
+                && members
+                    .iter()
+                    .all(|(member, state)| self.is_present(member, *state))
                 && stats.cluster.links_up == running.len() - 1
                 && stats.presence.unconfirmed_ops == 0
         }) && self.agree()
@@ -399,7 +490,10 @@ impl World {
 
     /// Whether all running nodes hold the same entries, including hidden ones.
     pub fn agree(&self) -> bool {
-        let mut digests = self.running().into_iter().map(|name| self.node(name).digest());
+        let mut digests = self
+            .running()
+            .into_iter()
+            .map(|name| self.node(name).digest());
         let first = digests.next();
         digests.all(|digest| Some(digest) == first)
     }
@@ -407,7 +501,11 @@ impl World {
     /// Waits until [`is_settled`](Self::is_settled), and returns how long that took.
     #[track_caller]
     pub fn settle(&mut self) -> Duration {
-        self.until("all nodes are Up, linked and converged", TIMEOUT, Self::is_settled)
+        self.until(
+            "all nodes are Up, linked and converged",
+            TIMEOUT,
+            Self::is_settled,
+        )
     }
 
     /// Everything that was delivered so far.
@@ -416,7 +514,12 @@ impl World {
     }
 
     #[track_caller]
-    fn run_on<T: 'static>(&mut self, machine: &Machine, what: &str, job: impl Future<Output = T> + 'static) -> T {
+    fn run_on<T: 'static>(
+        &mut self,
+        machine: &Machine,
+        what: &str,
+        job: impl Future<Output = T> + 'static,
+    ) -> T {
         let output = Rc::new(RefCell::new(None));
         let slot = Rc::clone(&output);
         let taken = machine.run(async move {
@@ -430,7 +533,9 @@ impl World {
             *taken.borrow_mut() = output.take();
             taken.borrow().is_some()
         });
-        taken.into_inner().expect("the wait ends only once there is a result")
+        taken
+            .into_inner()
+            .expect("the wait ends only once there is a result")
     }
 
     /// Whether a member is Up and is the incarnation that is currently running.
@@ -440,8 +545,13 @@ impl World {
 
     /// Whether this exact incarnation is running.
     fn is_running(&self, member: &Member) -> bool {
-        let machine = self.machines.iter().find(|machine| machine.ip() == member.addr.ip());
-        machine.and_then(Machine::node).is_some_and(|node| node.me() == *member)
+        let machine = self
+            .machines
+            .iter()
+            .find(|machine| machine.ip() == member.addr.ip());
+        machine
+            .and_then(Machine::node)
+            .is_some_and(|node| node.me() == *member)
     }
 
     fn since(&self, begin: Duration) -> Duration {
@@ -450,10 +560,16 @@ impl World {
 
     #[track_caller]
     fn index(&self, name: &str) -> usize {
-        let found = self.machines.iter().position(|machine| machine.name() == name);
+        let found = self
+            .machines
+            .iter()
+            .position(|machine| machine.name() == name);
         let Some(index) = found else {
             let names: Vec<&str> = self.machines.iter().map(Machine::name).collect();
-            panic!("there is no machine {name:?} in this world; there are {}", names.join(", "));
+            panic!(
+                "there is no machine {name:?} in this world; there are {}",
+                names.join(", ")
+            );
         };
         index
     }
@@ -518,7 +634,11 @@ impl World {
 
     /// Pauses or resumes a process. Returns whether its state changed.
     pub(super) fn set_paused(&mut self, index: usize, paused: bool) -> bool {
-        self.record_action(format!("{} {}", self.machines[index].name(), if paused { "is paused" } else { "resumes" }));
+        self.record_action(format!(
+            "{} {}",
+            self.machines[index].name(),
+            if paused { "is paused" } else { "resumes" }
+        ));
         self.fabric.set_paused(index, paused)
     }
 
@@ -535,12 +655,20 @@ impl World {
         let machine = &self.machines[index];
         write!(f, "\n  {}: ", machine.name())?;
         let Some(node) = machine.node() else {
-            return f.write_str(if machine.is_started() { "starting" } else { "not running" });
+            return f.write_str(if machine.is_started() {
+                "starting"
+            } else {
+                "not running"
+            });
         };
         if self.fabric.is_paused(index) {
             f.write_str("paused, ")?;
         }
-        f.write_str(if self.is_ready(machine.name()) { "ready" } else { "not ready" })?;
+        f.write_str(if self.is_ready(machine.name()) {
+            "ready"
+        } else {
+            "not ready"
+        })?;
         for (member, state) in node.members().current().iter().skip(1) {
             write!(f, ", {} {state:?}", member.node)?;
             if !self.is_running(member) {
@@ -550,8 +678,8 @@ impl World {
         let stats = node.stats();
         write!(
             f,
-            "; {} links, {} keys, {} entries, digest {:016x}, {} unconfirmed operations, {} open calls, {} messages \
-             dropped",
+            "; {} links, {} keys, {} entries, digest {:016x}, {} unconfirmed operations, {} open \
+             calls, {} messages dropped",
             node.linked().len(),
             stats.presence.keys,
             stats.presence.rows,
@@ -566,7 +694,12 @@ impl World {
 /// Prints the whole state, for diagnosing a failed wait.
 impl fmt::Debug for World {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "seed {} at {:.3} s", self.simulation.seed, self.now().as_secs_f64())?;
+        write!(
+            f,
+            "seed {} at {:.3} s",
+            self.simulation.seed,
+            self.now().as_secs_f64()
+        )?;
         for index in 0..self.machines.len() {
             self.describe(f, index)?;
         }
@@ -585,12 +718,18 @@ mod tests {
     /// Peers know such a node by a shortened form of its name.
     #[test]
     fn machines_may_have_the_long_names_of_pods() {
-        let names = ["game-server-eu-west-1-7d9f8b6c5d-x2x9k", "game-server-eu-west-1-7d9f8b6c5d-p7q4z"];
+        let names = [
+            "game-server-eu-west-1-7d9f8b6c5d-x2x9k",
+            "game-server-eu-west-1-7d9f8b6c5d-p7q4z",
+        ];
         Simulation::of(names).seed(1).run(|world| {
             world.start_all();
             world.settle();
             assert_eq!(world.state_of(names[1], names[0]), Some(MemberState::Up));
-            assert!(!format!("{world:?}").contains("a process that has ended"), "{world:?}");
+            assert!(
+                !format!("{world:?}").contains("a process that has ended"),
+                "{world:?}"
+            );
         });
     }
 }

@@ -1,8 +1,8 @@
 //! The plan builder.
 //!
-//! Steps can be added in any order, singly or in pairs such as a cut and its repair. Finishing sorts them and drops
-//! those that would come after the fault phase, except for starts, which are moved to its end. The plan's runner heals
-//! any faults that remain.
+//! Steps can be added in any order, singly or in pairs such as a cut and its repair. Finishing
+//! sorts them and drops those that would come after the fault phase, except for starts, which are
+//! moved to its end. The plan's runner heals any faults that remain.
 
 use std::time::Duration;
 
@@ -18,42 +18,81 @@ pub struct PlanBuilder {
     pub nodes: usize,
     /// When the fault phase ends, and with it all requests and faults, in milliseconds.
     pub storm_ms: u64,
-    /// The nodes' settings. The grace period is shorter than in production, so that it expires within most runs.
+    /// The nodes' settings. The grace period is shorter than in production, so that it expires
+    /// within most runs.
     pub settings: Settings,
     scenario: &'static str,
     seed: u64,
     steps: Vec<Step>,
 }
 
-/// The time allowed for quiescence in addition to the grace period: to detect a death, prune history and agree on which
-/// origins to forget.
+/// The time allowed for quiescence in addition to the grace period: to detect a death, prune
+/// history and agree on which origins to forget.
 const QUIESCENCE_MS: u64 = 60_000;
 
 impl PlanBuilder {
     /// Creates an empty builder.
     pub fn new(scenario: &'static str, seed: u64, nodes: usize, storm: Duration) -> Self {
-        let settings = Settings { grace_ms: 20_000, ..Settings::default() };
+        let settings = Settings {
+            grace_ms: 20_000,
+            ..Settings::default()
+        };
         let storm_ms = storm.as_millis() as u64;
-        Self { dice: SeededRng::new(seed), nodes, storm_ms, settings, scenario, seed, steps: Vec::new() }
+        Self {
+            dice: SeededRng::new(seed),
+            nodes,
+            storm_ms,
+            settings,
+            scenario,
+            seed,
+            steps: Vec::new(),
+        }
     }
 
     /// Adds a fault, or the end of one.
     pub fn fault(&mut self, at_ms: u64, fault: Fault) {
-        self.steps.push(Step { at_ms, event: Event::Fault(fault) });
+        self.steps.push(Step {
+            at_ms,
+            event: Event::Fault(fault),
+        });
     }
 
     /// Adds a client's request.
     pub fn ask(&mut self, at_ms: u64, client: u32, node: usize, ask: ClientRequest) {
-        self.steps.push(Step { at_ms, event: Event::Ask { client, node, ask } });
+        self.steps.push(Step {
+            at_ms,
+            event: Event::Ask { client, node, ask },
+        });
     }
 
     /// Adds a command that a client sends to its node.
-    pub fn command(&mut self, at_ms: u64, client: u32, node: usize, via: HandleKind, args: impl Into<String>) {
-        self.ask(at_ms, client, node, ClientRequest::Command { via, words: args.into() });
+    pub fn command(
+        &mut self,
+        at_ms: u64,
+        client: u32,
+        node: usize,
+        via: HandleKind,
+        args: impl Into<String>,
+    ) {
+        self.ask(
+            at_ms,
+            client,
+            node,
+            ClientRequest::Command {
+                via,
+                words: args.into(),
+            },
+        );
     }
 
     /// Adds the same fault in both directions between two nodes.
-    pub fn between(&mut self, at_ms: u64, a: usize, b: usize, fault: impl Fn(usize, usize) -> Fault) {
+    pub fn between(
+        &mut self,
+        at_ms: u64,
+        a: usize,
+        b: usize,
+        fault: impl Fn(usize, usize) -> Fault,
+    ) {
         self.fault(at_ms, fault(a, b));
         self.fault(at_ms, fault(b, a));
     }
@@ -74,20 +113,41 @@ impl PlanBuilder {
         self.silence(at_ms, until_ms, other, one);
     }
 
-    /// Blocks either streams or datagrams between a host and all other nodes, in one direction or both, until
-    /// `until_ms`.
+    /// Blocks either streams or datagrams between a host and all other nodes, in one direction or
+    /// both, until `until_ms`.
     pub fn block(&mut self, at_ms: u64, until_ms: u64, host: usize) {
         let blocks_streams = self.dice.percent(60);
         let directions = self.dice.below(3);
         for other in (0..self.nodes).filter(|other| *other != host) {
-            for (from, to, is_open) in [(host, other, directions == 1), (other, host, directions == 2)] {
+            for (from, to, is_open) in [
+                (host, other, directions == 1),
+                (other, host, directions == 2),
+            ] {
                 if is_open {
                     continue;
                 }
                 let (begin, end) = if blocks_streams {
-                    (Fault::Narrow { from, to, bytes_per_second: 0 }, Fault::Widen { from, to })
+                    (
+                        Fault::Narrow {
+                            from,
+                            to,
+                            bytes_per_second: 0,
+                        },
+                        Fault::Widen { from, to },
+                    )
                 } else {
-                    (Fault::Lose { from, to, percent: 100 }, Fault::Lose { from, to, percent: 0 })
+                    (
+                        Fault::Lose {
+                            from,
+                            to,
+                            percent: 100,
+                        },
+                        Fault::Lose {
+                            from,
+                            to,
+                            percent: 0,
+                        },
+                    )
                 };
                 self.fault(at_ms, begin);
                 self.fault(until_ms, end);
@@ -97,7 +157,11 @@ impl PlanBuilder {
 
     /// Crashes or powers off a node, and starts it again at `until_ms`.
     pub fn restart(&mut self, at_ms: u64, until_ms: u64, node: usize) {
-        let fault = if self.dice.percent(50) { Fault::Crash { node } } else { Fault::PowerOff { node } };
+        let fault = if self.dice.percent(50) {
+            Fault::Crash { node }
+        } else {
+            Fault::PowerOff { node }
+        };
         self.fault(at_ms, fault);
         self.fault(until_ms, Fault::Start { node });
     }
@@ -135,7 +199,8 @@ impl PlanBuilder {
         (one.to_vec(), other.to_vec())
     }
 
-    /// Returns random times from `from_ms` to the end of the fault phase, with gaps in the given range.
+    /// Returns random times from `from_ms` to the end of the fault phase, with gaps in the given
+    /// range.
     pub fn moments(&mut self, from_ms: u64, min_gap_ms: u64, max_gap_ms: u64) -> Vec<u64> {
         let mut moments = Vec::new();
         let mut at = from_ms;

@@ -1,8 +1,9 @@
 //! Fault generation: each seed gets its own kinds, frequency and severity of faults.
 //!
-//! This is swarm testing (Groce and others, ISSTA 2012). Runs in which every fault happens all the time resemble each
-//! other, because faults mask one another: a cluster that is always partitioned never loads a snapshot. Each seed
-//! therefore enables a random subset of the fault classes, and a swarm of seeds covers the combinations.
+//! This is swarm testing (Groce and others, ISSTA 2012). Runs in which every fault happens all the
+//! time resemble each other, because faults mask one another: a cluster that is always partitioned
+//! never loads a snapshot. Each seed therefore enables a random subset of the fault classes, and a
+//! swarm of seeds covers the combinations.
 
 use super::{PlanBuilder, SeededRng};
 use crate::plan::Fault;
@@ -10,8 +11,8 @@ use crate::plan::Fault;
 /// A class of generated faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultClass {
-    /// Datagrams are lost and stream segments are delayed on all links, or a filter drops all of a host's datagrams or
-    /// all of its streams.
+    /// Datagrams are lost and stream segments are delayed on all links, or a filter drops all of a
+    /// host's datagrams or all of its streams.
     Loss,
     /// Datagrams are duplicated on all links.
     Repetition,
@@ -74,7 +75,8 @@ pub struct FaultProfile {
 }
 
 impl FaultProfile {
-    /// Generates a random profile. A short fault phase gets more frequent faults, so that it still has some.
+    /// Generates a random profile. A short fault phase gets more frequent faults, so that it still
+    /// has some.
     pub fn drawn(rng: &mut SeededRng, storm_ms: u64) -> Self {
         let mut mix = Vec::new();
         for class in FaultClass::ALL {
@@ -83,14 +85,22 @@ impl FaultProfile {
             }
         }
         let longest_gap_ms = (storm_ms / 8).clamp(4_000, 40_000);
-        Self { gap_ms: rng.spread(3_000, longest_gap_ms), mix }
+        Self {
+            gap_ms: rng.spread(3_000, longest_gap_ms),
+            mix,
+        }
     }
 
     /// Adds faults to a plan, from after the cluster has formed to the end of the fault phase.
     pub fn draw(&self, builder: &mut PlanBuilder) {
-        let mut deaths = Deaths { remaining: (builder.nodes.saturating_sub(1)) / 2, dead: vec![false; builder.nodes] };
+        let mut deaths = Deaths {
+            remaining: (builder.nodes.saturating_sub(1)) / 2,
+            dead: vec![false; builder.nodes],
+        };
         for at in builder.moments(5_000, self.gap_ms / 2, self.gap_ms * 3 / 2) {
-            let Some(class) = builder.dice.weighted(&self.mix) else { return };
+            let Some(class) = builder.dice.weighted(&self.mix) else {
+                return;
+            };
             add_fault(builder, &mut deaths, at, class);
         }
     }
@@ -105,7 +115,9 @@ struct Deaths {
 impl Deaths {
     /// Picks a node that has not died permanently.
     fn pick_survivor(&self, rng: &mut SeededRng) -> usize {
-        let alive: Vec<usize> = (0..self.dead.len()).filter(|node| !self.dead[*node]).collect();
+        let alive: Vec<usize> = (0..self.dead.len())
+            .filter(|node| !self.dead[*node])
+            .collect();
         rng.one(&alive)
     }
 
@@ -130,7 +142,11 @@ fn add_fault(builder: &mut PlanBuilder, deaths: &mut Deaths, at: u64, class: Fau
                 builder,
                 at,
                 |from, to| Fault::Lose { from, to, percent },
-                |from, to| Fault::Lose { from, to, percent: 0 },
+                |from, to| Fault::Lose {
+                    from,
+                    to,
+                    percent: 0,
+                },
             );
         }
         FaultClass::Repetition => {
@@ -139,7 +155,11 @@ fn add_fault(builder: &mut PlanBuilder, deaths: &mut Deaths, at: u64, class: Fau
                 builder,
                 at,
                 |from, to| Fault::Repeat { from, to, percent },
-                |from, to| Fault::Repeat { from, to, percent: 0 },
+                |from, to| Fault::Repeat {
+                    from,
+                    to,
+                    percent: 0,
+                },
             );
         }
         FaultClass::Reordering => add_reordering(builder, at),
@@ -189,13 +209,24 @@ fn add_fault(builder: &mut PlanBuilder, deaths: &mut Deaths, at: u64, class: Fau
         FaultClass::Clocks => {
             let node = builder.dice.index(builder.nodes);
             let skew_ms = builder.dice.spread(100, 600_000) as i64;
-            let ahead_ms = if builder.dice.percent(50) { skew_ms } else { -skew_ms };
+            let ahead_ms = if builder.dice.percent(50) {
+                skew_ms
+            } else {
+                -skew_ms
+            };
             builder.fault(at, Fault::SetClock { node, ahead_ms });
         }
         FaultClass::Narrows => {
             if let Some((from, to)) = random_link(builder) {
                 let bytes_per_second = builder.dice.spread(200, 20_000) as u32;
-                builder.fault(at, Fault::Narrow { from, to, bytes_per_second });
+                builder.fault(
+                    at,
+                    Fault::Narrow {
+                        from,
+                        to,
+                        bytes_per_second,
+                    },
+                );
                 let until = at + builder.dice.between(1_000, 30_000);
                 builder.fault(until, Fault::Widen { from, to });
             }
@@ -244,8 +275,24 @@ fn add_reordering(builder: &mut PlanBuilder, at: u64) {
     for _ in 0..builder.dice.between(1, builder.nodes as u64) {
         if let Some((from, to)) = random_link(builder) {
             let max_ms = builder.dice.spread(20, 500) as u32;
-            builder.fault(at, Fault::Delay { from, to, min_ms: 1, max_ms });
-            builder.fault(until, Fault::Delay { from, to, min_ms: normal_min, max_ms: normal_max });
+            builder.fault(
+                at,
+                Fault::Delay {
+                    from,
+                    to,
+                    min_ms: 1,
+                    max_ms,
+                },
+            );
+            builder.fault(
+                until,
+                Fault::Delay {
+                    from,
+                    to,
+                    min_ms: normal_min,
+                    max_ms: normal_max,
+                },
+            );
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Generates the workload of G12: one client writes and then hands over, by a lock, a job, a swap or a message, and a
-//! client on another node reads.
+//! Generates the workload of G12: one client writes and then hands over, by a lock, a job, a swap
+//! or a message, and a client on another node reads.
 //!
-//! A plan cannot wait for a reply, so the reads are repeated at growing intervals. The checker finds out which of them
-//! came after the handoff. Each turn writes its own key, so that a stale read is unambiguous.
+//! A plan cannot wait for a reply, so the reads are repeated at growing intervals. The checker
+//! finds out which of them came after the handoff. Each turn writes its own key, so that a stale
+//! read is unambiguous.
 
 use super::PlanBuilder;
 use crate::plan::{ClientRequest, HandleKind};
@@ -31,9 +32,17 @@ struct Turn {
 impl PlanBuilder {
     /// Adds handoffs throughout the plan, between 3 seconds and `longest_gap_ms` apart.
     pub(crate) fn add_handoffs(&mut self, longest_gap_ms: u64) {
-        for (number, at) in self.moments(6_000, 3_000, longest_gap_ms).into_iter().enumerate() {
+        for (number, at) in self
+            .moments(6_000, 3_000, longest_gap_ms)
+            .into_iter()
+            .enumerate()
+        {
             let nodes = self.dice.shuffled(self.nodes);
-            let turn = Turn { number, writer: nodes[0], receiver: nodes[1] };
+            let turn = Turn {
+                number,
+                writer: nodes[0],
+                receiver: nodes[1],
+            };
             let written_at = turn.write(self, at + PAUSE_MS);
             match self.dice.below(5) {
                 0 | 1 => turn.pass_lock(self, at, written_at),
@@ -56,13 +65,22 @@ impl PlanBuilder {
 }
 
 impl Turn {
-    /// Writes the data, directly or through its home node. Returns a time by which that has probably completed.
+    /// Writes the data, directly or through its home node. Returns a time by which that has
+    /// probably completed.
     fn write(&self, draft: &mut PlanBuilder, at: u64) -> u64 {
         let key = format!("guarded:{}", self.number);
         let (via, words, takes_ms) = match draft.dice.below(4) {
             0 | 1 => (HandleKind::Shared, format!("SET {key} 1"), 1),
-            2 => (HandleKind::Shared, format!("GETSET {key} 1"), draft.dice.spread(5, 100)),
-            _ => (HandleKind::Homed, format!("INCRBY {key} 1"), draft.dice.spread(5, 100)),
+            2 => (
+                HandleKind::Shared,
+                format!("GETSET {key} 1"),
+                draft.dice.spread(5, 100),
+            ),
+            _ => (
+                HandleKind::Homed,
+                format!("INCRBY {key} 1"),
+                draft.dice.spread(5, 100),
+            ),
         };
         self.as_writer(draft, at, command(via, words));
         at + takes_ms
@@ -79,17 +97,29 @@ impl Turn {
             seconds: None,
         };
         self.as_writer(draft, at, shared(format!("SET {key} {first} NX")));
-        let ask = if draft.dice.percent(50) { shared(format!("DEL {key}")) } else { release(&first) };
+        let ask = if draft.dice.percent(50) {
+            shared(format!("DEL {key}"))
+        } else {
+            release(&first)
+        };
         self.as_writer(draft, written_at, ask);
         for after in [1, 12, 50, 250] {
-            self.as_receiver(draft, written_at + after, shared(format!("SET {key} {second} NX")));
+            self.as_receiver(
+                draft,
+                written_at + after,
+                shared(format!("SET {key} {second} NX")),
+            );
         }
         self.as_receiver(draft, written_at + PAUSE_MS, release(&second));
     }
 
     fn pass_job(&self, draft: &mut PlanBuilder, at: u64, written_at: u64) {
         let key = format!("guard:jobs:{}", self.number % 3);
-        self.as_writer(draft, written_at, shared(format!("RPUSH {key} job.{}", self.number)));
+        self.as_writer(
+            draft,
+            written_at,
+            shared(format!("RPUSH {key} job.{}", self.number)),
+        );
         if draft.dice.percent(50) {
             self.as_receiver(draft, at, shared(format!("BLPOP {key} 2")));
         } else {
@@ -101,20 +131,42 @@ impl Turn {
 
     fn pass_swap(&self, draft: &mut PlanBuilder, written_at: u64) {
         let key = format!("guard:swap:{}", self.number % 3);
-        self.as_writer(draft, written_at, shared(format!("GETSET {key} first.{}", self.number)));
+        self.as_writer(
+            draft,
+            written_at,
+            shared(format!("GETSET {key} first.{}", self.number)),
+        );
         let at = written_at + draft.dice.spread(2, 50);
-        self.as_receiver(draft, at, shared(format!("GETSET {key} second.{}", self.number)));
+        self.as_receiver(
+            draft,
+            at,
+            shared(format!("GETSET {key} second.{}", self.number)),
+        );
     }
 
     fn pass_message(&self, draft: &mut PlanBuilder, at: u64, written_at: u64) {
         let topic = "guard:news".to_owned();
-        self.as_receiver(draft, at, ClientRequest::Subscribe { topic: topic.clone() });
+        self.as_receiver(
+            draft,
+            at,
+            ClientRequest::Subscribe {
+                topic: topic.clone(),
+            },
+        );
         self.as_writer(
             draft,
             written_at,
-            shared(format!("PUBLISH {topic} {}.{}", WRITERS + self.writer as u32, self.number)),
+            shared(format!(
+                "PUBLISH {topic} {}.{}",
+                WRITERS + self.writer as u32,
+                self.number
+            )),
         );
-        self.as_receiver(draft, written_at + PAUSE_MS, ClientRequest::Unsubscribe { topic });
+        self.as_receiver(
+            draft,
+            written_at + PAUSE_MS,
+            ClientRequest::Unsubscribe { topic },
+        );
     }
 
     fn as_writer(&self, draft: &mut PlanBuilder, at: u64, ask: ClientRequest) {

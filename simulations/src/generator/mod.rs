@@ -1,9 +1,9 @@
 //! Plan generation: a seeded generator, a plan builder, client workloads and faults.
 //!
-//! A scenario defines its theme and generates the details with this module. All randomness comes from the plan's seed
-//! through [`SeededRng`], so a seed produces the same plan with any version of any dependency. Invariant: whatever was added
-//! to a builder, the finished plan is valid (its steps are ordered, lie within the fault phase and refer to existing
-//! nodes).
+//! A scenario defines its theme and generates the details with this module. All randomness comes
+//! from the plan's seed through [`SeededRng`], so a seed produces the same plan with any version of
+//! any dependency. Invariant: whatever was added to a builder, the finished plan is valid (its
+//! steps are ordered, lie within the fault phase and refer to existing nodes).
 
 mod builder;
 mod faults;
@@ -19,4 +19,6 @@ pub use workload::{Activity, Workload};
 
 // Names used by releases up to 0.1.2.
 #[doc(hidden)]
-pub use self::{FaultClass as Trouble, FaultProfile as Weather, PlanBuilder as Draft, SeededRng as Dice};
+pub use self::{
+    FaultClass as Trouble, FaultProfile as Weather, PlanBuilder as Draft, SeededRng as Dice,
+};

@@ -1,5 +1,5 @@
-//! Generates ordinary events of operating a cluster: a reboot with a wrong clock, a full shutdown, and links of unequal
-//! speed.
+//! Generates ordinary events of operating a cluster: a reboot with a wrong clock, a full shutdown,
+//! and links of unequal speed.
 
 use super::PlanBuilder;
 use crate::plan::Fault;
@@ -8,8 +8,8 @@ use crate::plan::Fault;
 const SLOWEST_LINK_MS: u64 = 200;
 
 impl PlanBuilder {
-    /// Restarts a node with a clock that is wrong by up to two hours, and corrects the clock before `until_ms`, which
-    /// must be at least ten seconds later.
+    /// Restarts a node with a clock that is wrong by up to two hours, and corrects the clock before
+    /// `until_ms`, which must be at least ten seconds later.
     pub(crate) fn restart_with_wrong_clock(&mut self, at_ms: u64, until_ms: u64) {
         let node = self.dice.index(self.nodes);
         let start_ms = at_ms + self.dice.spread(1_000, 8_000);
@@ -25,12 +25,14 @@ impl PlanBuilder {
         self.fault(corrected_ms, Fault::SetClock { node, ahead_ms: 0 });
     }
 
-    /// Stops all nodes cleanly in a random order, and starts them in the same order, the reverse one or any other. It
-    /// takes less than 45 seconds.
+    /// Stops all nodes cleanly in a random order, and starts them in the same order, the reverse
+    /// one or any other. It takes less than 45 seconds.
     pub(crate) fn shut_down_all(&mut self, mut at_ms: u64) {
         let longest_gap_ms = (18_000 / self.nodes as u64).max(1);
         let mut order = self.dice.shuffled(self.nodes);
-        let gap_ms = self.dice.one(&[1, longest_gap_ms / 4, longest_gap_ms, longest_gap_ms]);
+        let gap_ms = self
+            .dice
+            .one(&[1, longest_gap_ms / 4, longest_gap_ms, longest_gap_ms]);
         for &node in &order {
             self.fault(at_ms, Fault::Leave { node });
             at_ms += gap_ms;
@@ -55,11 +57,25 @@ impl PlanBuilder {
         let slow_percent = self.dice.between(10, 50);
         for from in 0..self.nodes {
             for to in (0..self.nodes).filter(|to| *to != from) {
-                let most_extra_ms = SLOWEST_LINK_MS.saturating_sub(u64::from(usual_max_ms)).max(2);
-                let extra_ms = if self.dice.percent(slow_percent) { self.dice.spread(2, most_extra_ms) } else { 0 };
+                let most_extra_ms = SLOWEST_LINK_MS
+                    .saturating_sub(u64::from(usual_max_ms))
+                    .max(2);
+                let extra_ms = if self.dice.percent(slow_percent) {
+                    self.dice.spread(2, most_extra_ms)
+                } else {
+                    0
+                };
                 let min_ms = usual_min_ms + extra_ms as u32;
                 let max_ms = usual_max_ms + extra_ms as u32;
-                self.fault(at_ms, Fault::Delay { from, to, min_ms, max_ms });
+                self.fault(
+                    at_ms,
+                    Fault::Delay {
+                        from,
+                        to,
+                        min_ms,
+                        max_ms,
+                    },
+                );
             }
         }
     }

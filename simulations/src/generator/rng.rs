@@ -1,7 +1,7 @@
 //! A seeded random number generator.
 //!
-//! It applies [`derive`](crate::entropy::derive) to a counter instead of using a library's generator, so a regression
-//! seed produces the same plan after any dependency upgrade.
+//! It applies [`derive`](crate::entropy::derive) to a counter instead of using a library's
+//! generator, so a regression seed produces the same plan after any dependency upgrade.
 
 use crate::entropy::derive;
 
@@ -18,7 +18,8 @@ impl SeededRng {
         Self { seed, counter: 0 }
     }
 
-    /// Returns an independent generator, whose output does not depend on how often this one has been used.
+    /// Returns an independent generator, whose output does not depend on how often this one has
+    /// been used.
     #[must_use]
     pub fn fork(&self, purpose: u64) -> Self {
         Self::new(derive(self.seed, purpose ^ 0xd1ce))
@@ -35,7 +36,8 @@ impl SeededRng {
         low + self.below(high - low + 1)
     }
 
-    /// A log-uniform number from `low`, which must not be 0, to `high`: each doubling of the range is equally likely.
+    /// A log-uniform number from `low`, which must not be 0, to `high`: each doubling of the range
+    /// is equally likely.
     pub fn spread(&mut self, low: u64, high: u64) -> u64 {
         let doublings = (high as f64 / low as f64).log2();
         let share = self.below(1 << 32) as f64 / (1_u64 << 32) as f64;
@@ -60,7 +62,11 @@ impl SeededRng {
     /// An element chosen in proportion to its weight, or `None` if all weights are 0.
     pub fn weighted<T: Copy>(&mut self, items: &[(T, u64)]) -> Option<T> {
         let sum: u64 = items.iter().map(|(_, weight)| weight).sum();
-        let mut remaining = if sum == 0 { return None } else { self.below(sum) };
+        let mut remaining = if sum == 0 {
+            return None;
+        } else {
+            self.below(sum)
+        };
         for (item, weight) in items {
             if remaining < *weight {
                 return Some(*item);

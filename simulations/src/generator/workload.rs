@@ -1,9 +1,10 @@
 //! Workload generation. Clients use few keys, so that their commands conflict.
 //!
-//! Each key is named after the commands that it receives, because a checker must know which rules apply. Keys that
-//! never expire or change type have a serial witness, while `any:` keys receive every command and only have to
-//! converge. Values, members and elements are unique (client and sequence number), so each can be traced to its writer.
-//! A client stays on one node. Blocking commands use separate clients, so they delay no other request. Messages contain
+//! Each key is named after the commands that it receives, because a checker must know which rules
+//! apply. Keys that never expire or change type have a serial witness, while `any:` keys receive
+//! every command and only have to converge. Values, members and elements are unique (client and
+//! sequence number), so each can be traced to its writer. A client stays on one node. Blocking
+//! commands use separate clients, so they delay no other request. Messages contain
 //! `client_id.number`, where the number increases for each client.
 
 use super::{PlanBuilder, SeededRng};
@@ -69,12 +70,22 @@ pub struct Workload {
 impl Workload {
     /// An equal mix of all activities, with a mean interval of `gap_ms`.
     pub fn of_everything(gap_ms: u64) -> Self {
-        Self { clients: 3, gap_ms, mix: Activity::ALL.map(|activity| (activity, 1)).to_vec(), keys: 3 }
+        Self {
+            clients: 3,
+            gap_ms,
+            mix: Activity::ALL.map(|activity| (activity, 1)).to_vec(),
+            keys: 3,
+        }
     }
 
     /// A weighted mix of the given activities, with a mean interval of `gap_ms`.
     pub fn of(gap_ms: u64, mix: &[(Activity, u64)]) -> Self {
-        Self { clients: 3, gap_ms, mix: mix.to_vec(), keys: 3 }
+        Self {
+            clients: 3,
+            gap_ms,
+            mix: mix.to_vec(),
+            keys: 3,
+        }
     }
 
     /// Generates a random workload. A short fault phase gets a higher request rate.
@@ -89,7 +100,12 @@ impl Workload {
             mix.push((Activity::Rows, 1));
         }
         let gap_ms = rng.spread(150, (storm_ms / 250).clamp(200, 1_500));
-        Self { clients: rng.between(1, 4) as usize, gap_ms, mix, keys: rng.between(1, 4) }
+        Self {
+            clients: rng.between(1, 4) as usize,
+            gap_ms,
+            mix,
+            keys: rng.between(1, 4),
+        }
     }
 
     /// Adds client requests to a plan, until the end of the fault phase.
@@ -97,19 +113,27 @@ impl Workload {
         let counters = vec![0; builder.nodes * CLIENTS_PER_NODE];
         // Patterns use a separate generator, so they do not affect the rest of a seed's plan.
         let (rng, pattern_rng) = (builder.dice.fork(1), builder.dice.fork(3));
-        let mut generator = RequestGenerator { rng, pattern_rng, workload: self, counters, watches: 0 };
+        let mut generator = RequestGenerator {
+            rng,
+            pattern_rng,
+            workload: self,
+            counters,
+            watches: 0,
+        };
         let mut at = 1_000;
         while at < builder.storm_ms {
             // A workload without weights has no requests.
-            let Some(activity) = generator.rng.weighted(&self.mix) else { return };
+            let Some(activity) = generator.rng.weighted(&self.mix) else {
+                return;
+            };
             generator.add_request(builder, at, activity);
             at += generator.rng.between(1, 2 * self.gap_ms);
         }
     }
 }
 
-/// The client numbers reserved for each node. The last ones are for blocking commands, and the one before those is for
-/// pattern subscriptions.
+/// The client numbers reserved for each node. The last ones are for blocking commands, and the one
+/// before those is for pattern subscriptions.
 const CLIENTS_PER_NODE: usize = 16;
 const PATTERN_SLOT: usize = 11;
 const FIRST_BLOCKING_SLOT: usize = 12;
@@ -135,7 +159,10 @@ const MAX_WATCHES: usize = 30;
 impl RequestGenerator<'_> {
     fn add_request(&mut self, builder: &mut PlanBuilder, at: u64, activity: Activity) {
         let node = self.rng.index(builder.nodes);
-        let client = client_id(node, self.rng.index(self.workload.clients.min(PATTERN_SLOT)));
+        let client = client_id(
+            node,
+            self.rng.index(self.workload.clients.min(PATTERN_SLOT)),
+        );
         match activity {
             Activity::Rows => {
                 let args = self.shared_command(client);
@@ -170,7 +197,12 @@ impl RequestGenerator<'_> {
                 let topic = self.key("topic");
                 builder.ask(at, client, node, ClientRequest::Subscribe { topic });
                 builder.ask(at + 1, client, node, ClientRequest::Dawdle);
-                builder.ask(at + self.rng.between(500, 20_000), client, node, ClientRequest::Listen);
+                builder.ask(
+                    at + self.rng.between(500, 20_000),
+                    client,
+                    node,
+                    ClientRequest::Listen,
+                );
             }
             Activity::Exchanges => {
                 let request = self.cas_request(client);
@@ -181,7 +213,9 @@ impl RequestGenerator<'_> {
                 builder.ask(at, client, node, request);
             }
             Activity::Acknowledged => {
-                let via = self.rng.one(&[HandleKind::Majority, HandleKind::All, HandleKind::Peer]);
+                let via = self
+                    .rng
+                    .one(&[HandleKind::Majority, HandleKind::All, HandleKind::Peer]);
                 let args = self.shared_command(client);
                 builder.command(at, client, node, via, args);
             }
@@ -213,7 +247,11 @@ impl RequestGenerator<'_> {
             24 => format!("DEL {}", self.key("hash")),
             25 => format!("HGETALL {}", self.key("hash")),
             26 => format!("RPUSH {} {unique}", self.key("list")),
-            27 => format!("LPUSH {} {unique} {}", self.key("list"), self.unique_value(client)),
+            27 => format!(
+                "LPUSH {} {unique} {}",
+                self.key("list"),
+                self.unique_value(client)
+            ),
             28 => format!("DEL {}", self.key("list")),
             _ => format!("LRANGE {} 0 -1", self.key("list")),
         }
@@ -221,12 +259,33 @@ impl RequestGenerator<'_> {
 
     fn add_owned_write(&mut self, builder: &mut PlanBuilder, at: u64, client: u32, node: usize) {
         let via = self.rng.one(&[HandleKind::Node, HandleKind::Session]);
-        let (key, unique) = (self.rng.below(self.workload.keys), self.unique_value(client));
+        let (key, unique) = (
+            self.rng.below(self.workload.keys),
+            self.unique_value(client),
+        );
         match self.rng.below(10) {
             0 => builder.ask(at, client, node, ClientRequest::EndSession),
-            1..=5 => builder.command(at, client, node, via, format!("SADD own:set:{key} {unique}")),
-            6..=8 => builder.command(at, client, node, via, format!("HSET own:hash:{key} f{client} {unique}")),
-            _ => builder.command(at, client, node, via, format!("HDEL own:hash:{key} f{client}")),
+            1..=5 => builder.command(
+                at,
+                client,
+                node,
+                via,
+                format!("SADD own:set:{key} {unique}"),
+            ),
+            6..=8 => builder.command(
+                at,
+                client,
+                node,
+                via,
+                format!("HSET own:hash:{key} f{client} {unique}"),
+            ),
+            _ => builder.command(
+                at,
+                client,
+                node,
+                via,
+                format!("HDEL own:hash:{key} f{client}"),
+            ),
         }
     }
 
@@ -264,49 +323,110 @@ impl RequestGenerator<'_> {
     fn add_queue_command(&mut self, builder: &mut PlanBuilder, at: u64, client: u32, node: usize) {
         let (queue, unique) = (self.key("queue"), self.unique_value(client));
         match self.rng.below(10) {
-            0..=3 => builder.command(at, client, node, HandleKind::Shared, format!("RPUSH {queue} {unique}")),
-            4 => builder.command(at, client, node, HandleKind::Shared, format!("LPUSH {queue} {unique}")),
-            5 | 6 => builder.command(at, client, node, HandleKind::Shared, format!("LPOP {queue}")),
-            7 => builder.command(at, client, node, HandleKind::Shared, format!("RPOP {queue}")),
+            0..=3 => builder.command(
+                at,
+                client,
+                node,
+                HandleKind::Shared,
+                format!("RPUSH {queue} {unique}"),
+            ),
+            4 => builder.command(
+                at,
+                client,
+                node,
+                HandleKind::Shared,
+                format!("LPUSH {queue} {unique}"),
+            ),
+            5 | 6 => builder.command(
+                at,
+                client,
+                node,
+                HandleKind::Shared,
+                format!("LPOP {queue}"),
+            ),
+            7 => builder.command(
+                at,
+                client,
+                node,
+                HandleKind::Shared,
+                format!("RPOP {queue}"),
+            ),
             _ => self.add_blocking_pop(builder, at, node, &queue),
         }
     }
 
-    /// Adds a blocking pop from a separate client. It either has a timeout or waits until it is cancelled.
+    /// Adds a blocking pop from a separate client. It either has a timeout or waits until it is
+    /// cancelled.
     fn add_blocking_pop(&mut self, builder: &mut PlanBuilder, at: u64, node: usize, queue: &str) {
-        let waiting = client_id(node, FIRST_BLOCKING_SLOT + self.rng.index(CLIENTS_PER_NODE - FIRST_BLOCKING_SLOT));
+        let waiting = client_id(
+            node,
+            FIRST_BLOCKING_SLOT + self.rng.index(CLIENTS_PER_NODE - FIRST_BLOCKING_SLOT),
+        );
         let second = self.key("queue");
         let name = self.rng.one(&["BLPOP", "BRPOP"]);
         if self.rng.percent(30) {
-            builder.command(at, waiting, node, HandleKind::Shared, format!("{name} {queue} {second} 0"));
-            builder.ask(at + self.rng.between(100, 15_000), waiting, node, ClientRequest::GiveUp);
+            builder.command(
+                at,
+                waiting,
+                node,
+                HandleKind::Shared,
+                format!("{name} {queue} {second} 0"),
+            );
+            builder.ask(
+                at + self.rng.between(100, 15_000),
+                waiting,
+                node,
+                ClientRequest::GiveUp,
+            );
         } else {
             let seconds = self.rng.between(1, 8);
-            builder.command(at, waiting, node, HandleKind::Shared, format!("{name} {queue} {second} {seconds}"));
+            builder.command(
+                at,
+                waiting,
+                node,
+                HandleKind::Shared,
+                format!("{name} {queue} {second} {seconds}"),
+            );
         }
     }
 
     fn atomic_command(&mut self, client: u32) -> (HandleKind, String) {
         let unique = self.unique_value(client);
         match self.rng.below(8) {
-            0 | 1 => (HandleKind::Shared, format!("SET {} {unique} NX", self.key("lock"))),
+            0 | 1 => (
+                HandleKind::Shared,
+                format!("SET {} {unique} NX", self.key("lock")),
+            ),
             2 => (HandleKind::Shared, format!("DEL {}", self.key("lock"))),
             3 => (HandleKind::Shared, format!("GET {}", self.key("lock"))),
-            4 | 5 => (HandleKind::Shared, format!("GETSET {} {unique}", self.key("swap"))),
+            4 | 5 => (
+                HandleKind::Shared,
+                format!("GETSET {} {unique}", self.key("swap")),
+            ),
             _ => (HandleKind::Homed, format!("INCRBY {} 1", self.key("homed"))),
         }
     }
 
     fn cas_request(&mut self, client: u32) -> ClientRequest {
-        let (key, unique) = (self.rng.below(self.workload.keys), self.unique_value(client));
+        let (key, unique) = (
+            self.rng.below(self.workload.keys),
+            self.unique_value(client),
+        );
         // All contenders for a lock use the same TTL, so renewing it never shortens it.
         let ttl = 3 + 2 * key as i64;
         let (lease, holder) = (format!("lease:{key}"), format!("holder{client}"));
         let command = |via, args| ClientRequest::Command { via, words: args };
-        let compare_and_set =
-            |key, expected, new, seconds| ClientRequest::CompareAndSet { key, expected, new, seconds };
+        let compare_and_set = |key, expected, new, seconds| ClientRequest::CompareAndSet {
+            key,
+            expected,
+            new,
+            seconds,
+        };
         match self.rng.below(12) {
-            0..=2 => command(HandleKind::Shared, format!("SET {lease} {holder} NX EX {ttl}")),
+            0..=2 => command(
+                HandleKind::Shared,
+                format!("SET {lease} {holder} NX EX {ttl}"),
+            ),
             3 | 4 => compare_and_set(lease, Some(holder.clone()), Some(holder), Some(ttl)),
             5 => compare_and_set(lease, Some(holder), None, None),
             6 => command(HandleKind::Shared, format!("GET {lease}")),
@@ -319,8 +439,9 @@ impl RequestGenerator<'_> {
 
     fn watch_request(&mut self, client: u32) -> ClientRequest {
         let (room, unique) = (self.key("room"), self.unique_value(client));
-        let kind =
-            self.rng.one(&["val", "count", "set", "hash", "any", "own:set", "own:hash", "queue", "lease", "once"]);
+        let kind = self.rng.one(&[
+            "val", "count", "set", "hash", "any", "own:set", "own:hash", "queue", "lease", "once",
+        ]);
         let key = self.key(kind);
         let can_watch = self.watches < MAX_WATCHES;
         match self.rng.below(8) {
@@ -333,7 +454,10 @@ impl RequestGenerator<'_> {
                 ClientRequest::Follow { topic: room }
             }
             0..=2 | 7 => ClientRequest::Untrack,
-            _ => ClientRequest::Track { topic: room, meta: unique },
+            _ => ClientRequest::Track {
+                topic: room,
+                meta: unique,
+            },
         }
     }
 
@@ -346,19 +470,35 @@ impl RequestGenerator<'_> {
                 // Publish a burst, to exercise outboxes and queues.
                 for burst in 0..self.rng.between(5, 40) {
                     let unique = self.unique_value(client);
-                    builder.command(at + burst, client, node, HandleKind::Shared, format!("PUBLISH {topic} {unique}"));
+                    builder.command(
+                        at + burst,
+                        client,
+                        node,
+                        HandleKind::Shared,
+                        format!("PUBLISH {topic} {unique}"),
+                    );
                 }
             }
             _ => {
                 let unique = self.unique_value(client);
-                builder.command(at, client, node, HandleKind::Shared, format!("PUBLISH {topic} {unique}"));
+                builder.command(
+                    at,
+                    client,
+                    node,
+                    HandleKind::Shared,
+                    format!("PUBLISH {topic} {unique}"),
+                );
             }
         }
     }
 
-    /// Pattern subscriptions are rarer than topic subscriptions, because each receives the messages of several topics.
+    /// Pattern subscriptions are rarer than topic subscriptions, because each receives the messages
+    /// of several topics.
     fn add_pattern_request(&mut self, builder: &mut PlanBuilder, at: u64, node: usize) {
-        let pattern = self.pattern_rng.one(&["topic:*", "*:0", "topic:?", "topic:[12]"]).to_owned();
+        let pattern = self
+            .pattern_rng
+            .one(&["topic:*", "*:0", "topic:?", "topic:[12]"])
+            .to_owned();
         let request = match self.pattern_rng.below(20) {
             0 | 1 => ClientRequest::SubscribePattern { pattern },
             2 => ClientRequest::UnsubscribePattern { pattern },

@@ -9,13 +9,17 @@ use crate::plan::ClientRequest;
 
 /// Returns the request's command, if it is a valid one.
 pub(crate) fn parse(request: &ClientRequest) -> Option<Command> {
-    let ClientRequest::Command { words, .. } = request else { return None };
+    let ClientRequest::Command { words, .. } = request else {
+        return None;
+    };
     Command::parse(&split_args(words)).ok()
 }
 
 /// Splits a command line into arguments.
 pub(crate) fn split_args(line: &str) -> Vec<Bytes> {
-    line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect()
+    line.split(' ')
+        .map(|arg| Bytes::copy_from_slice(arg.as_bytes()))
+        .collect()
 }
 
 /// The keys that a command uses, without duplicates.
@@ -25,7 +29,12 @@ pub(crate) fn keys(command: &Command) -> Vec<Bytes> {
         | Command::Del { keys }
         | Command::Sinter { keys }
         | Command::Brpop { keys, .. }
-        | Command::Blpop { keys, .. } => keys.iter().collect::<BTreeSet<_>>().into_iter().cloned().collect(),
+        | Command::Blpop { keys, .. } => keys
+            .iter()
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .cloned()
+            .collect(),
         Command::Set { key, .. }
         | Command::Expire { key, .. }
         | Command::Persist { key }
@@ -60,5 +69,8 @@ pub(crate) fn keys(command: &Command) -> Vec<Bytes> {
 
 /// Whether a command pops a list element, which runs on the key's home node.
 pub(crate) fn is_pop(command: &Command) -> bool {
-    matches!(command, Command::Rpop { .. } | Command::Lpop { .. } | Command::Brpop { .. } | Command::Blpop { .. })
+    matches!(
+        command,
+        Command::Rpop { .. } | Command::Lpop { .. } | Command::Brpop { .. } | Command::Blpop { .. }
+    )
 }

@@ -1,14 +1,18 @@
-//! Glob matching for topic patterns: `*` matches any bytes, `?` one byte, and `[abc]` one of the listed bytes. Plans
-//! use no other Redis pattern syntax.
+//! Glob matching for topic patterns: `*` matches any bytes, `?` one byte, and `[abc]` one of the
+//! listed bytes. Plans use no other Redis pattern syntax.
 
 /// Whether a topic matches a pattern.
 pub(crate) fn matches(pattern: &[u8], topic: &[u8]) -> bool {
     match (pattern, topic) {
         ([], []) => true,
-        ([b'*', rest @ ..], _) => (0..=topic.len()).any(|consumed| matches(rest, &topic[consumed..])),
+        ([b'*', rest @ ..], _) => {
+            (0..=topic.len()).any(|consumed| matches(rest, &topic[consumed..]))
+        }
         ([b'?', pattern @ ..], [_, topic @ ..]) => matches(pattern, topic),
         ([b'[', pattern @ ..], [byte, topic @ ..]) => {
-            let Some(end) = pattern.iter().position(|of| *of == b']') else { return false };
+            let Some(end) = pattern.iter().position(|of| *of == b']') else {
+                return false;
+            };
             pattern[..end].contains(byte) && matches(&pattern[end + 1..], topic)
         }
         ([literal, pattern @ ..], [byte, topic @ ..]) => literal == byte && matches(pattern, topic),
@@ -35,7 +39,11 @@ mod tests {
             ("topic:1", "topic:1", true),
             ("topic:1", "topic:12", false),
         ] {
-            assert_eq!(matches(pattern.as_bytes(), topic.as_bytes()), expected, "{pattern} on {topic}");
+            assert_eq!(
+                matches(pattern.as_bytes(), topic.as_bytes()),
+                expected,
+                "{pattern} on {topic}"
+            );
         }
     }
 }

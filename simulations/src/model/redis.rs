@@ -1,7 +1,7 @@
 //! A model of one key on a single Redis server, which applies commands serially.
 //!
-//! It covers only what the serial witness needs, so it has no TTLs or owners. A command on the wrong type, or an
-//! increment of a value that is not an integer, changes nothing.
+//! It covers only what the serial witness needs, so it has no TTLs or owners. A command on the
+//! wrong type, or an increment of a value that is not an integer, changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,21 +24,37 @@ impl Value {
     /// Executes a command on this key.
     pub(crate) fn apply(&mut self, command: &Command) {
         match command {
-            Command::Set { value, nx: false, .. } => *self = Self::String(value.clone()),
+            Command::Set {
+                value, nx: false, ..
+            } => *self = Self::String(value.clone()),
             Command::Del { .. } => *self = Self::Missing,
             Command::Incrby { by, .. } => self.increment(*by),
-            Command::Sadd { members, .. } => self.with_set(|set| set.extend(members.iter().cloned())),
-            Command::Srem { members, .. } => self.with_set(|set| set.retain(|member| !members.contains(member))),
-            Command::Hset { pairs, .. } => self.with_hash(|hash| hash.extend(pairs.iter().cloned())),
-            Command::Hdel { fields, .. } => self.with_hash(|hash| hash.retain(|field, _| !fields.contains(field))),
+            Command::Sadd { members, .. } => {
+                self.with_set(|set| set.extend(members.iter().cloned()))
+            }
+            Command::Srem { members, .. } => {
+                self.with_set(|set| set.retain(|member| !members.contains(member)))
+            }
+            Command::Hset { pairs, .. } => {
+                self.with_hash(|hash| hash.extend(pairs.iter().cloned()))
+            }
+            Command::Hdel { fields, .. } => {
+                self.with_hash(|hash| hash.retain(|field, _| !fields.contains(field)))
+            }
             Command::Hincrby { field, by, .. } => self.with_hash(|hash| {
                 if let Some(sum) = sum(hash.get(field), *by) {
                     hash.insert(field.clone(), sum);
                 }
             }),
-            Command::Rpush { values, .. } => self.with_list(|list| list.extend(values.iter().cloned())),
+            Command::Rpush { values, .. } => {
+                self.with_list(|list| list.extend(values.iter().cloned()))
+            }
             Command::Lpush { values, .. } => {
-                self.with_list(|list| values.iter().for_each(|value| list.insert(0, value.clone())));
+                self.with_list(|list| {
+                    values
+                        .iter()
+                        .for_each(|value| list.insert(0, value.clone()))
+                });
             }
             // Other commands are reads, or are checked elsewhere.
             _ => {}
@@ -63,7 +79,11 @@ impl Value {
             other => return *self = other,
         };
         change(&mut set);
-        *self = if set.is_empty() { Self::Missing } else { Self::Set(set) };
+        *self = if set.is_empty() {
+            Self::Missing
+        } else {
+            Self::Set(set)
+        };
     }
 
     fn with_hash(&mut self, change: impl FnOnce(&mut BTreeMap<Bytes, Bytes>)) {
@@ -73,7 +93,11 @@ impl Value {
             other => return *self = other,
         };
         change(&mut hash);
-        *self = if hash.is_empty() { Self::Missing } else { Self::Hash(hash) };
+        *self = if hash.is_empty() {
+            Self::Missing
+        } else {
+            Self::Hash(hash)
+        };
     }
 
     fn with_list(&mut self, change: impl FnOnce(&mut Vec<Bytes>)) {
@@ -83,11 +107,16 @@ impl Value {
             other => return *self = other,
         };
         change(&mut list);
-        *self = if list.is_empty() { Self::Missing } else { Self::List(list) };
+        *self = if list.is_empty() {
+            Self::Missing
+        } else {
+            Self::List(list)
+        };
     }
 }
 
-/// Increments an integer in Redis's format. Returns `None` if the value is not an integer or the sum overflows.
+/// Increments an integer in Redis's format. Returns `None` if the value is not an integer or the
+/// sum overflows.
 pub(crate) fn sum(previous: Option<&Bytes>, by: i64) -> Option<Bytes> {
     let previous = previous.map_or(Ok(0), |value| parse_integer(value)).ok()?;
     Some(previous.checked_add(by)?.to_string().into())

@@ -1,10 +1,12 @@
-//! Removal semantics: an operation removes the writes that it targets, as far as its author had observed them.
+//! Removal semantics: an operation removes the writes that it targets, as far as its author had
+//! observed them.
 //!
-//! For each other author, an operation carries the sequence number of the last targeted write that was present, and
-//! removes the targeted writes up to that number. It implicitly removes its own author's earlier writes. It can
-//! therefore remove a write that its author had already seen removed, which matters on nodes that lack the earlier
-//! removal. This applies to its own author's writes, and to writes that precede one that was present. Other writes that
-//! were already removed are left to the earlier removal. [`super::crdt`] determines which of the writes that a node
+//! For each other author, an operation carries the sequence number of the last targeted write that
+//! was present, and removes the targeted writes up to that number. It implicitly removes its own
+//! author's earlier writes. It can therefore remove a write that its author had already seen
+//! removed, which matters on nodes that lack the earlier removal. This applies to its own author's
+//! writes, and to writes that precede one that was present. Other writes that were already removed
+//! are left to the earlier removal. [`super::crdt`] determines which of the writes that a node
 //! knows are present.
 
 use std::collections::BTreeMap;
@@ -26,8 +28,8 @@ struct TargetedWrite {
     present: Certainty,
 }
 
-/// Returns the writes that an operation removes, and whether it had observed each. `writes` must already record the
-/// removals of earlier operations.
+/// Returns the writes that an operation removes, and whether it had observed each. `writes` must
+/// already record the removals of earlier operations.
 pub(super) fn removed_writes(
     operations: &[Operation],
     writes: &[Write],
@@ -38,11 +40,15 @@ pub(super) fn removed_writes(
     let targeted = targets(operations, writes, by_name, index);
     let mut last_present: BTreeMap<(Origin, Certainty), u64> = BTreeMap::new();
     for target in &targeted {
-        let last = last_present.entry((target.author, target.present)).or_default();
+        let last = last_present
+            .entry((target.author, target.present))
+            .or_default();
         *last = target.number.max(*last);
     }
     let is_up_to = |target: &TargetedWrite, present| {
-        last_present.get(&(target.author, present)).is_some_and(|last| target.number <= *last)
+        last_present
+            .get(&(target.author, present))
+            .is_some_and(|last| target.number <= *last)
     };
     let covers = |target: &TargetedWrite| {
         if target.author == remover.author || is_up_to(target, Certainty::Yes) {
@@ -56,11 +62,14 @@ pub(super) fn removed_writes(
     targeted
         .iter()
         .map(|target| (target.index, target.seen.min(covers(target))))
-        .filter(|(at, seen)| *seen != Certainty::No && !already_removed(operations, &writes[*at], remover))
+        .filter(|(at, seen)| {
+            *seen != Certainty::No && !already_removed(operations, &writes[*at], remover)
+        })
         .collect()
 }
 
-/// Returns the writes that an operation targets. Some commands target only the names that are present.
+/// Returns the writes that an operation targets. Some commands target only the names that are
+/// present.
 fn targets(
     operations: &[Operation],
     writes: &[Write],
@@ -70,27 +79,50 @@ fn targets(
     let remover = &operations[index];
     let as_seen = |at: usize| {
         let (write, by) = (&writes[at], &operations[writes[at].operation]);
-        let seen = if write.operation == index { Certainty::No } else { remover.had_seen(by) };
+        let seen = if write.operation == index {
+            Certainty::No
+        } else {
+            remover.had_seen(by)
+        };
         let present = match seen {
             Certainty::No => Certainty::No,
-            Certainty::Maybe | Certainty::Yes => seen.min(saw_removal(operations, write, remover).negate()),
+            Certainty::Maybe | Certainty::Yes => {
+                seen.min(saw_removal(operations, write, remover).negate())
+            }
         };
-        TargetedWrite { index: at, author: by.author, number: by.numbers.1, seen, present }
+        TargetedWrite {
+            index: at,
+            author: by.author,
+            number: by.numbers.1,
+            seen,
+            present,
+        }
     };
-    let under = |name: &Bytes| by_name.get(name).into_iter().flatten().map(|at| as_seen(*at));
+    let under = |name: &Bytes| {
+        by_name
+            .get(name)
+            .into_iter()
+            .flatten()
+            .map(|at| as_seen(*at))
+    };
     match removal_scope(&remover.command) {
         RemovalScope::Nothing => Vec::new(),
         RemovalScope::All => (0..writes.len()).map(as_seen).collect(),
         RemovalScope::Names(names) => names.iter().flat_map(under).collect(),
-        RemovalScope::PresentNames(names) => {
-            names.iter().flat_map(|name| only_if_present(under(name).collect())).collect()
-        }
+        RemovalScope::PresentNames(names) => names
+            .iter()
+            .flat_map(|name| only_if_present(under(name).collect()))
+            .collect(),
     }
 }
 
 /// Limits the writes under one name to the case in which at least one of them is present.
 fn only_if_present(mut under: Vec<TargetedWrite>) -> Vec<TargetedWrite> {
-    let is_found = under.iter().map(|target| target.present).max().unwrap_or(Certainty::No);
+    let is_found = under
+        .iter()
+        .map(|target| target.present)
+        .max()
+        .unwrap_or(Certainty::No);
     for target in &mut under {
         target.seen = target.seen.min(is_found);
     }
@@ -99,14 +131,22 @@ fn only_if_present(mut under: Vec<TargetedWrite>) -> Vec<TargetedWrite> {
 
 /// Whether an operation's author had observed the removal of a write.
 pub(super) fn saw_removal(operations: &[Operation], write: &Write, by: &Operation) -> Certainty {
-    let removers = write.removed_by.iter().map(|(remover, seen)| by.had_seen(&operations[*remover]).min(*seen));
+    let removers = write
+        .removed_by
+        .iter()
+        .map(|(remover, seen)| by.had_seen(&operations[*remover]).min(*seen));
     removers.max().unwrap_or(Certainty::No)
 }
 
-/// Whether the operation's author had removed the write earlier. Any node that has the operation also has that removal.
+/// Whether the operation's author had removed the write earlier. Any node that has the operation
+/// also has that removal.
 fn already_removed(operations: &[Operation], write: &Write, by: &Operation) -> bool {
-    let is_own = |remover: &Operation| remover.author == by.author && by.had_seen(remover) == Certainty::Yes;
-    write.removed_by.iter().any(|(remover, seen)| *seen == Certainty::Yes && is_own(&operations[*remover]))
+    let is_own =
+        |remover: &Operation| remover.author == by.author && by.had_seen(remover) == Certainty::Yes;
+    write
+        .removed_by
+        .iter()
+        .any(|(remover, seen)| *seen == Certainty::Yes && is_own(&operations[*remover]))
 }
 
 /// What a command removes, as far as it has observed it.
@@ -124,7 +164,9 @@ fn removal_scope(command: &Command) -> RemovalScope {
         Command::Del { .. } | Command::Set { .. } => RemovalScope::All,
         Command::Srem { members, .. } => RemovalScope::PresentNames(members.clone()),
         Command::Hdel { fields, .. } => RemovalScope::PresentNames(fields.clone()),
-        Command::Hset { pairs, .. } => RemovalScope::Names(pairs.iter().map(|(field, _)| field.clone()).collect()),
+        Command::Hset { pairs, .. } => {
+            RemovalScope::Names(pairs.iter().map(|(field, _)| field.clone()).collect())
+        }
         _ => RemovalScope::Nothing,
     }
 }

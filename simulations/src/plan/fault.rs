@@ -4,15 +4,15 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A fault, or the end of one. Nodes are identified by number. A fault that does not apply to a node's state, such as a
-/// crash of a stopped node, has no effect and is not counted. Network faults are one-way, and affect traffic from
-/// `from` to `to`.
+/// A fault, or the end of one. Nodes are identified by number. A fault that does not apply to a
+/// node's state, such as a crash of a stopped node, has no effect and is not counted. Network
+/// faults are one-way, and affect traffic from `from` to `to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)] // Each variant's comment covers its fields.
 pub enum Fault {
-    /// Starts a process on a stopped node, with the same name and a new incarnation. All nodes start automatically at
-    /// time 0.
+    /// Starts a process on a stopped node, with the same name and a new incarnation. All nodes
+    /// start automatically at time 0.
     Start { node: usize },
     /// The process dies, and its machine closes its connections.
     Crash { node: usize },
@@ -20,25 +20,37 @@ pub enum Fault {
     PowerOff { node: usize },
     /// The process leaves gracefully.
     Leave { node: usize },
-    /// Pauses the process (SIGSTOP). Its connections stay open, nothing is read or written, and timers fire late.
+    /// Pauses the process (SIGSTOP). Its connections stay open, nothing is read or written, and
+    /// timers fire late.
     Pause { node: usize },
     /// Resumes a paused process.
     Resume { node: usize },
-    /// Cuts all traffic in this direction. Datagrams are lost, and streams stall until they time out, as in TCP.
+    /// Cuts all traffic in this direction. Datagrams are lost, and streams stall until they time
+    /// out, as in TCP.
     Cut { from: usize, to: usize },
     /// Ends a cut.
     Mend { from: usize, to: usize },
-    /// Loses this percentage of datagrams, and delays the same percentage of stream segments as a retransmission would.
-    /// At 100, a filter drops all datagrams and streams are unaffected.
+    /// Loses this percentage of datagrams, and delays the same percentage of stream segments as a
+    /// retransmission would. At 100, a filter drops all datagrams and streams are unaffected.
     Lose { from: usize, to: usize, percent: u8 },
     /// Duplicates this percentage of datagrams.
     Repeat { from: usize, to: usize, percent: u8 },
     /// Sets the latency range in milliseconds. Varying latency reorders datagrams.
-    Delay { from: usize, to: usize, min_ms: u32, max_ms: u32 },
+    Delay {
+        from: usize,
+        to: usize,
+        min_ms: u32,
+        max_ms: u32,
+    },
     /// Holds traffic for `ms` milliseconds from now on, and then delivers it all at once.
     Clog { from: usize, to: usize, ms: u32 },
-    /// Limits the bandwidth, so that outboxes fill. At 0, a filter drops all streams and datagrams are unaffected.
-    Narrow { from: usize, to: usize, bytes_per_second: u32 },
+    /// Limits the bandwidth, so that outboxes fill. At 0, a filter drops all streams and datagrams
+    /// are unaffected.
+    Narrow {
+        from: usize,
+        to: usize,
+        bytes_per_second: u32,
+    },
     /// Removes the bandwidth limit.
     Widen { from: usize, to: usize },
     /// Sets the machine's wall clock `ahead_ms` ahead of the true time, or behind it if negative.
@@ -91,7 +103,8 @@ impl FaultKind {
         Self::BreakSnapshot,
     ];
 
-    /// Whether the fault is counted once for each message that it affects. Other kinds are counted once for each fault.
+    /// Whether the fault is counted once for each message that it affects. Other kinds are counted
+    /// once for each fault.
     pub fn is_met_by_messages(self) -> bool {
         match self {
             Self::Cut | Self::Lose | Self::Repeat | Self::Delay | Self::Clog | Self::Narrow => true,
@@ -154,7 +167,8 @@ impl Fault {
         }
     }
 
-    /// The sender and the receiver that the fault affects. A fault of a single node returns that node twice.
+    /// The sender and the receiver that the fault affects. A fault of a single node returns that
+    /// node twice.
     pub fn ends(&self) -> (usize, usize) {
         match *self {
             Self::Start { node }
@@ -188,22 +202,60 @@ impl fmt::Display for Fault {
             Self::Resume { node } => write!(f, "n{node} resumes"),
             Self::Cut { from, to } => write!(f, "n{to} no longer receives from n{from}"),
             Self::Mend { from, to } => write!(f, "n{to} receives from n{from} again"),
-            Self::Lose { from, to, percent: 100 } => write!(f, "all datagrams from n{from} to n{to} are lost"),
-            Self::Lose { from, to, percent } => write!(f, "{percent} % of the traffic from n{from} to n{to} is lost"),
+            Self::Lose {
+                from,
+                to,
+                percent: 100,
+            } => write!(f, "all datagrams from n{from} to n{to} are lost"),
+            Self::Lose { from, to, percent } => write!(
+                f,
+                "{percent} % of the traffic from n{from} to n{to} is lost"
+            ),
             Self::Repeat { from, to, percent } => {
-                write!(f, "{percent} % of the datagrams from n{from} to n{to} are duplicated")
+                write!(
+                    f,
+                    "{percent} % of the datagrams from n{from} to n{to} are duplicated"
+                )
             }
-            Self::Delay { from, to, min_ms, max_ms } => {
-                write!(f, "the latency from n{from} to n{to} is {min_ms} to {max_ms} ms")
+            Self::Delay {
+                from,
+                to,
+                min_ms,
+                max_ms,
+            } => {
+                write!(
+                    f,
+                    "the latency from n{from} to n{to} is {min_ms} to {max_ms} ms"
+                )
             }
-            Self::Clog { from, to, ms } => write!(f, "the traffic from n{from} to n{to} stalls for {ms} ms"),
-            Self::Narrow { from, to, bytes_per_second: 0 } => write!(f, "TCP from n{from} to n{to} is blocked"),
-            Self::Narrow { from, to, bytes_per_second } => {
-                write!(f, "the bandwidth from n{from} to n{to} is limited to {bytes_per_second} B/s")
+            Self::Clog { from, to, ms } => {
+                write!(f, "the traffic from n{from} to n{to} stalls for {ms} ms")
             }
-            Self::Widen { from, to } => write!(f, "the bandwidth from n{from} to n{to} is no longer limited"),
-            Self::SetClock { node, ahead_ms } => write!(f, "n{node}'s clock is offset by {ahead_ms:+} ms"),
-            Self::BreakSnapshot { from, to } => write!(f, "n{from}'s next snapshot to n{to} is interrupted"),
+            Self::Narrow {
+                from,
+                to,
+                bytes_per_second: 0,
+            } => write!(f, "TCP from n{from} to n{to} is blocked"),
+            Self::Narrow {
+                from,
+                to,
+                bytes_per_second,
+            } => {
+                write!(
+                    f,
+                    "the bandwidth from n{from} to n{to} is limited to {bytes_per_second} B/s"
+                )
+            }
+            Self::Widen { from, to } => write!(
+                f,
+                "the bandwidth from n{from} to n{to} is no longer limited"
+            ),
+            Self::SetClock { node, ahead_ms } => {
+                write!(f, "n{node}'s clock is offset by {ahead_ms:+} ms")
+            }
+            Self::BreakSnapshot { from, to } => {
+                write!(f, "n{from}'s next snapshot to n{to} is interrupted")
+            }
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Plans: the nodes, faults and client requests of a run, as timed data.
 //!
-//! A plan fully determines its history, so it can be saved, shared, replayed and shrunk. A scenario generates it from a
-//! seed, and no steps are generated while it runs. Invariants: steps are sorted by time, and all precede `storm_ms`,
-//! the end of the fault phase. The runner then heals any remaining faults, so every history ends with a quiescent phase
-//! in which the cluster must settle. [`Plan::check`] validates a plan from an external source.
+//! A plan fully determines its history, so it can be saved, shared, replayed and shrunk. A scenario
+//! generates it from a seed, and no steps are generated while it runs. Invariants: steps are sorted
+//! by time, and all precede `storm_ms`, the end of the fault phase. The runner then heals any
+//! remaining faults, so every history ends with a quiescent phase in which the cluster must settle.
+//! [`Plan::check`] validates a plan from an external source.
 
 mod fault;
 mod request;
@@ -28,11 +29,13 @@ pub struct Plan {
     pub scenario: String,
     /// The seed for all randomness during the run: delays, losses and jitter.
     pub seed: u64,
-    /// The number of nodes, at least 1. They are numbered from 0, and the first three are the seed nodes.
+    /// The number of nodes, at least 1. They are numbered from 0, and the first three are the seed
+    /// nodes.
     pub nodes: usize,
     /// The settings of all nodes.
     pub settings: Settings,
-    /// When the fault phase ends, and with it all requests and faults, in milliseconds of virtual time since the start.
+    /// When the fault phase ends, and with it all requests and faults, in milliseconds of virtual
+    /// time since the start.
     pub storm_ms: u64,
     /// The length of the quiescent phase that follows, in milliseconds.
     pub calm_ms: u64,
@@ -41,7 +44,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// When, in the quiescent phase, pending requests are cancelled and every node receives the final requests.
+    /// When, in the quiescent phase, pending requests are cancelled and every node receives the
+    /// final requests.
     pub(crate) fn final_requests_at(&self) -> u64 {
         self.storm_ms + self.calm_ms / 2
     }

@@ -15,11 +15,13 @@ pub enum ClientRequest {
         /// The command's name, followed by its arguments.
         words: String,
     },
-    /// A compare-and-set. The reply is the replaced value, nil if the key was missing, or 0 if the comparison failed.
+    /// A compare-and-set. The reply is the replaced value, nil if the key was missing, or 0 if the
+    /// comparison failed.
     CompareAndSet {
         /// The key.
         key: String,
-        /// The expected value. If `Disconnected`, the client uses the value that it reads on its node.
+        /// The expected value. If `Disconnected`, the client uses the value that it reads on its
+        /// node.
         expected: Option<String>,
         /// The new value. `Disconnected` deletes the key.
         new: Option<String>,
@@ -69,14 +71,17 @@ pub enum ClientRequest {
     Dawdle,
     /// Resumes reading.
     Listen,
-    /// Ends the session that owns the client's ephemeral entries. Its next session write starts a new session.
+    /// Ends the session that owns the client's ephemeral entries. Its next session write starts a
+    /// new session.
     EndSession,
     /// Cancels the pending request, such as an atomic command or a blocking pop.
     GiveUp,
 }
 
 /// The kind of handle that a command goes through.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum HandleKind {
     /// Entries are shared, and outlive their writer.
@@ -99,11 +104,21 @@ pub enum HandleKind {
 impl fmt::Display for ClientRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Command { via: HandleKind::Shared, words } => f.write_str(words),
+            Self::Command {
+                via: HandleKind::Shared,
+                words,
+            } => f.write_str(words),
             Self::Command { via, words } => write!(f, "{words} ({via:?})"),
-            Self::CompareAndSet { key, expected, new, seconds } => {
-                let (expected, new) =
-                    (expected.as_deref().unwrap_or("the value read"), new.as_deref().unwrap_or("nothing"));
+            Self::CompareAndSet {
+                key,
+                expected,
+                new,
+                seconds,
+            } => {
+                let (expected, new) = (
+                    expected.as_deref().unwrap_or("the value read"),
+                    new.as_deref().unwrap_or("nothing"),
+                );
                 let ttl = seconds.map_or_else(String::new, |seconds| format!(" for {seconds} s"));
                 write!(f, "compare {key} with {expected} and set {new}{ttl}")
             }

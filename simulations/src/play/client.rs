@@ -1,8 +1,8 @@
 //! Simulated clients, which send one request at a time to a node and read their subscriptions.
 //!
-//! A client's work runs inside the node's process, so it pauses and ends with that process. The node's version vector
-//! and its own writes are recorded around a command's first poll, because a local command executes entirely within that
-//! poll and nothing else runs meanwhile.
+//! A client's work runs inside the node's process, so it pauses and ends with that process. The
+//! node's version vector and its own writes are recorded around a command's first poll, because a
+//! local command executes entirely within that poll and nothing else runs meanwhile.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -16,8 +16,8 @@ use bytes::Bytes;
 use futures::future::{AbortHandle, Abortable, LocalBoxFuture};
 use futures::{FutureExt, StreamExt};
 use headcount::{
-    Ack, ClusterPresence, Command, Error, Event, MemberState, Presence, Reply, Subscription, Tracked, Tracking,
-    Watching,
+    Ack, ClusterPresence, Command, Error, Event, MemberState, Presence, Reply, Subscription,
+    Tracked, Tracking, Watching,
 };
 use headcount_cluster::Origin;
 use headcount_presence::handle::Shared;
@@ -53,12 +53,17 @@ impl Recorder {
         let running = &self.running;
         let record = &mut self.requests[index];
         if let (
-            ClientRequest::Command { via: HandleKind::Peer | HandleKind::Majority | HandleKind::All, .. },
+            ClientRequest::Command {
+                via: HandleKind::Peer | HandleKind::Majority | HandleKind::All,
+                ..
+            },
             Some(author),
             Some((_, last)),
         ) = (&record.ask, record.process, record.wrote)
         {
-            let has_it = |shared: &&Arc<Shared>| shared.read(|state, _| full_vector(state).get(&author) >= Some(&last));
+            let has_it = |shared: &&Arc<Shared>| {
+                shared.read(|state, _| full_vector(state).get(&author) >= Some(&last))
+            };
             record.had_by = Some(running.iter().filter(has_it).count());
         }
         record.answer = Some((at, result));
@@ -90,11 +95,18 @@ struct Pending {
 }
 
 impl Client {
-    pub(super) fn new(id: u32, node: usize, probe: &NodeProbe, clock: Clock, recorder: Rc<RefCell<Recorder>>) -> Self {
+    pub(super) fn new(
+        id: u32,
+        node: usize,
+        probe: &NodeProbe,
+        clock: Clock,
+        recorder: Rc<RefCell<Recorder>>,
+    ) -> Self {
         Self {
             id,
             node,
-            // A separate handle family, so that unsubscribing does not end other clients' subscriptions.
+            // A separate handle family, so that unsubscribing does not end other clients'
+            // subscriptions.
             base: ClusterPresence::new(probe.presence.shared()),
             session: Rc::default(),
             tracked: Rc::default(),
@@ -113,7 +125,12 @@ impl Client {
     }
 
     /// Sends a request to the node. Most requests are skipped if another is still pending.
-    pub(super) fn send(&mut self, request: &ClientRequest, probe: &NodeProbe, stage: &mut dyn Stage) {
+    pub(super) fn send(
+        &mut self,
+        request: &ClientRequest,
+        probe: &NodeProbe,
+        stage: &mut dyn Stage,
+    ) {
         match request {
             ClientRequest::Dawdle | ClientRequest::Listen | ClientRequest::GiveUp => {
                 let index = self.record_request(request, probe);
@@ -154,11 +171,22 @@ impl Client {
     /// Disconnects from a running process, ending the client's session and subscriptions.
     pub(super) fn disconnect(&mut self, stage: &mut dyn Stage) {
         self.cancel_pending();
-        let Some(probe) = stage.look(self.node).filter(|probe| self.is_attached_to(self.node, probe)) else { return };
+        let Some(probe) = stage
+            .look(self.node)
+            .filter(|probe| self.is_attached_to(self.node, probe))
+        else {
+            return;
+        };
         self.send(&ClientRequest::EndSession, &probe, stage);
-        let topics = self.topics.iter().map(|topic| ClientRequest::Unsubscribe { topic: topic.clone() });
-        let patterns =
-            self.patterns.iter().map(|(pattern, _)| ClientRequest::UnsubscribePattern { pattern: pattern.clone() });
+        let topics = self.topics.iter().map(|topic| ClientRequest::Unsubscribe {
+            topic: topic.clone(),
+        });
+        let patterns = self
+            .patterns
+            .iter()
+            .map(|(pattern, _)| ClientRequest::UnsubscribePattern {
+                pattern: pattern.clone(),
+            });
         for request in topics.chain(patterns).collect::<Vec<_>>() {
             let index = self.record_request(&request, &probe);
             let future = self.prepare(&request);
@@ -174,14 +202,18 @@ impl Client {
 
     /// Cancels the pending request, if any.
     pub(super) fn cancel_pending(&mut self) {
-        let Some(pending) = self.pending.take().filter(|pending| !pending.is_done.get()) else { return };
+        let Some(pending) = self.pending.take().filter(|pending| !pending.is_done.get()) else {
+            return;
+        };
         pending.abort.abort();
         let now = (self.clock)();
         self.recorder.borrow_mut().requests[pending.index].given_up = Some(now);
     }
 
     fn is_busy(&self) -> bool {
-        self.pending.as_ref().is_some_and(|pending| !pending.is_done.get())
+        self.pending
+            .as_ref()
+            .is_some_and(|pending| !pending.is_done.get())
     }
 
     /// Records a request and returns its index.
@@ -196,17 +228,34 @@ impl Client {
 
     fn prepare(&mut self, request: &ClientRequest) -> RequestFuture {
         match request {
-            ClientRequest::Command { via, words } => {
-                Box::pin(execute(self.base.clone(), Rc::clone(&self.session), *via, words.clone()))
-            }
-            ClientRequest::CompareAndSet { key, expected, new, seconds } => {
-                let (base, key, new, seconds) = (self.base.clone(), key.clone(), new.clone(), *seconds);
-                let expected = expected.as_ref().map(|expected| Bytes::from(expected.clone()));
-                Box::pin(async move { Ok((compare_and_set(base, key, expected, new, seconds).await?, None)) })
+            ClientRequest::Command { via, words } => Box::pin(execute(
+                self.base.clone(),
+                Rc::clone(&self.session),
+                *via,
+                words.clone(),
+            )),
+            ClientRequest::CompareAndSet {
+                key,
+                expected,
+                new,
+                seconds,
+            } => {
+                let (base, key, new, seconds) =
+                    (self.base.clone(), key.clone(), new.clone(), *seconds);
+                let expected = expected
+                    .as_ref()
+                    .map(|expected| Bytes::from(expected.clone()));
+                Box::pin(async move {
+                    Ok((
+                        compare_and_set(base, key, expected, new, seconds).await?,
+                        None,
+                    ))
+                })
             }
             ClientRequest::Subscribe { topic } => {
                 self.topics.push(topic.clone());
-                let (base, reader, topic) = (self.base.clone(), self.reader(topic, false), topic.clone());
+                let (base, reader, topic) =
+                    (self.base.clone(), self.reader(topic, false), topic.clone());
                 Box::pin(async move {
                     let subscription = base.subscribe(topic).await?;
                     Ok((Reply::Ok, Some(reader.read(subscription).boxed_local())))
@@ -215,16 +264,22 @@ impl Client {
             ClientRequest::SubscribePattern { pattern } => {
                 let (end, registration) = AbortHandle::new_pair();
                 self.patterns.push((pattern.clone(), end));
-                let (base, reader, pattern) = (self.base.clone(), self.reader(pattern, true), pattern.clone());
+                let (base, reader, pattern) = (
+                    self.base.clone(),
+                    self.reader(pattern, true),
+                    pattern.clone(),
+                );
                 Box::pin(async move {
                     let subscription = base.psubscribe(pattern).await?;
-                    let read_loop = Abortable::new(reader.read(subscription), registration).map(drop);
+                    let read_loop =
+                        Abortable::new(reader.read(subscription), registration).map(drop);
                     Ok((Reply::Ok, Some(read_loop.boxed_local())))
                 })
             }
             ClientRequest::UnsubscribePattern { pattern } => {
-                let (ended, others): (Vec<_>, Vec<_>) =
-                    std::mem::take(&mut self.patterns).into_iter().partition(|(of, _)| of == pattern);
+                let (ended, others): (Vec<_>, Vec<_>) = std::mem::take(&mut self.patterns)
+                    .into_iter()
+                    .partition(|(of, _)| of == pattern);
                 self.patterns = others;
                 // Dropping the reader ends the pattern subscription.
                 for (_, end) in &ended {
@@ -233,22 +288,34 @@ impl Client {
                 Box::pin(async move { Ok((Reply::Integer(ended.len() as i64), None)) })
             }
             ClientRequest::Watch { key } => {
-                let (base, key, watcher) = (self.base.clone(), key.clone(), self.watcher(key.clone()));
+                let (base, key, watcher) =
+                    (self.base.clone(), key.clone(), self.watcher(key.clone()));
                 Box::pin(async move {
                     let watch = base.watch(key).await?;
                     Ok((Reply::Ok, Some(watcher().watch(watch).boxed_local())))
                 })
             }
             ClientRequest::Follow { topic } => {
-                let (base, topic, watcher) = (self.base.clone(), topic.clone(), self.watcher(presence_key(topic)));
+                let (base, topic, watcher) = (
+                    self.base.clone(),
+                    topic.clone(),
+                    self.watcher(presence_key(topic)),
+                );
                 Box::pin(async move {
                     let diffs = base.watch_presences(topic).await?;
-                    Ok((Reply::Ok, Some(watcher().watch_presences(diffs).boxed_local())))
+                    Ok((
+                        Reply::Ok,
+                        Some(watcher().watch_presences(diffs).boxed_local()),
+                    ))
                 })
             }
             ClientRequest::Track { topic, meta } => {
-                let (base, topic, meta, tracked) =
-                    (self.base.clone(), topic.clone(), meta.clone(), Rc::clone(&self.tracked));
+                let (base, topic, meta, tracked) = (
+                    self.base.clone(),
+                    topic.clone(),
+                    meta.clone(),
+                    Rc::clone(&self.tracked),
+                );
                 let key = self.id.to_string();
                 Box::pin(async move {
                     drop(tracked.borrow_mut().take());
@@ -267,7 +334,9 @@ impl Client {
             ClientRequest::Unsubscribe { topic } => {
                 self.topics.retain(|of| of != topic);
                 let (base, topic) = (self.base.clone(), topic.clone());
-                Box::pin(async move { Ok((Reply::Integer(base.unsubscribe(topic).await? as i64), None)) })
+                Box::pin(async move {
+                    Ok((Reply::Integer(base.unsubscribe(topic).await? as i64), None))
+                })
             }
             ClientRequest::EndSession => {
                 let session = Rc::clone(&self.session);
@@ -285,10 +354,22 @@ impl Client {
     /// Returns a closure that creates a key's watcher once the watch has started.
     fn watcher(&self, key: String) -> impl FnOnce() -> Watcher + 'static {
         let (client, node, shared) = (self.id, self.node, Arc::clone(self.base.shared()));
-        let (gate, clock, recorder) = (Rc::clone(&self.gate), Rc::clone(&self.clock), Rc::clone(&self.recorder));
+        let (gate, clock, recorder) = (
+            Rc::clone(&self.gate),
+            Rc::clone(&self.clock),
+            Rc::clone(&self.recorder),
+        );
         move || {
             let process = shared.read(|state, _| state.origin());
-            let copy = WatchedCopy { client, node, process, key, known: KeyContents::Missing, gaps: 0, misfit: None };
+            let copy = WatchedCopy {
+                client,
+                node,
+                process,
+                key,
+                known: KeyContents::Missing,
+                gaps: 0,
+                misfit: None,
+            };
             Watcher::new(copy, gate, clock, recorder)
         }
     }
@@ -296,7 +377,10 @@ impl Client {
     /// Creates the reader for the next subscription to a topic or pattern.
     fn reader(&self, topic: &str, is_pattern: bool) -> Reader {
         let mut recorder = self.recorder.borrow_mut();
-        let count = recorder.subscriptions.entry((self.id, topic.to_owned(), is_pattern)).or_default();
+        let count = recorder
+            .subscriptions
+            .entry((self.id, topic.to_owned(), is_pattern))
+            .or_default();
         *count += 1;
         Reader {
             client: self.id,
@@ -317,12 +401,18 @@ impl Client {
     fn spawn(&mut self, index: usize, future: RequestFuture, stage: &mut dyn Stage) {
         let is_done = Rc::new(Cell::new(false));
         let (abort, registration) = AbortHandle::new_pair();
-        self.pending = Some(Pending { index, is_done: Rc::clone(&is_done), abort });
+        self.pending = Some(Pending {
+            index,
+            is_done: Rc::clone(&is_done),
+            abort,
+        });
         let (shared, recorder) = (Arc::clone(self.base.shared()), Rc::clone(&self.recorder));
         let recorded = run_recorded(shared, Rc::clone(&self.clock), recorder, index, future);
         let (recorder, clock) = (Rc::clone(&self.recorder), Rc::clone(&self.clock));
         let job = async move {
-            let Ok(outcome) = Abortable::new(recorded, registration).await else { return };
+            let Ok(outcome) = Abortable::new(recorded, registration).await else {
+                return;
+            };
             is_done.set(true);
             let (result, read_loop) = match outcome {
                 Ok((reply, read_loop)) => (Ok(reply), read_loop),
@@ -338,14 +428,21 @@ impl Client {
     }
 }
 
-/// A request's future. It yields the reply and, optionally, a future that reads the resulting subscription or watch.
+/// A request's future. It yields the reply and, optionally, a future that reads the resulting
+/// subscription or watch.
 type RequestFuture = LocalBoxFuture<'static, Outcome>;
 type Outcome = Result<(Reply, Option<LocalBoxFuture<'static, ()>>), Error>;
 
 /// How many nodes must have a write before the reply.
 fn required_replicas(request: &ClientRequest, probe: &NodeProbe) -> usize {
-    let ClientRequest::Command { via, .. } = request else { return 1 };
-    let up = probe.members.iter().filter(|(_, state)| *state == MemberState::Up).count();
+    let ClientRequest::Command { via, .. } = request else {
+        return 1;
+    };
+    let up = probe
+        .members
+        .iter()
+        .filter(|(_, state)| *state == MemberState::Up)
+        .count();
     match via {
         HandleKind::Shared | HandleKind::Node | HandleKind::Session | HandleKind::Homed => 1,
         HandleKind::Peer => 2,
@@ -354,7 +451,8 @@ fn required_replicas(request: &ClientRequest, probe: &NodeProbe) -> usize {
     }
 }
 
-/// Runs `future`, recording the node's state before the first poll and the operations written during it.
+/// Runs `future`, recording the node's state before the first poll and the operations written
+/// during it.
 async fn run_recorded<T>(
     shared: Arc<Shared>,
     clock: Clock,
@@ -362,14 +460,18 @@ async fn run_recorded<T>(
     index: usize,
     mut future: LocalBoxFuture<'static, T>,
 ) -> T {
-    // The first write would also perform any home-node work that has become due. Flush that now, so that it is not
-    // attributed to this command.
+    // The first write would also perform any home-node work that has become due. Flush that now, so
+    // that it is not attributed to this command.
     shared.write(|_, _| ());
-    let (origin, saw, loading) = shared.read(|state, _| (state.origin(), full_vector(state), state.is_loading()));
+    let (origin, saw, loading) =
+        shared.read(|state, _| (state.origin(), full_vector(state), state.is_loading()));
     let ready = shared.read(|state, _| state.ready().is_some());
     let memory_bytes = shared.read(|state, _| state.stats().memory_bytes);
     let first: Poll<T> = poll_fn(|context| Poll::Ready(future.as_mut().poll(context))).await;
-    let (before, after) = (saw.get(&origin).copied().unwrap_or(0), shared.read(|state, _| state.last_seq()));
+    let (before, after) = (
+        saw.get(&origin).copied().unwrap_or(0),
+        shared.read(|state, _| state.last_seq()),
+    );
     {
         let record = &mut recorder.borrow_mut().requests[index];
         record.process = Some(origin);
@@ -397,7 +499,10 @@ async fn execute(
     let handle = match via {
         HandleKind::Shared => base,
         HandleKind::Node => base.owned(),
-        HandleKind::Session => session.borrow_mut().get_or_insert_with(|| base.session()).clone(),
+        HandleKind::Session => session
+            .borrow_mut()
+            .get_or_insert_with(|| base.session())
+            .clone(),
         HandleKind::Homed => base.atomic(),
         HandleKind::Peer => base.acknowledged(Ack::Peers(1), ACK_TIMEOUT),
         HandleKind::Majority => base.acknowledged(Ack::Majority, ACK_TIMEOUT),
@@ -406,7 +511,8 @@ async fn execute(
     Ok((command.execute(&handle).await?, None))
 }
 
-/// Runs a compare-and-set against `expected`, or against the node's current value. Replies with the replaced value.
+/// Runs a compare-and-set against `expected`, or against the node's current value. Replies with the
+/// replaced value.
 async fn compare_and_set(
     presence: ClusterPresence,
     key: String,
@@ -414,13 +520,29 @@ async fn compare_and_set(
     new: Option<String>,
     seconds: Option<i64>,
 ) -> Result<Reply, Error> {
-    let expected = if expected.is_some() { expected } else { presence.get(&*key).await? };
+    let expected = if expected.is_some() {
+        expected
+    } else {
+        presence.get(&*key).await?
+    };
     let (old, new) = (expected.as_deref(), new.as_deref());
     let is_done = match (new, seconds) {
-        (Some(new), Some(seconds)) => presence.compare_and_set_ex(&*key, old, new, seconds).await?,
-        (new, _) => presence.compare_and_set(&*key, old, new.map(str::as_bytes)).await?,
+        (Some(new), Some(seconds)) => {
+            presence
+                .compare_and_set_ex(&*key, old, new, seconds)
+                .await?
+        }
+        (new, _) => {
+            presence
+                .compare_and_set(&*key, old, new.map(str::as_bytes))
+                .await?
+        }
     };
-    Ok(if is_done { expected.map_or(Reply::Nil, Reply::Bulk) } else { Reply::Integer(0) })
+    Ok(if is_done {
+        expected.map_or(Reply::Nil, Reply::Bulk)
+    } else {
+        Reply::Integer(0)
+    })
 }
 
 /// Pauses and resumes a client's reading of its subscriptions and watches.
@@ -441,7 +563,14 @@ impl ReadGate {
 
     /// Waits until the client is reading.
     pub(super) async fn wait_until_open(&self) {
-        poll_fn(|context| if self.is_reading(context) { Poll::Ready(()) } else { Poll::Pending }).await;
+        poll_fn(|context| {
+            if self.is_reading(context) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        })
+        .await;
     }
 }
 
@@ -482,12 +611,17 @@ impl Reader {
         }
     }
 
-    fn poll(&self, subscription: &mut Subscription, context: &mut Context<'_>) -> Poll<Option<Event>> {
+    fn poll(
+        &self,
+        subscription: &mut Subscription,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Event>> {
         if !self.gate.is_reading(context) {
             return Poll::Pending;
         }
         let event = subscription.poll_next_unpin(context);
-        self.turn.set(self.turn.get() + u64::from(event.is_pending()));
+        self.turn
+            .set(self.turn.get() + u64::from(event.is_pending()));
         event
     }
 }

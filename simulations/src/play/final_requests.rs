@@ -1,9 +1,10 @@
-//! The final requests: a fixed set that every node receives in the quiescent phase, which a healthy cluster must serve
-//! promptly.
+//! The final requests: a fixed set that every node receives in the quiescent phase, which a healthy
+//! cluster must serve promptly.
 //!
-//! They are not part of the plan, so every history ends with them. They start after clients have cancelled their
-//! pending requests, and early enough for the cluster to settle again before the end. Each request that may block has
-//! its own client. Atomic commands are the exception, because a plan may allow only one pending on each node.
+//! They are not part of the plan, so every history ends with them. They start after clients have
+//! cancelled their pending requests, and early enough for the cluster to settle again before the
+//! end. Each request that may block has its own client. Atomic commands are the exception, because
+//! a plan may allow only one pending on each node.
 
 use crate::plan::{ClientRequest, HandleKind};
 
@@ -24,13 +25,38 @@ pub(super) fn for_node(node: usize) -> Vec<(u64, u32, ClientRequest)> {
     let command = |via, args: String| ClientRequest::Command { via, words: args };
     let shared = |args: String| command(HandleKind::Shared, args);
     let requests = vec![
-        (0, 0, ClientRequest::Subscribe { topic: TOPIC.to_owned() }),
+        (
+            0,
+            0,
+            ClientRequest::Subscribe {
+                topic: TOPIC.to_owned(),
+            },
+        ),
         // A subscription that was confirmed too early misses this message.
         (1, 1, shared(format!("PUBLISH {TOPIC} early.{node}"))),
-        (0, 2, command(HandleKind::Peer, format!("SADD {SET_KEY} peer.{node}"))),
-        (0, 3, command(HandleKind::Majority, format!("SADD {SET_KEY} majority.{node}"))),
-        (0, 4, command(HandleKind::All, format!("SADD {SET_KEY} all.{node}"))),
-        (0, 5, command(HandleKind::Homed, format!("INCRBY {COUNTER_KEY} 1"))),
+        (
+            0,
+            2,
+            command(HandleKind::Peer, format!("SADD {SET_KEY} peer.{node}")),
+        ),
+        (
+            0,
+            3,
+            command(
+                HandleKind::Majority,
+                format!("SADD {SET_KEY} majority.{node}"),
+            ),
+        ),
+        (
+            0,
+            4,
+            command(HandleKind::All, format!("SADD {SET_KEY} all.{node}")),
+        ),
+        (
+            0,
+            5,
+            command(HandleKind::Homed, format!("INCRBY {COUNTER_KEY} 1")),
+        ),
         (2_500, 1, shared(format!("PUBLISH {TOPIC} late.{node}"))),
         // The key expires and is removed well before the end.
         (2_500, 5, shared(format!("SET {lock} n{node} NX EX 5"))),
@@ -40,5 +66,8 @@ pub(super) fn for_node(node: usize) -> Vec<(u64, u32, ClientRequest)> {
         (5_000, 3, shared(format!("SMEMBERS {SET_KEY}"))),
     ];
     let client = |slot| FIRST_CLIENT + node as u32 * CLIENTS_PER_NODE + slot;
-    requests.into_iter().map(|(delay_ms, slot, request)| (delay_ms, client(slot), request)).collect()
+    requests
+        .into_iter()
+        .map(|(delay_ms, slot, request)| (delay_ms, client(slot), request))
+        .collect()
 }

@@ -1,15 +1,16 @@
 //! The plan runner: executes each step on a stage at its time, and records the history.
 //!
-//! Beyond the plan, the runner decides only when to sample nodes and how the run ends. It samples all nodes every
-//! virtual second, around each fault, and every gossip interval after the fault phase. At the end of that phase it
-//! heals all faults and restarts every stopped process, except on powered-off machines, which stay dead. Clients resume
-//! reading. Halfway through the quiescent phase they cancel their pending requests, but keep their ephemeral entries.
-//! Every node then receives the final requests (`final_requests.rs`).
+//! Beyond the plan, the runner decides only when to sample nodes and how the run ends. It samples
+//! all nodes every virtual second, around each fault, and every gossip interval after the fault
+//! phase. At the end of that phase it heals all faults and restarts every stopped process, except
+//! on powered-off machines, which stay dead. Clients resume reading. Halfway through the quiescent
+//! phase they cancel their pending requests, but keep their ephemeral entries. Every node then
+//! receives the final requests (`final_requests.rs`).
 //!
-//! A client makes one request at a time. While one is pending, its other planned requests are skipped and not recorded.
-//! The exceptions are pausing or resuming reading, cancelling, and ending a session (which cancels first, because a
-//! call in flight would keep the session alive). If a client moves to another node or its process dies, its
-//! subscriptions and its session end.
+//! A client makes one request at a time. While one is pending, its other planned requests are
+//! skipped and not recorded. The exceptions are pausing or resuming reading, cancelling, and ending
+//! a session (which cancels first, because a call in flight would keep the session alive). If a
+//! client moves to another node or its process dies, its subscriptions and its session end.
 
 mod client;
 mod final_requests;
@@ -27,7 +28,8 @@ use headcount_cluster::Origin;
 use self::client::{Client, Recorder};
 use self::sampling::PlanKeys;
 use crate::history::{
-    FINAL_SAMPLE_LEAD_MS, History, NodeSample, Process, ProcessEnd, ReadyRecord, RequestRecord, Sample,
+    FINAL_SAMPLE_LEAD_MS, History, NodeSample, Process, ProcessEnd, ReadyRecord, RequestRecord,
+    Sample,
 };
 use crate::plan::{ClientRequest, Event, Fault, FaultKind, Plan};
 use crate::stage::{NodeProbe, Stage};
@@ -42,7 +44,11 @@ pub fn play(plan: &Plan, stage: &mut dyn Stage) -> History {
         runner.advance_to(step.at_ms);
         match &step.event {
             Event::Fault(fault) => runner.inject(fault),
-            Event::Ask { client, node, ask: request } => runner.send(*client, *node, request),
+            Event::Ask {
+                client,
+                node,
+                ask: request,
+            } => runner.send(*client, *node, request),
         }
     }
     runner.advance_to(plan.storm_ms);
@@ -97,7 +103,8 @@ impl<'a> Runner<'a> {
     }
 
     fn inject(&mut self, fault: &Fault) {
-        // Sample before a node dies, to record its last write. No peer can have more of its operations than that.
+        // Sample before a node dies, to record its last write. No peer can have more of its
+        // operations than that.
         if let Fault::Crash { .. } | Fault::PowerOff { .. } = fault {
             self.sample();
         }
@@ -113,17 +120,32 @@ impl<'a> Runner<'a> {
     fn send(&mut self, id: u32, node: usize, request: &ClientRequest) {
         let Some(probe) = self.stage.look(node) else {
             let at = self.stage.now_ms();
-            self.recorder.borrow_mut().requests.push(RequestRecord::of_nobody(id, node, request, at));
+            self.recorder
+                .borrow_mut()
+                .requests
+                .push(RequestRecord::of_nobody(id, node, request, at));
             return;
         };
-        let is_attached = self.clients.get(&id).is_some_and(|client| client.is_attached_to(node, &probe));
+        let is_attached = self
+            .clients
+            .get(&id)
+            .is_some_and(|client| client.is_attached_to(node, &probe));
         if !is_attached {
-            let client = Client::new(id, node, &probe, self.stage.clock(), Rc::clone(&self.recorder));
+            let client = Client::new(
+                id,
+                node,
+                &probe,
+                self.stage.clock(),
+                Rc::clone(&self.recorder),
+            );
             if let Some(mut previous) = self.clients.insert(id, client) {
                 previous.disconnect(self.stage);
             }
         }
-        let client = self.clients.get_mut(&id).expect("the client was just attached");
+        let client = self
+            .clients
+            .get_mut(&id)
+            .expect("the client was just attached");
         client.send(request, &probe, self.stage);
     }
 
@@ -174,7 +196,11 @@ impl<'a> Runner<'a> {
     /// Whether the plan powered the node off and did not start it again.
     fn is_powered_off(&self, node: usize) -> bool {
         let (off, on) = (Fault::PowerOff { node }, Fault::Start { node });
-        let deaths = self.plan.faults().map(|(_, fault)| *fault).filter(|fault| *fault == off || *fault == on);
+        let deaths = self
+            .plan
+            .faults()
+            .map(|(_, fault)| *fault)
+            .filter(|fault| *fault == off || *fault == on);
         deaths.last() == Some(off)
     }
 
@@ -187,15 +213,32 @@ impl<'a> Runner<'a> {
         self.sample_with(|probe, keys, _| sampling::sample_node_fully(probe, keys));
     }
 
-    fn sample_with(&mut self, sample_node: impl Fn(&NodeProbe, &PlanKeys, Option<&NodeSample>) -> NodeSample) {
+    fn sample_with(
+        &mut self,
+        sample_node: impl Fn(&NodeProbe, &PlanKeys, Option<&NodeSample>) -> NodeSample,
+    ) {
         self.record_processes();
         let before = |node: usize| self.samples.last()?.nodes[node].as_ref();
         let nodes = (0..self.plan.nodes)
-            .map(|node| self.stage.look(node).map(|probe| sample_node(&probe, &self.keys, before(node))))
+            .map(|node| {
+                self.stage
+                    .look(node)
+                    .map(|probe| sample_node(&probe, &self.keys, before(node)))
+            })
             .collect();
-        let broken_snapshots = self.stage.occurred().get(&FaultKind::BreakSnapshot).copied().unwrap_or_default();
+        let broken_snapshots = self
+            .stage
+            .occurred()
+            .get(&FaultKind::BreakSnapshot)
+            .copied()
+            .unwrap_or_default();
         let (at, carried) = (self.stage.now_ms(), self.stage.carried());
-        self.samples.push(Sample { at, nodes, carried, broken_snapshots });
+        self.samples.push(Sample {
+            at,
+            nodes,
+            carried,
+            broken_snapshots,
+        });
     }
 
     /// Records the processes that have started or ended.
@@ -204,7 +247,9 @@ impl<'a> Runner<'a> {
         let mut has_changed = false;
         for node in 0..self.plan.nodes {
             let current = self.stage.origin(node);
-            let previous = self.running[node].as_ref().map(|running| self.processes[running.process].origin);
+            let previous = self.running[node]
+                .as_ref()
+                .map(|running| self.processes[running.process].origin);
             if current == previous {
                 continue;
             }
@@ -223,25 +268,47 @@ impl<'a> Runner<'a> {
         }
         if has_changed {
             let probes = (0..self.plan.nodes).filter_map(|node| self.stage.look(node));
-            self.recorder.borrow_mut().running = probes.map(|probe| Arc::clone(probe.presence.shared())).collect();
+            self.recorder.borrow_mut().running = probes
+                .map(|probe| Arc::clone(probe.presence.shared()))
+                .collect();
         }
     }
 
     fn record_start(&mut self, node: usize, origin: Origin, from: u64) {
-        self.running[node] = Some(Running { process: self.processes.len(), leaving: false });
-        self.processes.push(Process { node, origin, from, until: None });
+        self.running[node] = Some(Running {
+            process: self.processes.len(),
+            leaving: false,
+        });
+        self.processes.push(Process {
+            node,
+            origin,
+            from,
+            until: None,
+        });
         self.record_when_ready(node);
     }
 
     /// Records a process's version vector at the moment when it becomes ready.
     fn record_when_ready(&mut self, node: usize) {
-        let Some(probe) = self.stage.look(node) else { return };
-        let (shared, clock, recorder) =
-            (Arc::clone(probe.presence.shared()), self.stage.clock(), Rc::clone(&self.recorder));
+        let Some(probe) = self.stage.look(node) else {
+            return;
+        };
+        let (shared, clock, recorder) = (
+            Arc::clone(probe.presence.shared()),
+            self.stage.clock(),
+            Rc::clone(&self.recorder),
+        );
         let job = async move {
-            shared.wait_until(Duration::MAX, |state| state.ready().is_some()).await;
-            let (origin, knew) = shared.read(|state, _| (state.origin(), sampling::full_vector(state)));
-            recorder.borrow_mut().ready.push(ReadyRecord { origin, at: clock(), knew });
+            shared
+                .wait_until(Duration::MAX, |state| state.ready().is_some())
+                .await;
+            let (origin, knew) =
+                shared.read(|state, _| (state.origin(), sampling::full_vector(state)));
+            recorder.borrow_mut().ready.push(ReadyRecord {
+                origin,
+                at: clock(),
+                knew,
+            });
         };
         self.stage.run(node, Box::pin(job));
     }

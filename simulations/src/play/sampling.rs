@@ -25,12 +25,17 @@ pub(super) struct PlanKeys {
 
 impl PlanKeys {
     pub(super) fn of(plan: &Plan) -> Self {
-        let mut keys = Self { owned: BTreeSet::new(), all: BTreeSet::new() };
+        let mut keys = Self {
+            owned: BTreeSet::new(),
+            all: BTreeSet::new(),
+        };
         let planned = plan.steps.iter().filter_map(|step| match &step.event {
             Event::Ask { ask: request, .. } => Some(request.clone()),
             Event::Fault(_) => None,
         });
-        let closing = (0..plan.nodes).flat_map(final_requests::for_node).map(|(_, _, request)| request);
+        let closing = (0..plan.nodes)
+            .flat_map(final_requests::for_node)
+            .map(|(_, _, request)| request);
         for request in planned.chain(closing) {
             match &request {
                 ClientRequest::CompareAndSet { key, .. } | ClientRequest::Watch { key } => {
@@ -50,7 +55,9 @@ impl PlanKeys {
                 | ClientRequest::EndSession
                 | ClientRequest::GiveUp => {}
             }
-            let (ClientRequest::Command { via, .. }, Some(command)) = (&request, commands::parse(&request)) else {
+            let (ClientRequest::Command { via, .. }, Some(command)) =
+                (&request, commands::parse(&request))
+            else {
                 continue;
             };
             for key in commands::keys(&command) {
@@ -88,7 +95,11 @@ pub(super) fn full_vector(state: &State) -> Vector {
 }
 
 /// Samples a node. Unchanged parts are shared with `before`.
-pub(super) fn sample_node(probe: &NodeProbe, keys: &BTreeSet<String>, before: Option<&NodeSample>) -> NodeSample {
+pub(super) fn sample_node(
+    probe: &NodeProbe,
+    keys: &BTreeSet<String>,
+    before: Option<&NodeSample>,
+) -> NodeSample {
     let mut linked: Vec<_> = probe.linked.iter().map(headcount::Member::origin).collect();
     linked.sort_unstable();
     let keys = read_keys(&probe.presence, keys, before.map(|before| &before.keys));
@@ -98,7 +109,11 @@ pub(super) fn sample_node(probe: &NodeProbe, keys: &BTreeSet<String>, before: Op
         ready: probe.ready,
         paused: probe.paused,
         loading: state.is_loading(),
-        members: probe.members.iter().map(|(member, state)| (member.origin(), *state)).collect(),
+        members: probe
+            .members
+            .iter()
+            .map(|(member, state)| (member.origin(), *state))
+            .collect(),
         suspicions: state.suspicions(),
         linked,
         digest: digest(state, before),
@@ -109,7 +124,10 @@ pub(super) fn sample_node(probe: &NodeProbe, keys: &BTreeSet<String>, before: Op
         expects_strangers: state.has_unknown_nodes(),
         authors: BTreeSet::new(),
         stats: stats(state),
-        dropped_for: state.messages_dropped_for_peers().filter(|(_, dropped)| *dropped > 0).collect(),
+        dropped_for: state
+            .messages_dropped_for_peers()
+            .filter(|(_, dropped)| *dropped > 0)
+            .collect(),
         dropped_of: state.messages_dropped_from_peers().collect(),
         keys,
         topics,
@@ -119,19 +137,26 @@ pub(super) fn sample_node(probe: &NodeProbe, keys: &BTreeSet<String>, before: Op
 /// A node's statistics, excluding the internal key that no client wrote.
 fn stats(state: &State) -> Stats {
     let mut counts = state.stats();
-    counts.keys -= state.exists(&[PERSISTENT_NODES_KEY], WallMs(0)).unwrap_or(0);
+    counts.keys -= state
+        .exists(&[PERSISTENT_NODES_KEY], WallMs(0))
+        .unwrap_or(0);
     counts
 }
 
 /// Samples a node at the end of a run, with all keys and the authors of its entries.
 pub(super) fn sample_node_fully(probe: &NodeProbe, keys: &PlanKeys) -> NodeSample {
     let authors = probe.presence.shared().read(|state, _| state.authors());
-    NodeSample { authors, ..sample_node(probe, &keys.all, None) }
+    NodeSample {
+        authors,
+        ..sample_node(probe, &keys.all, None)
+    }
 }
 
-/// A hash of the node's entries. Computing it visits every entry, so the previous hash is reused if nothing changed.
+/// A hash of the node's entries. Computing it visits every entry, so the previous hash is reused if
+/// nothing changed.
 fn digest(state: &State, before: Option<&NodeSample>) -> u64 {
-    let same = before.filter(|before| before.origin == state.origin() && before.changes == state.changes());
+    let same = before
+        .filter(|before| before.origin == state.origin() && before.changes == state.changes());
     same.map_or_else(|| state.digest(), |before| before.digest)
 }
 
@@ -139,9 +164,16 @@ fn digest(state: &State, before: Option<&NodeSample>) -> u64 {
 fn read_keys(presence: &ClusterPresence, keys: &BTreeSet<String>, before: Option<&ByKey>) -> ByKey {
     let same = before.filter(|before| {
         before.len() == keys.len()
-            && before.iter().zip(keys).all(|((of, contents), key)| of == key && *contents == read_key(presence, key))
+            && before
+                .iter()
+                .zip(keys)
+                .all(|((of, contents), key)| of == key && *contents == read_key(presence, key))
     });
-    same.cloned().unwrap_or_else(|| keys.iter().map(|key| (key.clone(), read_key(presence, key))).collect())
+    same.cloned().unwrap_or_else(|| {
+        keys.iter()
+            .map(|key| (key.clone(), read_key(presence, key)))
+            .collect()
+    })
 }
 
 /// Reads the visible contents of a key.
@@ -161,7 +193,9 @@ fn read_collection(presence: &ClusterPresence, key: &str, found: Type) -> KeyCon
             poll_ready(presence.smembers(key)).map(|members| members.iter().cloned().collect()),
         )),
         Type::Hash => KeyContents::Hash(sorted(poll_ready(presence.hgetall(key)))),
-        Type::List => KeyContents::List(poll_ready(presence.lrange(key, 0, -1)).unwrap_or_default()),
+        Type::List => {
+            KeyContents::List(poll_ready(presence.lrange(key, 0, -1)).unwrap_or_default())
+        }
     }
 }
 
@@ -172,5 +206,7 @@ fn sorted<T: Ord>(found: Result<Vec<T>, Error>) -> Vec<T> {
 }
 
 fn poll_ready<T>(future: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    future.now_or_never().expect("local reads complete immediately")
+    future
+        .now_or_never()
+        .expect("local reads complete immediately")
 }

@@ -1,8 +1,9 @@
-//! Watchers: clients that keep a copy of a key, or of a topic's presences, from change notifications.
+//! Watchers: clients that keep a copy of a key, or of a topic's presences, from change
+//! notifications.
 //!
-//! The copy starts from the node's current contents and applies each reported change. At the end it must match the
-//! node. The first notification that is inconsistent with the copy is recorded, such as a wrong previous value or a
-//! leave without a join.
+//! The copy starts from the node's current contents and applies each reported change. At the end it
+//! must match the node. The first notification that is inconsistent with the copy is recorded, such
+//! as a wrong previous value or a leave without a join.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -35,13 +36,23 @@ struct Slots {
 }
 
 impl Watcher {
-    pub(super) fn new(copy: WatchedCopy, gate: Rc<ReadGate>, clock: Clock, recorder: Rc<RefCell<Recorder>>) -> Self {
+    pub(super) fn new(
+        copy: WatchedCopy,
+        gate: Rc<ReadGate>,
+        clock: Clock,
+        recorder: Rc<RefCell<Recorder>>,
+    ) -> Self {
         let index = {
             let mut recorder = recorder.borrow_mut();
             recorder.copies.push(copy);
             recorder.copies.len() - 1
         };
-        Self { index, gate, clock, recorder }
+        Self {
+            index,
+            gate,
+            clock,
+            recorder,
+        }
     }
 
     /// Watches a key.
@@ -72,7 +83,9 @@ impl Watcher {
 
     fn apply(&self, slots: &mut Slots, change: &Change) {
         if !slots.apply(change) {
-            self.record_mismatch(|| format!("{change:?} is inconsistent with {:?}", slots.contents()));
+            self.record_mismatch(|| {
+                format!("{change:?} is inconsistent with {:?}", slots.contents())
+            });
         }
     }
 
@@ -84,7 +97,10 @@ impl Watcher {
                 self.record_mismatch(|| format!("{diff:?} is inconsistent with {present:?}"));
             }
             let fields = present.iter().map(|((key, reference), meta)| {
-                (Bytes::from([reference.to_string().as_bytes(), key].concat()), meta.clone())
+                (
+                    Bytes::from([reference.to_string().as_bytes(), key].concat()),
+                    meta.clone(),
+                )
             });
             self.record(Slots::hash(fields.collect()));
             self.gate.wait_until_open().await;
@@ -97,21 +113,27 @@ impl Watcher {
 
     fn record_mismatch(&self, describe: impl FnOnce() -> String) {
         let now = (self.clock)();
-        self.recorder.borrow_mut().copies[self.index].misfit.get_or_insert_with(|| (now, describe()));
+        self.recorder.borrow_mut().copies[self.index]
+            .misfit
+            .get_or_insert_with(|| (now, describe()));
     }
 }
 
-/// Applies a presence diff. Returns whether every leaving session was present and every joining session was absent.
+/// Applies a presence diff. Returns whether every leaving session was present and every joining
+/// session was absent.
 fn apply(present: &mut BTreeMap<(Bytes, PresenceRef), Bytes>, diff: &Diff) -> bool {
     let mut is_consistent = true;
     for (key, sessions) in &diff.leaves {
         for session in sessions {
-            is_consistent &= present.remove(&(key.clone(), session.reference)).as_ref() == Some(&session.meta);
+            is_consistent &=
+                present.remove(&(key.clone(), session.reference)).as_ref() == Some(&session.meta);
         }
     }
     for (key, sessions) in &diff.joins {
         for session in sessions {
-            is_consistent &= present.insert((key.clone(), session.reference), session.meta.clone()).is_none();
+            is_consistent &= present
+                .insert((key.clone(), session.reference), session.meta.clone())
+                .is_none();
         }
     }
     is_consistent
@@ -149,7 +171,8 @@ impl Slots {
         }
     }
 
-    /// The contents as a reader would see them, except that list elements are sorted by their bytes.
+    /// The contents as a reader would see them, except that list elements are sorted by their
+    /// bytes.
     fn contents(&self) -> KeyContents {
         let of = |shape: Type| {
             let slots = self.values.iter().filter(move |((of, _), _)| *of == shape);
@@ -162,13 +185,24 @@ impl Slots {
         if !members.is_empty() {
             return KeyContents::Set(members);
         }
-        let elements = self.elements.iter().flat_map(|(element, count)| std::iter::repeat_n(element.clone(), *count));
+        let elements = self
+            .elements
+            .iter()
+            .flat_map(|(element, count)| std::iter::repeat_n(element.clone(), *count));
         let elements: Vec<Bytes> = elements.collect();
-        if elements.is_empty() { Self::hash(of(Type::Hash).collect()) } else { KeyContents::List(elements) }
+        if elements.is_empty() {
+            Self::hash(of(Type::Hash).collect())
+        } else {
+            KeyContents::List(elements)
+        }
     }
 
     fn hash(mut fields: Vec<(Bytes, Bytes)>) -> KeyContents {
         fields.sort();
-        if fields.is_empty() { KeyContents::Missing } else { KeyContents::Hash(fields) }
+        if fields.is_empty() {
+            KeyContents::Missing
+        } else {
+            KeyContents::Hash(fields)
+        }
     }
 }

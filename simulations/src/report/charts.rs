@@ -19,18 +19,27 @@ struct Series {
     points: Vec<(f64, f64)>,
 }
 
-/// Plots how many seconds the replicas have differed. Nodes that are paused or not ready are ignored.
+/// Plots how many seconds the replicas have differed. Nodes that are paused or not ready are
+/// ignored.
 pub(super) fn convergence(history: &History) -> String {
     let mut agreed_at = 0;
     let points = history.samples.iter().map(|sample| {
-        let digests: BTreeSet<u64> =
-            sample.nodes.iter().flatten().filter(|seen| seen.ready && !seen.paused).map(|seen| seen.digest).collect();
+        let digests: BTreeSet<u64> = sample
+            .nodes
+            .iter()
+            .flatten()
+            .filter(|seen| seen.ready && !seen.paused)
+            .map(|seen| seen.digest)
+            .collect();
         if digests.len() <= 1 {
             agreed_at = sample.at;
         }
         (seconds(sample), (sample.at - agreed_at) as f64 / 1000.0)
     });
-    let line = Series { name: "seconds since all nodes agreed".to_owned(), points: points.collect() };
+    let line = Series {
+        name: "seconds since all nodes agreed".to_owned(),
+        points: points.collect(),
+    };
     plot("convergence delay", &[line])
 }
 
@@ -41,9 +50,16 @@ pub(super) fn owned_entries(history: &History) -> String {
             let points = history.samples.iter().filter_map(|sample| {
                 let seen = sample.nodes.get(node)?.as_ref()?;
                 let keys = seen.keys.iter().filter(|(key, _)| key.starts_with("own:"));
-                Some((seconds(sample), keys.map(|(_, contents)| entry_count(contents)).sum::<usize>() as f64))
+                Some((
+                    seconds(sample),
+                    keys.map(|(_, contents)| entry_count(contents))
+                        .sum::<usize>() as f64,
+                ))
             });
-            Series { name: format!("n{node}"), points: points.collect() }
+            Series {
+                name: format!("n{node}"),
+                points: points.collect(),
+            }
         })
         .collect();
     plot("ephemeral entries by node", &lines)
@@ -52,17 +68,29 @@ pub(super) fn owned_entries(history: &History) -> String {
 /// Plots gossip and link traffic, in bytes per second.
 pub(super) fn traffic(history: &History) -> String {
     let rate = |of: fn(&Sample) -> u64| {
-        let pairs = history.samples.windows(2).filter(|pair| pair[1].at > pair[0].at);
+        let pairs = history
+            .samples
+            .windows(2)
+            .filter(|pair| pair[1].at > pair[0].at);
         pairs
             .map(|pair| {
                 let delta = of(&pair[1]).saturating_sub(of(&pair[0])) as f64;
-                (seconds(&pair[1]), delta * 1000.0 / (pair[1].at - pair[0].at) as f64)
+                (
+                    seconds(&pair[1]),
+                    delta * 1000.0 / (pair[1].at - pair[0].at) as f64,
+                )
             })
             .collect()
     };
     let lines = [
-        Series { name: "links, bytes per second".to_owned(), points: rate(|sample| sample.carried.frame_bytes) },
-        Series { name: "gossip, bytes per second".to_owned(), points: rate(|sample| sample.carried.datagram_bytes) },
+        Series {
+            name: "links, bytes per second".to_owned(),
+            points: rate(|sample| sample.carried.frame_bytes),
+        },
+        Series {
+            name: "gossip, bytes per second".to_owned(),
+            points: rate(|sample| sample.carried.datagram_bytes),
+        },
     ];
     let carried = &history.carried;
     let sum = format!(
@@ -101,17 +129,23 @@ fn plot(label: &str, lines: &[Series]) -> String {
     let (min_x, max_x) = bounds(points().map(|point| point.0));
     let (min_y, max_y) = bounds(points().map(|point| point.1).chain([0.0]));
     let x = |value: f64| LEFT + (WIDTH - LEFT - 10.0) * (value - min_x) / (max_x - min_x);
-    let y = |value: f64| (HEIGHT - BOTTOM) - (HEIGHT - BOTTOM - 10.0) * (value - min_y) / (max_y - min_y);
+    let y = |value: f64| {
+        (HEIGHT - BOTTOM) - (HEIGHT - BOTTOM - 10.0) * (value - min_y) / (max_y - min_y)
+    };
     let mut svg = open_svg(WIDTH, HEIGHT, label);
     for quarter in 0..=4 {
         let part = f64::from(quarter) / 4.0;
-        let (value, time) = (min_y + (max_y - min_y) * part, min_x + (max_x - min_x) * part);
+        let (value, time) = (
+            min_y + (max_y - min_y) * part,
+            min_x + (max_x - min_x) * part,
+        );
         // Writing to a string cannot fail.
         let _ = write!(
             svg,
-            "<line x1=\"{LEFT}\" x2=\"{WIDTH}\" y1=\"{0:.1}\" y2=\"{0:.1}\" stroke=\"var(--line)\"/>\
-             <text x=\"{1:.1}\" y=\"{2:.1}\" text-anchor=\"end\">{3}</text>\
-             <text x=\"{4:.1}\" y=\"{5:.1}\" text-anchor=\"middle\">{6}</text>",
+            "<line x1=\"{LEFT}\" x2=\"{WIDTH}\" y1=\"{0:.1}\" y2=\"{0:.1}\" \
+             stroke=\"var(--line)\"/><text x=\"{1:.1}\" y=\"{2:.1}\" \
+             text-anchor=\"end\">{3}</text><text x=\"{4:.1}\" y=\"{5:.1}\" \
+             text-anchor=\"middle\">{6}</text>",
             y(value),
             LEFT - 6.0,
             y(value) + 4.0,
@@ -122,8 +156,11 @@ fn plot(label: &str, lines: &[Series]) -> String {
         );
     }
     for (line, colour) in lines.iter().zip(COLOURS.iter().cycle()) {
-        let path: Vec<String> =
-            line.points.iter().map(|(at, value)| format!("{:.1},{:.1}", x(*at), y(*value))).collect();
+        let path: Vec<String> = line
+            .points
+            .iter()
+            .map(|(at, value)| format!("{:.1},{:.1}", x(*at), y(*value)))
+            .collect();
         let _ = write!(
             svg,
             "<polyline points=\"{}\" fill=\"none\" stroke=\"var({colour})\" stroke-width=\"1.5\"/>",
@@ -133,7 +170,10 @@ fn plot(label: &str, lines: &[Series]) -> String {
     svg.push_str("</svg><p class=\"legend\">");
     for (line, colour) in lines.iter().zip(COLOURS.iter().cycle()) {
         let name = escape(&line.name);
-        let _ = write!(svg, "<span class=\"key\" style=\"background:var({colour})\"></span>{name}");
+        let _ = write!(
+            svg,
+            "<span class=\"key\" style=\"background:var({colour})\"></span>{name}"
+        );
     }
     svg.push_str("</p>");
     svg
@@ -141,7 +181,9 @@ fn plot(label: &str, lines: &[Series]) -> String {
 
 /// The minimum and maximum, widened if necessary so that they differ.
 fn bounds(values: impl Iterator<Item = f64>) -> (f64, f64) {
-    let (min, max) = values.fold((f64::MAX, f64::MIN), |(min, max), value| (min.min(value), max.max(value)));
+    let (min, max) = values.fold((f64::MAX, f64::MIN), |(min, max), value| {
+        (min.min(value), max.max(value))
+    });
     if min > max {
         (0.0, 1.0)
     } else if max - min < 1e-9 {

@@ -1,8 +1,9 @@
 //! The HTML report of a run: its plan, the checkers' results and a timeline.
 //!
-//! The report is one self-contained file, with no scripts and no external fonts or images, so it can be mailed, kept as
-//! a build artifact and opened years later. It supports light and dark themes and narrow screens. All data from a
-//! history is escaped: `Page` accepts text, and only this module writes markup.
+//! The report is one self-contained file, with no scripts and no external fonts or images, so it
+//! can be mailed, kept as a build artifact and opened years later. It supports light and dark
+//! themes and narrow screens. All data from a history is escaped: `Page` accepts text, and only
+//! this module writes markup.
 
 mod charts;
 mod page;
@@ -20,7 +21,8 @@ use crate::trial::Trial;
 // Names used by releases up to 0.1.2.
 #[doc(hidden)]
 pub use self::{
-    describe_reply as answer_words, describe_step as step_words, format_time as clock, truncate as shortened,
+    describe_reply as answer_words, describe_step as step_words, format_time as clock,
+    truncate as shortened,
 };
 
 /// How many milliseconds of events are listed before and after a violation.
@@ -28,7 +30,8 @@ const CONTEXT_MS: (u64, u64) = (15_000, 3_000);
 /// The maximum number of lines in a list.
 const MAX_LINES: usize = 400;
 
-/// Renders the report of a trial. `command` is the command that replays it, and `commit` identifies the code.
+/// Renders the report of a trial. `command` is the command that replays it, and `commit` identifies
+/// the code.
 pub fn html(trial: &Trial, command: &str, commit: &str) -> String {
     let plan = &trial.plan;
     let mut page = Page::new(&format!("{} · seed {}", plan.scenario, plan.seed));
@@ -36,7 +39,14 @@ pub fn html(trial: &Trial, command: &str, commit: &str) -> String {
     page.properties(&[
         ("world", trial.world.to_string()),
         ("nodes", plan.nodes.to_string()),
-        ("length", format!("{} + {} without faults", format_time(plan.storm_ms), format_time(plan.calm_ms))),
+        (
+            "length",
+            format!(
+                "{} + {} without faults",
+                format_time(plan.storm_ms),
+                format_time(plan.calm_ms)
+            ),
+        ),
         ("steps", plan.steps.len().to_string()),
         ("trace", format!("{:016x}", trial.trace_hash())),
         ("commit", commit.to_owned()),
@@ -46,7 +56,10 @@ pub fn html(trial: &Trial, command: &str, commit: &str) -> String {
     if let Some(history) = &trial.history {
         page.section("Nodes and faults", &timeline::svg(history));
         page.section("Convergence", &charts::convergence(history));
-        page.section("Ephemeral entries visible on each node", &charts::owned_entries(history));
+        page.section(
+            "Ephemeral entries visible on each node",
+            &charts::owned_entries(history),
+        );
         page.section("Bytes between nodes", &charts::traffic(history));
         add_occurrences(&mut page, history);
     }
@@ -62,12 +75,22 @@ fn add_results(page: &mut Page, trial: &Trial) {
             (0, _) => "held".to_owned(),
             (times, _) => format!("violated {times} times"),
         };
-        vec![verdict.promise.to_owned(), verdict.words.to_owned(), verdict.judged.to_string(), outcome]
+        vec![
+            verdict.promise.to_owned(),
+            verdict.words.to_owned(),
+            verdict.judged.to_string(),
+            outcome,
+        ]
     });
     page.table("Guarantees", &["", "guarantee", "checks", "result"], rows);
     let lines = trial.broken().flat_map(|verdict| {
         let line = |violation: &crate::checkers::Violation| {
-            format!("{}  {}: {}", format_time(violation.at), verdict.promise, violation.words)
+            format!(
+                "{}  {}: {}",
+                format_time(violation.at),
+                verdict.promise,
+                violation.words
+            )
         };
         verdict.broken.iter().take(MAX_LINES).map(line)
     });
@@ -75,37 +98,64 @@ fn add_results(page: &mut Page, trial: &Trial) {
 }
 
 fn add_occurrences(page: &mut Page, history: &History) {
-    let rows =
-        sometimes::in_history(history).into_iter().map(|(what, count)| vec![what.to_string(), count.to_string()]);
+    let rows = sometimes::in_history(history)
+        .into_iter()
+        .map(|(what, count)| vec![what.to_string(), count.to_string()]);
     page.table("Events", &["", "times"], rows);
 }
 
 /// Lists the events around the first violation, if there is one.
 fn add_violation_context(page: &mut Page, trial: &Trial) {
-    let Some(at) = trial.broken().flat_map(|verdict| &verdict.broken).map(|violation| violation.at).min() else {
+    let Some(at) = trial
+        .broken()
+        .flat_map(|verdict| &verdict.broken)
+        .map(|violation| violation.at)
+        .min()
+    else {
         return;
     };
     let (from, until) = (at.saturating_sub(CONTEXT_MS.0), at + CONTEXT_MS.1);
     let mut lines = Vec::new();
-    for step in trial.plan.steps.iter().filter(|step| (from..=until).contains(&step.at_ms)) {
+    for step in trial
+        .plan
+        .steps
+        .iter()
+        .filter(|step| (from..=until).contains(&step.at_ms))
+    {
         lines.push((step.at_ms, describe_step(&step.event)));
     }
     if let Some(history) = &trial.history {
         for request in &history.asked {
             let (at, text) = describe_reply(request);
             if (from..=until).contains(&at) {
-                lines.push((at, format!("n{} replies to client {}: {text}", request.node, request.client)));
+                lines.push((
+                    at,
+                    format!(
+                        "n{} replies to client {}: {text}",
+                        request.node, request.client
+                    ),
+                ));
             }
         }
-        for received in history.heard.iter().filter(|received| (from..=until).contains(&received.at)) {
+        for received in history
+            .heard
+            .iter()
+            .filter(|received| (from..=until).contains(&received.at))
+        {
             lines.push((
                 received.at,
-                format!("client {} receives on n{}: {:?}", received.client, received.node, received.event),
+                format!(
+                    "client {} receives on n{}: {:?}",
+                    received.client, received.node, received.event
+                ),
             ));
         }
     }
     lines.sort_by_key(|(at, _)| *at);
-    let lines = lines.into_iter().take(MAX_LINES).map(|(at, text)| format!("{}  {}", format_time(at), truncate(&text)));
+    let lines = lines
+        .into_iter()
+        .take(MAX_LINES)
+        .map(|(at, text)| format!("{}  {}", format_time(at), truncate(&text)));
     page.lines(&format!("Around {}", format_time(at)), lines);
 }
 
@@ -148,7 +198,8 @@ pub fn format_time(ms: u64) -> String {
     format!("{:02}:{:02}.{:03}", ms / 60_000, ms / 1000 % 60, ms % 1000)
 }
 
-/// Renders a page that plots growth against the number of nodes. Each series has a name and (nodes, value) points.
+/// Renders a page that plots growth against the number of nodes. Each series has a name and (nodes,
+/// value) points.
 pub fn growth(title: &str, notes: &[String], series: &[(&str, Vec<(f64, f64)>)]) -> String {
     let mut page = Page::new(title);
     for (name, points) in series {
@@ -164,7 +215,8 @@ fn open_svg(width: f64, height: f64, label: &str) -> String {
     // Writing to a string cannot fail.
     let _ = write!(
         svg,
-        "<svg viewBox=\"0 0 {width:.0} {height:.0}\" role=\"img\" aria-label=\"{}\" preserveAspectRatio=\"none\">",
+        "<svg viewBox=\"0 0 {width:.0} {height:.0}\" role=\"img\" aria-label=\"{}\" \
+         preserveAspectRatio=\"none\">",
         escape(label)
     );
     svg
@@ -186,19 +238,46 @@ mod tests {
     use crate::trial::WorldKind;
 
     fn trial(text: &str) -> Trial {
-        let plan = scenarios::by_name("storm").unwrap().plan(1, 3, Duration::from_mins(1));
-        let broken = vec![Violation { at: 20_000, words: text.to_owned() }];
+        let plan = scenarios::by_name("storm")
+            .unwrap()
+            .plan(1, 3, Duration::from_mins(1));
+        let broken = vec![Violation {
+            at: 20_000,
+            words: text.to_owned(),
+        }];
         let verdicts = vec![
-            Verdict { promise: "G1", words: "all agree", judged: 3, broken },
-            Verdict { promise: "G2", words: "no orphan", judged: 0, broken: Vec::new() },
+            Verdict {
+                promise: "G1",
+                words: "all agree",
+                judged: 3,
+                broken,
+            },
+            Verdict {
+                promise: "G2",
+                words: "no orphan",
+                judged: 0,
+                broken: Vec::new(),
+            },
         ];
-        Trial { plan, world: WorldKind::Core, history: None, verdicts }
+        Trial {
+            plan,
+            world: WorldKind::Core,
+            history: None,
+            verdicts,
+        }
     }
 
     #[test]
     fn a_report_names_the_violation_and_the_replay_command() {
         let page = html(&trial("n1 differs from n2"), "replay --seed 1", "abc");
-        for part in ["G1", "n1 differs from n2", "00:20.000", "replay --seed 1", "not exercised", "violated 1 times"] {
+        for part in [
+            "G1",
+            "n1 differs from n2",
+            "00:20.000",
+            "replay --seed 1",
+            "not exercised",
+            "violated 1 times",
+        ] {
             assert!(page.contains(part), "{part}");
         }
     }
@@ -234,7 +313,11 @@ mod tests {
             keys: Keys::default(),
             topics: Vec::new(),
         };
-        let carried = |bytes| Traffic { frames: 1, frame_bytes: bytes, ..Traffic::default() };
+        let carried = |bytes| Traffic {
+            frames: 1,
+            frame_bytes: bytes,
+            ..Traffic::default()
+        };
         let samples = [(0, 1, 1), (1_000, 1, 2), (2_000, 2, 2)];
         let sample = |(at, one, other)| Sample {
             at,
@@ -257,7 +340,12 @@ mod tests {
             readied: Vec::new(),
             samples: samples.map(sample).to_vec(),
             calm_at: 60_000,
-            occurred: [(FaultKind::Crash, 1), (FaultKind::Cut, 4646), (FaultKind::Mend, 100)].into(),
+            occurred: [
+                (FaultKind::Crash, 1),
+                (FaultKind::Cut, 4646),
+                (FaultKind::Mend, 100),
+            ]
+            .into(),
             carried: carried(2_000),
             trace_hash: 1,
         }

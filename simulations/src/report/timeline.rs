@@ -30,7 +30,10 @@ pub(super) fn svg(history: &History) -> String {
         x(end) - x(history.calm_at)
     ));
     for node in 0..plan.nodes {
-        put(format!("<text x=\"4\" y=\"{:.1}\">n{node}</text>", lane(node) + 13.0));
+        put(format!(
+            "<text x=\"4\" y=\"{:.1}\">n{node}</text>",
+            lane(node) + 13.0
+        ));
     }
     for process in &history.processes {
         let until = process.until.map_or(end, |(at, _)| at);
@@ -46,7 +49,12 @@ pub(super) fn svg(history: &History) -> String {
             lane(process.node),
             LANE_HEIGHT - 8.0,
             "--up",
-            &format!("n{} {} to {}: {ended}", process.node, format_time(process.from), format_time(until)),
+            &format!(
+                "n{} {} to {}: {ended}",
+                process.node,
+                format_time(process.from),
+                format_time(until)
+            ),
         ));
     }
     for (node, from, until) in pauses(history, end) {
@@ -56,13 +64,18 @@ pub(super) fn svg(history: &History) -> String {
             lane(node),
             LANE_HEIGHT - 8.0,
             "--pause",
-            &format!("n{node} was paused from {} to {}", format_time(from), format_time(until)),
+            &format!(
+                "n{node} was paused from {} to {}",
+                format_time(from),
+                format_time(until)
+            ),
         ));
     }
     for (at, fault) in plan.faults().take(MAX_FAULT_MARKS) {
         let label = format!("{} {fault}", format_time(at));
         put(format!(
-            "<line x1=\"{0:.1}\" x2=\"{0:.1}\" y1=\"{1:.1}\" y2=\"{2:.1}\" stroke=\"var(--fault)\" opacity=\".7\"><title>{3}</title></line>",
+            "<line x1=\"{0:.1}\" x2=\"{0:.1}\" y1=\"{1:.1}\" y2=\"{2:.1}\" \
+             stroke=\"var(--fault)\" opacity=\".7\"><title>{3}</title></line>",
             x(at),
             lane(fault.ends().1) - 3.0,
             lane(fault.ends().1) + LANE_HEIGHT - 5.0,
@@ -87,7 +100,8 @@ pub(super) fn svg(history: &History) -> String {
 fn bar(from: f64, until: f64, y: f64, height: f64, colour: &str, title: &str) -> String {
     let width = (until - from).max(0.5);
     format!(
-        "<rect x=\"{from:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" rx=\"2\" fill=\"var({colour})\"><title>{}</title></rect>",
+        "<rect x=\"{from:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" rx=\"2\" \
+         fill=\"var({colour})\"><title>{}</title></rect>",
         escape(title)
     )
 }
@@ -98,7 +112,10 @@ fn pauses(history: &History, end: u64) -> Vec<(usize, u64, u64)> {
     for node in 0..history.plan.nodes {
         let mut since = None;
         for sample in &history.samples {
-            let paused = sample.nodes.get(node).is_some_and(|seen| seen.as_ref().is_some_and(|seen| seen.paused));
+            let paused = sample
+                .nodes
+                .get(node)
+                .is_some_and(|seen| seen.as_ref().is_some_and(|seen| seen.paused));
             match (since, paused) {
                 (None, true) => since = Some(sample.at),
                 (Some(from), false) => {
@@ -115,23 +132,44 @@ fn pauses(history: &History, end: u64) -> Vec<(usize, u64, u64)> {
 
 fn legend(history: &History) -> String {
     let mut legend = String::from("<p class=\"legend\">");
-    for (colour, label) in [("--up", "runs"), ("--pause", "paused"), ("--fault", "a fault begins or ends")] {
-        let _ = write!(legend, "<span class=\"key\" style=\"background:var({colour})\"></span>{label}");
+    for (colour, label) in [
+        ("--up", "runs"),
+        ("--pause", "paused"),
+        ("--fault", "a fault begins or ends"),
+    ] {
+        let _ = write!(
+            legend,
+            "<span class=\"key\" style=\"background:var({colour})\"></span>{label}"
+        );
     }
     legend.push_str("</p>");
-    for (title, per_message) in [("Faults that had an effect", false), ("Messages affected by a fault", true)] {
+    for (title, per_message) in [
+        ("Faults that had an effect", false),
+        ("Messages affected by a fault", true),
+    ] {
         let counts = format_counts(history, |kind| kind.is_met_by_messages() == per_message);
-        let _ = write!(legend, "<p class=\"legend\">{title}: {}</p>", escape(&counts));
+        let _ = write!(
+            legend,
+            "<p class=\"legend\">{title}: {}</p>",
+            escape(&counts)
+        );
     }
     legend
 }
 
 /// Formats how often the selected kinds of fault took effect.
 fn format_counts(history: &History, is_selected: impl Fn(FaultKind) -> bool) -> String {
-    let counts = FaultKind::ALL.into_iter().filter(|kind| is_selected(*kind)).filter_map(|kind| {
-        let count = history.occurred.get(&kind).filter(|count| **count > 0)?;
-        Some(format!("{} {count}", kind.name()))
-    });
+    let counts = FaultKind::ALL
+        .into_iter()
+        .filter(|kind| is_selected(*kind))
+        .filter_map(|kind| {
+            let count = history.occurred.get(&kind).filter(|count| **count > 0)?;
+            Some(format!("{} {count}", kind.name()))
+        });
     let counts: Vec<String> = counts.collect();
-    if counts.is_empty() { "none".to_owned() } else { counts.join(", ") }
+    if counts.is_empty() {
+        "none".to_owned()
+    } else {
+        counts.join(", ")
+    }
 }

@@ -4,8 +4,12 @@ use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
 use crate::plan::HandleKind;
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "big-room", about: "a room of 10,000 members while nodes join and leave", nodes: 4, generate };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "big-room",
+    about: "a room of 10,000 members while nodes join and leave",
+    nodes: 4,
+    generate,
+};
 
 const MEMBERS: u64 = 10_000;
 const BATCH: u64 = 250;
@@ -15,16 +19,41 @@ const FIRST_FILLER: u32 = 900;
 fn generate(builder: &mut PlanBuilder) {
     for batch in 0..MEMBERS / BATCH {
         let node = batch as usize % builder.nodes;
-        let members: Vec<String> = (0..BATCH).map(|member| format!("p{}", batch * BATCH + member)).collect();
+        let members: Vec<String> = (0..BATCH)
+            .map(|member| format!("p{}", batch * BATCH + member))
+            .collect();
         let args = format!("SADD room:0 {}", members.join(" "));
-        builder.command(2_000 + batch * 100, FIRST_FILLER + node as u32, node, HandleKind::Shared, args);
+        builder.command(
+            2_000 + batch * 100,
+            FIRST_FILLER + node as u32,
+            node,
+            HandleKind::Shared,
+            args,
+        );
     }
     for at in builder.moments(8_000, 100, 1_000) {
-        let (node, member) = (builder.dice.index(builder.nodes), builder.dice.below(MEMBERS));
+        let (node, member) = (
+            builder.dice.index(builder.nodes),
+            builder.dice.below(MEMBERS),
+        );
         let name = builder.dice.one(&["SADD", "SREM"]);
-        builder.command(at, FIRST_FILLER + node as u32, node, HandleKind::Shared, format!("{name} room:0 p{member}"));
+        builder.command(
+            at,
+            FIRST_FILLER + node as u32,
+            node,
+            HandleKind::Shared,
+            format!("{name} room:0 p{member}"),
+        );
     }
-    Workload::of(1_000, &[(Activity::Rows, 2), (Activity::Owned, 1), (Activity::Topics, 1)]).draw(builder);
+    Workload::of(
+        1_000,
+        &[
+            (Activity::Rows, 2),
+            (Activity::Owned, 1),
+            (Activity::Topics, 1),
+        ],
+    )
+    .draw(builder);
     for at in builder.moments(15_000, 20_000, 60_000) {
         let node = builder.dice.index(builder.nodes);
         let until = at + builder.dice.spread(200, 20_000);

@@ -4,8 +4,12 @@ use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
 use crate::plan::Fault;
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "clock-jump", about: "wall clocks jump while keys expire", nodes: 4, generate };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "clock-jump",
+    about: "wall clocks jump while keys expire",
+    nodes: 4,
+    generate,
+};
 
 fn generate(builder: &mut PlanBuilder) {
     let mix = [

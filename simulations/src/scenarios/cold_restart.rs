@@ -4,8 +4,12 @@ use super::Scenario;
 use crate::generator::{PlanBuilder, Workload};
 use crate::plan::Fault;
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "cold-restart", about: "all nodes crash at once and restart in random order", nodes: 5, generate };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "cold-restart",
+    about: "all nodes crash at once and restart in random order",
+    nodes: 5,
+    generate,
+};
 
 fn generate(builder: &mut PlanBuilder) {
     Workload::of_everything(400).draw(builder);

@@ -1,5 +1,6 @@
-//! One node at a time is repeatedly cut off, in one direction or both, while all nodes compete for the same locks and
-//! counters. This covers unreachable home nodes, callers that retry after a lost reply, and views that revert.
+//! One node at a time is repeatedly cut off, in one direction or both, while all nodes compete for
+//! the same locks and counters. This covers unreachable home nodes, callers that retry after a lost
+//! reply, and views that revert.
 
 use super::Scenario;
 use super::races::add_races;
@@ -24,8 +25,11 @@ fn generate(builder: &mut PlanBuilder) {
     }
     for at in builder.moments(6_000, 10_000, 20_000) {
         let isolated = builder.dice.index(builder.nodes);
-        let others: Vec<usize> = (0..builder.nodes).filter(|node| *node != isolated).collect();
-        // Some cuts last until links and members time out, and others only until lease grants expire.
+        let others: Vec<usize> = (0..builder.nodes)
+            .filter(|node| *node != isolated)
+            .collect();
+        // Some cuts last until links and members time out, and others only until lease grants
+        // expire.
         let until = at + builder.dice.spread(800, 9_000);
         match builder.dice.below(4) {
             0 | 1 => builder.partition(at, until, &[isolated], &others),

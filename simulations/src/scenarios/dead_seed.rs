@@ -4,14 +4,23 @@ use super::Scenario;
 use crate::generator::{PlanBuilder, Workload};
 use crate::plan::Fault;
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "dead-seed", about: "nodes restart while a seed is permanently down", nodes: 5, generate };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "dead-seed",
+    about: "nodes restart while a seed is permanently down",
+    nodes: 5,
+    generate,
+};
 
 fn generate(builder: &mut PlanBuilder) {
     Workload::of_everything(400).draw(builder);
     // The first three nodes are the seed nodes. At least one of them survives.
     let dead = builder.dice.between(1, 2) as usize;
-    let seeds: Vec<usize> = builder.dice.shuffled(3.min(builder.nodes - 1)).into_iter().take(dead).collect();
+    let seeds: Vec<usize> = builder
+        .dice
+        .shuffled(3.min(builder.nodes - 1))
+        .into_iter()
+        .take(dead)
+        .collect();
     for node in &seeds {
         let at = builder.dice.between(5_000, 20_000);
         builder.fault(at, Fault::PowerOff { node: *node });

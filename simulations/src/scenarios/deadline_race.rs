@@ -1,4 +1,5 @@
-//! Several nodes concurrently set different TTLs on a key or remove its TTL, while clocks are skewed and links fail.
+//! Several nodes concurrently set different TTLs on a key or remove its TTL, while clocks are
+//! skewed and links fail.
 
 use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
@@ -15,7 +16,15 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const FIRST_RACER: u32 = 900;
 
 fn generate(builder: &mut PlanBuilder) {
-    Workload::of(400, &[(Activity::Expiries, 4), (Activity::Exchanges, 2), (Activity::Clashes, 1)]).draw(builder);
+    Workload::of(
+        400,
+        &[
+            (Activity::Expiries, 4),
+            (Activity::Exchanges, 2),
+            (Activity::Clashes, 1),
+        ],
+    )
+    .draw(builder);
     for (race, at) in builder.moments(5_000, 1_500, 5_000).into_iter().enumerate() {
         add_race(builder, race, at);
     }
@@ -50,7 +59,13 @@ fn add_race(builder: &mut PlanBuilder, race: usize, at: u64) {
         _ => format!("RPUSH {key} e"),
     };
     let send = |builder: &mut PlanBuilder, at: u64, node: usize, args: String| {
-        builder.command(at, FIRST_RACER + node as u32, node, HandleKind::Shared, args);
+        builder.command(
+            at,
+            FIRST_RACER + node as u32,
+            node,
+            HandleKind::Shared,
+            args,
+        );
     };
     send(builder, at, creator, args);
     if builder.dice.percent(50) {
@@ -61,7 +76,11 @@ fn add_race(builder: &mut PlanBuilder, race: usize, at: u64) {
     let start = at + builder.dice.between(500, 3_000);
     for node in 0..builder.nodes {
         let seconds = builder.dice.between(3, 30);
-        let args = if builder.dice.percent(10) { format!("PERSIST {key}") } else { format!("EXPIRE {key} {seconds}") };
+        let args = if builder.dice.percent(10) {
+            format!("PERSIST {key}")
+        } else {
+            format!("EXPIRE {key} {seconds}")
+        };
         let at = start + builder.dice.below(20);
         send(builder, at, node, args);
     }

@@ -1,5 +1,5 @@
-//! Counters are deleted while a node that keeps incrementing them is away, and both sides then merge snapshots. Only
-//! the counters' tombstones say how much was deleted.
+//! Counters are deleted while a node that keeps incrementing them is away, and both sides then
+//! merge snapshots. Only the counters' tombstones say how much was deleted.
 
 use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
@@ -29,7 +29,12 @@ fn generate(builder: &mut PlanBuilder) {
         };
         for counter in 0..COUNTERS {
             let key = format!("score:{counter}");
-            command(builder, at - 2_000 + counter, away, format!("INCRBY {key} 1000"));
+            command(
+                builder,
+                at - 2_000 + counter,
+                away,
+                format!("INCRBY {key} 1000"),
+            );
             let deleted_at = at + builder.dice.between(1_000, 5_000);
             let deleter = builder.dice.one(&others);
             command(builder, deleted_at, deleter, format!("DEL {key}"));
@@ -38,7 +43,12 @@ fn generate(builder: &mut PlanBuilder) {
         }
         // Overflow the logs of both sides.
         for node in [away, others[0]] {
-            command(builder, at + 6_000, node, format!("SET filler:{node} {}", "x".repeat(2_048)));
+            command(
+                builder,
+                at + 6_000,
+                node,
+                format!("SET filler:{node} {}", "x".repeat(2_048)),
+            );
         }
     }
 }

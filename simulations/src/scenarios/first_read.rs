@@ -1,11 +1,16 @@
-//! Restarted nodes are read as soon as they report ready, with high latency to their peers, to expose missing data.
+//! Restarted nodes are read as soon as they report ready, with high latency to their peers, to
+//! expose missing data.
 
 use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
 use crate::plan::HandleKind;
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "first-read", about: "a starting node is read from immediately", nodes: 4, generate };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "first-read",
+    about: "a starting node is read from immediately",
+    nodes: 4,
+    generate,
+};
 
 /// The client that fills a room, and the first of the clients that read it, one for each node.
 const LOADER: u32 = 900;
@@ -22,7 +27,9 @@ fn generate(builder: &mut PlanBuilder) {
         builder.settings.oplog_bytes = builder.dice.spread(1_024, 8_192) as usize;
     }
     for batch in 0..ENTRIES / 100 {
-        let members: Vec<String> = (0..100).map(|entry| format!("r{}", batch * 100 + entry)).collect();
+        let members: Vec<String> = (0..100)
+            .map(|entry| format!("r{}", batch * 100 + entry))
+            .collect();
         builder.command(
             1_500 + batch * 50,
             LOADER,
@@ -43,7 +50,13 @@ fn generate(builder: &mut PlanBuilder) {
             builder.restart(at, until, node);
         }
         for after in (0..READ_FOR_MS).step_by(READ_EVERY_MS as usize) {
-            builder.command(until + after, FIRST_READER + node as u32, node, HandleKind::Shared, "SMEMBERS room:1");
+            builder.command(
+                until + after,
+                FIRST_READER + node as u32,
+                node,
+                HandleKind::Shared,
+                "SMEMBERS room:1",
+            );
         }
     }
 }

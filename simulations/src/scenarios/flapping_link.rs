@@ -4,8 +4,12 @@ use super::Scenario;
 use crate::generator::{PlanBuilder, Workload};
 use crate::plan::Fault;
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "flapping-link", about: "one link fails and recovers repeatedly", nodes: 4, generate };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "flapping-link",
+    about: "one link fails and recovers repeatedly",
+    nodes: 4,
+    generate,
+};
 
 fn generate(builder: &mut PlanBuilder) {
     Workload::of_everything(400).draw(builder);

@@ -1,6 +1,8 @@
-//! All nodes stop cleanly, one by one, and start again in some order while atomic commands continue.
+//! All nodes stop cleanly, one by one, and start again in some order while atomic commands
+//! continue.
 //!
-//! Whole nodes always have disks here, so the nodes that stopped first return with files that are out of date.
+//! Whole nodes always have disks here, so the nodes that stopped first return with files that are
+//! out of date.
 
 use super::Scenario;
 use crate::generator::{PlanBuilder, Workload};
@@ -23,7 +25,13 @@ fn generate(builder: &mut PlanBuilder) {
     Workload::of_everything(400).draw(builder);
     for at in builder.moments(3_000, 100, 500) {
         let node = builder.dice.index(builder.nodes);
-        builder.command(at, CLIENTS + node as u32, node, HandleKind::Homed, "INCRBY tickets 1");
+        builder.command(
+            at,
+            CLIENTS + node as u32,
+            node,
+            HandleKind::Homed,
+            "INCRBY tickets 1",
+        );
     }
     for at in builder.moments(12_000, 70_000, 150_000) {
         builder.shut_down_all(at);

@@ -16,7 +16,15 @@ fn generate(builder: &mut PlanBuilder) {
         builder.settings.home_requires = HomeRequires::Majority;
     }
     builder.settings.latency_ms = (1, 2);
-    Workload::of(800, &[(Activity::Rows, 2), (Activity::Homes, 1), (Activity::Queues, 1)]).draw(builder);
+    Workload::of(
+        800,
+        &[
+            (Activity::Rows, 2),
+            (Activity::Homes, 1),
+            (Activity::Queues, 1),
+        ],
+    )
+    .draw(builder);
     builder.add_handoffs(3_500);
     for at in builder.moments(3_000, 10_000, 30_000) {
         builder.make_links_unequal(at);

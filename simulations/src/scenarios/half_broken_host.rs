@@ -1,5 +1,5 @@
-//! A firewall blocks either datagrams or streams of one host, in one direction or both, or the host is paused, while
-//! clients continue.
+//! A firewall blocks either datagrams or streams of one host, in one direction or both, or the host
+//! is paused, while clients continue.
 
 use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
@@ -12,7 +12,12 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 fn generate(builder: &mut PlanBuilder) {
-    let mix = [(Activity::Rows, 2), (Activity::Homes, 4), (Activity::Topics, 2), (Activity::Owned, 1)];
+    let mix = [
+        (Activity::Rows, 2),
+        (Activity::Homes, 4),
+        (Activity::Topics, 2),
+        (Activity::Owned, 1),
+    ];
     Workload::of(200, &mix).draw(builder);
     for at in builder.moments(8_000, 40_000, 70_000) {
         let host = builder.dice.index(builder.nodes);

@@ -1,5 +1,6 @@
-//! A node is repeatedly muted until it is marked Down, and then reaches all its peers except one. Those peers have just
-//! granted leases to a view without it, and it now requests a lease as a home node.
+//! A node is repeatedly muted until it is marked Down, and then reaches all its peers except one.
+//! Those peers have just granted leases to a view without it, and it now requests a lease as a home
+//! node.
 
 use super::Scenario;
 use super::races::add_races;
@@ -8,8 +9,8 @@ use crate::plan::{Fault, HomeRequires};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "heard-late",
-    about: "a one-way partition heals later for one node than for the others, while all compete for the same locks and \
-        counters",
+    about: "a one-way partition heals later for one node than for the others, while all compete \
+            for the same locks and counters",
     nodes: 5,
     generate,
 };
@@ -28,16 +29,40 @@ fn generate(builder: &mut PlanBuilder) {
         builder.silence(at, later, &[muted], &[late]);
         // Delay the late peer's writes on their way to the muted node.
         let delay_ms = builder.dice.between(100, 900) as u32;
-        builder.fault(at, Fault::Delay { from: late, to: muted, min_ms: delay_ms, max_ms: delay_ms + 100 });
+        builder.fault(
+            at,
+            Fault::Delay {
+                from: late,
+                to: muted,
+                min_ms: delay_ms,
+                max_ms: delay_ms + 100,
+            },
+        );
         // Also delay the other nodes' traffic to the late peer.
         let delay_ms = builder.dice.between(1, 300) as u32;
         for &other in others {
-            builder.fault(at, Fault::Delay { from: other, to: late, min_ms: delay_ms / 2, max_ms: delay_ms });
+            builder.fault(
+                at,
+                Fault::Delay {
+                    from: other,
+                    to: late,
+                    min_ms: delay_ms / 2,
+                    max_ms: delay_ms,
+                },
+            );
         }
         let (min_ms, max_ms) = builder.settings.latency_ms;
         let of_others = others.iter().map(|other| (*other, late));
         for (from, to) in std::iter::once((late, muted)).chain(of_others) {
-            builder.fault(later + 1_000, Fault::Delay { from, to, min_ms, max_ms });
+            builder.fault(
+                later + 1_000,
+                Fault::Delay {
+                    from,
+                    to,
+                    min_ms,
+                    max_ms,
+                },
+            );
         }
     }
     add_races(builder);

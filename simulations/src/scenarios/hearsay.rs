@@ -1,5 +1,5 @@
-//! Individual links fail while all nodes are up and logs are short, so many writes arrive indirectly, out of order or
-//! in snapshots.
+//! Individual links fail while all nodes are up and logs are short, so many writes arrive
+//! indirectly, out of order or in snapshots.
 
 use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
@@ -17,8 +17,19 @@ const FIRST_RACER: u32 = 900;
 
 fn generate(builder: &mut PlanBuilder) {
     builder.settings.oplog_bytes = builder.dice.spread(1_024, 16_384) as usize;
-    let mix = [(Activity::Clashes, 2), (Activity::Owned, 2), (Activity::Queues, 2), (Activity::Homes, 1)];
-    Workload { clients: 2, gap_ms: 200, mix: mix.to_vec(), keys: 2 }.draw(builder);
+    let mix = [
+        (Activity::Clashes, 2),
+        (Activity::Owned, 2),
+        (Activity::Queues, 2),
+        (Activity::Homes, 1),
+    ];
+    Workload {
+        clients: 2,
+        gap_ms: 200,
+        mix: mix.to_vec(),
+        keys: 2,
+    }
+    .draw(builder);
     for (race, at) in builder.moments(3_000, 200, 1_500).into_iter().enumerate() {
         for node in 0..builder.nodes {
             let client = FIRST_RACER + node as u32;

@@ -1,4 +1,5 @@
-//! All nodes compete for the same lock, counter or queue element at the same moment, while home nodes fail over.
+//! All nodes compete for the same lock, counter or queue element at the same moment, while home
+//! nodes fail over.
 
 use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
@@ -18,11 +19,29 @@ fn generate(builder: &mut PlanBuilder) {
     if builder.dice.percent(50) {
         builder.settings.home_requires = HomeRequires::Majority;
     }
-    Workload::of(400, &[(Activity::Homes, 4), (Activity::Queues, 4), (Activity::Rows, 1)]).draw(builder);
-    for (race, at) in builder.moments(5_000, 2_000, 10_000).into_iter().enumerate() {
+    Workload::of(
+        400,
+        &[
+            (Activity::Homes, 4),
+            (Activity::Queues, 4),
+            (Activity::Rows, 1),
+        ],
+    )
+    .draw(builder);
+    for (race, at) in builder
+        .moments(5_000, 2_000, 10_000)
+        .into_iter()
+        .enumerate()
+    {
         // Each lock is acquired once and never released.
         let args = |node: usize| match race % 3 {
-            0 => (HandleKind::Shared, format!("SET lock:race{race} {}.{race} NX", FIRST_RACER + node as u32)),
+            0 => (
+                HandleKind::Shared,
+                format!(
+                    "SET lock:race{race} {}.{race} NX",
+                    FIRST_RACER + node as u32
+                ),
+            ),
             1 => (HandleKind::Homed, "INCRBY homed:0 1".to_owned()),
             _ => (HandleKind::Shared, "LPOP queue:0".to_owned()),
         };

@@ -1,5 +1,5 @@
-//! A partition lasts until each side has timed out the other. It then heals, with both sides alive and holding new
-//! writes.
+//! A partition lasts until each side has timed out the other. It then heals, with both sides alive
+//! and holding new writes.
 
 use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};

@@ -1,11 +1,11 @@
 //! Named scenarios. Each focuses on one kind of failure, and varies it by seed.
 //!
-//! A scenario generates a plan from a seed, a number of nodes and a duration, and the worlds receive only that plan.
-//! `storm` has no focus: each seed generates its own mix of everything. `headcount-simulations list` prints each
-//! scenario's description.
+//! A scenario generates a plan from a seed, a number of nodes and a duration, and the worlds
+//! receive only that plan. `storm` has no focus: each seed generates its own mix of everything.
+//! `headcount-simulations list` prints each scenario's description.
 //!
-//! Each scenario has a variant whose name ends in `+knobs`. It generates the same steps, and its nodes run with some
-//! internal limits shrunk, as chosen by the seed.
+//! Each scenario has a variant whose name ends in `+knobs`. It generates the same steps, and its
+//! nodes run with some internal limits shrunk, as chosen by the seed.
 
 mod big_room;
 mod clock_jump;
@@ -59,7 +59,8 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// Generates the plan for a seed, with `nodes` nodes (at least 2) and a fault phase of length `storm`.
+    /// Generates the plan for a seed, with `nodes` nodes (at least 2) and a fault phase of length
+    /// `storm`.
     pub fn plan(&self, seed: u64, nodes: usize, storm: Duration) -> Plan {
         let mut builder = PlanBuilder::new(self.name, seed, nodes.max(2), storm);
         (self.generate)(&mut builder);
@@ -67,7 +68,8 @@ impl Scenario {
     }
 }
 
-/// The scenarios of release 0.1.2, `storm` first. The length is part of the type, so later ones are only in [`all`].
+/// The scenarios of release 0.1.2, `storm` first. The length is part of the type, so later ones are
+/// only in [`all`].
 pub const ALL: [Scenario; 24] = [
     storm::SCENARIO,
     split_brain::SCENARIO,
@@ -108,12 +110,16 @@ const ADDED: &[Scenario] = &[
 pub(crate) const DELETED_COUNTERS: &str = deleted_counters::SCENARIO.name;
 pub(crate) const FULL_SHUTDOWN: &str = full_shutdown::SCENARIO.name;
 
-/// The suffix of the variants that shrink internal limits. It is part of the name so that a saved plan records it.
+/// The suffix of the variants that shrink internal limits. It is part of the name so that a saved
+/// plan records it.
 const KNOBS_SUFFIX: &str = "+knobs";
 
 /// The `+knobs` variant of each scenario, in the order of [`all`].
 static VARIANTS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
-    let variant = |base: &Scenario| Scenario { name: format!("{}{KNOBS_SUFFIX}", base.name).leak(), ..*base };
+    let variant = |base: &Scenario| Scenario {
+        name: format!("{}{KNOBS_SUFFIX}", base.name).leak(),
+        ..*base
+    };
     all().map(variant).collect()
 });
 
@@ -124,7 +130,9 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
 
 /// Finds a scenario by name.
 pub fn by_name(name: &str) -> Option<&'static Scenario> {
-    all().chain(VARIANTS.iter()).find(|scenario| scenario.name == name)
+    all()
+        .chain(VARIANTS.iter())
+        .find(|scenario| scenario.name == name)
 }
 
 /// A scenario's name without `+knobs`.
@@ -132,8 +140,8 @@ pub(crate) fn base_name(name: &str) -> &str {
     name.strip_suffix(KNOBS_SUFFIX).unwrap_or(name)
 }
 
-/// The scenario that a seed runs in a swarm by default, always as its `+knobs` variant. Three of eight seeds are
-/// storms, and the other scenarios take turns.
+/// The scenario that a seed runs in a swarm by default, always as its `+knobs` variant. Three of
+/// eight seeds are storms, and the other scenarios take turns.
 pub fn of_seed(seed: u64) -> &'static Scenario {
     let index = match seed % 8 {
         0 | 4 => 0,
@@ -156,11 +164,20 @@ mod tests {
     #[test]
     fn every_scenario_generates_valid_plans() {
         for scenario in all() {
-            for (seeds, storm) in [(20, DURATION), (100, Duration::from_secs(1)), (20, Duration::from_mins(1))] {
+            for (seeds, storm) in [
+                (20, DURATION),
+                (100, Duration::from_secs(1)),
+                (20, Duration::from_mins(1)),
+            ] {
                 for seed in 0..seeds {
                     for nodes in [scenario.nodes, 2, 3] {
                         let result = scenario.plan(seed, nodes, storm).check();
-                        assert_eq!(result, Ok(()), "{} seed {seed} of {nodes} nodes and {storm:?}", scenario.name);
+                        assert_eq!(
+                            result,
+                            Ok(()),
+                            "{} seed {seed} of {nodes} nodes and {storm:?}",
+                            scenario.name
+                        );
                     }
                 }
             }
@@ -179,8 +196,16 @@ mod tests {
     #[test]
     fn a_variant_with_knobs_has_the_steps_and_settings_of_its_scenario() {
         for scenario in all() {
-            let variant = by_name(&format!("{}+knobs", scenario.name)).unwrap().plan(1, 3, DURATION);
-            assert_eq!(Plan { scenario: scenario.name.to_owned(), ..variant }, scenario.plan(1, 3, DURATION));
+            let variant = by_name(&format!("{}+knobs", scenario.name))
+                .unwrap()
+                .plan(1, 3, DURATION);
+            assert_eq!(
+                Plan {
+                    scenario: scenario.name.to_owned(),
+                    ..variant
+                },
+                scenario.plan(1, 3, DURATION)
+            );
         }
     }
 
@@ -190,7 +215,12 @@ mod tests {
             let mut homes = std::collections::BTreeMap::new();
             for step in scenario.plan(3, scenario.nodes, DURATION).steps {
                 if let Event::Ask { client, node, .. } = step.event {
-                    assert_eq!(*homes.entry(client).or_insert(node), node, "{}", scenario.name);
+                    assert_eq!(
+                        *homes.entry(client).or_insert(node),
+                        node,
+                        "{}",
+                        scenario.name
+                    );
                 }
             }
         }
@@ -198,7 +228,9 @@ mod tests {
 
     #[test]
     fn a_swarm_runs_every_scenario() {
-        let names: BTreeSet<&str> = (0..2 * ALL.len() as u64).map(|seed| base_name(of_seed(seed).name)).collect();
+        let names: BTreeSet<&str> = (0..2 * ALL.len() as u64)
+            .map(|seed| base_name(of_seed(seed).name))
+            .collect();
         assert_eq!(names, all().map(|scenario| scenario.name).collect());
     }
 
@@ -206,7 +238,13 @@ mod tests {
     fn a_swarm_of_storms_has_every_kind_of_fault() {
         let storm = by_name("storm").unwrap();
         let kinds: BTreeSet<FaultKind> = (0..40)
-            .flat_map(|seed| storm.plan(seed, 5, DURATION).faults().map(|(_, f)| f.kind()).collect::<Vec<_>>())
+            .flat_map(|seed| {
+                storm
+                    .plan(seed, 5, DURATION)
+                    .faults()
+                    .map(|(_, f)| f.kind())
+                    .collect::<Vec<_>>()
+            })
             .collect();
         assert_eq!(kinds.len(), 16, "{kinds:?}");
     }
@@ -216,7 +254,12 @@ mod tests {
         for scenario in all() {
             let plan = scenario.plan(5, scenario.nodes, DURATION);
             let text = serde_json::to_string(&plan).unwrap();
-            assert_eq!(serde_json::from_str::<Plan>(&text).unwrap(), plan, "{}", scenario.name);
+            assert_eq!(
+                serde_json::from_str::<Plan>(&text).unwrap(),
+                plan,
+                "{}",
+                scenario.name
+            );
         }
     }
 }

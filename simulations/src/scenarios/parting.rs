@@ -1,12 +1,16 @@
-//! Nodes leave gracefully with a backlog of writes to replicate, while popped elements are in flight to them. There are
-//! no other faults.
+//! Nodes leave gracefully with a backlog of writes to replicate, while popped elements are in
+//! flight to them. There are no other faults.
 
 use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
 use crate::plan::HandleKind;
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "parting", about: "nodes leave gracefully with many unreplicated writes", nodes: 3, generate };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "parting",
+    about: "nodes leave gracefully with many unreplicated writes",
+    nodes: 3,
+    generate,
+};
 
 /// The first of the clients that write large values, one for each node.
 const FIRST_WRITER: u32 = 900;
@@ -20,16 +24,34 @@ const VALUE_BYTES: usize = 256 * 1024;
 
 fn generate(builder: &mut PlanBuilder) {
     builder.settings.latency_ms = builder.dice.one(&[(1, 10), (20, 60)]);
-    Workload::of(800, &[(Activity::Rows, 3), (Activity::Owned, 2), (Activity::Topics, 1)]).draw(builder);
+    Workload::of(
+        800,
+        &[
+            (Activity::Rows, 3),
+            (Activity::Owned, 2),
+            (Activity::Topics, 1),
+        ],
+    )
+    .draw(builder);
     let value = "x".repeat(VALUE_BYTES);
-    for (number, at) in builder.moments(15_000, 25_000, 60_000).into_iter().enumerate() {
+    for (number, at) in builder
+        .moments(15_000, 25_000, 60_000)
+        .into_iter()
+        .enumerate()
+    {
         let node = builder.dice.index(builder.nodes);
         let until = at + builder.dice.between(12_000, 20_000);
         // Only once, to keep the plan small.
         if number == 0 {
             for count in 0..VALUES {
                 let args = format!("SET big:{count} {value}");
-                builder.command(at - VALUES + count, FIRST_WRITER + node as u32, node, HandleKind::Shared, args);
+                builder.command(
+                    at - VALUES + count,
+                    FIRST_WRITER + node as u32,
+                    node,
+                    HandleKind::Shared,
+                    args,
+                );
             }
         }
         add_late_pops(builder, number, at, node);
@@ -51,6 +73,12 @@ fn add_late_pops(builder: &mut PlanBuilder, number: usize, at: u64, node: usize)
             format!("RPUSH {key} {number}.{pop}"),
         );
         let sent_at = at - builder.dice.below(120);
-        builder.command(sent_at, client(node, pop), node, HandleKind::Shared, format!("LPOP {key}"));
+        builder.command(
+            sent_at,
+            client(node, pop),
+            node,
+            HandleKind::Shared,
+            format!("LPOP {key}"),
+        );
     }
 }

@@ -1,5 +1,6 @@
-//! A queue's home node is repeatedly muted while all nodes pop, so the next home node pops the same elements for other
-//! callers. Most callers cancel early. The old home then becomes reachable again, by the next home last.
+//! A queue's home node is repeatedly muted while all nodes pop, so the next home node pops the same
+//! elements for other callers. Most callers cancel early. The old home then becomes reachable
+//! again, by the next home last.
 
 use headcount_cluster::{NodeId, rendezvous};
 
@@ -10,13 +11,14 @@ use crate::plan::{ClientRequest, Fault, HandleKind, HomeRequires};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "popped-twice",
-    about: "a queue's home node cannot send while all nodes pop, and then reaches the next home node later than the \
-        others",
+    about: "a queue's home node cannot send while all nodes pop, and then reaches the next home \
+            node later than the others",
     nodes: 5,
     generate,
 };
 
-/// The first of the popping clients. Each node has many, so that new pops start while others are pending.
+/// The first of the popping clients. Each node has many, so that new pops start while others are
+/// pending.
 const FIRST_POPPER: usize = 2_000;
 const POPPERS_PER_NODE: usize = 60;
 
@@ -27,7 +29,11 @@ fn generate(builder: &mut PlanBuilder) {
     Workload::of(2_000, &[(Activity::Rows, 1)]).draw(builder);
     let has_crashes = builder.dice.percent(30);
     let mut poppers = vec![0; builder.nodes];
-    for (turn, at) in builder.moments(6_000, 12_000, 18_000).into_iter().enumerate() {
+    for (turn, at) in builder
+        .moments(6_000, 12_000, 18_000)
+        .into_iter()
+        .enumerate()
+    {
         let order = builder.dice.shuffled(builder.nodes);
         let (home, next, others) = (order[0], order[1], &order[2..]);
         let queue = find_queue(home, next, builder.nodes);
@@ -40,27 +46,69 @@ fn generate(builder: &mut PlanBuilder) {
             format!("RPUSH {queue} {turn}.a {turn}.b {turn}.c"),
         );
 
-        // Callers either wait, and get replies from both home nodes just after the next one takes over, or have
-        // cancelled by then.
+        // Callers either wait, and get replies from both home nodes just after the next one takes
+        // over, or have cancelled by then.
         let callers_wait = builder.dice.percent(50);
-        let until =
-            at + if callers_wait { builder.dice.between(3_100, 4_300) } else { builder.dice.between(4_000, 6_500) };
+        let until = at
+            + if callers_wait {
+                builder.dice.between(3_100, 4_300)
+            } else {
+                builder.dice.between(4_000, 6_500)
+            };
         let later = until + builder.dice.between(800, 2_000);
         builder.silence(at, until, &[home], others);
         builder.silence(at, later, &[home], &[next]);
-        // If callers wait, the next home's pops are confirmed late. Otherwise the old home's pops arrive while it is
-        // still marked Down, and reach the next home late.
+        // If callers wait, the next home's pops are confirmed late. Otherwise the old home's pops
+        // arrive while it is still marked Down, and reach the next home late.
         let (slow, slow_back) = if callers_wait { (500, 300) } else { (30, 350) };
-        let (slow, slow_back) = (builder.dice.between(10, slow) as u32, builder.dice.between(10, slow_back) as u32);
+        let (slow, slow_back) = (
+            builder.dice.between(10, slow) as u32,
+            builder.dice.between(10, slow_back) as u32,
+        );
         let (min_ms, max_ms) = builder.settings.latency_ms;
         for &other in others {
             if !callers_wait {
-                builder.fault(at, Fault::Lose { from: home, to: other, percent: 100 });
-                builder.fault(later, Fault::Lose { from: home, to: other, percent: 0 });
+                builder.fault(
+                    at,
+                    Fault::Lose {
+                        from: home,
+                        to: other,
+                        percent: 100,
+                    },
+                );
+                builder.fault(
+                    later,
+                    Fault::Lose {
+                        from: home,
+                        to: other,
+                        percent: 0,
+                    },
+                );
             }
-            builder.fault(at, Fault::Delay { from: next, to: other, min_ms: slow / 2, max_ms: slow });
-            builder.fault(at, Fault::Delay { from: other, to: next, min_ms: slow_back / 2, max_ms: slow_back });
-            builder.between(later + 500, next, other, |from, to| Fault::Delay { from, to, min_ms, max_ms });
+            builder.fault(
+                at,
+                Fault::Delay {
+                    from: next,
+                    to: other,
+                    min_ms: slow / 2,
+                    max_ms: slow,
+                },
+            );
+            builder.fault(
+                at,
+                Fault::Delay {
+                    from: other,
+                    to: next,
+                    min_ms: slow_back / 2,
+                    max_ms: slow_back,
+                },
+            );
+            builder.between(later + 500, next, other, |from, to| Fault::Delay {
+                from,
+                to,
+                min_ms,
+                max_ms,
+            });
         }
         if has_crashes && builder.dice.percent(50) {
             let dies = until + builder.dice.between(50, 1_200);
@@ -70,7 +118,13 @@ fn generate(builder: &mut PlanBuilder) {
 
         // Pop at the muted home node.
         let timeout_ms = if callers_wait { 60_000 } else { 3_000 };
-        add_pops(builder, &mut poppers, &queue, (at - 400, at + 600), timeout_ms);
+        add_pops(
+            builder,
+            &mut poppers,
+            &queue,
+            (at - 400, at + 600),
+            timeout_ms,
+        );
         // Pop at the next home node.
         if builder.dice.percent(30) {
             add_pops(builder, &mut poppers, &queue, (at + 3_000, until), 4_000);
@@ -83,7 +137,13 @@ fn generate(builder: &mut PlanBuilder) {
 }
 
 /// Pops an element from some nodes. Each client cancels within the given timeout.
-fn add_pops(builder: &mut PlanBuilder, poppers: &mut [usize], queue: &str, (from, to): (u64, u64), timeout_ms: u64) {
+fn add_pops(
+    builder: &mut PlanBuilder,
+    poppers: &mut [usize],
+    queue: &str,
+    (from, to): (u64, u64),
+    timeout_ms: u64,
+) {
     for (node, last) in poppers.iter_mut().enumerate() {
         if builder.dice.percent(40) {
             continue;
@@ -91,20 +151,37 @@ fn add_pops(builder: &mut PlanBuilder, poppers: &mut [usize], queue: &str, (from
         let popper = 1 + *last % (POPPERS_PER_NODE - 1);
         *last += 1;
         let client = (FIRST_POPPER + POPPERS_PER_NODE * node + popper) as u32;
-        let (at, timeout_ms) = (builder.dice.between(from, to), builder.dice.between(timeout_ms / 4, timeout_ms));
-        builder.command(at, client, node, HandleKind::Shared, format!("LPOP {queue}"));
+        let (at, timeout_ms) = (
+            builder.dice.between(from, to),
+            builder.dice.between(timeout_ms / 4, timeout_ms),
+        );
+        builder.command(
+            at,
+            client,
+            node,
+            HandleKind::Shared,
+            format!("LPOP {queue}"),
+        );
         builder.ask(at + timeout_ms, client, node, ClientRequest::GiveUp);
     }
 }
 
 /// Finds a queue whose home node is `home`, and would be `next` without it.
 fn find_queue(home: usize, next: usize, nodes: usize) -> String {
-    let names: Vec<NodeId> = (0..nodes).filter_map(|node| NodeId::new(format!("n{node}")).ok()).collect();
+    let names: Vec<NodeId> = (0..nodes)
+        .filter_map(|node| NodeId::new(format!("n{node}")).ok())
+        .collect();
     let is_home = |queue: &str, node: usize, without: Option<usize>| {
-        let candidates = names.iter().enumerate().filter(|(other, _)| Some(*other) != without);
+        let candidates = names
+            .iter()
+            .enumerate()
+            .filter(|(other, _)| Some(*other) != without);
         rendezvous::home(queue.as_bytes(), candidates.map(|(_, name)| name)) == Some(&names[node])
     };
     let queues = (0_u32..).map(|number| format!("queue:{number}"));
-    let mut matching = queues.filter(|queue| is_home(queue, home, None) && is_home(queue, next, Some(home)));
-    matching.next().expect("every node is the home of some keys")
+    let mut matching =
+        queues.filter(|queue| is_home(queue, home, None) && is_home(queue, next, Some(home)));
+    matching
+        .next()
+        .expect("every node is the home of some keys")
 }

@@ -1,11 +1,13 @@
-//! Concurrent requests from all nodes for the same locks and counters, which expose a key that has two home nodes.
+//! Concurrent requests from all nodes for the same locks and counters, which expose a key that has
+//! two home nodes.
 
 use crate::generator::PlanBuilder;
 use crate::plan::HandleKind;
 
 /// The number of counters. Several are used to spread them over the home nodes.
 const COUNTERS: u64 = 4;
-/// The first of the racing clients. Each node has many, so that new requests start while others are pending.
+/// The first of the racing clients. Each node has many, so that new requests start while others are
+/// pending.
 const FIRST_RACER: u64 = 900;
 const RACERS_PER_NODE: u64 = 40;
 
@@ -17,7 +19,13 @@ pub(super) fn add_races(builder: &mut PlanBuilder) {
             let client = (FIRST_RACER + node as u64 * RACERS_PER_NODE + turn) as u32;
             let at = at + builder.dice.below(100);
             if race % 3 == 0 {
-                builder.command(at, client, node, HandleKind::Homed, format!("INCRBY homed:{counter} 1"));
+                builder.command(
+                    at,
+                    client,
+                    node,
+                    HandleKind::Homed,
+                    format!("INCRBY homed:{counter} 1"),
+                );
             } else {
                 // Each lock is acquired once and never released.
                 builder.command(

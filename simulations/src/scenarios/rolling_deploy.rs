@@ -1,12 +1,16 @@
-//! All nodes are replaced one at a time while clients continue, as in every release. Some set members have several
-//! owners.
+//! All nodes are replaced one at a time while clients continue, as in every release. Some set
+//! members have several owners.
 
 use super::Scenario;
 use crate::generator::{PlanBuilder, Workload};
 use crate::plan::{ClientRequest, HandleKind};
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "rolling-deploy", about: "all nodes are restarted, one after the other", nodes: 5, generate };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "rolling-deploy",
+    about: "all nodes are restarted, one after the other",
+    nodes: 5,
+    generate,
+};
 
 /// The first of the clients that add the same members, two for each node.
 const FIRST_CO_OWNER: u32 = 900;
@@ -16,7 +20,10 @@ fn generate(builder: &mut PlanBuilder) {
     add_co_owned_members(builder);
     let mut at = 10_000;
     while at < builder.storm_ms {
-        let (pace, down) = (builder.dice.spread(1_000, 20_000), builder.dice.spread(100, 10_000));
+        let (pace, down) = (
+            builder.dice.spread(1_000, 20_000),
+            builder.dice.spread(100, 10_000),
+        );
         for node in builder.dice.shuffled(builder.nodes) {
             // Not every process gets the time to leave gracefully.
             if builder.dice.percent(80) {
@@ -30,8 +37,8 @@ fn generate(builder: &mut PlanBuilder) {
     }
 }
 
-/// Makes nodes and sessions add the same members, and ends sessions. It uses a separate generator, so it does not
-/// affect the rest of a seed's plan.
+/// Makes nodes and sessions add the same members, and ends sessions. It uses a separate generator,
+/// so it does not affect the rest of a seed's plan.
 fn add_co_owned_members(builder: &mut PlanBuilder) {
     let mut rng = builder.dice.fork(3);
     let mut at = 5_000;

@@ -1,4 +1,5 @@
-//! Logs are so short that a node that misses writes must load a snapshot, while all nodes write and connections break.
+//! Logs are so short that a node that misses writes must load a snapshot, while all nodes write and
+//! connections break.
 
 use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
@@ -18,7 +19,9 @@ const LOADER: u32 = 900;
 fn generate(builder: &mut PlanBuilder) {
     builder.settings.oplog_bytes = builder.dice.spread(1_024, 8_192) as usize;
     for batch in 0..ENTRIES / 100 {
-        let members: Vec<String> = (0..100).map(|entry| format!("r{}", batch * 100 + entry)).collect();
+        let members: Vec<String> = (0..100)
+            .map(|entry| format!("r{}", batch * 100 + entry))
+            .collect();
         builder.command(
             1_500 + batch * 50,
             LOADER,
@@ -27,7 +30,12 @@ fn generate(builder: &mut PlanBuilder) {
             format!("SADD room:0 {}", members.join(" ")),
         );
     }
-    let mix = [(Activity::Rows, 6), (Activity::Clashes, 3), (Activity::Owned, 2), (Activity::Expiries, 1)];
+    let mix = [
+        (Activity::Rows, 6),
+        (Activity::Clashes, 3),
+        (Activity::Owned, 2),
+        (Activity::Expiries, 1),
+    ];
     Workload::of(120, &mix).draw(builder);
     for at in builder.moments(10_000, 10_000, 30_000) {
         let node = builder.dice.index(builder.nodes);

@@ -11,8 +11,13 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 fn generate(builder: &mut PlanBuilder) {
-    let mix =
-        [(Activity::Rows, 6), (Activity::Owned, 2), (Activity::Homes, 2), (Activity::Queues, 1), (Activity::Topics, 1)];
+    let mix = [
+        (Activity::Rows, 6),
+        (Activity::Owned, 2),
+        (Activity::Homes, 2),
+        (Activity::Queues, 1),
+        (Activity::Topics, 1),
+    ];
     Workload::of(300, &mix).draw(builder);
     for at in builder.moments(8_000, 30_000, 90_000) {
         let (one, other) = builder.parts();

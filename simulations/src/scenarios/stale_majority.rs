@@ -1,5 +1,5 @@
-//! One node misses some atomic results. Then half of the others restart while the rest are paused, so a majority is
-//! reachable in which no node has those results.
+//! One node misses some atomic results. Then half of the others restart while the rest are paused,
+//! so a majority is reachable in which no node has those results.
 
 use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
@@ -15,16 +15,31 @@ pub(super) const SCENARIO: Scenario = Scenario {
 /// The first of the clients that draw tickets, one on each node.
 const CLIENTS: u32 = 900;
 
-/// The first nodes are the seeds. Restarted nodes must reach one, or they form a cluster of their own.
+/// The first nodes are the seeds. Restarted nodes must reach one, or they form a cluster of their
+/// own.
 const SEED_NODES: usize = 3;
 
 fn generate(builder: &mut PlanBuilder) {
     builder.settings.home_requires = HomeRequires::Majority;
     builder.settings.grace_ms = builder.dice.one(&[10_000, 60_000]);
-    Workload::of(500, &[(Activity::Homes, 2), (Activity::Queues, 2), (Activity::Rows, 1)]).draw(builder);
+    Workload::of(
+        500,
+        &[
+            (Activity::Homes, 2),
+            (Activity::Queues, 2),
+            (Activity::Rows, 1),
+        ],
+    )
+    .draw(builder);
     for at in builder.moments(3_000, 200, 800) {
         let node = builder.dice.index(builder.nodes);
-        builder.command(at, CLIENTS + node as u32, node, HandleKind::Homed, "INCRBY tickets 1");
+        builder.command(
+            at,
+            CLIENTS + node as u32,
+            node,
+            HandleKind::Homed,
+            "INCRBY tickets 1",
+        );
     }
     for at in builder.moments(12_000, 70_000, 120_000) {
         let stale = builder.dice.index(builder.nodes.min(SEED_NODES));

@@ -30,8 +30,8 @@ fn generate(builder: &mut PlanBuilder) {
     if rng.percent(25) {
         settings.peer_queue_bytes = rng.spread(1_024, 16_384) as usize;
     }
-    // Limits so low that concurrent requests reach them. They use a separate generator, so they do not affect the rest
-    // of a seed's plan.
+    // Limits so low that concurrent requests reach them. They use a separate generator, so they do
+    // not affect the rest of a seed's plan.
     let mut limit_rng = rng.fork(2);
     if limit_rng.percent(35) {
         settings.max_subscriptions = limit_rng.between(1, 3) as usize;
@@ -67,6 +67,12 @@ fn fill_memory(builder: &mut PlanBuilder) {
             0 => format!("DEL bulk:{key}"),
             field => format!("HSET bulk:{key} f{field} {value}"),
         };
-        builder.command(at, FIRST_FILLER + node as u32, node, HandleKind::Shared, args);
+        builder.command(
+            at,
+            FIRST_FILLER + node as u32,
+            node,
+            HandleKind::Shared,
+            args,
+        );
     }
 }

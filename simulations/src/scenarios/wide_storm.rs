@@ -1,4 +1,5 @@
-//! A `storm`, plus handoffs of data, reboots with a wrong clock, full shutdowns and links of unequal speed.
+//! A `storm`, plus handoffs of data, reboots with a wrong clock, full shutdowns and links of
+//! unequal speed.
 //!
 //! These are not part of `storm` itself, so that its recorded seeds keep their plans.
 
@@ -26,7 +27,9 @@ fn generate(builder: &mut PlanBuilder) {
         }
     }
     if builder.dice.percent(35) {
-        let at = builder.dice.between(builder.storm_ms / 6, builder.storm_ms / 2);
+        let at = builder
+            .dice
+            .between(builder.storm_ms / 6, builder.storm_ms / 2);
         builder.shut_down_all(at);
     }
 }

@@ -1,4 +1,5 @@
-//! One node at a time restarts with a wrong clock, while the cluster holds sessions that are far from expiring.
+//! One node at a time restarts with a wrong clock, while the cluster holds sessions that are far
+//! from expiring.
 
 use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
@@ -16,7 +17,15 @@ const CLIENTS: u32 = 900;
 const SESSIONS: u64 = 40;
 
 fn generate(builder: &mut PlanBuilder) {
-    Workload::of(600, &[(Activity::Rows, 2), (Activity::Expiries, 2), (Activity::Exchanges, 1)]).draw(builder);
+    Workload::of(
+        600,
+        &[
+            (Activity::Rows, 2),
+            (Activity::Expiries, 2),
+            (Activity::Exchanges, 1),
+        ],
+    )
+    .draw(builder);
     for (number, at) in builder.moments(4_000, 50, 350).into_iter().enumerate() {
         let node = builder.dice.index(builder.nodes);
         let session = builder.dice.below(SESSIONS);

@@ -1,8 +1,8 @@
 //! Coverage ("sometimes") assertions: events that must occur in at least one run of a swarm.
 //!
-//! Checkers pass trivially on a history in which nothing happens. The events in each history are therefore counted, and
-//! a large enough swarm fails if one never occurs, for example if a kind of fault never took effect or no snapshot was
-//! loaded.
+//! Checkers pass trivially on a history in which nothing happens. The events in each history are
+//! therefore counted, and a large enough swarm fails if one never occurs, for example if a kind of
+//! fault never took effect or no snapshot was loaded.
 
 mod partitions;
 mod situations;
@@ -14,7 +14,9 @@ use headcount::{Error, Event, MemberState, Origin, Reply};
 
 use self::partitions::Partition;
 pub use self::situations::Situation;
-use crate::history::{History, KeyContents, NodeSample, Process, ProcessEnd, ReceivedEvent, RequestRecord};
+use crate::history::{
+    History, KeyContents, NodeSample, Process, ProcessEnd, ReceivedEvent, RequestRecord,
+};
 use crate::plan::{ClientRequest, FaultKind, HandleKind};
 
 /// An event that is counted for coverage.
@@ -44,7 +46,8 @@ pub enum Occurrence {
     SnapshotLoaded,
     /// A node that had timed out returned under a new incarnation.
     Reincarnated,
-    /// An atomic command took so long that it must have been retried or failed over to another home node.
+    /// An atomic command took so long that it must have been retried or failed over to another home
+    /// node.
     HomedCallRetried,
     /// An atomic command was rejected with `TRYAGAIN`.
     TriedAgain,
@@ -131,7 +134,11 @@ const REQUIRED_EVENTS: [Occurrence; 33] = [
 
 /// All events that a swarm must cover.
 pub fn all() -> BTreeSet<Occurrence> {
-    FaultKind::ALL.into_iter().map(Occurrence::Fault).chain(REQUIRED_EVENTS).collect()
+    FaultKind::ALL
+        .into_iter()
+        .map(Occurrence::Fault)
+        .chain(REQUIRED_EVENTS)
+        .collect()
 }
 
 /// Counts the events in a history. Events that did not occur are omitted.
@@ -140,42 +147,117 @@ pub fn in_history(history: &History) -> BTreeMap<Occurrence, u64> {
     for (kind, count) in &history.occurred {
         counts.insert(Occurrence::Fault(*kind), *count);
     }
-    let seen = || history.samples.iter().flat_map(|sample| sample.nodes.iter().flatten());
+    let seen = || {
+        history
+            .samples
+            .iter()
+            .flat_map(|sample| sample.nodes.iter().flatten())
+    };
     let mut record = |occurrence, count| {
         if count > 0 {
             counts.insert(occurrence, count);
         }
     };
     let max_of = |of: fn(&NodeSample) -> u64| seen().map(of).max().unwrap_or_default();
-    record(Occurrence::Hidden, max_of(|seen| seen.members.values().filter(|state| is_down(**state)).count() as u64));
+    record(
+        Occurrence::Hidden,
+        max_of(|seen| {
+            seen.members
+                .values()
+                .filter(|state| is_down(**state))
+                .count() as u64
+        }),
+    );
     record(Occurrence::Repaired, max_of(|seen| seen.stats.repaired_ops));
-    record(Occurrence::SnapshotLoaded, max_of(|seen| seen.stats.snapshots_loaded));
-    record(Occurrence::MessagesDropped, max_of(|seen| seen.stats.messages_dropped));
-    record(Occurrence::TypeConflict, max_of(|seen| seen.stats.type_conflicts as u64));
-    record(Occurrence::ClockAhead, max_of(|seen| seen.stats.clocks_ahead));
-    let reincarnated =
-        history.processes.iter().filter(|process| matches!(process.until, Some((_, ProcessEnd::Reincarnated))));
+    record(
+        Occurrence::SnapshotLoaded,
+        max_of(|seen| seen.stats.snapshots_loaded),
+    );
+    record(
+        Occurrence::MessagesDropped,
+        max_of(|seen| seen.stats.messages_dropped),
+    );
+    record(
+        Occurrence::TypeConflict,
+        max_of(|seen| seen.stats.type_conflicts as u64),
+    );
+    record(
+        Occurrence::ClockAhead,
+        max_of(|seen| seen.stats.clocks_ahead),
+    );
+    let reincarnated = history
+        .processes
+        .iter()
+        .filter(|process| matches!(process.until, Some((_, ProcessEnd::Reincarnated))));
     record(Occurrence::Reincarnated, reincarnated.count() as u64);
-    let gaps = history.heard.iter().filter(|received| matches!(received.event, Event::Gap { .. }));
+    let gaps = history
+        .heard
+        .iter()
+        .filter(|received| matches!(received.event, Event::Gap { .. }));
     record(Occurrence::GapHeard, gaps.count() as u64);
-    let by_pattern = |received: &&ReceivedEvent| matches!(received.event, Event::Message { pattern: Some(_), .. });
-    record(Occurrence::PatternHeard, history.heard.iter().filter(by_pattern).count() as u64);
-    let watched = history.copied.iter().filter(|copy| copy.known != KeyContents::Missing);
+    let by_pattern = |received: &&ReceivedEvent| {
+        matches!(
+            received.event,
+            Event::Message {
+                pattern: Some(_),
+                ..
+            }
+        )
+    };
+    record(
+        Occurrence::PatternHeard,
+        history.heard.iter().filter(by_pattern).count() as u64,
+    );
+    let watched = history
+        .copied
+        .iter()
+        .filter(|copy| copy.known != KeyContents::Missing);
     record(Occurrence::Watched, watched.count() as u64);
-    record(Occurrence::WatchGap, history.copied.iter().map(|copy| copy.gaps).sum());
-    record(Occurrence::DiedWhileAsked, requests_lost_to_crashes(history));
+    record(
+        Occurrence::WatchGap,
+        history.copied.iter().map(|copy| copy.gaps).sum(),
+    );
+    record(
+        Occurrence::DiedWhileAsked,
+        requests_lost_to_crashes(history),
+    );
     let partitions = partitions::of(&history.plan);
-    let count_partitions =
-        |wanted: &dyn Fn(&Partition) -> bool| partitions.iter().filter(|partition| wanted(partition)).count() as u64;
-    record(Occurrence::OneCutOff, count_partitions(&|partition| !partition.is_one_way && partition.smaller == 1));
+    let count_partitions = |wanted: &dyn Fn(&Partition) -> bool| {
+        partitions
+            .iter()
+            .filter(|partition| wanted(partition))
+            .count() as u64
+    };
+    record(
+        Occurrence::OneCutOff,
+        count_partitions(&|partition| !partition.is_one_way && partition.smaller == 1),
+    );
     record(
         Occurrence::Halved,
-        count_partitions(&|partition| !partition.is_one_way && partition.smaller == history.plan.nodes / 2),
+        count_partitions(&|partition| {
+            !partition.is_one_way && partition.smaller == history.plan.nodes / 2
+        }),
     );
-    record(Occurrence::OneWay, count_partitions(&|partition| partition.is_one_way));
-    record(Occurrence::StartedInParts, restarts_during_partitions(history, &partitions));
-    let starts = |node: usize| restarts(history).filter(|process| process.node == node).count() as u64;
-    record(Occurrence::AllRestarted, (0..history.plan.nodes).map(starts).min().unwrap_or_default());
+    record(
+        Occurrence::OneWay,
+        count_partitions(&|partition| partition.is_one_way),
+    );
+    record(
+        Occurrence::StartedInParts,
+        restarts_during_partitions(history, &partitions),
+    );
+    let starts = |node: usize| {
+        restarts(history)
+            .filter(|process| process.node == node)
+            .count() as u64
+    };
+    record(
+        Occurrence::AllRestarted,
+        (0..history.plan.nodes)
+            .map(starts)
+            .min()
+            .unwrap_or_default(),
+    );
     record(Occurrence::DiedForEver, permanent_deaths(history));
     for occurrence in history.asked.iter().flat_map(in_request) {
         *counts.entry(occurrence).or_default() += 1;
@@ -184,31 +266,47 @@ pub fn in_history(history: &History) -> BTreeMap<Occurrence, u64> {
     counts
 }
 
-/// The processes that started during the fault phase on a node whose previous process had died or left.
+/// The processes that started during the fault phase on a node whose previous process had died or
+/// left.
 fn restarts(history: &History) -> impl Iterator<Item = &Process> {
     let has_ended = |process: &Process, by: u64| {
-        process.until.is_some_and(|(at, end)| at <= by && matches!(end, ProcessEnd::Died | ProcessEnd::Left))
+        process
+            .until
+            .is_some_and(|(at, end)| at <= by && matches!(end, ProcessEnd::Died | ProcessEnd::Left))
     };
     history.processes.iter().filter(move |process| {
-        let mut earlier =
-            history.processes.iter().filter(|other| other.node == process.node && other.from < process.from);
-        process.from < history.calm_at && earlier.next_back().is_some_and(|other| has_ended(other, process.from))
+        let mut earlier = history
+            .processes
+            .iter()
+            .filter(|other| other.node == process.node && other.from < process.from);
+        process.from < history.calm_at
+            && earlier
+                .next_back()
+                .is_some_and(|other| has_ended(other, process.from))
     })
 }
 
 fn restarts_during_partitions(history: &History, partitions: &[Partition]) -> u64 {
     let is_during = |process: &&Process| {
-        partitions
-            .iter()
-            .any(|partition| !partition.is_one_way && (partition.from_ms..partition.until_ms).contains(&process.from))
+        partitions.iter().any(|partition| {
+            !partition.is_one_way && (partition.from_ms..partition.until_ms).contains(&process.from)
+        })
     };
     restarts(history).filter(is_during).count() as u64
 }
 
 fn permanent_deaths(history: &History) -> u64 {
-    let last = |node: usize| history.processes.iter().rfind(|process| process.node == node);
+    let last = |node: usize| {
+        history
+            .processes
+            .iter()
+            .rfind(|process| process.node == node)
+    };
     let is_dead = |process: &&Process| matches!(process.until, Some((_, ProcessEnd::Died)));
-    (0..history.plan.nodes).filter_map(last).filter(is_dead).count() as u64
+    (0..history.plan.nodes)
+        .filter_map(last)
+        .filter(is_dead)
+        .count() as u64
 }
 
 fn is_down(state: MemberState) -> bool {
@@ -218,12 +316,16 @@ fn is_down(state: MemberState) -> bool {
 /// Counts the requests whose process died before replying.
 fn requests_lost_to_crashes(history: &History) -> u64 {
     let died = |process: &Process| {
-        process.until.filter(|(_, end)| *end == ProcessEnd::Died).map(|(at, _)| (process.origin, at))
+        process
+            .until
+            .filter(|(_, end)| *end == ProcessEnd::Died)
+            .map(|(at, _)| (process.origin, at))
     };
     let died: BTreeMap<Origin, u64> = history.processes.iter().filter_map(died).collect();
     let was_pending = |request: &&RequestRecord| {
         let death = request.process.and_then(|process| died.get(&process));
-        request.answer.is_none() && death.is_some_and(|at| request.given_up.is_none_or(|given_up| given_up >= *at))
+        request.answer.is_none()
+            && death.is_some_and(|at| request.given_up.is_none_or(|given_up| given_up >= *at))
     };
     history.asked.iter().filter(was_pending).count() as u64
 }
@@ -240,7 +342,10 @@ fn in_request(request: &RequestRecord) -> Vec<Occurrence> {
         if matches!(request.ask, ClientRequest::EndSession) && request.wrote.is_some() {
             occurred.push(Occurrence::SessionEnded);
         }
-        let result = request.answer.as_ref().and_then(|(_, result)| result.as_ref().ok());
+        let result = request
+            .answer
+            .as_ref()
+            .and_then(|(_, result)| result.as_ref().ok());
         match (&request.ask, result) {
             (ClientRequest::CompareAndSet { .. }, Some(Reply::Integer(0))) => {
                 occurred.push(Occurrence::ExchangeRefused)
@@ -254,11 +359,15 @@ fn in_request(request: &RequestRecord) -> Vec<Occurrence> {
         }
         return occurred;
     };
-    let Some((at, result)) = &request.answer else { return occurred };
+    let Some((at, result)) = &request.answer else {
+        return occurred;
+    };
     let elapsed_ms = at - request.at;
     let name = words.split(' ').next().unwrap_or_default();
     let blocks = matches!(name, "BLPOP" | "BRPOP");
-    let is_atomic = matches!(name, "LPOP" | "RPOP" | "GETSET") || words.ends_with(" NX") || *via == HandleKind::Homed;
+    let is_atomic = matches!(name, "LPOP" | "RPOP" | "GETSET")
+        || words.ends_with(" NX")
+        || *via == HandleKind::Homed;
     match result {
         Ok(Reply::Ok) if words.contains(" NX EX ") => occurred.push(Occurrence::LockTaken),
         Ok(Reply::Nil) if words.ends_with(" NX") => occurred.push(Occurrence::LockRefused),
@@ -276,8 +385,8 @@ fn in_request(request: &RequestRecord) -> Vec<Occurrence> {
     occurred
 }
 
-/// Counts expired keys. Keys under `once:` are only ever set with a TTL, so one that disappears from a node has
-/// expired.
+/// Counts expired keys. Keys under `once:` are only ever set with a TTL, so one that disappears
+/// from a node has expired.
 fn count_expirations(history: &History, counts: &mut BTreeMap<Occurrence, u64>) {
     let mut held: BTreeSet<(Origin, &str)> = BTreeSet::new();
     for request in &history.asked {
@@ -287,7 +396,9 @@ fn count_expirations(history: &History, counts: &mut BTreeMap<Occurrence, u64>) 
             continue;
         };
         let mut parts = words.split(' ');
-        let (Some(name), Some(key)) = (parts.next(), parts.next()) else { continue };
+        let (Some(name), Some(key)) = (parts.next(), parts.next()) else {
+            continue;
+        };
         match (name, reply) {
             ("SETEX" | "GET", Reply::Ok | Reply::Bulk(_)) if key.starts_with("once:") => {
                 held.insert((process, key));
@@ -329,7 +440,9 @@ impl fmt::Display for Occurrence {
             Self::WrongType => "a command was refused with WRONGTYPE",
             Self::Expired => "a key expired",
             Self::OutOfMemory => "a write was refused with OOM",
-            Self::CapMet => "a subscription, atomic command or blocked pop was refused at its limit",
+            Self::CapMet => {
+                "a subscription, atomic command or blocked pop was refused at its limit"
+            }
             Self::NotConfirmed => "a write was not confirmed in time",
             Self::SessionEnded => "a session with entries ended",
             Self::ClockAhead => "a timestamp was too far in the future",

@@ -1,8 +1,8 @@
 //! Finds the partitions in a plan, and their durations.
 //!
-//! They are derived only from the plan's cuts and repairs; affected traffic is counted elsewhere. Simultaneous cuts
-//! form one partition, however they were generated. A cut between two nodes that are still connected through a third is
-//! not a partition.
+//! They are derived only from the plan's cuts and repairs; affected traffic is counted elsewhere.
+//! Simultaneous cuts form one partition, however they were generated. A cut between two nodes that
+//! are still connected through a third is not a partition.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +36,10 @@ pub(super) fn of(plan: &Plan) -> Vec<Partition> {
         }
         if cuts != before {
             let at = moment[0].0;
-            partitions.extend(current.take().map(|past| Partition { until_ms: at, ..past }));
+            partitions.extend(current.take().map(|past| Partition {
+                until_ms: at,
+                ..past
+            }));
             current = classify(&cuts, plan.nodes).map(|(smaller, is_one_way)| Partition {
                 smaller,
                 is_one_way,
@@ -49,13 +52,14 @@ pub(super) fn of(plan: &Plan) -> Vec<Partition> {
     partitions
 }
 
-/// Returns the size of the smaller side and whether any cut is one-way, or `None` if all nodes are connected, directly
-/// or indirectly.
+/// Returns the size of the smaller side and whether any cut is one-way, or `None` if all nodes are
+/// connected, directly or indirectly.
 fn classify(cuts: &BTreeSet<(usize, usize)>, nodes: usize) -> Option<(usize, bool)> {
     let mut side = BTreeSet::from([0]);
     let mut next = vec![0];
     while let Some(node) = next.pop() {
-        let is_connected = |other: &usize| !cuts.contains(&(node, *other)) && !cuts.contains(&(*other, node));
+        let is_connected =
+            |other: &usize| !cuts.contains(&(node, *other)) && !cuts.contains(&(*other, node));
         for other in (0..nodes).filter(is_connected) {
             if side.insert(other) {
                 next.push(other);
@@ -73,23 +77,56 @@ mod tests {
     use crate::plan::{Event, Settings, Step};
 
     fn plan(cuts: &[(u64, Fault)]) -> Plan {
-        let steps = cuts.iter().map(|(at_ms, fault)| Step { at_ms: *at_ms, event: Event::Fault(*fault) }).collect();
+        let steps = cuts
+            .iter()
+            .map(|(at_ms, fault)| Step {
+                at_ms: *at_ms,
+                event: Event::Fault(*fault),
+            })
+            .collect();
         let settings = Settings::default();
-        Plan { scenario: "test".to_owned(), seed: 0, nodes: 3, settings, storm_ms: 100, calm_ms: 0, steps }
+        Plan {
+            scenario: "test".to_owned(),
+            seed: 0,
+            nodes: 3,
+            settings,
+            storm_ms: 100,
+            calm_ms: 0,
+            steps,
+        }
     }
 
     #[test]
     fn a_node_is_isolated_from_the_first_cut_to_the_first_repair() {
         let cut = |from, to| (10, Fault::Cut { from, to });
-        let plan = plan(&[cut(0, 1), cut(0, 2), cut(1, 0), cut(2, 0), (50, Fault::Mend { from: 0, to: 1 })]);
-        let whole = Partition { smaller: 1, is_one_way: false, from_ms: 10, until_ms: 50 };
-        let rest = Partition { smaller: 1, is_one_way: true, from_ms: 50, until_ms: 100 };
+        let plan = plan(&[
+            cut(0, 1),
+            cut(0, 2),
+            cut(1, 0),
+            cut(2, 0),
+            (50, Fault::Mend { from: 0, to: 1 }),
+        ]);
+        let whole = Partition {
+            smaller: 1,
+            is_one_way: false,
+            from_ms: 10,
+            until_ms: 50,
+        };
+        let rest = Partition {
+            smaller: 1,
+            is_one_way: true,
+            from_ms: 50,
+            until_ms: 100,
+        };
         assert_eq!(of(&plan), [whole, rest]);
     }
 
     #[test]
     fn a_cut_between_indirectly_connected_nodes_is_not_a_partition() {
-        let plan = plan(&[(10, Fault::Cut { from: 0, to: 1 }), (10, Fault::Cut { from: 1, to: 0 })]);
+        let plan = plan(&[
+            (10, Fault::Cut { from: 0, to: 1 }),
+            (10, Fault::Cut { from: 1, to: 0 }),
+        ]);
         assert_eq!(of(&plan), []);
     }
 }

@@ -34,33 +34,55 @@ pub enum Situation {
 impl Situation {
     /// All situations.
     pub fn all() -> impl Iterator<Item = Self> {
-        [Self::ShrunkLimit, Self::WrongClockRestart, Self::FullShutdown, Self::UnequalLinks, Self::NotCaughtUp]
-            .into_iter()
+        [
+            Self::ShrunkLimit,
+            Self::WrongClockRestart,
+            Self::FullShutdown,
+            Self::UnequalLinks,
+            Self::NotCaughtUp,
+        ]
+        .into_iter()
     }
 
     /// How often each situation occurred in a history. Those that did not are omitted.
     pub fn count_in(history: &History) -> BTreeMap<Self, u64> {
-        Self::all().map(|one| (one, one.count(history) as u64)).filter(|(_, count)| *count > 0).collect()
+        Self::all()
+            .map(|one| (one, one.count(history) as u64))
+            .filter(|(_, count)| *count > 0)
+            .collect()
     }
 
     fn count(self, history: &History) -> usize {
         match self {
             Self::ShrunkLimit => knobs::of(&history.plan).len(),
-            Self::WrongClockRestart => restarts(history).filter(|process| has_wrong_clock(history, process)).count(),
+            Self::WrongClockRestart => restarts(history)
+                .filter(|process| has_wrong_clock(history, process))
+                .count(),
             Self::FullShutdown => {
-                let begins = |pair: &&[Sample]| !have_all_left(history, &pair[0]) && have_all_left(history, &pair[1]);
+                let begins = |pair: &&[Sample]| {
+                    !have_all_left(history, &pair[0]) && have_all_left(history, &pair[1])
+                };
                 history.samples.windows(2).filter(begins).count()
             }
             Self::UnequalLinks => {
                 let usual_ms = history.plan.settings.latency_ms.1;
                 let is_slow = |fault: &Fault| matches!(fault, Fault::Delay { min_ms, .. } if *min_ms > usual_ms);
                 let has_delayed = history.occurred.contains_key(&FaultKind::Delay);
-                history.plan.faults().filter(|(_, fault)| has_delayed && is_slow(fault)).count()
+                history
+                    .plan
+                    .faults()
+                    .filter(|(_, fault)| has_delayed && is_slow(fault))
+                    .count()
             }
             Self::NotCaughtUp => {
-                let answers = history.asked.iter().filter_map(|asked| asked.answer.as_ref());
+                let answers = history
+                    .asked
+                    .iter()
+                    .filter_map(|asked| asked.answer.as_ref());
                 answers
-                    .filter(|(_, answer)| matches!(answer, Err(Error::TryAgain(TryAgain::NotCaughtUp { .. }))))
+                    .filter(|(_, answer)| {
+                        matches!(answer, Err(Error::TryAgain(TryAgain::NotCaughtUp { .. })))
+                    })
                     .count()
             }
         }
@@ -68,16 +90,26 @@ impl Situation {
 }
 
 fn has_wrong_clock(history: &History, process: &Process) -> bool {
-    let skews = history.plan.faults().filter_map(|(at, fault)| match *fault {
-        Fault::SetClock { node, ahead_ms } if node == process.node && at <= process.from => Some(ahead_ms),
-        _ => None,
-    });
-    skews.last().is_some_and(|ahead_ms| ahead_ms.unsigned_abs() >= WRONG_MS)
+    let skews = history
+        .plan
+        .faults()
+        .filter_map(|(at, fault)| match *fault {
+            Fault::SetClock { node, ahead_ms } if node == process.node && at <= process.from => {
+                Some(ahead_ms)
+            }
+            _ => None,
+        });
+    skews
+        .last()
+        .is_some_and(|ahead_ms| ahead_ms.unsigned_abs() >= WRONG_MS)
 }
 
 fn have_all_left(history: &History, sample: &Sample) -> bool {
     let has_left = |node: usize| {
-        let last = history.processes.iter().rfind(|process| process.node == node && process.from <= sample.at);
+        let last = history
+            .processes
+            .iter()
+            .rfind(|process| process.node == node && process.from <= sample.at);
         last.is_some_and(|process| matches!(process.until, Some((_, ProcessEnd::Left))))
     };
     sample.nodes.iter().all(Option::is_none) && (0..history.plan.nodes).all(has_left)
@@ -90,7 +122,9 @@ impl fmt::Display for Situation {
             Self::WrongClockRestart => "a node restarted with a wrong clock",
             Self::FullShutdown => "all nodes had stopped cleanly",
             Self::UnequalLinks => "a link was slower than the others",
-            Self::NotCaughtUp => "an atomic command was refused because restarted nodes had not caught up",
+            Self::NotCaughtUp => {
+                "an atomic command was refused because restarted nodes had not caught up"
+            }
         })
     }
 }

@@ -19,7 +19,9 @@ const TWO_HOURS_MS: i64 = 7_200_000;
 const KEYS: usize = 20;
 
 fn cluster(seed: u64, nodes: usize, has_disks: bool) -> Simulation {
-    Simulation::new(seed).nodes(nodes).configure(move |config| config.data_dir = has_disks.then(|| "data".into()))
+    Simulation::new(seed)
+        .nodes(nodes)
+        .configure(move |config| config.data_dir = has_disks.then(|| "data".into()))
 }
 
 /// Keys with a TTL, and the true time at which each expires.
@@ -30,11 +32,17 @@ impl Sessions {
     /// Writes keys on every running node.
     fn write(&mut self, world: &mut World, ttl: Duration) {
         for node in running(world) {
-            let keys: Vec<String> = (0..KEYS).map(|key| format!("session:{}", self.0.len() + key)).collect();
-            self.0.extend(keys.iter().map(|key| (key.clone(), world.now() + ttl)));
+            let keys: Vec<String> = (0..KEYS)
+                .map(|key| format!("session:{}", self.0.len() + key))
+                .collect();
+            self.0
+                .extend(keys.iter().map(|key| (key.clone(), world.now() + ttl)));
             world.on(&node, async move |presence| {
                 for key in keys {
-                    presence.setex(key, "x", ttl.as_secs() as i64).await.unwrap();
+                    presence
+                        .setex(key, "x", ttl.as_secs() as i64)
+                        .await
+                        .unwrap();
                 }
             });
         }
@@ -48,8 +56,12 @@ impl Sessions {
             for (key, deadline) in &self.0 {
                 let ttl = world.read(&node, async |presence| presence.ttl(key).await.unwrap());
                 let expected = deadline.saturating_sub(world.now());
-                let is_right = matches!(ttl, Ttl::Remaining(left) if left.abs_diff(expected) < SECOND);
-                assert!(is_right, "{key} on {node} has {ttl:?} instead of {expected:?}");
+                let is_right =
+                    matches!(ttl, Ttl::Remaining(left) if left.abs_diff(expected) < SECOND);
+                assert!(
+                    is_right,
+                    "{key} on {node} has {ttl:?} instead of {expected:?}"
+                );
             }
         }
     }
@@ -62,7 +74,11 @@ fn running(world: &World) -> Vec<String> {
 #[test]
 fn a_node_that_restarts_with_a_wrong_clock_deletes_nothing() {
     for (nodes, has_disks) in [(3, true), (3, false), (2, true), (2, false)] {
-        for (ahead_ms, ttl) in [(TWO_HOURS_MS, HOUR), (90_000, 60 * SECOND), (-TWO_HOURS_MS, HOUR)] {
+        for (ahead_ms, ttl) in [
+            (TWO_HOURS_MS, HOUR),
+            (90_000, 60 * SECOND),
+            (-TWO_HOURS_MS, HOUR),
+        ] {
             cluster(1, nodes, has_disks).run(move |world| {
                 let mut sessions = Sessions::default();
                 world.start_all();
@@ -75,7 +91,11 @@ fn a_node_that_restarts_with_a_wrong_clock_deletes_nothing() {
                     world.run_for(3 * SECOND);
                     sessions.assert_intact(world);
                 }
-                assert_eq!(world.node("n0").stats().presence.clocks_ahead, 0, "no write has a stamp of that clock");
+                assert_eq!(
+                    world.node("n0").stats().presence.clocks_ahead,
+                    0,
+                    "no write has a stamp of that clock"
+                );
             });
         }
     }
@@ -122,25 +142,27 @@ fn a_node_with_a_wrong_clock_keeps_the_clusters_time_when_it_loses_its_peers() {
 fn the_first_node_after_a_full_shutdown_deletes_nothing_before_the_others_are_back() {
     // A node that serves alone and lacks no other node's file waits for one minute only.
     for (fleet_size, loses_power, alone_for) in [(0, false, 40), (0, true, 100), (2, false, 100)] {
-        cluster(1, 2, true).configure(|config| config.fleet_size = fleet_size).run(move |world| {
-            let mut sessions = Sessions::default();
-            world.start_all();
-            sessions.write(world, HOUR);
-            world.run_for(2 * SECOND);
-            for node in ["n0", "n1"] {
-                if loses_power {
-                    world.power_off(node);
-                } else {
-                    world.leave(node);
+        cluster(1, 2, true)
+            .configure(|config| config.fleet_size = fleet_size)
+            .run(move |world| {
+                let mut sessions = Sessions::default();
+                world.start_all();
+                sessions.write(world, HOUR);
+                world.run_for(2 * SECOND);
+                for node in ["n0", "n1"] {
+                    if loses_power {
+                        world.power_off(node);
+                    } else {
+                        world.leave(node);
+                    }
                 }
-            }
-            world.set_clock("n1", TWO_HOURS_MS);
-            world.boot("n1");
-            world.run_for(alone_for * SECOND);
-            world.start("n0");
-            world.run_for(3 * SECOND);
-            sessions.assert_intact(world);
-        });
+                world.set_clock("n1", TWO_HOURS_MS);
+                world.boot("n1");
+                world.run_for(alone_for * SECOND);
+                world.start("n0");
+                world.run_for(3 * SECOND);
+                sessions.assert_intact(world);
+            });
     }
 }
 
@@ -189,7 +211,9 @@ fn nodes_follow_when_all_clocks_are_set() {
             for node in running(world) {
                 world.set_clock(&node, TWO_HOURS_MS);
             }
-            world.until("the keys are removed", 3 * SECOND, |world| world.node("n0").stats().presence.keys == 0);
+            world.until("the keys are removed", 3 * SECOND, |world| {
+                world.node("n0").stats().presence.keys == 0
+            });
         });
     }
 }
@@ -214,7 +238,11 @@ fn one_wrong_clock_deletes_nothing_under_random_restarts_and_partitions() {
                     1 => drop(world.leave(node)),
                     2 => world.pause(node),
                     _ => {
-                        let others: Vec<&str> = nodes.iter().copied().filter(|other| *other != node).collect();
+                        let others: Vec<&str> = nodes
+                            .iter()
+                            .copied()
+                            .filter(|other| *other != node)
+                            .collect();
                         world.partition(&[node], &others);
                     }
                 }

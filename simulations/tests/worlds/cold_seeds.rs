@@ -21,7 +21,9 @@ fn double_grants(gossip: Duration, grace: Duration, dead_for: Duration) -> Vec<S
         simulation.run(|world| {
             world.start_all();
             world.settle();
-            assert!(world.on("n3", async |presence| presence.set_nx("lock", "n3").await.unwrap()));
+            assert!(world.on("n3", async |presence| {
+                presence.set_nx("lock", "n3").await.unwrap()
+            }));
             world.settle();
             for name in SEEDS {
                 world.crash(name);
@@ -31,17 +33,24 @@ fn double_grants(gossip: Duration, grace: Duration, dead_for: Duration) -> Vec<S
             for name in SEEDS {
                 world.boot(name);
             }
-            let is_ready = |world: &headcount_simulations::World| SEEDS.iter().all(|seed| world.is_ready(seed));
+            let is_ready = |world: &headcount_simulations::World| {
+                SEEDS.iter().all(|seed| world.is_ready(seed))
+            };
             let elapsed = world.until("the seeds are ready", Duration::from_mins(2), is_ready);
-            if world.on("n0", async |presence| presence.set_nx("lock", "n0").await.unwrap()) {
-                twice.push(format!("seed {seed}: the seeds were ready after {elapsed:?}"));
+            if world.on("n0", async |presence| {
+                presence.set_nx("lock", "n0").await.unwrap()
+            }) {
+                twice.push(format!(
+                    "seed {seed}: the seeds were ready after {elapsed:?}"
+                ));
             }
         });
     }
     twice
 }
 
-/// Gossip forgets dead nodes, so the survivors must keep contacting them. This also applies to the tests below.
+/// Gossip forgets dead nodes, so the survivors must keep contacting them. This also applies to the
+/// tests below.
 #[test]
 fn seeds_dead_for_a_minute_are_found_before_they_form_a_new_cluster() {
     let secs = Duration::from_secs;

@@ -17,7 +17,10 @@ pub(crate) fn secs(seconds: u64) -> Duration {
 /// The members of a set on a node.
 pub(crate) fn members(world: &World, node: &str, key: &str) -> BTreeSet<String> {
     let members = world.read(node, async |presence| presence.smembers(key).await.unwrap());
-    members.iter().map(|member| String::from_utf8_lossy(member).into_owned()).collect()
+    members
+        .iter()
+        .map(|member| String::from_utf8_lossy(member).into_owned())
+        .collect()
 }
 
 /// A set of names, to compare with.
@@ -33,14 +36,19 @@ pub(crate) fn value(world: &World, node: &str, key: &str) -> Option<String> {
 
 /// A field of a hash on a node.
 pub(crate) fn field(world: &World, node: &str, key: &str, field: &str) -> Option<String> {
-    let value = world.read(node, async |presence| presence.hget(key, field).await.unwrap());
+    let value = world.read(node, async |presence| {
+        presence.hget(key, field).await.unwrap()
+    });
     value.map(|value| String::from_utf8_lossy(&value).into_owned())
 }
 
 /// How many ephemeral entries of `owner` a node stores, including hidden ones.
 pub(crate) fn owned_entries(world: &World, node: &str, owner: Origin) -> usize {
     let by_origin = world.node(node).stats().presence.owned_rows;
-    by_origin.into_iter().find(|(origin, _)| *origin == owner).map_or(0, |(_, entries)| entries)
+    by_origin
+        .into_iter()
+        .find(|(origin, _)| *origin == owner)
+        .map_or(0, |(_, entries)| entries)
 }
 
 /// Takes the queued messages of a subscription. A gap is returned as a message.

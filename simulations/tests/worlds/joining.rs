@@ -15,11 +15,19 @@ fn a_late_joiner_gets_a_snapshot_after_the_logs_are_pruned() {
         Simulation::of(["a", "b", "late"]).seed(seed).run(|world| {
             world.boot("a");
             world.boot("b");
-            world.until("a and b are ready", TIMEOUT, |world| world.is_ready("a") && world.is_ready("b"));
+            world.until("a and b are ready", TIMEOUT, |world| {
+                world.is_ready("a") && world.is_ready("b")
+            });
             world.on("a", async |presence| {
                 for n in 0..ENTRIES {
-                    presence.sadd("players", format!("player {n}")).await.unwrap();
-                    presence.hset("names", n.to_string(), format!("name {n}")).await.unwrap();
+                    presence
+                        .sadd("players", format!("player {n}"))
+                        .await
+                        .unwrap();
+                    presence
+                        .hset("names", n.to_string(), format!("name {n}"))
+                        .await
+                        .unwrap();
                 }
                 presence.srem("players", "player 0").await.unwrap();
                 presence.del("unknown").await.unwrap();
@@ -28,7 +36,9 @@ fn a_late_joiner_gets_a_snapshot_after_the_logs_are_pruned() {
             });
             world.settle();
             world.until("the logs are pruned", TIMEOUT, |world| {
-                ["a", "b"].iter().all(|node| world.node(node).stats().presence.oplog_bytes == 0)
+                ["a", "b"]
+                    .iter()
+                    .all(|node| world.node(node).stats().presence.oplog_bytes == 0)
             });
 
             world.boot("late");
@@ -39,7 +49,11 @@ fn a_late_joiner_gets_a_snapshot_after_the_logs_are_pruned() {
                 world.read("b", async |presence| presence.incr("during").await.unwrap());
                 world.is_ready("late")
             });
-            assert_eq!(members(world, "late", "players").len(), ENTRIES - 1, "all of it is there when it is ready");
+            assert_eq!(
+                members(world, "late", "players").len(),
+                ENTRIES - 1,
+                "all of it is there when it is ready"
+            );
             world.settle();
             let late = world.node("late").stats().presence;
             assert_eq!(late.snapshots_loaded, 1);
@@ -54,33 +68,44 @@ fn a_late_joiner_gets_a_snapshot_after_the_logs_are_pruned() {
 #[test]
 fn nodes_that_start_together_become_ready_in_any_case_and_agree() {
     for seed in seeds(&[]) {
-        Simulation::of(["a", "b", "c", "d", "e"]).seed(seed).run(|world| {
-            world.start_all();
-            for name in ["a", "b", "c", "d", "e"] {
-                world.on(name, async move |presence| presence.sadd("lobby", name).await.unwrap());
-            }
-            world.settle();
-            assert_eq!(members(world, "e", "lobby").len(), 5);
-        });
+        Simulation::of(["a", "b", "c", "d", "e"])
+            .seed(seed)
+            .run(|world| {
+                world.start_all();
+                for name in ["a", "b", "c", "d", "e"] {
+                    world.on(name, async move |presence| {
+                        presence.sadd("lobby", name).await.unwrap()
+                    });
+                }
+                world.settle();
+                assert_eq!(members(world, "e", "lobby").len(), 5);
+            });
     }
 }
 
-/// The only seed has no other node in its seed list. It once became ready with no data, as the home node of every key,
-/// until the others found it.
+/// The only seed has no other node in its seed list. It once became ready with no data, as the home
+/// node of every key, until the others found it.
 #[test]
 fn a_restarted_sole_seed_is_found_by_survivors_before_it_is_ready() {
     for seed in seeds(&[]) {
-        Simulation::of(["a", "b", "c"]).seed(seed).configure(|config| config.seeds.truncate(1)).run(|world| {
-            world.start_all();
-            world.on("b", async |presence| assert!(presence.set_nx("lock", "b").await.unwrap()));
-            world.settle();
-            world.crash("a");
-            world.boot("a");
-            world.until("a is ready", TIMEOUT, |world| world.is_ready("a"));
-            let how = world.node("a").ready().now_or_never().unwrap().unwrap().how;
-            assert!(matches!(how, ReadyBy::Synchronised { .. }), "{how:?}");
-            world.on("a", async |presence| assert!(!presence.set_nx("lock", "a").await.unwrap()));
-        });
+        Simulation::of(["a", "b", "c"])
+            .seed(seed)
+            .configure(|config| config.seeds.truncate(1))
+            .run(|world| {
+                world.start_all();
+                world.on("b", async |presence| {
+                    assert!(presence.set_nx("lock", "b").await.unwrap())
+                });
+                world.settle();
+                world.crash("a");
+                world.boot("a");
+                world.until("a is ready", TIMEOUT, |world| world.is_ready("a"));
+                let how = world.node("a").ready().now_or_never().unwrap().unwrap().how;
+                assert!(matches!(how, ReadyBy::Synchronised { .. }), "{how:?}");
+                world.on("a", async |presence| {
+                    assert!(!presence.set_nx("lock", "a").await.unwrap())
+                });
+            });
     }
 }
 
@@ -91,7 +116,13 @@ fn a_node_that_reaches_no_seed_starts_alone_and_merges_later() {
             world.partition(&["a"], &["b"]);
             world.start_all();
             for name in ["a", "b"] {
-                let how = world.node(name).ready().now_or_never().unwrap().unwrap().how;
+                let how = world
+                    .node(name)
+                    .ready()
+                    .now_or_never()
+                    .unwrap()
+                    .unwrap()
+                    .how;
                 assert!(matches!(how, ReadyBy::Alone { .. }), "{name}: {how:?}");
                 world.on(name, async move |presence| {
                     presence.sadd("lobby", name).await.unwrap();
@@ -115,13 +146,21 @@ fn clocks_that_differ_by_seconds_do_not_keep_nodes_apart() {
             world.set_clock("a", 20_000);
             world.set_clock("b", -20_000);
             world.start_all();
-            world.on("a", async |presence| presence.set("title", "a's").await.unwrap());
+            world.on("a", async |presence| {
+                presence.set("title", "a's").await.unwrap()
+            });
             world.settle();
             // b has seen a's write, so its own is later, whatever its wall clock says.
-            world.on("b", async |presence| presence.set("title", "b's").await.unwrap());
+            world.on("b", async |presence| {
+                presence.set("title", "b's").await.unwrap()
+            });
             world.settle();
             for node in ["a", "b", "c"] {
-                assert_eq!(value(world, node, "title").as_deref(), Some("b's"), "on {node}");
+                assert_eq!(
+                    value(world, node, "title").as_deref(),
+                    Some("b's"),
+                    "on {node}"
+                );
             }
         });
     }

@@ -35,7 +35,10 @@ impl io::Write for ThreadLog {
 fn busy_cluster(seed: u64, callers: &'static [&str]) -> Simulation {
     static SUBSCRIBER: Once = Once::new();
     SUBSCRIBER.call_once(|| {
-        let log = tracing_subscriber::fmt().with_max_level(LevelFilter::WARN).with_ansi(false).without_time();
+        let log = tracing_subscriber::fmt()
+            .with_max_level(LevelFilter::WARN)
+            .with_ansi(false)
+            .without_time();
         log.with_writer(|| ThreadLog).init();
     });
     Simulation::new(seed).node(move |server| async move {
@@ -52,10 +55,17 @@ fn busy_cluster(seed: u64, callers: &'static [&str]) -> Simulation {
 
 fn warnings_with(text: &str) -> Vec<String> {
     let has_text = |line: &&str| line.contains(text);
-    LOG.with_borrow(|log| String::from_utf8_lossy(log).lines().filter(has_text).map(str::to_owned).collect())
+    LOG.with_borrow(|log| {
+        String::from_utf8_lossy(log)
+            .lines()
+            .filter(has_text)
+            .map(str::to_owned)
+            .collect()
+    })
 }
 
-/// No warning names a node other than `failed` as unresponsive, or asks to look at the network or a clock.
+/// No warning names a node other than `failed` as unresponsive, or asks to look at the network or a
+/// clock.
 #[track_caller]
 fn assert_blames_only(failed: &str) {
     for line in warnings_with("did not answer in time") {
@@ -69,18 +79,20 @@ fn assert_blames_only(failed: &str) {
 #[test]
 fn a_paused_node_is_the_only_one_that_is_blamed() {
     for seed in seeds(&[]) {
-        busy_cluster(seed, &["n0", "n1", "n2"]).configure(|config| config.fleet_size = 3).run(|world| {
-            world.start_all();
-            for pause_ms in [2_500, 4_500, 6_000] {
-                world.run_for(4 * SECOND);
-                world.pause("n2");
-                world.run_for(Duration::from_millis(pause_ms));
-                world.resume("n2");
-            }
-            world.run_for(5 * SECOND);
-            assert_blames_only("n2");
-            assert!(!warnings_with("did not answer in time: n2").is_empty());
-        });
+        busy_cluster(seed, &["n0", "n1", "n2"])
+            .configure(|config| config.fleet_size = 3)
+            .run(|world| {
+                world.start_all();
+                for pause_ms in [2_500, 4_500, 6_000] {
+                    world.run_for(4 * SECOND);
+                    world.pause("n2");
+                    world.run_for(Duration::from_millis(pause_ms));
+                    world.resume("n2");
+                }
+                world.run_for(5 * SECOND);
+                assert_blames_only("n2");
+                assert!(!warnings_with("did not answer in time: n2").is_empty());
+            });
     }
 }
 
@@ -104,19 +116,21 @@ fn a_killed_node_is_the_only_one_that_is_blamed() {
 
 #[test]
 fn a_restart_loop_raises_no_clock_warning() {
-    busy_cluster(1, &["n0", "n1"]).configure(|config| config.limits.max_clock_skew = 5 * SECOND).run(|world| {
-        world.start_all();
-        for _ in 0..30 {
-            world.leave("n2");
-            world.run_for(SECOND / 10);
-            world.start("n2");
-            world.run_for(SECOND / 10);
-        }
-        assert_blames_only("n2");
-        assert_eq!(world.node("n0").stats().presence.clocks_ahead, 0);
+    busy_cluster(1, &["n0", "n1"])
+        .configure(|config| config.limits.max_clock_skew = 5 * SECOND)
+        .run(|world| {
+            world.start_all();
+            for _ in 0..30 {
+                world.leave("n2");
+                world.run_for(SECOND / 10);
+                world.start("n2");
+                world.run_for(SECOND / 10);
+            }
+            assert_blames_only("n2");
+            assert_eq!(world.node("n0").stats().presence.clocks_ahead, 0);
 
-        world.set_clock("n2", 5_000);
-        world.run_for(3 * SECOND);
-        assert!(!warnings_with("the clock of n2 is 5.0 s ahead").is_empty());
-    });
+            world.set_clock("n2", 5_000);
+            world.run_for(3 * SECOND);
+            assert!(!warnings_with("the clock of n2 is 5.0 s ahead").is_empty());
+        });
 }

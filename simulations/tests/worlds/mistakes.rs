@@ -1,4 +1,5 @@
-//! Mistakes in a scenario are reported at the scenario's own line, with a message that says what to do.
+//! Mistakes in a scenario are reported at the scenario's own line, with a message that says what to
+//! do.
 
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe, catch_unwind};
@@ -21,7 +22,8 @@ thread_local! {
 fn record_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        // The first call installs its own panic hook, which must not happen while this one is being installed.
+        // The first call installs its own panic hook, which must not happen while this one is being
+        // installed.
         run_isolated(0, || ()).unwrap();
         let default_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
@@ -35,17 +37,35 @@ fn assert_panics_here(mistake: impl FnOnce(), expected: &str) {
     record_panics();
     catch_unwind(AssertUnwindSafe(mistake)).expect_err(expected);
     let message = LAST_PANIC.take();
-    assert!(message.starts_with(concat!("panicked at ", file!(), ":")) && message.contains(expected), "{message}");
+    assert!(
+        message.starts_with(concat!("panicked at ", file!(), ":")) && message.contains(expected),
+        "{message}"
+    );
 }
 
 #[test]
 fn an_invalid_simulation_is_rejected_at_the_callers_line() {
     let simulation = || Simulation::new(1);
-    assert_panics_here(|| drop(simulation().nodes(0)), "a world needs at least one machine");
-    assert_panics_here(|| drop(Simulation::of([""; 0])), "a world needs at least one machine");
-    assert_panics_here(|| drop(Simulation::of(["a", "b", "a"])), "duplicate machine name \"a\"");
-    assert_panics_here(|| drop(simulation().latency(20 * MS..MS)), "the minimum latency 20ms exceeds the maximum 1ms");
-    assert_panics_here(|| drop(simulation().tick(MS / 2)), "a tick must be at least 1 ms, not 500µs");
+    assert_panics_here(
+        || drop(simulation().nodes(0)),
+        "a world needs at least one machine",
+    );
+    assert_panics_here(
+        || drop(Simulation::of([""; 0])),
+        "a world needs at least one machine",
+    );
+    assert_panics_here(
+        || drop(Simulation::of(["a", "b", "a"])),
+        "duplicate machine name \"a\"",
+    );
+    assert_panics_here(
+        || drop(simulation().latency(20 * MS..MS)),
+        "the minimum latency 20ms exceeds the maximum 1ms",
+    );
+    assert_panics_here(
+        || drop(simulation().tick(MS / 2)),
+        "a tick must be at least 1 ms, not 500µs",
+    );
 }
 
 /// The message also lists the names that exist.
@@ -61,19 +81,43 @@ fn an_invalid_scenario_step_is_reported_at_the_callers_line() {
         (|world| world.pause("n9"), unknown_machine),
         (|world| world.resume("n9"), unknown_machine),
         (|world| drop(world.leave("n9")), unknown_machine),
-        (|world| world.partition(&["n0"], &["n1", "n9"]), unknown_machine),
-        (|world| world.partition_one_way(&["n0"], &["n9"]), unknown_machine),
+        (
+            |world| world.partition(&["n0"], &["n1", "n9"]),
+            unknown_machine,
+        ),
+        (
+            |world| world.partition_one_way(&["n0"], &["n9"]),
+            unknown_machine,
+        ),
         (|world| world.mend("n0", "n9"), unknown_machine),
         (|world| world.set_clock("n9", 1), unknown_machine),
-        (|world| assert_eq!(world.state_of("n0", "n9"), None), unknown_machine),
+        (
+            |world| assert_eq!(world.state_of("n0", "n9"), None),
+            unknown_machine,
+        ),
         (|world| assert!(world.is_ready("n9")), unknown_machine),
-        (|world| world.on("n9", async |presence| drop(presence.get("key").await)), unknown_machine),
-        (|world| world.read("n1", async |presence| drop(presence.get("key").await)), "n1 is not running"),
+        (
+            |world| world.on("n9", async |presence| drop(presence.get("key").await)),
+            unknown_machine,
+        ),
+        (
+            |world| world.read("n1", async |presence| drop(presence.get("key").await)),
+            "n1 is not running",
+        ),
         (|world| drop(world.node("n1")), "n1 is not running"),
         (|world| world.crash("n1"), "n1 is not running"),
-        (|world| world.cut("n0", "n0"), "a machine cannot be cut off from itself"),
-        (|world| world.slow_link("n0", "n1", 9 * MS..MS), "the minimum latency 9ms exceeds the maximum 1ms"),
-        (|world| world.lose("n0", "n1", 101), "a percentage must be at most 100, not 101"),
+        (
+            |world| world.cut("n0", "n0"),
+            "a machine cannot be cut off from itself",
+        ),
+        (
+            |world| world.slow_link("n0", "n1", 9 * MS..MS),
+            "the minimum latency 9ms exceeds the maximum 1ms",
+        ),
+        (
+            |world| world.lose("n0", "n1", 101),
+            "a percentage must be at most 100, not 101",
+        ),
         (
             |world| assert!(world.until("it snows", MS, |_| false) < MS),
             "timed out after 1ms waiting for the condition: it snows",

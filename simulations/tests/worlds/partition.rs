@@ -33,17 +33,35 @@ fn both_sides_of_a_partition_write_and_agree_after_it() {
                 presence.incrby("games", 100).await.unwrap();
                 presence.hset("rooms", "one", "b's").await.unwrap();
             });
-            world.on("c", async |presence| presence.incrby("games", 1000).await.unwrap());
+            world.on("c", async |presence| {
+                presence.incrby("games", 1000).await.unwrap()
+            });
             world.run_for(secs(1));
             assert!(!world.agree(), "nothing passes");
             world.heal();
             world.settle();
 
             for node in NAMES {
-                assert_eq!(members(world, node, "lobby"), set(&["bob", "carol", "dave", "alice"]), "on {node}");
-                assert_eq!(value(world, node, "games").as_deref(), Some("1115"), "on {node}");
-                assert_eq!(field(world, node, "rooms", "one").as_deref(), Some("b's"), "on {node}");
-                assert_eq!(field(world, node, "rooms", "two").as_deref(), Some("a's"), "on {node}");
+                assert_eq!(
+                    members(world, node, "lobby"),
+                    set(&["bob", "carol", "dave", "alice"]),
+                    "on {node}"
+                );
+                assert_eq!(
+                    value(world, node, "games").as_deref(),
+                    Some("1115"),
+                    "on {node}"
+                );
+                assert_eq!(
+                    field(world, node, "rooms", "one").as_deref(),
+                    Some("b's"),
+                    "on {node}"
+                );
+                assert_eq!(
+                    field(world, node, "rooms", "two").as_deref(),
+                    Some("a's"),
+                    "on {node}"
+                );
             }
         });
     }
@@ -55,7 +73,9 @@ fn owned_entries_are_hidden_in_a_partition_and_return_within_two_seconds() {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
             for name in NAMES {
-                world.on(name, async move |presence| presence.owned().sadd("online", name).await.unwrap());
+                world.on(name, async move |presence| {
+                    presence.owned().sadd("online", name).await.unwrap()
+                });
             }
             world.settle();
             world.partition(&["c"], &["a", "b"]);
@@ -68,9 +88,14 @@ fn owned_entries_are_hidden_in_a_partition_and_return_within_two_seconds() {
             world.run_for(secs(30));
             world.heal();
             let elapsed = world.until("everybody is seen again", TIMEOUT, |world| {
-                NAMES.iter().all(|node| members(world, node, "online") == set(&NAMES))
+                NAMES
+                    .iter()
+                    .all(|node| members(world, node, "online") == set(&NAMES))
             });
-            assert!(elapsed <= secs(2), "seed {seed}: shown again after {elapsed:?}");
+            assert!(
+                elapsed <= secs(2),
+                "seed {seed}: shown again after {elapsed:?}"
+            );
             world.settle();
         });
     }
@@ -79,60 +104,97 @@ fn owned_entries_are_hidden_in_a_partition_and_return_within_two_seconds() {
 #[test]
 fn a_timed_out_node_rejoins_with_a_new_incarnation_and_its_owned_entries() {
     for seed in seeds(&[]) {
-        Simulation::of(NAMES).seed(seed).configure(|config| config.grace = secs(3)).run(|world| {
-            world.start_all();
-            for name in NAMES {
-                world.on(name, async move |presence| {
-                    presence.owned().sadd("online", name).await.unwrap();
-                    presence.owned().hset("servers", name, "up").await.unwrap();
-                    presence.owned().set(format!("address:{name}"), name).await.unwrap();
-                    presence.owned().incrby("seats", 5).await.unwrap();
-                    presence.sadd("lobby", name).await.unwrap();
-                });
-            }
-            world.settle();
-            let before = world.node("c").me();
-            world.partition(&["c"], &["a", "b"]);
-            world.until("c is Gone for a and b, and they for c", TIMEOUT, |world| {
-                ["a", "b"].iter().all(|node| {
-                    world.state_of("c", node).is_none()
-                        && world.state_of(node, "c").is_none()
-                        && owned_entries(world, node, before.origin()) == 0
-                })
-            });
-            world.on("c", async |presence| presence.owned().sadd("online", "c's late guest").await.unwrap());
-            world.on("a", async |presence| presence.srem("lobby", "c").await.unwrap());
-            world.heal();
-            world.until("c has a new incarnation", TIMEOUT, |world| {
-                world.node("c").me().incarnation > before.incarnation
-            });
-            world.settle();
-
-            let origin = world.node("c").me().origin();
-            for node in NAMES {
-                assert_eq!(members(world, node, "online"), set(&["a", "b", "c", "c's late guest"]), "on {node}");
-                assert_eq!(members(world, node, "lobby"), set(&["a", "b"]), "on {node}");
+        Simulation::of(NAMES)
+            .seed(seed)
+            .configure(|config| config.grace = secs(3))
+            .run(|world| {
+                world.start_all();
                 for name in NAMES {
-                    assert_eq!(field(world, node, "servers", name).as_deref(), Some("up"), "{name}'s on {node}");
-                    assert_eq!(value(world, node, &format!("address:{name}")).as_deref(), Some(name), "on {node}");
+                    world.on(name, async move |presence| {
+                        presence.owned().sadd("online", name).await.unwrap();
+                        presence.owned().hset("servers", name, "up").await.unwrap();
+                        presence
+                            .owned()
+                            .set(format!("address:{name}"), name)
+                            .await
+                            .unwrap();
+                        presence.owned().incrby("seats", 5).await.unwrap();
+                        presence.sadd("lobby", name).await.unwrap();
+                    });
                 }
-                assert_eq!(value(world, node, "seats").as_deref(), Some("15"), "on {node}: each owner's part, once");
-                assert_eq!(owned_entries(world, node, before.origin()), 0, "on {node}");
-                assert_eq!(owned_entries(world, node, origin), 5, "on {node}");
-                assert!(world.state_of(node, "a").is_some_and(|state| state == MemberState::Up));
-            }
-        });
+                world.settle();
+                let before = world.node("c").me();
+                world.partition(&["c"], &["a", "b"]);
+                world.until("c is Gone for a and b, and they for c", TIMEOUT, |world| {
+                    ["a", "b"].iter().all(|node| {
+                        world.state_of("c", node).is_none()
+                            && world.state_of(node, "c").is_none()
+                            && owned_entries(world, node, before.origin()) == 0
+                    })
+                });
+                world.on("c", async |presence| {
+                    presence
+                        .owned()
+                        .sadd("online", "c's late guest")
+                        .await
+                        .unwrap()
+                });
+                world.on("a", async |presence| {
+                    presence.srem("lobby", "c").await.unwrap()
+                });
+                world.heal();
+                world.until("c has a new incarnation", TIMEOUT, |world| {
+                    world.node("c").me().incarnation > before.incarnation
+                });
+                world.settle();
+
+                let origin = world.node("c").me().origin();
+                for node in NAMES {
+                    assert_eq!(
+                        members(world, node, "online"),
+                        set(&["a", "b", "c", "c's late guest"]),
+                        "on {node}"
+                    );
+                    assert_eq!(members(world, node, "lobby"), set(&["a", "b"]), "on {node}");
+                    for name in NAMES {
+                        assert_eq!(
+                            field(world, node, "servers", name).as_deref(),
+                            Some("up"),
+                            "{name}'s on {node}"
+                        );
+                        assert_eq!(
+                            value(world, node, &format!("address:{name}")).as_deref(),
+                            Some(name),
+                            "on {node}"
+                        );
+                    }
+                    assert_eq!(
+                        value(world, node, "seats").as_deref(),
+                        Some("15"),
+                        "on {node}: each owner's part, once"
+                    );
+                    assert_eq!(owned_entries(world, node, before.origin()), 0, "on {node}");
+                    assert_eq!(owned_entries(world, node, origin), 5, "on {node}");
+                    assert!(
+                        world
+                            .state_of(node, "a")
+                            .is_some_and(|state| state == MemberState::Up)
+                    );
+                }
+            });
     }
 }
 
-/// Both nodes dial each other during the partition. Links that replaced each other would lose the frames sent on them.
-/// That can happen only to the node with the smaller name, when the dials cross within one round trip.
+/// Both nodes dial each other during the partition. Links that replaced each other would lose the
+/// frames sent on them. That can happen only to the node with the smaller name, when the dials
+/// cross within one round trip.
 #[test]
 fn after_a_heal_the_nodes_agree_on_one_connection() {
     for seed in seeds(&[1, 2, 3]) {
         Simulation::of(["a", "b"]).seed(seed).run(|world| {
-            let links_established =
-                |world: &World| ["a", "b"].map(|node| world.node(node).stats().cluster.links_established);
+            let links_established = |world: &World| {
+                ["a", "b"].map(|node| world.node(node).stats().cluster.links_established)
+            };
             world.start_all();
             world.settle();
             let before = links_established(world);
@@ -143,7 +205,10 @@ fn after_a_heal_the_nodes_agree_on_one_connection() {
             world.run_for(secs(5));
             let [a, b] = links_established(world);
             assert_eq!(b, before[1] + 1);
-            assert!((1..=2).contains(&(a - before[0])), "{before:?}, then {a} and {b}");
+            assert!(
+                (1..=2).contains(&(a - before[0])),
+                "{before:?}, then {a} and {b}"
+            );
         });
     }
 }

@@ -25,7 +25,12 @@ fn save(world: &mut World, name: &str, nodes: usize) -> Result<(), SaveError> {
 }
 
 fn power_off(world: &mut World) {
-    for name in world.running().into_iter().map(str::to_owned).collect::<Vec<_>>() {
+    for name in world
+        .running()
+        .into_iter()
+        .map(str::to_owned)
+        .collect::<Vec<_>>()
+    {
         world.power_off(&name);
     }
 }
@@ -33,13 +38,18 @@ fn power_off(world: &mut World) {
 #[test]
 fn a_power_failure_keeps_each_write_older_than_a_second_exactly_once() {
     for seed in seeds(0..4) {
-        // For each origin, the times at which its steps were acknowledged; and whether servers should write.
-        let steps = Arc::new(Mutex::new((BTreeMap::<String, Vec<Duration>>::new(), false)));
+        // For each origin, the times at which its steps were acknowledged; and whether servers
+        // should write.
+        let steps = Arc::new(Mutex::new((
+            BTreeMap::<String, Vec<Duration>>::new(),
+            false,
+        )));
         let recorded = Arc::clone(&steps);
         let simulation = with_disks(seed).node(move |server| {
             let recorded = Arc::clone(&recorded);
             async move {
-                let (presence, origin) = (server.presence(), server.node().me().origin().to_string());
+                let (presence, origin) =
+                    (server.presence(), server.node().me().origin().to_string());
                 while !recorded.lock().1 {
                     sleep(SECOND / 50).await;
                 }
@@ -47,9 +57,16 @@ fn a_power_failure_keeps_each_write_older_than_a_second_exactly_once() {
                     presence.rpush(&origin, step.to_string()).await?;
                     presence.incr("steps").await?;
                     presence.del(format!("{origin}:last")).await?;
-                    presence.hset(format!("{origin}:last"), step.to_string(), "x".repeat(100)).await?;
+                    presence
+                        .hset(format!("{origin}:last"), step.to_string(), "x".repeat(100))
+                        .await?;
                     presence.owned().sadd("online", &origin).await?;
-                    recorded.lock().0.entry(origin.clone()).or_default().push(server.now());
+                    recorded
+                        .lock()
+                        .0
+                        .entry(origin.clone())
+                        .or_default()
+                        .push(server.now());
                     sleep(SECOND / 50).await;
                 }
                 Ok(())
@@ -78,11 +95,18 @@ fn a_power_failure_keeps_each_write_older_than_a_second_exactly_once() {
                     for (origin, times) in &origins {
                         let list = presence.lrange(origin, 0, -1).await.unwrap();
                         assert!(list.len() >= times.partition_point(|at| *at + SECOND <= ended));
-                        assert!(list.iter().enumerate().all(|(step, value)| *value == step.to_string()));
+                        assert!(
+                            list.iter()
+                                .enumerate()
+                                .all(|(step, value)| *value == step.to_string())
+                        );
                         assert_eq!(presence.hlen(format!("{origin}:last")).await, Ok(1));
                         total += list.len();
                     }
-                    assert_eq!(presence.get("steps").await.unwrap().unwrap(), total.to_string());
+                    assert_eq!(
+                        presence.get("steps").await.unwrap().unwrap(),
+                        total.to_string()
+                    );
                     assert_eq!(presence.scard("online").await, Ok(0));
                 });
             }
@@ -93,38 +117,56 @@ fn a_power_failure_keeps_each_write_older_than_a_second_exactly_once() {
 #[test]
 fn an_atomic_result_saved_by_a_majority_is_never_repeated() {
     for seed in seeds(0..3) {
-        with_disks(seed).configure(|config| config.fleet_size = 3).run(|world| {
-            for ticket in 1..10 {
-                let [caller, other] = [0, 1].map(|next| NODES[(ticket + next) % 3]);
-                world.boot(other);
-                world.start(caller);
-                // Enough data to trigger a rewrite, so that the power also fails right after the new file is renamed.
-                world.on(caller, async |presence| presence.set("large", "x".repeat(40_000)).await).unwrap();
-                assert_eq!(
-                    world.on(caller, async |presence| presence.atomic().incr("ticket").await),
-                    Ok(ticket as i64)
-                );
-                save(world, caller, 2).unwrap();
-                power_off(world);
-            }
-        });
+        with_disks(seed)
+            .configure(|config| config.fleet_size = 3)
+            .run(|world| {
+                for ticket in 1..10 {
+                    let [caller, other] = [0, 1].map(|next| NODES[(ticket + next) % 3]);
+                    world.boot(other);
+                    world.start(caller);
+                    // Enough data to trigger a rewrite, so that the power also fails right after
+                    // the new file is renamed.
+                    world
+                        .on(caller, async |presence| {
+                            presence.set("large", "x".repeat(40_000)).await
+                        })
+                        .unwrap();
+                    assert_eq!(
+                        world.on(caller, async |presence| presence
+                            .atomic()
+                            .incr("ticket")
+                            .await),
+                        Ok(ticket as i64)
+                    );
+                    save(world, caller, 2).unwrap();
+                    power_off(world);
+                }
+            });
     }
 }
 
 #[test]
 fn voters_restored_from_disk_must_all_meet() {
     let simulation = with_disks(0).configure(|config| {
-        (config.home_requires, config.voters) = (HomeRequires::Majority, NODES.map(str::to_owned).into());
+        (config.home_requires, config.voters) =
+            (HomeRequires::Majority, NODES.map(str::to_owned).into());
     });
     simulation.run(|world| {
-        let ticket = |world: &mut World| world.on("n0", async |presence| presence.atomic().incr("ticket").await);
+        let ticket = |world: &mut World| {
+            world.on("n0", async |presence| {
+                presence.atomic().incr("ticket").await
+            })
+        };
         world.start_all();
         assert_eq!(ticket(world), Ok(1));
         save(world, "n0", 1).unwrap();
         power_off(world);
         world.boot("n1");
         world.start("n0");
-        assert!(matches!(ticket(world), Err(Error::TryAgain(TryAgain::NoVoters { .. }))));
+        assert!(matches!(
+            ticket(world),
+            Err(Error::TryAgain(TryAgain::NoVoters { .. }))
+        ));
         world.start("n2");
         world.run_for(2 * SECOND);
         assert_eq!(ticket(world), Ok(2));
@@ -134,16 +176,27 @@ fn voters_restored_from_disk_must_all_meet() {
 #[test]
 fn a_node_with_a_full_disk_keeps_serving_and_saves_once_there_is_room() {
     with_disks(0).nodes(1).run(|world| {
-        let push = |world: &mut World| world.on("n0", async |presence| presence.rpush("k", "x".repeat(1000)).await);
+        let push = |world: &mut World| {
+            world.on("n0", async |presence| {
+                presence.rpush("k", "x".repeat(1000)).await
+            })
+        };
         world.start_all();
         world.set_disk_size("n0", 500);
         assert_eq!(push(world), Ok(1));
-        assert!(save(world, "n0", 1).unwrap_err().to_string().contains("cannot be written"));
+        assert!(
+            save(world, "n0", 1)
+                .unwrap_err()
+                .to_string()
+                .contains("cannot be written")
+        );
         world.run_for(10 * SECOND);
         assert_eq!(push(world), Ok(2));
         assert!(world.node("n0").stats().presence.disk_behind_seconds >= 9);
         world.set_disk_size("n0", usize::MAX);
-        world.until("the file is up to date", 7 * SECOND, |it| it.node("n0").stats().presence.disk_behind_seconds == 0);
+        world.until("the file is up to date", 7 * SECOND, |it| {
+            it.node("n0").stats().presence.disk_behind_seconds == 0
+        });
         world.restart("n0");
         assert_eq!(push(world), Ok(3));
     });
@@ -155,11 +208,20 @@ fn a_disk_of_three_times_the_data_is_enough_and_the_file_shrinks_with_the_data()
         world.start_all();
         world.set_disk_size("n0", 3 * 100 * 4000);
         for write in 0..1000 {
-            world.on("n0", async move |it| it.hset("k", (write % 100).to_string(), "x".repeat(4000)).await).unwrap();
+            world
+                .on("n0", async move |it| {
+                    it.hset("k", (write % 100).to_string(), "x".repeat(4000))
+                        .await
+                })
+                .unwrap();
             save(world, "n0", 1).unwrap();
         }
-        world.on("n0", async |presence| presence.del("k").await).unwrap();
-        world.until("the file is short", 2 * SECOND, |world| world.node("n0").stats().presence.disk_bytes < 1000);
+        world
+            .on("n0", async |presence| presence.del("k").await)
+            .unwrap();
+        world.until("the file is short", 2 * SECOND, |world| {
+            world.node("n0").stats().presence.disk_bytes < 1000
+        });
     });
 }
 
@@ -169,16 +231,29 @@ fn a_volume_that_the_file_has_filled_recovers_once_the_data_takes_less_than_a_qu
         world.set_disk_size("n0", 400_000);
         world.start_all();
         let is_full = (0..1000).any(|write| {
-            world.on("n0", async move |it| it.set((write % 55).to_string(), "x".repeat(4000)).await).unwrap();
+            world
+                .on("n0", async move |it| {
+                    it.set((write % 55).to_string(), "x".repeat(4000)).await
+                })
+                .unwrap();
             save(world, "n0", 1).is_err()
         });
         assert!(is_full);
         for key in 22..55 {
-            world.on("n0", async move |presence| presence.del(key.to_string()).await).unwrap();
+            world
+                .on("n0", async move |presence| {
+                    presence.del(key.to_string()).await
+                })
+                .unwrap();
         }
         world.run_for(7 * SECOND);
         save(world, "n0", 1).unwrap();
         world.restart("n0");
-        assert_eq!(world.on("n0", async |presence| presence.exists(["0", "21", "22", "54"]).await), Ok(2));
+        assert_eq!(
+            world.on("n0", async |presence| presence
+                .exists(["0", "21", "22", "54"])
+                .await),
+            Ok(2)
+        );
     });
 }

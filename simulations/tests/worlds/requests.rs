@@ -41,7 +41,10 @@ fn ask_all(world: &mut World, node: &str) -> (Results, Duration) {
 }
 
 fn counts(results: &Results) -> Vec<(&str, Option<u32>)> {
-    results.iter().map(|(node, result)| (node.as_str(), result.as_ref().ok().copied())).collect()
+    results
+        .iter()
+        .map(|(node, result)| (node.as_str(), result.as_ref().ok().copied()))
+        .collect()
 }
 
 fn links(world: &World, node: &str) -> usize {
@@ -50,29 +53,53 @@ fn links(world: &World, node: &str) -> usize {
 
 #[test]
 fn a_partition_ends_the_wait_for_those_behind_it_and_after_a_heal_all_reply() {
-    Simulation::of(NAMES).seed(1).node(counting_server).run_twice(|world| {
-        world.start_all();
-        world.settle();
-        world.until("a knows that all serve it", TIMEOUT, |world| world.node("a").requests().nodes("count").len() == 3);
-        let (all, elapsed) = ask_all(world, "a");
-        assert_eq!(counts(&all), [("a", Some(1)), ("b", Some(1)), ("c", Some(1))]);
-        assert!(elapsed < secs(1), "{elapsed:?}");
+    Simulation::of(NAMES)
+        .seed(1)
+        .node(counting_server)
+        .run_twice(|world| {
+            world.start_all();
+            world.settle();
+            world.until("a knows that all serve it", TIMEOUT, |world| {
+                world.node("a").requests().nodes("count").len() == 3
+            });
+            let (all, elapsed) = ask_all(world, "a");
+            assert_eq!(
+                counts(&all),
+                [("a", Some(1)), ("b", Some(1)), ("c", Some(1))]
+            );
+            assert!(elapsed < secs(1), "{elapsed:?}");
 
-        world.partition(&["a"], &["c"]);
-        let (all, elapsed) = ask_all(world, "a");
-        assert_eq!(counts(&all), [("a", Some(2)), ("b", Some(2)), ("c", None)]);
-        assert!(matches!(&all[2].1, Err(RequestError::Lost { .. })), "{all:?}");
-        assert!(elapsed < secs(10), "long before the deadline: {elapsed:?}");
+            world.partition(&["a"], &["c"]);
+            let (all, elapsed) = ask_all(world, "a");
+            assert_eq!(counts(&all), [("a", Some(2)), ("b", Some(2)), ("c", None)]);
+            assert!(
+                matches!(&all[2].1, Err(RequestError::Lost { .. })),
+                "{all:?}"
+            );
+            assert!(elapsed < secs(10), "long before the deadline: {elapsed:?}");
 
-        // Until then the old link would be counted, although it may turn out to have timed out after the heal.
-        world.until("both have closed their link", TIMEOUT, |world| links(world, "a") == 1 && links(world, "c") == 1);
-        let (all, _) = ask_all(world, "c");
-        assert_eq!(counts(&all)[1..], [("b", Some(3)), ("c", Some(2))], "{all:?}");
+            // Until then the old link would be counted, although it may turn out to have timed out
+            // after the heal.
+            world.until("both have closed their link", TIMEOUT, |world| {
+                links(world, "a") == 1 && links(world, "c") == 1
+            });
+            let (all, _) = ask_all(world, "c");
+            assert_eq!(
+                counts(&all)[1..],
+                [("b", Some(3)), ("c", Some(2))],
+                "{all:?}"
+            );
 
-        world.heal();
-        world.until("all are linked again", TIMEOUT, |world| NAMES.iter().all(|node| links(world, node) == 2));
-        let (all, elapsed) = ask_all(world, "a");
-        assert_eq!(counts(&all), [("a", Some(3)), ("b", Some(4)), ("c", Some(3))], "{all:?}");
-        assert!(elapsed < secs(1), "{elapsed:?}");
-    });
+            world.heal();
+            world.until("all are linked again", TIMEOUT, |world| {
+                NAMES.iter().all(|node| links(world, node) == 2)
+            });
+            let (all, elapsed) = ask_all(world, "a");
+            assert_eq!(
+                counts(&all),
+                [("a", Some(3)), ("b", Some(4)), ("c", Some(3))],
+                "{all:?}"
+            );
+            assert!(elapsed < secs(1), "{elapsed:?}");
+        });
 }

@@ -1,4 +1,5 @@
-//! User-defined servers: they run in each process, their failures are reported, and nondeterminism is detected.
+//! User-defined servers: they run in each process, their failures are reported, and nondeterminism
+//! is detected.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
@@ -15,7 +16,9 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Records each of its starts, and then counts the seconds.
 async fn counting_server(server: Server) -> ServerResult {
     let presence = server.presence();
-    presence.sadd("starts", format!("{} {}", server.name(), server.start())).await?;
+    presence
+        .sadd("starts", format!("{} {}", server.name(), server.start()))
+        .await?;
     presence.owned().sadd("here", server.name()).await?;
     loop {
         tokio::time::sleep(SECOND).await;
@@ -35,38 +38,60 @@ fn panic_message(fails: impl FnOnce()) -> String {
 
 #[test]
 fn a_server_runs_in_each_process_of_its_machine_and_ends_with_it() {
-    Simulation::new(1).nodes(3).node(counting_server).run(|world| {
-        world.start_all();
-        world.run_for(secs(10));
-        world.crash("n2");
-        world.run_for(secs(2));
-        let counted = seconds(world, "n2");
-        assert!((9..=13).contains(&counted), "{counted}");
-        world.run_for(secs(10));
-        assert_eq!(seconds(world, "n2"), counted, "a dead server counts nothing");
-        world.restart("n1");
-        world.start("n2");
-        world.settle();
-        assert_eq!(members(world, "n0", "starts"), set(&["n0 1", "n1 1", "n1 2", "n2 1", "n2 2"]));
-        assert_eq!(members(world, "n0", "here"), set(&["n0", "n1", "n2"]));
-    });
+    Simulation::new(1)
+        .nodes(3)
+        .node(counting_server)
+        .run(|world| {
+            world.start_all();
+            world.run_for(secs(10));
+            world.crash("n2");
+            world.run_for(secs(2));
+            let counted = seconds(world, "n2");
+            assert!((9..=13).contains(&counted), "{counted}");
+            world.run_for(secs(10));
+            assert_eq!(
+                seconds(world, "n2"),
+                counted,
+                "a dead server counts nothing"
+            );
+            world.restart("n1");
+            world.start("n2");
+            world.settle();
+            assert_eq!(
+                members(world, "n0", "starts"),
+                set(&["n0 1", "n1 1", "n1 2", "n2 1", "n2 2"])
+            );
+            assert_eq!(members(world, "n0", "here"), set(&["n0", "n1", "n2"]));
+        });
 }
 
 #[test]
 fn a_server_is_dropped_when_its_node_leaves_and_nothing_keeps_running() {
-    Simulation::new(9).nodes(3).node(counting_server).run_twice(|world| {
-        world.start_all();
-        world.run_for(secs(5));
-        let report = world.leave("n2");
-        assert!(report.unconfirmed.is_empty(), "{report}");
-        let counted = seconds(world, "n2");
-        world.until("what it owned is gone", SECOND, |world| members(world, "n0", "here") == set(&["n0", "n1"]));
-        world.run_for(secs(10));
-        assert_eq!(seconds(world, "n2"), counted, "a server that has left counts nothing");
-        world.start("n2");
-        world.settle();
-        assert_eq!(members(world, "n0", "starts"), set(&["n0 1", "n1 1", "n2 1", "n2 2"]));
-    });
+    Simulation::new(9)
+        .nodes(3)
+        .node(counting_server)
+        .run_twice(|world| {
+            world.start_all();
+            world.run_for(secs(5));
+            let report = world.leave("n2");
+            assert!(report.unconfirmed.is_empty(), "{report}");
+            let counted = seconds(world, "n2");
+            world.until("what it owned is gone", SECOND, |world| {
+                members(world, "n0", "here") == set(&["n0", "n1"])
+            });
+            world.run_for(secs(10));
+            assert_eq!(
+                seconds(world, "n2"),
+                counted,
+                "a server that has left counts nothing"
+            );
+            world.start("n2");
+            world.settle();
+            assert_eq!(
+                members(world, "n0", "starts"),
+                set(&["n0 1", "n1 1", "n2 1", "n2 2"])
+            );
+        });
 }
 
 #[test]
@@ -90,21 +115,30 @@ fn a_server_that_uses_its_node_until_the_end_leaves_without_an_error() {
 
 #[test]
 fn a_paused_process_is_presumed_dead_and_resumes_with_the_same_identity() {
-    Simulation::new(2).nodes(3).node(counting_server).run(|world| {
-        world.start_all();
-        world.run_for(secs(5));
-        let before = world.node("n2").me();
-        world.pause("n2");
-        world.run_for(SECOND);
-        let counted = seconds(world, "n2");
-        world.until("its entries are hidden", TIMEOUT, |world| members(world, "n0", "here") == set(&["n0", "n1"]));
-        world.run_for(secs(20));
-        assert_eq!(seconds(world, "n2"), counted);
-        world.resume("n2");
-        world.until("its entries are visible again", secs(4), |world| members(world, "n0", "here").len() == 3);
-        world.until("it resumes counting", TIMEOUT, |world| seconds(world, "n2") > counted);
-        assert_eq!(world.node("n2").me(), before);
-    });
+    Simulation::new(2)
+        .nodes(3)
+        .node(counting_server)
+        .run(|world| {
+            world.start_all();
+            world.run_for(secs(5));
+            let before = world.node("n2").me();
+            world.pause("n2");
+            world.run_for(SECOND);
+            let counted = seconds(world, "n2");
+            world.until("its entries are hidden", TIMEOUT, |world| {
+                members(world, "n0", "here") == set(&["n0", "n1"])
+            });
+            world.run_for(secs(20));
+            assert_eq!(seconds(world, "n2"), counted);
+            world.resume("n2");
+            world.until("its entries are visible again", secs(4), |world| {
+                members(world, "n0", "here").len() == 3
+            });
+            world.until("it resumes counting", TIMEOUT, |world| {
+                seconds(world, "n2") > counted
+            });
+            assert_eq!(world.node("n2").me(), before);
+        });
 }
 
 #[test]
@@ -113,14 +147,23 @@ fn a_one_way_cut_delays_only_that_direction() {
         world.start_all();
         world.settle();
         world.cut("n0", "n1");
-        world.on("n0", async |presence| presence.sadd("set", "from n0").await.unwrap());
-        world.on("n1", async |presence| presence.sadd("set", "from n1").await.unwrap());
+        world.on("n0", async |presence| {
+            presence.sadd("set", "from n0").await.unwrap()
+        });
+        world.on("n1", async |presence| {
+            presence.sadd("set", "from n1").await.unwrap()
+        });
         world.run_for(SECOND);
         assert_eq!(members(world, "n0", "set").len(), 2);
         assert_eq!(members(world, "n1", "set"), set(&["from n1"]));
         world.mend("n0", "n1");
-        let took = world.until("n1 has it", TIMEOUT, |world| members(world, "n1", "set").len() == 2);
-        assert!(took < SECOND, "the connection has outlived the cut: {took:?}");
+        let took = world.until("n1 has it", TIMEOUT, |world| {
+            members(world, "n1", "set").len() == 2
+        });
+        assert!(
+            took < SECOND,
+            "the connection has outlived the cut: {took:?}"
+        );
     });
 }
 
@@ -131,7 +174,9 @@ fn a_one_way_partition_blocks_only_outgoing_writes_until_it_heals() {
         world.settle();
         world.partition_one_way(&["n0"], &["n1", "n2"]);
         for node in ["n0", "n1", "n2"] {
-            world.on(node, async move |presence| presence.sadd("set", node).await.unwrap());
+            world.on(node, async move |presence| {
+                presence.sadd("set", node).await.unwrap()
+            });
         }
         world.run_for(SECOND);
         assert_eq!(members(world, "n0", "set"), set(&["n0", "n1", "n2"]));
@@ -151,10 +196,16 @@ fn slow_lossy_and_repeating_links_delay_and_lose_nothing() {
         for (from, to) in [("n0", "n1"), ("n1", "n0"), ("n1", "n2")] {
             world.lose(from, to, 20);
             world.repeat(from, to, 20);
-            world.slow_link(from, to, Duration::from_millis(50)..Duration::from_millis(300));
+            world.slow_link(
+                from,
+                to,
+                Duration::from_millis(50)..Duration::from_millis(300),
+            );
         }
         for round in 0..50 {
-            world.on("n0", async move |presence| presence.sadd("set", round.to_string()).await.unwrap());
+            world.on("n0", async move |presence| {
+                presence.sadd("set", round.to_string()).await.unwrap()
+            });
         }
         world.settle();
         assert_eq!(members(world, "n1", "set").len(), 50);
@@ -169,7 +220,11 @@ fn a_server_error_fails_the_simulation_with_its_message() {
             .nodes(2)
             .node(|server| async move {
                 tokio::time::sleep(secs(3)).await;
-                if server.name() == "n1" { Err("the map is missing".into()) } else { Ok(()) }
+                if server.name() == "n1" {
+                    Err("the map is missing".into())
+                } else {
+                    Ok(())
+                }
             })
             .run(|world| {
                 world.start_all();
@@ -177,7 +232,8 @@ fn a_server_error_fails_the_simulation_with_its_message() {
             });
     });
     assert!(
-        message.contains("the server of n1 failed: the map is missing") && message.contains("seed 5 at 3."),
+        message.contains("the server of n1 failed: the map is missing")
+            && message.contains("seed 5 at 3."),
         "{message}"
     );
 }
@@ -194,8 +250,14 @@ fn a_server_panic_fails_the_simulation_with_its_message() {
             world.restart("n1");
         });
     });
-    assert!(message.contains("the server of n1 failed: it panicked: started 2 times"), "{message}");
-    assert!(message.contains("n1 crashes"), "the scenario's steps are reported: {message}");
+    assert!(
+        message.contains("the server of n1 failed: it panicked: started 2 times"),
+        "{message}"
+    );
+    assert!(
+        message.contains("n1 crashes"),
+        "the scenario's steps are reported: {message}"
+    );
 }
 
 #[test]
@@ -210,7 +272,10 @@ fn a_deterministic_server_passes_run_twice() {
         world.settle();
         members(world, "n0", "starts")
     };
-    let starts: BTreeSet<String> = Simulation::new(7).nodes(3).node(counting_server).run_twice(scenario);
+    let starts: BTreeSet<String> = Simulation::new(7)
+        .nodes(3)
+        .node(counting_server)
+        .run_twice(scenario);
     assert!(starts.contains("n2 2"));
 }
 
@@ -235,13 +300,22 @@ fn nondeterminism_error(generate: impl Fn() -> String + Clone + Send + Sync + 's
 #[allow(clippy::disallowed_methods)]
 fn a_server_that_reads_the_real_clock_is_detected() {
     let message = nondeterminism_error(|| format!("{:?}", std::time::SystemTime::now()));
-    assert!(message.contains("two runs of seed 8 differ") && message.contains("the second run has"), "{message}");
+    assert!(
+        message.contains("two runs of seed 8 differ") && message.contains("the second run has"),
+        "{message}"
+    );
     assert!(message.contains("std::time::Instant"), "{message}");
 }
 
 #[test]
 fn a_server_that_uses_a_value_from_another_thread_is_detected() {
-    let message =
-        nondeterminism_error(|| std::thread::spawn(|| RandomState::new().hash_one(1).to_string()).join().unwrap());
-    assert!(message.contains("two runs of seed 8 differ") && message.contains("threads"), "{message}");
+    let message = nondeterminism_error(|| {
+        std::thread::spawn(|| RandomState::new().hash_one(1).to_string())
+            .join()
+            .unwrap()
+    });
+    assert!(
+        message.contains("two runs of seed 8 differ") && message.contains("threads"),
+        "{message}"
+    );
 }

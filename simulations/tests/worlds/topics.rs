@@ -13,7 +13,14 @@ const MESSAGES: usize = 500;
 fn publish(world: &mut World, name: &'static str) {
     world.on(name, async move |presence| {
         for n in 0..MESSAGES {
-            assert_eq!(presence.publish("chat", format!("{name} {n}")).await.unwrap(), 2, "two subscribe");
+            assert_eq!(
+                presence
+                    .publish("chat", format!("{name} {n}"))
+                    .await
+                    .unwrap(),
+                2,
+                "two subscribe"
+            );
         }
     });
 }
@@ -37,18 +44,30 @@ fn a_message_published_after_subscribing_is_received_once_and_in_order() {
         Simulation::of(["a", "b", "c"]).seed(seed).run(|world| {
             world.start_all();
             world.settle();
-            let mut chat = world.on("a", async |presence| presence.subscribe("chat").await.unwrap());
+            let mut chat = world.on("a", async |presence| {
+                presence.subscribe("chat").await.unwrap()
+            });
             // Publishing follows at once: the subscription has waited for every live peer.
-            let mut all = world.on("c", async |presence| presence.psubscribe("ch*").await.unwrap());
+            let mut all = world.on("c", async |presence| {
+                presence.psubscribe("ch*").await.unwrap()
+            });
             publish(world, "b");
             publish(world, "c");
             for subscription in [&mut chat, &mut all] {
                 let messages = receive_all(world, subscription, 2 * MESSAGES);
                 assert_eq!(messages.len(), 2 * MESSAGES, "none twice");
                 for publisher in ["b", "c"] {
-                    let from: Vec<&String> = messages.iter().filter(|message| message.starts_with(publisher)).collect();
-                    let expected: Vec<String> = (0..MESSAGES).map(|n| format!("{publisher} {n}")).collect();
-                    assert_eq!(from, expected.iter().collect::<Vec<_>>(), "in {publisher}'s order");
+                    let from: Vec<&String> = messages
+                        .iter()
+                        .filter(|message| message.starts_with(publisher))
+                        .collect();
+                    let expected: Vec<String> =
+                        (0..MESSAGES).map(|n| format!("{publisher} {n}")).collect();
+                    assert_eq!(
+                        from,
+                        expected.iter().collect::<Vec<_>>(),
+                        "in {publisher}'s order"
+                    );
                 }
             }
         });
@@ -61,13 +80,26 @@ fn an_ended_subscription_is_forgotten_everywhere() {
         Simulation::of(["a", "b"]).seed(seed).run(|world| {
             world.start_all();
             world.settle();
-            let chat = world.on("a", async |presence| presence.subscribe("chat").await.unwrap());
-            let channels =
-                |world: &World| world.read("b", async |presence| presence.channels(None).await.unwrap().len());
+            let chat = world.on("a", async |presence| {
+                presence.subscribe("chat").await.unwrap()
+            });
+            let channels = |world: &World| {
+                world.read("b", async |presence| {
+                    presence.channels(None).await.unwrap().len()
+                })
+            };
             assert_eq!(channels(world), 1, "b has confirmed it");
             drop(chat);
-            world.until("b knows that nobody listens", TIMEOUT, |world| channels(world) == 0);
-            assert_eq!(world.on("b", async |presence| presence.publish("chat", "anybody?").await.unwrap()), 0);
+            world.until("b knows that nobody listens", TIMEOUT, |world| {
+                channels(world) == 0
+            });
+            assert_eq!(
+                world.on("b", async |presence| presence
+                    .publish("chat", "anybody?")
+                    .await
+                    .unwrap()),
+                0
+            );
         });
     }
 }
@@ -78,16 +110,22 @@ fn subscriptions_of_a_node_that_comes_back_from_a_partition_are_known_again() {
         Simulation::of(["a", "b"]).seed(seed).run(|world| {
             world.start_all();
             world.settle();
-            let mut chat = world.on("a", async |presence| presence.subscribe("chat").await.unwrap());
+            let mut chat = world.on("a", async |presence| {
+                presence.subscribe("chat").await.unwrap()
+            });
             world.settle();
             world.partition(&["a"], &["b"]);
             world.run_for(Duration::from_secs(10));
             world.heal();
             world.settle();
             world.until("b knows a's subscription", TIMEOUT, |world| {
-                !world.read("b", async |presence| presence.channels(None).await.unwrap()).is_empty()
+                !world
+                    .read("b", async |presence| presence.channels(None).await.unwrap())
+                    .is_empty()
             });
-            world.on("b", async |presence| presence.publish("chat", "welcome back").await.unwrap());
+            world.on("b", async |presence| {
+                presence.publish("chat", "welcome back").await.unwrap()
+            });
             let gap = "Gap { missed: None }";
             assert_eq!(
                 receive_all(world, &mut chat, 1),
@@ -109,7 +147,10 @@ fn messages_keep_their_order_behind_their_writes_whichever_thread_sends_them() {
             let mut numbers = presence.subscribe("numbers").await.unwrap();
             [tokio::task::spawn_local(async move {
                 for number in 0..600_u32 {
-                    let Some(headcount::Event::Message { payload, .. }) = numbers.recv().await else { panic!("a gap") };
+                    let Some(headcount::Event::Message { payload, .. }) = numbers.recv().await
+                    else {
+                        panic!("a gap")
+                    };
                     assert_eq!(payload[..4], number.to_le_bytes());
                     assert!(presence.sismember("written", number / 3).await.unwrap());
                 }
@@ -120,8 +161,15 @@ fn messages_keep_their_order_behind_their_writes_whichever_thread_sends_them() {
                 if number % 3 == 0 {
                     presence.sadd("written", number / 3).await.unwrap();
                 }
-                let length = if rand::rng().random_ratio(1, 50) { 100_000 } else { 1 };
-                presence.publish("numbers", number.to_le_bytes().repeat(length)).await.unwrap();
+                let length = if rand::rng().random_ratio(1, 50) {
+                    100_000
+                } else {
+                    1
+                };
+                presence
+                    .publish("numbers", number.to_le_bytes().repeat(length))
+                    .await
+                    .unwrap();
                 if rand::random() {
                     tokio::time::sleep(secs(1) / 500).await;
                 }

@@ -1,9 +1,11 @@
-//! Blocking pops. Callers wait at the home nodes of their keys, and the longest-waiting caller gets the next element.
+//! Blocking pops. Callers wait at the home nodes of their keys, and the longest-waiting caller gets
+//! the next element.
 //!
-//! A home node with an element *offers* it to the first caller in the queue, which then pops it with an ordinary call.
-//! All guarantees of pops therefore apply. A caller waiting on keys at several home nodes accepts the offer for the
-//! first of its keys and withdraws from the others. When home nodes change, the caller registers with the new ones. It
-//! keeps its position, because the queue is ordered by the time the wait began.
+//! A home node with an element *offers* it to the first caller in the queue, which then pops it
+//! with an ordinary call. All guarantees of pops therefore apply. A caller waiting on keys at
+//! several home nodes accepts the offer for the first of its keys and withdraws from the others.
+//! When home nodes change, the caller registers with the new ones. It keeps its position, because
+//! the queue is ordered by the time the wait began.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,11 +76,14 @@ impl State {
         keys: &[&[u8]],
         now: WallMs,
     ) -> Result<(u64, oneshot::Receiver<Result<BlockingPopReply>>)> {
-        self.limits.check_values(if end == End::Left { "blpop" } else { "brpop" }, keys)?;
+        self.limits
+            .check_values(if end == End::Left { "blpop" } else { "brpop" }, keys)?;
         keys.iter().try_for_each(|key| self.check_key(key))?;
         self.check_not_leaving()?;
-        self.check_majority().inspect_err(|error| self.count_failure(error))?;
-        self.limits.check_blocked_pops(self.atomic.blocking_pops.by_number.len())?;
+        self.check_majority()
+            .inspect_err(|error| self.count_failure(error))?;
+        self.limits
+            .check_blocked_pops(self.atomic.blocking_pops.by_number.len())?;
         let (reply_to, outcome) = oneshot::channel();
         let waits = &mut self.atomic.blocking_pops;
         waits.last_number += 1;
@@ -86,7 +91,15 @@ impl State {
         let keys = keys.iter().map(|key| Blob::from(*key)).collect();
         waits.by_number.insert(
             number,
-            BlockingPop { end, keys, since: now, homes: BTreeMap::new(), claim: None, timed_out: false, reply_to },
+            BlockingPop {
+                end,
+                keys,
+                since: now,
+                homes: BTreeMap::new(),
+                claim: None,
+                timed_out: false,
+                reply_to,
+            },
         );
         self.register_blocking_pop(number);
         Ok((number, outcome))
@@ -94,12 +107,19 @@ impl State {
 
     #[cfg(test)]
     pub(crate) fn blocking_pop_keys(&self, number: u64) -> Vec<Blob> {
-        self.atomic.blocking_pops.by_number.get(&number).map(|wait| wait.keys.clone()).unwrap_or_default()
+        self.atomic
+            .blocking_pops
+            .by_number
+            .get(&number)
+            .map(|wait| wait.keys.clone())
+            .unwrap_or_default()
     }
 
     /// Handles the timeout of a blocking pop.
     pub(crate) fn time_out_blocking_pop(&mut self, number: u64) {
-        let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number) else { return };
+        let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number) else {
+            return;
+        };
         wait.timed_out = true;
         if wait.claim.is_none() {
             self.finish_blocking_pop(number, Ok(None));
@@ -113,7 +133,13 @@ impl State {
 
     /// Ends all blocking pops and drops all waiters, because this node is leaving.
     pub(super) fn close_blocking_pops(&mut self) {
-        let numbers: Vec<u64> = self.atomic.blocking_pops.by_number.keys().copied().collect();
+        let numbers: Vec<u64> = self
+            .atomic
+            .blocking_pops
+            .by_number
+            .keys()
+            .copied()
+            .collect();
         for number in numbers {
             self.finish_blocking_pop(number, Err(Error::Closed));
         }
@@ -134,23 +160,44 @@ impl State {
         wait.reply_to.send(outcome).err()
     }
 
-    /// Registers blocking pops with their current home nodes, and withdraws them from previous ones.
+    /// Registers blocking pops with their current home nodes, and withdraws them from previous
+    /// ones.
     pub(super) fn register_blocking_pops(&mut self) {
-        let numbers: Vec<u64> = self.atomic.blocking_pops.by_number.keys().copied().collect();
+        let numbers: Vec<u64> = self
+            .atomic
+            .blocking_pops
+            .by_number
+            .keys()
+            .copied()
+            .collect();
         for number in numbers {
             self.register_blocking_pop(number);
         }
     }
 
     fn register_blocking_pop(&mut self, number: u64) {
-        let Some(wait) = self.atomic.blocking_pops.by_number.get(&number) else { return };
+        let Some(wait) = self.atomic.blocking_pops.by_number.get(&number) else {
+            return;
+        };
         let since = wait.since;
         let mut keys_of: BTreeMap<Origin, Vec<Blob>> = BTreeMap::new();
         for key in &wait.keys {
-            keys_of.entry(self.home_of(key)).or_default().push(key.clone());
+            keys_of
+                .entry(self.home_of(key))
+                .or_default()
+                .push(key.clone());
         }
-        let previous: Vec<Origin> = wait.homes.keys().filter(|home| !keys_of.contains_key(home)).copied().collect();
-        keys_of.retain(|home, keys| wait.homes.get(home).is_none_or(|registration| registration.keys != *keys));
+        let previous: Vec<Origin> = wait
+            .homes
+            .keys()
+            .filter(|home| !keys_of.contains_key(home))
+            .copied()
+            .collect();
+        keys_of.retain(|home, keys| {
+            wait.homes
+                .get(home)
+                .is_none_or(|registration| registration.keys != *keys)
+        });
         for home in previous {
             self.send_atomic(home, Frame::CancelWait { number });
             if let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number) {
@@ -158,9 +205,23 @@ impl State {
             }
         }
         for (home, keys) in keys_of {
-            let sent = self.send_atomic(home, Frame::Wait { number, keys: keys.clone(), since });
-            if let (true, Some(wait)) = (sent, self.atomic.blocking_pops.by_number.get_mut(&number)) {
-                wait.homes.insert(home, HomeRegistration { keys, offer: OfferState::Pending });
+            let sent = self.send_atomic(
+                home,
+                Frame::Wait {
+                    number,
+                    keys: keys.clone(),
+                    since,
+                },
+            );
+            if let (true, Some(wait)) = (sent, self.atomic.blocking_pops.by_number.get_mut(&number))
+            {
+                wait.homes.insert(
+                    home,
+                    HomeRegistration {
+                        keys,
+                        offer: OfferState::Pending,
+                    },
+                );
             }
         }
     }
@@ -184,15 +245,25 @@ impl State {
         }
     }
 
-    /// Accepts the offer for the first key that has one, once the home nodes of all earlier keys have reported that
-    /// they have none.
+    /// Accepts the offer for the first key that has one, once the home nodes of all earlier keys
+    /// have reported that they have none.
     fn claim_offer(&mut self, number: u64) {
-        let Some(wait) = self.atomic.blocking_pops.by_number.get(&number).filter(|wait| wait.claim.is_none()) else {
+        let Some(wait) = self
+            .atomic
+            .blocking_pops
+            .by_number
+            .get(&number)
+            .filter(|wait| wait.claim.is_none())
+        else {
             return;
         };
         let mut claimed = None;
         for key in &wait.keys {
-            match wait.homes.get(&self.home_of(key)).map(|registration| &registration.offer) {
+            match wait
+                .homes
+                .get(&self.home_of(key))
+                .map(|registration| &registration.offer)
+            {
                 Some(OfferState::Pending) => return,
                 Some(OfferState::Offered(offered)) if offered == key => {
                     claimed = Some((wait.end, key.clone()));
@@ -205,29 +276,56 @@ impl State {
         if let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number) {
             wait.claim = Some(key.clone());
         }
-        self.begin_call(AtomicCommand::Pop { end, key, wait: Some(number) }, ReplyTo::BlockingPop(number));
+        self.begin_call(
+            AtomicCommand::Pop {
+                end,
+                key,
+                wait: Some(number),
+            },
+            ReplyTo::BlockingPop(number),
+        );
     }
 
-    /// Handles the result of a blocking pop's claim. Returns the result if it could not be delivered.
-    pub(super) fn handle_claim_result(&mut self, number: u64, outcome: Result<Executed>) -> Option<Result<Executed>> {
-        let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number) else { return Some(outcome) };
-        let Some(key) = wait.claim.take() else { return Some(outcome) };
+    /// Handles the result of a blocking pop's claim. Returns the result if it could not be
+    /// delivered.
+    pub(super) fn handle_claim_result(
+        &mut self,
+        number: u64,
+        outcome: Result<Executed>,
+    ) -> Option<Result<Executed>> {
+        let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number) else {
+            return Some(outcome);
+        };
+        let Some(key) = wait.claim.take() else {
+            return Some(outcome);
+        };
         let (timed_out, home) = (wait.timed_out, self.home_of(&key));
         let wait = self.atomic.blocking_pops.by_number.get_mut(&number)?;
         match outcome {
-            Ok(Executed { reply: AtomicReply::Value(value), dot }) => {
+            Ok(Executed {
+                reply: AtomicReply::Value(value),
+                dot,
+            }) => {
                 let undelivered = self.finish_blocking_pop(number, Ok(Some((key, value.clone()))));
-                return undelivered.map(|_| Ok(Executed { reply: AtomicReply::Value(value), dot }));
+                return undelivered.map(|_| {
+                    Ok(Executed {
+                        reply: AtomicReply::Value(value),
+                        dot,
+                    })
+                });
             }
-            Err(error) if !matches!(error, Error::TryAgain(_)) => drop(self.finish_blocking_pop(number, Err(error))),
+            Err(error) if !matches!(error, Error::TryAgain(_)) => {
+                drop(self.finish_blocking_pop(number, Err(error)))
+            }
             Ok(_) | Err(_) if timed_out => drop(self.finish_blocking_pop(number, Ok(None))),
-            // A non-blocking pop took the element, or another home node executed the claim. Register again.
+            // A non-blocking pop took the element, or another home node executed the claim.
+            // Register again.
             Ok(_) => {
                 wait.homes.remove(&home);
                 self.register_blocking_pop(number);
             }
-            // Do not retry immediately, because an overloaded home node still is. Also withdraw from its queue, because
-            // it may no longer be the home node at the next attempt.
+            // Do not retry immediately, because an overloaded home node still is. Also withdraw
+            // from its queue, because it may no longer be the home node at the next attempt.
             Err(_) => {
                 wait.homes.remove(&home);
                 self.send_atomic(home, Frame::CancelWait { number });
@@ -259,15 +357,27 @@ pub(super) struct Waiters {
 impl Waiters {
     fn add(&mut self, caller: Origin, number: u64, keys: &[Blob], since: WallMs) {
         for key in keys {
-            self.queues.entry(key.clone()).or_default().insert((since, caller, number));
+            self.queues
+                .entry(key.clone())
+                .or_default()
+                .insert((since, caller, number));
         }
         *self.of_caller.entry(caller).or_default() += 1;
-        self.by_call.insert((caller, number), Waiter { keys: keys.to_vec(), since, offered: None });
+        self.by_call.insert(
+            (caller, number),
+            Waiter {
+                keys: keys.to_vec(),
+                since,
+                offered: None,
+            },
+        );
     }
 
     /// Removes a waiter from its queues and returns their keys.
     fn remove(&mut self, caller: Origin, number: u64) -> Vec<Blob> {
-        let Some(waiter) = self.by_call.remove(&(caller, number)) else { return Vec::new() };
+        let Some(waiter) = self.by_call.remove(&(caller, number)) else {
+            return Vec::new();
+        };
         if let Some(count) = self.of_caller.get_mut(&caller) {
             *count -= 1;
             if *count == 0 {
@@ -286,11 +396,16 @@ impl Waiters {
     }
 
     fn has_room_for(&self, caller: Origin) -> bool {
-        self.of_caller.get(&caller).is_none_or(|count| *count < MAX_WAITERS_PER_CALLER)
+        self.of_caller
+            .get(&caller)
+            .is_none_or(|count| *count < MAX_WAITERS_PER_CALLER)
     }
 
     fn of_caller(&self, caller: Origin) -> Vec<u64> {
-        self.by_call.range((caller, 0)..=(caller, u64::MAX)).map(|((_, number), _)| *number).collect()
+        self.by_call
+            .range((caller, 0)..=(caller, u64::MAX))
+            .map(|((_, number), _)| *number)
+            .collect()
     }
 
     fn is_awaited(&self, key: &Blob) -> bool {
@@ -304,7 +419,14 @@ impl Waiters {
 
 impl State {
     /// Registers a caller's blocking pop.
-    pub(crate) fn handle_wait(&mut self, caller: Origin, number: u64, keys: &[Blob], since: WallMs, now: WallMs) {
+    pub(crate) fn handle_wait(
+        &mut self,
+        caller: Origin,
+        number: u64,
+        keys: &[Blob],
+        since: WallMs,
+        now: WallMs,
+    ) {
         self.remove_waiter(caller, number, now);
         if !self.atomic.waiters.has_room_for(caller) {
             return;
@@ -319,7 +441,13 @@ impl State {
             }
             self.offer_elements(key, now);
         }
-        if self.atomic.waiters.by_call.get(&(caller, number)).is_some_and(|waiter| waiter.offered.is_none()) {
+        if self
+            .atomic
+            .waiters
+            .by_call
+            .get(&(caller, number))
+            .is_some_and(|waiter| waiter.offered.is_none())
+        {
             self.send_atomic(caller, Frame::Offer { number, key: None });
         }
     }
@@ -342,7 +470,9 @@ impl State {
 
     /// Offers a key's elements to the longest-waiting callers.
     pub(super) fn offer_elements(&mut self, key: &Blob, now: WallMs) {
-        let Some(queue) = self.atomic.waiters.queues.get(key) else { return };
+        let Some(queue) = self.atomic.waiters.queues.get(key) else {
+            return;
+        };
         let list = self.list(key, now).ok().flatten();
         let mut free = list.map_or(0, |list| list.len(&self.origins));
         let mut chosen = Vec::new();
@@ -353,8 +483,12 @@ impl State {
             if !self.is_caller_up(*caller) {
                 continue;
             }
-            let offered =
-                self.atomic.waiters.by_call.get(&(*caller, *number)).and_then(|waiter| waiter.offered.as_ref());
+            let offered = self
+                .atomic
+                .waiters
+                .by_call
+                .get(&(*caller, *number))
+                .and_then(|waiter| waiter.offered.as_ref());
             match offered {
                 None => chosen.push((*caller, *number)),
                 Some(offered) if offered == key => {}
@@ -370,12 +504,19 @@ impl State {
     fn offer_to(&mut self, caller: Origin, number: u64, key: &Blob) {
         if let Some(waiter) = self.atomic.waiters.by_call.get_mut(&(caller, number)) {
             waiter.offered = Some(key.clone());
-            self.send_atomic(caller, Frame::Offer { number, key: Some(key.clone()) });
+            self.send_atomic(
+                caller,
+                Frame::Offer {
+                    number,
+                    key: Some(key.clone()),
+                },
+            );
         }
     }
 
-    /// Handles a waiter's claim of an offer. The waiter keeps its position if the element was gone. A stale claim that
-    /// the caller has abandoned does not remove a newer registration that has no offer.
+    /// Handles a waiter's claim of an offer. The waiter keeps its position if the element was gone.
+    /// A stale claim that the caller has abandoned does not remove a newer registration that has no
+    /// offer.
     pub(super) fn handle_claim(&mut self, caller: Origin, number: u64, popped: bool, now: WallMs) {
         if popped {
             let waiter = self.atomic.waiters.by_call.get(&(caller, number));

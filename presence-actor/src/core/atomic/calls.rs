@@ -1,8 +1,9 @@
 //! The caller's side of atomic commands: routing calls to home nodes and tracking their outcomes.
 //!
-//! A call keeps its number when it is resent, so a home node that already has its reply does not execute it again. An
-//! element popped for a call that has ended is returned to its list. So no element is lost when a caller cancels, or
-//! when a home node that was presumed dead replies after another one has.
+//! A call keeps its number when it is resent, so a home node that already has its reply does not
+//! execute it again. An element popped for a call that has ended is returned to its list. So no
+//! element is lost when a caller cancels, or when a home node that was presumed dead replies after
+//! another one has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +34,10 @@ pub(crate) enum CallStart {
     /// This node is the home node and executed the command immediately.
     Executed(Executed),
     /// The reply will arrive later.
-    Pending { number: u64, outcome: oneshot::Receiver<Result<Executed>> },
+    Pending {
+        number: u64,
+        outcome: oneshot::Receiver<Result<Executed>>,
+    },
 }
 
 /// The receiver of a call's outcome.
@@ -61,7 +65,8 @@ struct PendingCall {
     needs: WireVector,
     /// The latest home node's reply, and the operation of that node for which the reply is waiting.
     held_reply: Option<(u64, Result<AtomicReply, Rejection>)>,
-    /// Replies that a majority is not yet known to have. There can be several if a home node was presumed dead.
+    /// Replies that a majority is not yet known to have. There can be several if a home node was
+    /// presumed dead.
     executions: Vec<(Executed, RequeueAt)>,
     /// Each home node's confirmation status for its reply. It may arrive before the reply.
     statuses: BTreeMap<Origin, ConfirmStatus>,
@@ -71,8 +76,8 @@ struct PendingCall {
 }
 
 impl PendingCall {
-    /// Whether another node may have executed the call irreversibly. Local execution is always known, and a pop can be
-    /// undone.
+    /// Whether another node may have executed the call irreversibly. Local execution is always
+    /// known, and a pop can be undone.
     fn may_have_executed(&self, me: Origin) -> bool {
         self.tried_homes.iter().any(|tried| *tried != me) && !self.is_pop()
     }
@@ -83,29 +88,33 @@ impl PendingCall {
 
     /// Whether an operation of this home node has carried a reply to the call.
     fn has_reply_from(&self, home: Origin) -> bool {
-        self.executions.iter().any(|(executed, _)| executed.dot.is_some_and(|dot| dot.origin == home))
+        self.executions
+            .iter()
+            .any(|(executed, _)| executed.dot.is_some_and(|dot| dot.origin == home))
     }
 
-    /// The index of a reply whose home node has confirmed that a majority has it. One home node's confirmation says
-    /// nothing about another's write.
+    /// The index of a reply whose home node has confirmed that a majority has it. One home node's
+    /// confirmation says nothing about another's write.
     fn confirmed_index(&self) -> Option<usize> {
-        self.executions.iter().position(|(executed, _)| executed.dot.is_some_and(|dot| self.is_confirmed(dot)))
+        self.executions
+            .iter()
+            .position(|(executed, _)| executed.dot.is_some_and(|dot| self.is_confirmed(dot)))
     }
 
     fn is_confirmed(&self, dot: Dot) -> bool {
         self.statuses.get(&dot.origin) == Some(&ConfirmStatus::Confirmed)
     }
 
-    /// Whether none of the received replies can still be confirmed: all their home nodes, or the one asked last, have
-    /// reported a lapse.
+    /// Whether none of the received replies can still be confirmed: all their home nodes, or the
+    /// one asked last, have reported a lapse.
     fn has_lapsed(&self) -> bool {
-        let reported_lapse = |home: Origin| self.statuses.get(&home) == Some(&ConfirmStatus::Lapsed);
+        let reported_lapse =
+            |home: Origin| self.statuses.get(&home) == Some(&ConfirmStatus::Lapsed);
         !self.executions.is_empty()
             && (self.sent_to.is_some_and(reported_lapse)
-                || self
-                    .executions
-                    .iter()
-                    .all(|(executed, _)| executed.dot.is_some_and(|dot| reported_lapse(dot.origin))))
+                || self.executions.iter().all(|(executed, _)| {
+                    executed.dot.is_some_and(|dot| reported_lapse(dot.origin))
+                }))
     }
 }
 
@@ -114,8 +123,8 @@ impl PendingCall {
 pub(crate) enum ConfirmStatus {
     /// A majority has the reply.
     Confirmed,
-    /// The home node's lease lapsed before a majority had the reply. Another home node may have served without seeing
-    /// it.
+    /// The home node's lease lapsed before a majority had the reply. Another home node may have
+    /// served without seeing it.
     Lapsed,
 }
 
@@ -124,8 +133,8 @@ pub(crate) enum ConfirmStatus {
 pub(crate) struct PendingCalls {
     open: BTreeMap<u64, PendingCall>,
     last_number: u64,
-    /// This node's previous origins, one for each time it timed out and returned. Elements popped for them belong to
-    /// this node.
+    /// This node's previous origins, one for each time it timed out and returned. Elements popped
+    /// for them belong to this node.
     previous_origins: BTreeSet<Origin>,
     /// The calls and home nodes for which a pop may have happened but has not been reported yet.
     unreported_pops: BTreeSet<(u64, Origin)>,
@@ -144,7 +153,12 @@ pub(crate) struct PendingCalls {
 impl PendingCalls {
     /// The number of pending calls, plus the outstanding pop reports for calls that have ended.
     pub(crate) fn len(&self) -> usize {
-        self.open.len() + self.unreported_pops.iter().filter(|(number, _)| !self.open.contains_key(number)).count()
+        self.open.len()
+            + self
+                .unreported_pops
+                .iter()
+                .filter(|(number, _)| !self.open.contains_key(number))
+                .count()
     }
 
     /// Whether any call has a waiting caller.
@@ -159,26 +173,37 @@ impl PendingCalls {
 
     /// Whether a caller waits for this home's reply to a call, and has none yet.
     pub(super) fn can_hold_reply(&self, number: u64, home: Origin) -> bool {
-        self.open
-            .get(&number)
-            .is_some_and(|call| call.sent_to == Some(home) && !call.is_cancelled && call.held_reply.is_none())
+        self.open.get(&number).is_some_and(|call| {
+            call.sent_to == Some(home) && !call.is_cancelled && call.held_reply.is_none()
+        })
     }
 
-    pub(super) fn hold_reply(&mut self, number: u64, after: u64, outcome: Result<AtomicReply, Rejection>) {
+    pub(super) fn hold_reply(
+        &mut self,
+        number: u64,
+        after: u64,
+        outcome: Result<AtomicReply, Rejection>,
+    ) {
         if let Some(call) = self.open.get_mut(&number) {
             call.held_reply = Some((after, outcome));
         }
     }
 
-    /// The reply of a home whose stream is applied up to `applied`, unless the call was sent again since.
+    /// The reply of a home whose stream is applied up to `applied`, unless the call was sent again
+    /// since.
     pub(super) fn take_held_reply(
         &mut self,
         number: u64,
         home: Origin,
         applied: u64,
     ) -> Option<Result<AtomicReply, Rejection>> {
-        let call = self.open.get_mut(&number).filter(|call| call.sent_to == Some(home))?;
-        call.held_reply.take_if(|(after, _)| *after <= applied).map(|(_, outcome)| outcome)
+        let call = self
+            .open
+            .get_mut(&number)
+            .filter(|call| call.sent_to == Some(home))?;
+        call.held_reply
+            .take_if(|(after, _)| *after <= applied)
+            .map(|(_, outcome)| outcome)
     }
 
     fn end(&mut self, number: u64) -> Option<PendingCall> {
@@ -202,16 +227,27 @@ impl State {
         Ok(CallStart::Pending { number, outcome })
     }
 
-    /// Executes a command if this node is its home node and can serve immediately. `None` means that nothing was
-    /// executed.
-    pub fn try_reply_locally(&mut self, command: &AtomicCommand, now: WallMs) -> Result<Option<AtomicReply>> {
-        Ok(self.try_execute_locally(command, now)?.map(|executed| executed.reply))
+    /// Executes a command if this node is its home node and can serve immediately. `None` means
+    /// that nothing was executed.
+    pub fn try_reply_locally(
+        &mut self,
+        command: &AtomicCommand,
+        now: WallMs,
+    ) -> Result<Option<AtomicReply>> {
+        Ok(self
+            .try_execute_locally(command, now)?
+            .map(|executed| executed.reply))
     }
 
-    fn try_execute_locally(&mut self, command: &AtomicCommand, now: WallMs) -> Result<Option<Executed>> {
+    fn try_execute_locally(
+        &mut self,
+        command: &AtomicCommand,
+        now: WallMs,
+    ) -> Result<Option<Executed>> {
         self.check_not_leaving()?;
         self.check_atomic(command, now)?;
-        self.check_majority().inspect_err(|error| self.count_failure(error))?;
+        self.check_majority()
+            .inspect_err(|error| self.count_failure(error))?;
         let (open, limit) = (self.atomic.calls.open.len(), self.limits.max_homed_calls);
         if open >= limit {
             return Err(Error::TooMany {
@@ -222,14 +258,17 @@ impl State {
             });
         }
         let home = self.home_of(command.key());
-        if self.atomic.excluded.contains(&self.origin()) && !self.peers.get(&home).is_some_and(Peer::is_established) {
-            // A node that some others cannot reach does not form its own side of a partition, so waiting would not
-            // help.
+        if self.atomic.excluded.contains(&self.origin())
+            && !self.peers.get(&home).is_some_and(Peer::is_established)
+        {
+            // A node that some others cannot reach does not form its own side of a partition, so
+            // waiting would not help.
             self.stats.calls_to_try_again += 1;
             return Err(Error::TryAgain(TryAgain::NoAnswer));
         }
-        let is_immediate =
-            !self.needs_confirmation() && self.atomic.queue.is_empty() && !self.snapshot_loader.is_merging();
+        let is_immediate = !self.needs_confirmation()
+            && self.atomic.queue.is_empty()
+            && !self.snapshot_loader.is_merging();
         if is_immediate && home == self.origin() && self.check_lease(now) {
             return self.execute_own(command, now).map(Some);
         }
@@ -238,7 +277,11 @@ impl State {
 
     /// Whether a local call is still waiting to be executed.
     pub(crate) fn is_call_unexecuted(&self, number: u64) -> bool {
-        self.atomic.calls.open.get(&number).is_some_and(|call| call.executions.is_empty())
+        self.atomic
+            .calls
+            .open
+            .get(&number)
+            .is_some_and(|call| call.executions.is_empty())
     }
 
     /// Whether a call of this node has not ended.
@@ -286,28 +329,54 @@ impl State {
 
     /// Sends a call to its home node, unless it was already sent there.
     fn route(&mut self, number: u64) {
-        let Some(call) = self.atomic.calls.open.get(&number) else { return };
+        let Some(call) = self.atomic.calls.open.get(&number) else {
+            return;
+        };
         let (previous, command, after) = (call.sent_to, call.command.clone(), call.after);
-        let home = self.awaited_confirmer(call).unwrap_or_else(|| self.home_of(command.key()));
+        let home = self
+            .awaited_confirmer(call)
+            .unwrap_or_else(|| self.home_of(command.key()));
         if previous == Some(home) || call.is_cancelled {
             return;
         }
-        let dependencies: WireVector = call.needs.iter().copied().filter(|(origin, _)| *origin != home).collect();
+        let dependencies: WireVector = call
+            .needs
+            .iter()
+            .copied()
+            .filter(|(origin, _)| *origin != home)
+            .collect();
         if let Some(previous) = previous {
             self.send_atomic(previous, Frame::Cancel { number });
         }
         let is_older = |peer: &Peer| peer.is_established() && !peer.link.supports_edits();
-        if matches!(command, AtomicCommand::Edit { .. }) && self.peers.get(&home).is_some_and(is_older) {
+        if matches!(command, AtomicCommand::Edit { .. })
+            && self.peers.get(&home).is_some_and(is_older)
+        {
             return self.fail_unsupported(number, home);
         }
         // Also on a node without peers, because others may join before the call is executed.
         let confirm = self.requires_majority();
-        let request =
-            if dependencies.is_empty() || self.peers.get(&home).is_some_and(|peer| !peer.link.supports_causality()) {
-                Frame::AtomicRequest { number, command, after, confirm }
-            } else {
-                Frame::AtomicRequestAfter { number, command, after, confirm, dependencies }
-            };
+        let request = if dependencies.is_empty()
+            || self
+                .peers
+                .get(&home)
+                .is_some_and(|peer| !peer.link.supports_causality())
+        {
+            Frame::AtomicRequest {
+                number,
+                command,
+                after,
+                confirm,
+            }
+        } else {
+            Frame::AtomicRequestAfter {
+                number,
+                command,
+                after,
+                confirm,
+                dependencies,
+            }
+        };
         let sent = self.send_atomic(home, request);
         let me = self.origin();
         if let Some(call) = self.atomic.calls.open.get_mut(&number) {
@@ -315,26 +384,54 @@ impl State {
             call.sent_to = sent.then_some(home);
             call.is_resent |= sent && !call.tried_homes.is_empty();
             call.tried_homes.extend(call.sent_to);
-            let may_pop = call.sent_to.filter(|home| call.is_pop() && *home != me && !call.has_reply_from(*home));
-            self.atomic.calls.unreported_pops.extend(may_pop.map(|home| (number, home)));
+            let may_pop = call
+                .sent_to
+                .filter(|home| call.is_pop() && *home != me && !call.has_reply_from(*home));
+            self.atomic
+                .calls
+                .unreported_pops
+                .extend(may_pop.map(|home| (number, home)));
         }
     }
 
     /// Fails a call that its home node's release does not support.
     fn fail_unsupported(&mut self, number: u64, home: Origin) {
-        if self.atomic.calls.open.get(&number).is_some_and(|call| !call.tried_homes.is_empty()) {
+        if self
+            .atomic
+            .calls
+            .open
+            .get(&number)
+            .is_some_and(|call| !call.tried_homes.is_empty())
+        {
             return self.fail_lapsed_call(number);
         }
-        let reason = "it runs an older release, which lacks this command; upgrade all nodes first".to_owned();
-        self.end_call(number, Err(Error::RefusedByHome { home: self.name_of(home), reason }), RequeueAt::Nowhere);
+        let reason = "it runs an older release, which lacks this command; upgrade all nodes first"
+            .to_owned();
+        self.end_call(
+            number,
+            Err(Error::RefusedByHome {
+                home: self.name_of(home),
+                reason,
+            }),
+            RequeueAt::Nowhere,
+        );
     }
 
-    /// The home node that executed a call and has yet to report whether it is confirmed. No later home node can report
-    /// that.
+    /// The home node that executed a call and has yet to report whether it is confirmed. No later
+    /// home node can report that.
     fn awaited_confirmer(&self, call: &PendingCall) -> Option<Origin> {
-        let is_connected = |home| self.peers.get(&home).is_some_and(|peer| peer.up && peer.is_established());
-        let mut homes = call.executions.iter().filter_map(|(executed, _)| Some(executed.dot?.origin));
-        homes.find(|home| !call.statuses.contains_key(home) && (*home == self.origin() || is_connected(*home)))
+        let is_connected = |home| {
+            self.peers
+                .get(&home)
+                .is_some_and(|peer| peer.up && peer.is_established())
+        };
+        let mut homes = call
+            .executions
+            .iter()
+            .filter_map(|(executed, _)| Some(executed.dot?.origin));
+        homes.find(|home| {
+            !call.statuses.contains_key(home) && (*home == self.origin() || is_connected(*home))
+        })
     }
 
     /// Resends the calls that a home node rejected, because its view may have changed.
@@ -348,8 +445,12 @@ impl State {
     pub(super) fn route_all(&mut self) {
         let numbers: Vec<u64> = self.atomic.calls.open.keys().copied().collect();
         for number in numbers {
-            let Some(call) = self.atomic.calls.open.get(&number) else { continue };
-            let reachable = call.sent_to.filter(|home| *home == self.origin() || self.peers.contains_key(home));
+            let Some(call) = self.atomic.calls.open.get(&number) else {
+                continue;
+            };
+            let reachable = call
+                .sent_to
+                .filter(|home| *home == self.origin() || self.peers.contains_key(home));
             match (call.is_cancelled, reachable) {
                 (false, _) => {
                     self.route(number);
@@ -363,24 +464,38 @@ impl State {
         self.register_blocking_pops();
     }
 
-    /// Asks home nodes what they popped for calls that have ended. Gone nodes are skipped, as they will not reply.
+    /// Asks home nodes what they popped for calls that have ended. Gone nodes are skipped, as they
+    /// will not reply.
     fn query_unreported_pops(&mut self) {
         let (peers, calls) = (&self.peers, &mut self.atomic.calls);
-        calls.unreported_pops.retain(|(_, home)| peers.contains_key(home));
+        calls
+            .unreported_pops
+            .retain(|(_, home)| peers.contains_key(home));
         let open = &calls.open;
-        let of_ended: Vec<_> =
-            calls.unreported_pops.iter().filter(|(number, _)| !open.contains_key(number)).copied().collect();
+        let of_ended: Vec<_> = calls
+            .unreported_pops
+            .iter()
+            .filter(|(number, _)| !open.contains_key(number))
+            .copied()
+            .collect();
         for (number, home) in of_ended {
             self.send_atomic(home, Frame::Cancel { number });
         }
     }
 
-    /// Resends the calls that were sent to a peer once there is a link, because they may be lost. The peer drops calls
-    /// that it has not executed, so of the cancelled calls only pops still matter: their elements may need requeueing.
+    /// Resends the calls that were sent to a peer once there is a link, because they may be lost.
+    /// The peer drops calls that it has not executed, so of the cancelled calls only pops still
+    /// matter: their elements may need requeueing.
     pub(super) fn reroute(&mut self, peer: Origin) {
         self.atomic.calls.rejected_by.remove(&peer);
         let mut ended = Vec::new();
-        for (number, call) in self.atomic.calls.open.iter_mut().filter(|(_, call)| call.sent_to == Some(peer)) {
+        for (number, call) in self
+            .atomic
+            .calls
+            .open
+            .iter_mut()
+            .filter(|(_, call)| call.sent_to == Some(peer))
+        {
             if !call.is_cancelled {
                 call.sent_to = None;
             } else if !call.is_pop() {
@@ -395,46 +510,73 @@ impl State {
     }
 
     /// Handles a home node's reply to a command that it rejected or that wrote nothing.
-    pub(crate) fn handle_reply(&mut self, from: Origin, number: u64, outcome: Result<AtomicReply, Rejection>) {
+    pub(crate) fn handle_reply(
+        &mut self,
+        from: Origin,
+        number: u64,
+        outcome: Result<AtomicReply, Rejection>,
+    ) {
         let (me, home) = (self.origin(), self.name_of(from));
         let is_pending = |call: &PendingCall| call.sent_to == Some(from) && !call.is_cancelled;
         // The response to an earlier withdrawal does not apply to a call that has been resent.
-        if outcome == Err(Rejection::Cancelled) && self.atomic.calls.open.get(&number).is_some_and(is_pending) {
+        if outcome == Err(Rejection::Cancelled)
+            && self.atomic.calls.open.get(&number).is_some_and(is_pending)
+        {
             return;
         }
         self.atomic.calls.unreported_pops.remove(&(number, from));
-        let Some(call) = self.atomic.calls.open.get_mut(&number) else { return };
+        let Some(call) = self.atomic.calls.open.get_mut(&number) else {
+            return;
+        };
         // Ignore a reply from a previous home node.
         if call.sent_to != Some(from) {
             return;
         }
         let is_not_home = outcome == Err(Rejection::NotHome) && !call.is_cancelled;
         if is_not_home || !call.executions.is_empty() {
-            // If another home node has already replied with an operation, this one must report that reply's status.
+            // If another home node has already replied with an operation, this one must report that
+            // reply's status.
             call.sent_to = None;
             // Retrying helps only after one of the two nodes has changed its view.
             self.atomic.calls.rejected_by.insert(from);
             return;
         }
         // A home node that refuses the only request for a call has not executed it.
-        let is_refused_outright = !call.is_resent && outcome == Err(Rejection::TryAgain(TryAgain::Overloaded));
-        let (key, may_have_executed) = (call.command.key().clone(), call.may_have_executed(me) && !is_refused_outright);
+        let is_refused_outright =
+            !call.is_resent && outcome == Err(Rejection::TryAgain(TryAgain::Overloaded));
+        let (key, may_have_executed) = (
+            call.command.key().clone(),
+            call.may_have_executed(me) && !is_refused_outright,
+        );
         let outcome = outcome.map_err(|rejection| match rejection.into_error(&key, &home) {
             // A previous home node may have executed it.
             Error::TryAgain(_) if may_have_executed => Error::OutcomeUnknown,
             error => error,
         });
-        self.end_call(number, outcome.map(|reply| Executed { reply, dot: None }), RequeueAt::End);
+        self.end_call(
+            number,
+            outcome.map(|reply| Executed { reply, dot: None }),
+            RequeueAt::End,
+        );
     }
 
     /// A node's name, for error messages.
     fn name_of(&self, origin: Origin) -> String {
-        let name = self.peers.get(&origin).map(|peer| &peer.member.node).or(self.node.as_ref());
+        let name = self
+            .peers
+            .get(&origin)
+            .map(|peer| &peer.member.node)
+            .or(self.node.as_ref());
         name.map_or_else(|| origin.to_string(), ToString::to_string)
     }
 
     /// Handles a home node's report that its reply is confirmed or has lapsed.
-    pub(crate) fn handle_confirm_status(&mut self, from: Origin, number: u64, status: ConfirmStatus) {
+    pub(crate) fn handle_confirm_status(
+        &mut self,
+        from: Origin,
+        number: u64,
+        status: ConfirmStatus,
+    ) {
         let Some(call) = self.atomic.calls.open.get_mut(&number) else {
             if status == ConfirmStatus::Confirmed {
                 self.confirm_pop(from, number);
@@ -449,8 +591,16 @@ impl State {
 
     /// Ends an executed call once its home nodes have reported a confirmation or a lapse.
     fn resolve_call(&mut self, number: u64) {
-        let awaits_status = self.atomic.calls.open.get(&number).and_then(|call| self.awaited_confirmer(call)).is_some();
-        let Some(call) = self.atomic.calls.open.get_mut(&number) else { return };
+        let awaits_status = self
+            .atomic
+            .calls
+            .open
+            .get(&number)
+            .and_then(|call| self.awaited_confirmer(call))
+            .is_some();
+        let Some(call) = self.atomic.calls.open.get_mut(&number) else {
+            return;
+        };
         if let Some(index) = call.confirmed_index() {
             let (executed, requeue_at) = call.executions.remove(index);
             self.complete_call(number, executed, requeue_at);
@@ -463,25 +613,40 @@ impl State {
     fn complete_call(&mut self, number: u64, executed: Executed, requeue_at: RequeueAt) {
         if let Some(call) = self.atomic.calls.open.get_mut(&number) {
             // Another home node may have popped the same element for this call.
-            call.executions.retain(|(_, other)| other.position() != requeue_at.position());
+            call.executions
+                .retain(|(_, other)| other.position() != requeue_at.position());
         }
         self.requeue_executions(number);
         self.end_call(number, Ok(executed), requeue_at);
     }
 
-    /// Fails a call that will get no reply, or whose reply cannot be confirmed as unique. A popped element is requeued,
-    /// unless another caller received it.
+    /// Fails a call that will get no reply, or whose reply cannot be confirmed as unique. A popped
+    /// element is requeued, unless another caller received it.
     fn fail_lapsed_call(&mut self, number: u64) {
-        let is_pop = self.atomic.calls.open.get(&number).is_some_and(PendingCall::is_pop);
+        let is_pop = self
+            .atomic
+            .calls
+            .open
+            .get(&number)
+            .is_some_and(PendingCall::is_pop);
         self.requeue_executions(number);
-        let error = if is_pop { Error::TryAgain(TryAgain::NoAnswer) } else { Error::OutcomeUnknown };
+        let error = if is_pop {
+            Error::TryAgain(TryAgain::NoAnswer)
+        } else {
+            Error::OutcomeUnknown
+        };
         self.end_call(number, Err(error), RequeueAt::Nowhere);
     }
 
     /// Requeues the elements that home nodes popped for a call.
     fn requeue_executions(&mut self, number: u64) {
-        let Some(call) = self.atomic.calls.open.get_mut(&number) else { return };
-        let (key, mut executed) = (call.command.key().clone(), std::mem::take(&mut call.executions));
+        let Some(call) = self.atomic.calls.open.get_mut(&number) else {
+            return;
+        };
+        let (key, mut executed) = (
+            call.command.key().clone(),
+            std::mem::take(&mut call.executions),
+        );
         while let Some((Executed { reply, dot }, requeue_at)) = executed.pop() {
             executed.retain(|(_, other)| other.position() != requeue_at.position());
             if let AtomicReply::Value(value) = reply {
@@ -491,11 +656,19 @@ impl State {
     }
 
     /// Handles the reply to a local call whose operation has been applied here.
-    pub(super) fn handle_executed(&mut self, number: u64, executed: Executed, requeue_at: RequeueAt) {
+    pub(super) fn handle_executed(
+        &mut self,
+        number: u64,
+        executed: Executed,
+        requeue_at: RequeueAt,
+    ) {
         let needs_confirmation = self.needs_confirmation() && executed.dot.is_some();
-        let Some(call) = self.atomic.calls.open.get_mut(&number) else { return };
+        let Some(call) = self.atomic.calls.open.get_mut(&number) else {
+            return;
+        };
         if needs_confirmation && !call.is_cancelled {
-            call.executions.retain(|(known, _)| known.dot != executed.dot);
+            call.executions
+                .retain(|(known, _)| known.dot != executed.dot);
             call.executions.push((executed, requeue_at));
             self.resolve_call(number);
         } else {
@@ -503,19 +676,35 @@ impl State {
         }
     }
 
-    /// Processes an applied operation that may carry a reply, either to a local call or to another node's call, for
-    /// which it is stored.
+    /// Processes an applied operation that may carry a reply, either to a local call or to another
+    /// node's call, for which it is stored.
     pub(crate) fn process_atomic_write(&mut self) {
-        let Some(AtomicWrite { dot, popped, reply: call_reply, is_absent }) = self.replica.atomic_write.take() else {
+        let Some(AtomicWrite {
+            dot,
+            popped,
+            reply: call_reply,
+            is_absent,
+        }) = self.replica.atomic_write.take()
+        else {
             return;
         };
-        let call = call_reply.as_ref().map(|call_reply| (call_reply.caller, call_reply.number));
+        let call = call_reply
+            .as_ref()
+            .map(|call_reply| (call_reply.caller, call_reply.number));
         if let Some(popped) = popped.as_ref().filter(|_| is_absent && call.is_some()) {
             self.note_evicted_pop(popped.element);
         }
-        let requeue_at =
-            popped.as_ref().map_or(RequeueAt::Nowhere, |popped| self.record_pop(popped.element, dot, call));
-        let Some(CallReply { caller, number, reply }) = call_reply else { return };
+        let requeue_at = popped.as_ref().map_or(RequeueAt::Nowhere, |popped| {
+            self.record_pop(popped.element, dot, call)
+        });
+        let Some(CallReply {
+            caller,
+            number,
+            reply,
+        }) = call_reply
+        else {
+            return;
+        };
         let record = ReplyRecord { dot, reply, popped };
         if !self.is_own_origin(caller) {
             return self.store_reply(caller, number, record);
@@ -533,11 +722,21 @@ impl State {
         ReplyRecord { dot, reply, popped }: ReplyRecord,
         requeue_at: RequeueAt,
     ) {
-        self.atomic.calls.unreported_pops.remove(&(number, dot.origin));
+        self.atomic
+            .calls
+            .unreported_pops
+            .remove(&(number, dot.origin));
         self.atomic.calls.has_remote_reply = true;
         self.replica.depend_on(dot);
         if self.is_call_pending(number) {
-            self.handle_executed(number, Executed { reply, dot: Some(dot) }, requeue_at);
+            self.handle_executed(
+                number,
+                Executed {
+                    reply,
+                    dot: Some(dot),
+                },
+                requeue_at,
+            );
         } else if let (Some(popped), AtomicReply::Value(value)) = (popped, reply) {
             // A home node that was presumed dead has also executed the call.
             self.requeue_in_place(number, popped.key, value, requeue_at, Some(dot));
@@ -547,13 +746,21 @@ impl State {
     /// Processes any replies to local calls that a loaded snapshot contained.
     pub(crate) fn process_snapshot_replies(&mut self) {
         let own = self.own_origins().into_iter();
-        let records =
-            own.flat_map(|caller| self.atomic.replies.take_caller(caller).into_iter().map(move |it| (caller, it)));
+        let records = own.flat_map(|caller| {
+            self.atomic
+                .replies
+                .take_caller(caller)
+                .into_iter()
+                .map(move |it| (caller, it))
+        });
         for (caller, (number, record)) in records.collect::<Vec<_>>() {
             let (dot, call) = (record.dot, Some((caller, number)));
             // Replies beyond the snapshot's vector will arrive as operations.
             if self.origins.applied(dot.origin) >= dot.seq {
-                let requeue_at = record.popped.as_ref().map(|popped| self.record_pop(popped.element, dot, call));
+                let requeue_at = record
+                    .popped
+                    .as_ref()
+                    .map(|popped| self.record_pop(popped.element, dot, call));
                 self.handle_own_reply(number, record, requeue_at.unwrap_or(RequeueAt::Nowhere));
             }
         }
@@ -562,7 +769,8 @@ impl State {
         self.wake_atomic();
     }
 
-    /// Stores a reply from a snapshot. A reply to a local call is stored only if its operation has not been applied.
+    /// Stores a reply from a snapshot. A reply to a local call is stored only if its operation has
+    /// not been applied.
     pub(crate) fn merge_reply_record(&mut self, caller: Origin, number: u64, record: ReplyRecord) {
         if self.is_own_origin(caller) {
             if self.origins.applied(record.dot.origin) < record.dot.seq {
@@ -583,7 +791,8 @@ impl State {
         }
     }
 
-    /// Drops the replies for a Gone caller. Its pops are kept while it may return under another origin.
+    /// Drops the replies for a Gone caller. Its pops are kept while it may return under another
+    /// origin.
     pub(crate) fn drop_replies(&mut self, caller: Origin) {
         if self.is_gc_held() {
             self.atomic.replies.retain_pops(caller);
@@ -599,7 +808,13 @@ impl State {
 
     /// This node's current and previous origins.
     pub(super) fn own_origins(&self) -> Vec<Origin> {
-        self.atomic.calls.previous_origins.iter().copied().chain([self.origin()]).collect()
+        self.atomic
+            .calls
+            .previous_origins
+            .iter()
+            .copied()
+            .chain([self.origin()])
+            .collect()
     }
 
     pub(crate) fn handle_replies_acked(&mut self, caller: Origin, through: u64) {
@@ -614,13 +829,15 @@ impl State {
         let (origins, peer) = (&self.replica.origins, self.peers.get(&caller));
         let has_applied = |dot: Dot| {
             // All nodes have the operations of a forgotten origin.
-            dot.origin == caller || origins.find(dot.origin).is_none() || peer.is_some_and(|peer| peer.has(dot))
+            dot.origin == caller
+                || origins.find(dot.origin).is_none()
+                || peer.is_some_and(|peer| peer.has(dot))
         };
         self.atomic.replies.prune(caller, has_applied);
     }
 
-    /// Registers callers that were never contacted, so that they time out if they never appear. Drops the replies for
-    /// callers that a snapshot reported as Gone.
+    /// Registers callers that were never contacted, so that they time out if they never appear.
+    /// Drops the replies for callers that a snapshot reported as Gone.
     pub(super) fn track_unknown_callers(&mut self) {
         for caller in self.atomic.replies.callers() {
             if self.is_own_origin(caller) {
@@ -635,7 +852,9 @@ impl State {
 
     fn end_call(&mut self, number: u64, outcome: Result<Executed>, requeue_at: RequeueAt) {
         self.atomic.needs_poll = true;
-        let Some(call) = self.atomic.calls.end(number) else { return };
+        let Some(call) = self.atomic.calls.end(number) else {
+            return;
+        };
         let dot = outcome.as_ref().ok().and_then(|executed| executed.dot);
         let in_doubt = dot.filter(|dot| !call.is_confirmed(*dot));
         if let (Err(error), false) = (&outcome, call.is_cancelled) {
@@ -646,8 +865,13 @@ impl State {
             ReplyTo::BlockingPop(wait) => self.handle_claim_result(wait, outcome),
             ReplyTo::Nobody => Some(outcome),
         };
-        if let (Some(Ok(Executed { reply: AtomicReply::Value(value), .. })), AtomicCommand::Pop { end, key, .. }) =
-            (undelivered, call.command)
+        if let (
+            Some(Ok(Executed {
+                reply: AtomicReply::Value(value),
+                ..
+            })),
+            AtomicCommand::Pop { end, key, .. },
+        ) = (undelivered, call.command)
         {
             match requeue_at {
                 RequeueAt::End => self.requeue_at_end(end, key, value),
@@ -658,9 +882,12 @@ impl State {
         }
     }
 
-    /// Without a majority, fails the pending calls that were not executed anywhere, just as new calls fail.
+    /// Without a majority, fails the pending calls that were not executed anywhere, just as new
+    /// calls fail.
     pub(super) fn fail_calls_without_majority(&mut self) {
-        let Err(error) = self.check_majority() else { return };
+        let Err(error) = self.check_majority() else {
+            return;
+        };
         let me = self.origin();
         let open = self.atomic.calls.open.iter();
         let unexecuted = open.filter(|(_, call)| {
@@ -669,7 +896,9 @@ impl State {
                 && !call.is_cancelled
                 && !call.may_have_executed(me)
         });
-        let unexecuted: Vec<(u64, Option<Origin>)> = unexecuted.map(|(number, call)| (*number, call.sent_to)).collect();
+        let unexecuted: Vec<(u64, Option<Origin>)> = unexecuted
+            .map(|(number, call)| (*number, call.sent_to))
+            .collect();
         for (number, sent) in unexecuted {
             if let Some(home) = sent {
                 self.send_atomic(home, Frame::Cancel { number });
@@ -678,15 +907,23 @@ impl State {
         }
     }
 
-    /// Cancels a call and returns the error that describes what is known of its outcome. Only the first result is
-    /// meaningful: a caller that gets the error and then drops the call cancels it a second time.
+    /// Cancels a call and returns the error that describes what is known of its outcome. Only the
+    /// first result is meaningful: a caller that gets the error and then drops the call cancels it
+    /// a second time.
     pub(crate) fn cancel_call(&mut self, number: u64) -> Error {
         let me = self.origin();
         let open = self.atomic.calls.open.get_mut(&number);
-        let Some(call) = open.filter(|call| !call.is_cancelled) else { return Error::OutcomeUnknown };
+        let Some(call) = open.filter(|call| !call.is_cancelled) else {
+            return Error::OutcomeUnknown;
+        };
         call.is_cancelled = true;
         let (may_have_executed, is_pop) = (call.may_have_executed(me), call.is_pop());
-        let (sent, dot) = (call.sent_to, call.executions.last().and_then(|(executed, _)| executed.dot));
+        let (sent, dot) = (
+            call.sent_to,
+            call.executions
+                .last()
+                .and_then(|(executed, _)| executed.dot),
+        );
         match sent {
             _ if dot.is_some() => self.fail_lapsed_call(number),
             None if !may_have_executed => self.fail_lapsed_call(number),
@@ -695,7 +932,8 @@ impl State {
         }
         self.wake_atomic();
         let quorum = self.quorum(|_, peer| dot.is_some_and(|dot| peer.has(dot)));
-        // A quorum of all nodes includes this node, which is not a peer. A quorum of voters may not include it.
+        // A quorum of all nodes includes this node, which is not a peer. A quorum of voters may not
+        // include it.
         let me = usize::from(!quorum.voters_only);
         let wanted = quorum.total / 2 + 1 - me;
         let error = match dot.map(|_| quorum.votes - me) {
@@ -703,18 +941,22 @@ impl State {
             _ if is_pop => Error::TryAgain(TryAgain::NoAnswer),
             Some(confirmed) if confirmed < wanted => Error::NotConfirmed { confirmed, wanted },
             None if !may_have_executed => Error::TryAgain(TryAgain::NoAnswer),
-            // Enough peers may have the write without having confirmed that they accept this home node.
+            // Enough peers may have the write without having confirmed that they accept this home
+            // node.
             _ => Error::OutcomeUnknown,
         };
         self.count_failure(&error);
         error
     }
 
-    /// Withdraws all calls because this node is leaving, and reports what is known of each to its waiting caller.
+    /// Withdraws all calls because this node is leaving, and reports what is known of each to its
+    /// waiting caller.
     pub(super) fn close_calls(&mut self) {
         let numbers: Vec<u64> = self.atomic.calls.open.keys().copied().collect();
         for number in numbers {
-            let Some(call) = self.atomic.calls.open.get_mut(&number) else { continue };
+            let Some(call) = self.atomic.calls.open.get_mut(&number) else {
+                continue;
+            };
             let reply_to = std::mem::replace(&mut call.reply_to, ReplyTo::Nobody);
             let error = match self.cancel_call(number) {
                 Error::TryAgain(_) => Error::Closed, // not executed, or the element is requeued
@@ -731,12 +973,15 @@ impl State {
     pub(super) fn count_failure(&mut self, error: &Error) {
         match error {
             Error::TryAgain(_) => self.stats.calls_to_try_again += 1,
-            Error::OutcomeUnknown | Error::NotConfirmed { .. } => self.stats.calls_of_unknown_outcome += 1,
+            Error::OutcomeUnknown | Error::NotConfirmed { .. } => {
+                self.stats.calls_of_unknown_outcome += 1
+            }
             _ => {}
         }
     }
 
-    /// Writes an operation that tells peers which stored replies are no longer needed. Runs once per gossip round.
+    /// Writes an operation that tells peers which stored replies are no longer needed. Runs once
+    /// per gossip round.
     pub(super) fn announce_ended_calls(&mut self, now: WallMs) {
         let calls = &mut self.atomic.calls;
         if calls.has_remote_reply && calls.ended_through > calls.announced_through {
@@ -747,9 +992,15 @@ impl State {
         }
     }
 
-    /// Handles a switch to a new origin. Calls sent under the old one fail, and elements popped for them are requeued.
+    /// Handles a switch to a new origin. Calls sent under the old one fail, and elements popped for
+    /// them are requeued.
     pub(crate) fn abandon_calls(&mut self, old: Origin, now: WallMs) {
-        let sent = self.atomic.calls.open.iter().filter(|(_, call)| !call.tried_homes.is_empty());
+        let sent = self
+            .atomic
+            .calls
+            .open
+            .iter()
+            .filter(|(_, call)| !call.tried_homes.is_empty());
         let numbers: Vec<u64> = sent.map(|(number, _)| *number).collect();
         for number in numbers {
             self.fail_lapsed_call(number);

@@ -1,11 +1,14 @@
-//! Causal consistency of atomic commands: a caller that gets a reply sees what the key's previous users wrote.
+//! Causal consistency of atomic commands: a caller that gets a reply sees what the key's previous
+//! users wrote.
 //!
-//! This relies on the [fence](crate::core::replica::fence), an operation that every node applies only after the
-//! operations that it names. A reply is ordered after its home node's stream, so a fence in that stream delays the
-//! reply until the caller has the data. This also works through anti-entropy, through snapshots and on older releases.
+//! This relies on the [fence](crate::core::replica::fence), an operation that every node applies
+//! only after the operations that it names. A reply is ordered after its home node's stream, so a
+//! fence in that stream delays the reply until the caller has the data. This also works through
+//! anti-entropy, through snapshots and on older releases.
 //!
-//! A home node records for each key what its users had written, and writes the fence only when *another* node calls. So
-//! an uncontended command costs no extra operation and waits for no third node.
+//! A home node records for each key what its users had written, and writes the fence only when
+//! *another* node calls. So an uncontended command costs no extra operation and waits for no third
+//! node.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -28,7 +31,8 @@ const BUCKETS: usize = 4096;
 pub(super) struct Causality {
     /// `None` while this home node does not know which nodes have used which keys.
     history: Option<History>,
-    /// Local calls whose replies wait for their home node's stream, as pairs of sequence number and call number.
+    /// Local calls whose replies wait for their home node's stream, as pairs of sequence number and
+    /// call number.
     held_replies: BTreeMap<Origin, VecDeque<(u64, u64)>>,
 }
 
@@ -64,14 +68,18 @@ pub(super) struct CallerContext<'a> {
 
 impl History {
     fn bucket(&mut self, key: &[u8]) -> &mut SmallVec<[Dependency; 2]> {
-        &mut self.buckets[xxh3_64_with_seed(key, self.seed) as usize % Knob::CausalityBuckets.cap(BUCKETS)]
+        &mut self.buckets
+            [xxh3_64_with_seed(key, self.seed) as usize % Knob::CausalityBuckets.cap(BUCKETS)]
     }
 
     fn record(&mut self, key: &[u8], known_to: Origin, dots: impl Iterator<Item = Dot>) {
         let bucket = self.bucket(key);
         for dot in dots {
             let dependency = Dependency { dot, known_to };
-            match bucket.iter_mut().find(|known| known.dot.origin == dot.origin) {
+            match bucket
+                .iter_mut()
+                .find(|known| known.dot.origin == dot.origin)
+            {
                 Some(known) if known.dot.seq < dot.seq => *known = dependency,
                 Some(_) => {}
                 None => bucket.push(dependency),
@@ -107,12 +115,22 @@ impl State {
         if self.peers.is_empty() {
             return;
         }
-        let mut dots = if self.atomic.causality.history.is_some() { SmallVec::new() } else { self.begin_history() };
+        let mut dots = if self.atomic.causality.history.is_some() {
+            SmallVec::new()
+        } else {
+            self.begin_history()
+        };
         if caller.confirm && caller.origin != self.origin() {
-            // The majority that confirms the command then has the caller's writes too, so they survive with it.
-            dots.push(Dot { origin: caller.origin, seq: caller.after });
+            // The majority that confirms the command then has the caller's writes too, so they
+            // survive with it.
+            dots.push(Dot {
+                origin: caller.origin,
+                seq: caller.after,
+            });
         }
-        let Some(history) = &mut self.atomic.causality.history else { return };
+        let Some(history) = &mut self.atomic.causality.history else {
+            return;
+        };
         dots.extend(history.take_unknown_to(key, caller.origin));
         let mut fence = WireVector::new();
         for dot in dots.into_iter().filter(|dot| history.cover(*dot)) {
@@ -121,19 +139,28 @@ impl State {
         self.replica.write_fence(fence);
     }
 
-    /// Starts an empty history. Returns a conservative substitute for the unknown past: all operations that some peer
-    /// may lack.
+    /// Starts an empty history. Returns a conservative substitute for the unknown past: all
+    /// operations that some peer may lack.
     #[cold]
     fn begin_history(&mut self) -> SmallVec<[Dot; 2]> {
         let buckets = vec![SmallVec::new(); BUCKETS];
-        self.atomic.causality.history = Some(History { seed: self.keyspace.seed, buckets, fenced: BTreeMap::new() });
+        self.atomic.causality.history = Some(History {
+            seed: self.keyspace.seed,
+            buckets,
+            fenced: BTreeMap::new(),
+        });
         let applied = self.origins.written().filter(|(ix, _)| *ix != self.me);
-        let applied = applied.map(|(_, state)| Dot { origin: state.origin, seq: state.applied });
-        applied.filter(|dot| !self.peers.values().all(|peer| peer.has(*dot))).collect()
+        let applied = applied.map(|(_, state)| Dot {
+            origin: state.origin,
+            seq: state.applied,
+        });
+        applied
+            .filter(|dot| !self.peers.values().all(|peer| peer.has(*dot)))
+            .collect()
     }
 
-    /// Discards the history, because keys may have been used without this node's knowledge: at another home node, or by
-    /// operations in a snapshot.
+    /// Discards the history, because keys may have been used without this node's knowledge: at
+    /// another home node, or by operations in a snapshot.
     pub(super) fn reset_history(&mut self) {
         self.atomic.causality.history = None;
     }
@@ -141,16 +168,29 @@ impl State {
     /// A command has changed a key: its next user must see what was written for this caller.
     pub(super) fn record_caller(&mut self, key: &[u8], caller: CallerContext<'_>) {
         let me = self.origin();
-        let Some(history) = &mut self.atomic.causality.history else { return };
-        let written = caller.dependencies.iter().copied().chain([(caller.origin, caller.after)]);
+        let Some(history) = &mut self.atomic.causality.history else {
+            return;
+        };
+        let written = caller
+            .dependencies
+            .iter()
+            .copied()
+            .chain([(caller.origin, caller.after)]);
         let elsewhere = written.filter(|(origin, seq)| *origin != me && *seq > 0);
-        history.record(key, caller.origin, elsewhere.map(|(origin, seq)| Dot { origin, seq }));
+        history.record(
+            key,
+            caller.origin,
+            elsewhere.map(|(origin, seq)| Dot { origin, seq }),
+        );
     }
 
     /// A peer's operation was applied. It may be the `DEL` that releases a lock.
     pub(crate) fn record_remote_write(&mut self, dot: Dot, action: &Action<'_>) {
-        let Some(history) = &mut self.atomic.causality.history else { return };
-        // A pop names the addition that it removes, and so waits for that one and not for the latest.
+        let Some(history) = &mut self.atomic.causality.history else {
+            return;
+        };
+        // A pop names the addition that it removes, and so waits for that one and not for the
+        // latest.
         let is_addition = matches!(action, Action::Push { .. } | Action::Sadd { .. });
         if let Some(key) = action.key().filter(|_| !is_addition && !action.is_fence()) {
             history.record(key, dot.origin, std::iter::once(dot));
@@ -158,12 +198,23 @@ impl State {
     }
 
     /// Replies to a command that wrote nothing, behind this home's stream.
-    pub(super) fn reply_after_stream(&mut self, caller: Origin, number: u64, outcome: Result<AtomicReply, Rejection>) {
+    pub(super) fn reply_after_stream(
+        &mut self,
+        caller: Origin,
+        number: u64,
+        outcome: Result<AtomicReply, Rejection>,
+    ) {
         let after = self.last_seq();
-        let may_lag =
-            self.peers.get(&caller).is_some_and(|peer| peer.link.supports_causality() && peer.applied < after);
+        let may_lag = self
+            .peers
+            .get(&caller)
+            .is_some_and(|peer| peer.link.supports_causality() && peer.applied < after);
         let frame = if may_lag {
-            Frame::AtomicReplyAfter { number, outcome, after }
+            Frame::AtomicReplyAfter {
+                number,
+                outcome,
+                after,
+            }
         } else {
             Frame::AtomicReply { number, outcome }
         };
@@ -182,10 +233,16 @@ impl State {
             return self.handle_reply(home, number, outcome);
         }
         self.atomic.calls.hold_reply(number, after, outcome);
-        self.atomic.causality.held_replies.entry(home).or_default().push_back((after, number));
+        self.atomic
+            .causality
+            .held_replies
+            .entry(home)
+            .or_default()
+            .push_back((after, number));
     }
 
-    /// Operations were applied: releases the replies that waited for them, and fetches what is still missing.
+    /// Operations were applied: releases the replies that waited for them, and fetches what is
+    /// still missing.
     pub(crate) fn resume_dependents(&mut self) {
         self.fetch_missing();
         if self.atomic.causality.held_replies.is_empty() {
@@ -204,7 +261,8 @@ impl State {
         }
     }
 
-    /// Drops a home node's held replies when its link is new or closed, because the calls are sent again.
+    /// Drops a home node's held replies when its link is new or closed, because the calls are sent
+    /// again.
     pub(super) fn drop_held_replies(&mut self, home: Origin) {
         self.atomic.causality.held_replies.remove(&home);
     }

@@ -1,9 +1,9 @@
 //! Fetching the operations that an atomic command or a fence waits for.
 //!
-//! They are usually in flight from their author. But that link may be slow or silently broken, or the author may have
-//! crashed, and anti-entropy takes two gossip rounds. The peer that named the operations has them, so it is asked
-//! immediately, which limits the wait to one round trip. Only one fetch per author is outstanding, so no operation is
-//! fetched twice in a round.
+//! They are usually in flight from their author. But that link may be slow or silently broken, or
+//! the author may have crashed, and anti-entropy takes two gossip rounds. The peer that named the
+//! operations has them, so it is asked immediately, which limits the wait to one round trip. Only
+//! one fetch per author is outstanding, so no operation is fetched twice in a round.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,8 @@ use crate::atomic::Dot;
 use crate::core::State;
 use crate::wire::Frame;
 
-/// Missing operations, by author. Cleared every gossip round, which leaves the remainder to anti-entropy.
+/// Missing operations, by author. Cleared every gossip round, which leaves the remainder to
+/// anti-entropy.
 #[derive(Debug, Default)]
 pub(super) struct Fetches(BTreeMap<Origin, Fetch>);
 
@@ -34,10 +35,19 @@ impl State {
             if author == source || author == self.origin() || self.last_received(author) >= needed {
                 continue;
             }
-            self.pulls.record_lag(author, needed, source, self.uptime.round());
-            let fetch = self.atomic.fetches.0.entry(author).or_insert(Fetch { needed, source, requested: 0 });
+            self.pulls
+                .record_lag(author, needed, source, self.uptime.round());
+            let fetch = self.atomic.fetches.0.entry(author).or_insert(Fetch {
+                needed,
+                source,
+                requested: 0,
+            });
             if fetch.needed < needed {
-                *fetch = Fetch { needed, source, ..*fetch };
+                *fetch = Fetch {
+                    needed,
+                    source,
+                    ..*fetch
+                };
             }
         }
     }
@@ -51,11 +61,23 @@ impl State {
         let mut fetches = std::mem::take(&mut self.atomic.fetches.0);
         fetches.retain(|author, fetch| {
             let received = self.last_received(*author);
-            let serves_fetches = self.peers.get(&fetch.source).is_some_and(|peer| peer.link.supports_causality());
+            let serves_fetches = self
+                .peers
+                .get(&fetch.source)
+                .is_some_and(|peer| peer.link.supports_causality());
             if serves_fetches && (fetch.requested..fetch.needed).contains(&received) {
                 fetch.requested = fetch.needed;
-                let last = Dot { origin: *author, seq: fetch.needed };
-                self.send_atomic(fetch.source, Frame::Fetch { first: received + 1, last });
+                let last = Dot {
+                    origin: *author,
+                    seq: fetch.needed,
+                };
+                self.send_atomic(
+                    fetch.source,
+                    Frame::Fetch {
+                        first: received + 1,
+                        last,
+                    },
+                );
             }
             received < fetch.needed
         });

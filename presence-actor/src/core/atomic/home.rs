@@ -1,4 +1,5 @@
-//! The home node's side of atomic commands: executes them one at a time, as soon as this node may serve.
+//! The home node's side of atomic commands: executes them one at a time, as soon as this node may
+//! serve.
 
 use headcount_cluster::{Origin, WallMs};
 
@@ -45,7 +46,11 @@ impl State {
         } else if self.atomic.queue.contains(caller, number) {
             // The call was resent after a link broke.
         } else if !self.atomic.queue.has_room(&request) {
-            self.send_reply(caller, number, Err(Rejection::TryAgain(TryAgain::Overloaded)));
+            self.send_reply(
+                caller,
+                number,
+                Err(Rejection::TryAgain(TryAgain::Overloaded)),
+            );
         } else {
             self.acquire_lease(now);
             self.record_needed(&request.dependencies, caller);
@@ -56,13 +61,20 @@ impl State {
 
     #[cfg(test)]
     pub(crate) fn enqueue_for_test(&mut self, caller: Origin, number: u64, command: AtomicCommand) {
-        self.atomic
-            .queue
-            .add(caller, CallRequest { number, command, after: 0, confirm: false, dependencies: Vec::new() });
+        self.atomic.queue.add(
+            caller,
+            CallRequest {
+                number,
+                command,
+                after: 0,
+                confirm: false,
+                dependencies: Vec::new(),
+            },
+        );
     }
 
-    /// Whether a call still needs to be executed. The previous home node may have executed it, and its reply may have
-    /// arrived since.
+    /// Whether a call still needs to be executed. The previous home node may have executed it, and
+    /// its reply may have arrived since.
     fn should_execute(&mut self, caller: Origin, request: &CallRequest) -> bool {
         if caller == self.origin() {
             let is_open = self.is_call_unexecuted(request.number);
@@ -78,8 +90,8 @@ impl State {
         !has_reply && !self.atomic.replies.is_acked(caller, request.number)
     }
 
-    /// Resends a call's confirmation status. The reply itself travels with the operation. A write by another home node,
-    /// or from before this node's lease lapsed, cannot be confirmed.
+    /// Resends a call's confirmation status. The reply itself travels with the operation. A write
+    /// by another home node, or from before this node's lease lapsed, cannot be confirmed.
     fn resend_confirm_status(&mut self, caller: Origin, number: u64) {
         let frame = match self.atomic.unconfirmed.get(&(caller, number)) {
             Some(UnconfirmedCall { done: false, .. }) => return,
@@ -89,7 +101,8 @@ impl State {
         self.send_atomic(caller, frame);
     }
 
-    /// Handles the withdrawal of a call. If it has already written an operation, that stays and carries the reply.
+    /// Handles the withdrawal of a call. If it has already written an operation, that stays and
+    /// carries the reply.
     pub(crate) fn handle_cancel(&mut self, caller: Origin, number: u64) {
         self.atomic.queue.take(caller, number);
         let me = self.origin();
@@ -103,14 +116,17 @@ impl State {
         self.send_atomic(caller, Frame::AtomicReply { number, outcome });
     }
 
-    /// Executes up to `budget` queued commands while this node may serve. Returns the remaining budget.
+    /// Executes up to `budget` queued commands while this node may serve. Returns the remaining
+    /// budget.
     pub(super) fn execute_queued(&mut self, mut budget: usize, now: WallMs) -> usize {
         while budget > 0
             && let Some((caller, number)) = self.next_queued()
             && self.check_lease(now)
         {
             budget -= 1;
-            let Some(QueuedCall { request, .. }) = self.atomic.queue.take(caller, number) else { break };
+            let Some(QueuedCall { request, .. }) = self.atomic.queue.take(caller, number) else {
+                break;
+            };
             if !self.should_execute(caller, &request) {
                 continue;
             }
@@ -123,8 +139,8 @@ impl State {
         budget
     }
 
-    /// The next command to execute: the oldest one whose caller is Up and whose caller's earlier writes are applied
-    /// here.
+    /// The next command to execute: the oldest one whose caller is Up and whose caller's earlier
+    /// writes are applied here.
     pub(super) fn next_queued(&self) -> Option<(Origin, u64)> {
         if self.snapshot_loader.is_merging() {
             return None; // the command would read entries that no fence can name yet
@@ -152,21 +168,38 @@ impl State {
         };
         // The dependencies of this node's own calls do not apply to this caller.
         let unfenced = std::mem::take(&mut self.replica.unfenced);
-        let executed =
-            self.execute_call(&request.command, context, (!is_mine || request.confirm).then_some(number), now);
+        let executed = self.execute_call(
+            &request.command,
+            context,
+            (!is_mine || request.confirm).then_some(number),
+            now,
+        );
         self.replica.unfenced = unfenced;
-        if let AtomicCommand::Pop { wait: Some(wait), .. } = request.command {
+        if let AtomicCommand::Pop {
+            wait: Some(wait), ..
+        } = request.command
+        {
             let popped = matches!(executed, Ok(Executed { dot: Some(_), .. }));
             self.handle_claim(caller, wait, popped, now);
         }
         match executed {
             Err(error) => self.reply_after_stream(caller, number, Err(error.into())),
             Ok(Executed { reply, dot: None }) => self.reply_after_stream(caller, number, Ok(reply)),
-            Ok(Executed { reply, dot: Some(dot) }) => {
+            Ok(Executed {
+                reply,
+                dot: Some(dot),
+            }) => {
                 if request.confirm {
                     self.confirm_later(caller, number, dot);
                 } else if is_mine {
-                    self.handle_executed(number, Executed { reply, dot: Some(dot) }, RequeueAt::End);
+                    self.handle_executed(
+                        number,
+                        Executed {
+                            reply,
+                            dot: Some(dot),
+                        },
+                        RequeueAt::End,
+                    );
                 }
             }
         }
@@ -174,13 +207,20 @@ impl State {
 
     fn confirm_later(&mut self, caller: Origin, number: u64, dot: Dot) {
         let lapses = self.atomic.lease.lapses();
-        self.atomic.unconfirmed.insert((caller, number), UnconfirmedCall { dot, lapses, done: false });
+        self.atomic.unconfirmed.insert(
+            (caller, number),
+            UnconfirmedCall {
+                dot,
+                lapses,
+                done: false,
+            },
+        );
         self.request_acks();
         self.atomic.has_peer_progress = true;
     }
 
-    /// Notifies callers whose write reached a majority while this node was serving, and those whose write can no longer
-    /// be confirmed. A confirmation is kept until the caller has received it.
+    /// Notifies callers whose write reached a majority while this node was serving, and those whose
+    /// write can no longer be confirmed. A confirmation is kept until the caller has received it.
     pub(super) fn confirm_executed(&mut self, now: WallMs) {
         self.check_lease(now); // notices a lapse
         self.try_finish_handover(now);
@@ -192,7 +232,9 @@ impl State {
             let is_serving = call.lapses == lapses;
             let done = call.done || is_serving && self.is_confirmed(call.dot);
             if done || is_serving {
-                self.atomic.unconfirmed.insert((caller, number), UnconfirmedCall { done, ..call });
+                self.atomic
+                    .unconfirmed
+                    .insert((caller, number), UnconfirmedCall { done, ..call });
             }
             if !is_serving && !done {
                 self.send_atomic(caller, Frame::LeaseExpired { number });
@@ -224,7 +266,12 @@ impl State {
     /// Executes a command of this node that need not wait.
     pub(super) fn execute_own(&mut self, command: &AtomicCommand, now: WallMs) -> Result<Executed> {
         let dependencies = std::mem::take(&mut self.replica.unfenced);
-        let caller = CallerContext { origin: self.origin(), after: 0, dependencies: &dependencies, confirm: false };
+        let caller = CallerContext {
+            origin: self.origin(),
+            after: 0,
+            dependencies: &dependencies,
+            confirm: false,
+        };
         let executed = self.execute_call(command, caller, None, now);
         self.replica.unfenced = dependencies;
         executed
@@ -244,7 +291,10 @@ impl State {
         let reply = self.replica.execute_atomic(command, call, now)?;
         self.process_atomic_write();
         let seq = self.last_seq();
-        let dot = (seq > before).then(|| Dot { origin: self.origin(), seq });
+        let dot = (seq > before).then(|| Dot {
+            origin: self.origin(),
+            seq,
+        });
         if dot.is_some() {
             self.record_caller(command.key(), caller);
         }

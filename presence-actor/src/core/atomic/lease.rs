@@ -1,20 +1,21 @@
 //! View leases: when a home node may serve.
 //!
-//! A home node serves only while it holds a *lease* from every other node in its view, granted within the last second.
-//! For somewhat longer than that, the granting node grants no lease for another view, except to nodes that have left
-//! the old view themselves. So two views that share a node are never served at the same time, whatever each node
-//! believes.
+//! A home node serves only while it holds a *lease* from every other node in its view, granted
+//! within the last second. For somewhat longer than that, the granting node grants no lease for
+//! another view, except to nodes that have left the old view themselves. So two views that share a
+//! node are never served at the same time, whatever each node believes.
 //!
-//! A grant carries its sender's version vector. The home node waits until it has applied everything these vectors
-//! cover, so it has seen the previous home node's writes. Writes of a former home node that were never replicated have
-//! earlier timestamps ([`timestamps`](super::timestamps)).
+//! A grant carries its sender's version vector. The home node waits until it has applied everything
+//! these vectors cover, so it has seen the previous home node's writes. Writes of a former home
+//! node that were never replicated have earlier timestamps ([`timestamps`](super::timestamps)).
 //!
-//! Among connected nodes, a view change waits for no timer. A home node first confirms the commands it has executed,
-//! then releases its leases by requesting the new view. A node that had to deny a request grants it as soon as it can.
+//! Among connected nodes, a view change waits for no timer. A home node first confirms the commands
+//! it has executed, then releases its leases by requesting the new view. A node that had to deny a
+//! request grants it as soon as it can.
 //!
-//! Time is measured both in gossip rounds and by the wall clock. The holder uses a lease only while it is valid by
-//! both, and the granting node is bound until it has expired by both, because a clock adjustment or a paused process
-//! affects just one of them.
+//! Time is measured both in gossip rounds and by the wall clock. The holder uses a lease only while
+//! it is valid by both, and the granting node is bound until it has expired by both, because a
+//! clock adjustment or a paused process affects just one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,16 +32,26 @@ use crate::limits::TOMBSTONE_RETENTION;
 use crate::wire::{Frame, WireVector};
 
 /// How long the holder may use a lease.
-const LEASE_PERIOD: Period = Period { rounds: 5, ms: 1_000 };
+const LEASE_PERIOD: Period = Period {
+    rounds: 5,
+    ms: 1_000,
+};
 /// How long a grant binds the granting node.
-const GRANT_PERIOD: Period = Period { rounds: 8, ms: 1_600 };
+const GRANT_PERIOD: Period = Period {
+    rounds: 8,
+    ms: 1_600,
+};
 /// Gossip rounds after which a lease that is still needed is renewed.
 const RENEW_ROUNDS: u64 = 2;
 /// Gossip rounds without a command after which leases are no longer renewed.
 const IDLE_ROUNDS: u64 = 10;
 /// How long to wait for unresponsive nodes, if [`HomeRequires`] allows serving without them.
-const RESPONSE_TIMEOUT: Period = Period { rounds: 2, ms: 2_000 };
-/// The minimum range of timestamps that a home node needs beyond those of earlier views: one millisecond's worth.
+const RESPONSE_TIMEOUT: Period = Period {
+    rounds: 2,
+    ms: 2_000,
+};
+/// The minimum range of timestamps that a home node needs beyond those of earlier views: one
+/// millisecond's worth.
 const MIN_TIMESTAMP_RANGE: u64 = 1 << 16;
 /// Milliseconds within which a lease request is not repeated in the same round.
 const MIN_REQUEST_INTERVAL_MS: u64 = 100;
@@ -61,12 +72,16 @@ struct LeaseTime {
 impl LeaseTime {
     /// Whether it is certainly less than the given period ago.
     fn is_within(self, period: Period, now: Self) -> bool {
-        now.round - self.round < period.rounds && now.at >= self.at && now.at.since_ms(self.at) < period.ms
+        now.round - self.round < period.rounds
+            && now.at >= self.at
+            && now.at.since_ms(self.at) < period.ms
     }
 
-    /// Whether it is certainly more than the given period ago. If the clock was set back, only the rounds count.
+    /// Whether it is certainly more than the given period ago. If the clock was set back, only the
+    /// rounds count.
     fn is_older_than(self, period: Period, now: Self) -> bool {
-        now.round - self.round >= period.rounds && (now.at < self.at || now.at.since_ms(self.at) >= period.ms)
+        now.round - self.round >= period.rounds
+            && (now.at < self.at || now.at.since_ms(self.at) >= period.ms)
     }
 }
 
@@ -117,7 +132,8 @@ pub(crate) struct ViewLease {
     granted: BTreeMap<Origin, (u64, LeaseTime)>,
     /// The last request of each node, if this node denied it.
     denied_requests: BTreeMap<Origin, ReceivedRequest>,
-    /// When this node last requested leases or rejected a call. Both make other nodes wait for its next view.
+    /// When this node last requested leases or rejected a call. Both make other nodes wait for its
+    /// next view.
     blocked_peers_at: Option<LeaseTime>,
     /// The leases for the previous view, kept while calls executed under it are being confirmed.
     handover: Option<BTreeMap<Origin, SentRequest>>,
@@ -125,7 +141,8 @@ pub(crate) struct ViewLease {
 }
 
 impl ViewLease {
-    /// How many times serving has stopped. Calls executed before the last lapse can no longer be confirmed.
+    /// How many times serving has stopped. Calls executed before the last lapse can no longer be
+    /// confirmed.
     pub(super) fn lapses(&self) -> u64 {
         self.lapses
     }
@@ -140,20 +157,26 @@ impl ViewLease {
         self.view == view
     }
 
-    /// Whether a node's grant is still valid and allows timestamps later than those of earlier views.
+    /// Whether a node's grant is still valid and allows timestamps later than those of earlier
+    /// views.
     fn is_granted_by(&self, origin: Origin, now: LeaseTime) -> bool {
         let used = self.timestamps.used_before(self.view);
-        self.held.get(&origin).is_some_and(|grant| grant.sent_at.is_within(LEASE_PERIOD, now) && grant.until > used)
+        self.held
+            .get(&origin)
+            .is_some_and(|grant| grant.sent_at.is_within(LEASE_PERIOD, now) && grant.until > used)
     }
 }
 
 impl State {
     fn lease_time(&self, at: WallMs) -> LeaseTime {
-        LeaseTime { round: self.uptime.round(), at }
+        LeaseTime {
+            round: self.uptime.round(),
+            at,
+        }
     }
 
-    /// Whether this node may serve as a home node now. Also detects a lapse, after which it must catch up with the
-    /// other nodes again.
+    /// Whether this node may serve as a home node now. Also detects a lapse, after which it must
+    /// catch up with the other nodes again.
     pub(crate) fn check_lease(&mut self, now: WallMs) -> bool {
         if self.node.is_none() {
             return true;
@@ -182,46 +205,71 @@ impl State {
     fn report_unresponsive(&mut self, now: WallMs) {
         let (time, lease) = (self.lease_time(now), &self.atomic.lease);
         // A node that denied the request, or whose grant has just expired, is healthy.
-        let is_responsive =
-            |origin| lease.responded_at.get(origin).is_some_and(|at| !at.is_older_than(RESPONSE_TIMEOUT, time));
-        let unresponsive =
-            self.view().nodes.iter().filter(|(origin, _)| **origin != self.origin() && !is_responsive(*origin));
+        let is_responsive = |origin| {
+            lease
+                .responded_at
+                .get(origin)
+                .is_some_and(|at| !at.is_older_than(RESPONSE_TIMEOUT, time))
+        };
+        let unresponsive = self
+            .view()
+            .nodes
+            .iter()
+            .filter(|(origin, _)| **origin != self.origin() && !is_responsive(*origin));
         let unresponsive: Vec<NodeId> = unresponsive.map(|(_, node)| node.clone()).collect();
         if !unresponsive.is_empty() {
-            self.events.push_back(StateEvent::ServingWithoutPeers { unresponsive });
+            self.events
+                .push_back(StateEvent::ServingWithoutPeers { unresponsive });
         }
     }
 
-    /// How many nodes in the view have not granted a valid lease, or `None` if this node is not in its own view.
+    /// How many nodes in the view have not granted a valid lease, or `None` if this node is not in
+    /// its own view.
     fn missing_grants(&self, now: WallMs) -> Option<usize> {
         let (time, lease) = (self.lease_time(now), &self.atomic.lease);
         let is_granted = |origin: &Origin| lease.is_granted_by(*origin, time);
-        self.is_in_view().then(|| self.peers_in_view().filter(|(origin, _)| !is_granted(origin)).count())
+        self.is_in_view().then(|| {
+            self.peers_in_view()
+                .filter(|(origin, _)| !is_granted(origin))
+                .count()
+        })
     }
 
     fn has_required_vector(&self) -> bool {
-        self.atomic.lease.required_vector.iter().all(|(origin, seq)| self.origins.applied(*origin) >= *seq)
+        self.atomic
+            .lease
+            .required_vector
+            .iter()
+            .all(|(origin, seq)| self.origins.applied(*origin) >= *seq)
     }
 
     fn has_lease(&self, now: WallMs) -> bool {
-        let Some(missing) = self.missing_grants(now) else { return false };
+        let Some(missing) = self.missing_grants(now) else {
+            return false;
+        };
         let lease = &self.atomic.lease;
         let time = self.lease_time(now);
-        let timed_out = lease.waiting_since.is_some_and(|since| since.is_older_than(RESPONSE_TIMEOUT, time));
+        let timed_out = lease
+            .waiting_since
+            .is_some_and(|since| since.is_older_than(RESPONSE_TIMEOUT, time));
         let enough = match self.limits.home_requires {
-            // A node that denies the request has a different view, and may serve under it or have granted a lease for
-            // it.
+            // A node that denies the request has a different view, and may serve under it or have
+            // granted a lease for it.
             HomeRequires::Any => missing == 0 || timed_out && lease.denied_by.is_empty(),
             HomeRequires::Majority => {
-                let is_granted =
-                    |origin, peer: &Peer| self.is_peer_in_view(origin, peer) && lease.is_granted_by(origin, time);
+                let is_granted = |origin, peer: &Peer| {
+                    self.is_peer_in_view(origin, peer) && lease.is_granted_by(origin, time)
+                };
                 (missing == 0 || timed_out) && self.quorum(is_granted).is_met()
             }
         };
-        enough && lease.handover.is_none() && !self.has_conflicting_grant(self.origin(), self.view_id(), now)
+        enough
+            && lease.handover.is_none()
+            && !self.has_conflicting_grant(self.origin(), self.view_id(), now)
     }
 
-    /// Whether a node other than `to` may still be serving under a different view for which this node granted a lease.
+    /// Whether a node other than `to` may still be serving under a different view for which this
+    /// node granted a lease.
     fn has_conflicting_grant(&self, to: Origin, view: u64, now: WallMs) -> bool {
         let time = self.lease_time(now);
         let grants = &self.atomic.lease.granted;
@@ -238,11 +286,17 @@ impl State {
         }
         self.atomic.lease.last_needed_round = Some(self.uptime.round());
         let round = self.uptime.round();
-        let just_sent = self.atomic.lease.requests.values().next_back().is_some_and(|last| {
-            last.sent_at.round == round
-                && now >= last.sent_at.at
-                && now.since_ms(last.sent_at.at) < MIN_REQUEST_INTERVAL_MS
-        });
+        let just_sent = self
+            .atomic
+            .lease
+            .requests
+            .values()
+            .next_back()
+            .is_some_and(|last| {
+                last.sent_at.round == round
+                    && now >= last.sent_at.at
+                    && now.since_ms(last.sent_at.at) < MIN_REQUEST_INTERVAL_MS
+            });
         if !just_sent {
             self.send_lease_requests(now);
         }
@@ -256,10 +310,18 @@ impl State {
         self.check_lease(now);
         let is_complete = self.missing_grants(now) == Some(0);
         let (time, view) = (self.lease_time(now), self.view_id());
-        let others: Vec<Origin> = self.view().nodes.keys().copied().filter(|origin| *origin != self.origin()).collect();
+        let others: Vec<Origin> = self
+            .view()
+            .nodes
+            .keys()
+            .copied()
+            .filter(|origin| *origin != self.origin())
+            .collect();
         let until = self.max_timestamp(view, now);
         let lease = &mut self.atomic.lease;
-        lease.requests.retain(|_, request| request.sent_at.is_within(LEASE_PERIOD, time));
+        lease
+            .requests
+            .retain(|_, request| request.sent_at.is_within(LEASE_PERIOD, time));
         if lease.requests.is_empty() {
             lease.waiting_since = None; // a node that was not asked is not unresponsive
         }
@@ -269,28 +331,58 @@ impl State {
         lease.blocked_peers_at = Some(time);
         lease.last_request += 1;
         let number = lease.last_request;
-        lease.requests.insert(number, SentRequest { sent_at: time, until });
+        lease.requests.insert(
+            number,
+            SentRequest {
+                sent_at: time,
+                until,
+            },
+        );
         for other in others {
-            self.send_atomic(other, Frame::LeaseRequest { number, view, until });
+            self.send_atomic(
+                other,
+                Frame::LeaseRequest {
+                    number,
+                    view,
+                    until,
+                },
+            );
         }
     }
 
-    /// The latest timestamp that this node would write while a lease is valid. It is based on the local clock and is
-    /// later than the timestamps of earlier views.
+    /// The latest timestamp that this node would write while a lease is valid. It is based on the
+    /// local clock and is later than the timestamps of earlier views.
     fn max_timestamp(&self, view: u64, now: WallMs) -> Hlc {
-        // The lease is added to the wall clock. The logical clock follows the timestamps of home nodes, so adding the
-        // lease to it would advance it by a second with every view change.
-        let used = self.atomic.lease.timestamps.used_before(view).max(self.clock.peek(now));
-        Hlc::from_wall(now.plus_ms(LEASE_PERIOD.ms)).max(Hlc(used.0.saturating_add(MIN_TIMESTAMP_RANGE)))
+        // The lease is added to the wall clock. The logical clock follows the timestamps of home
+        // nodes, so adding the lease to it would advance it by a second with every view change.
+        let used = self
+            .atomic
+            .lease
+            .timestamps
+            .used_before(view)
+            .max(self.clock.peek(now));
+        Hlc::from_wall(now.plus_ms(LEASE_PERIOD.ms))
+            .max(Hlc(used.0.saturating_add(MIN_TIMESTAMP_RANGE)))
     }
 
-    /// Attaches the allowed timestamp range to a call: later than all timestamps of earlier views, and no later than
-    /// other nodes have granted.
+    /// Attaches the allowed timestamp range to a call: later than all timestamps of earlier views,
+    /// and no later than other nodes have granted.
     pub(super) fn call_context(&self, (caller, number): (Origin, u64), now: WallMs) -> CallContext {
         let (time, lease) = (self.lease_time(now), &self.atomic.lease);
-        let grants = lease.held.values().filter(|grant| grant.sent_at.is_within(LEASE_PERIOD, time));
+        let grants = lease
+            .held
+            .values()
+            .filter(|grant| grant.sent_at.is_within(LEASE_PERIOD, time));
         let earliest = Hlc(lease.timestamps.used_before(lease.view).0.saturating_add(1));
-        CallContext { caller, number, earliest, latest: grants.map(|grant| grant.until).min().unwrap_or(Hlc(u64::MAX)) }
+        CallContext {
+            caller,
+            number,
+            earliest,
+            latest: grants
+                .map(|grant| grant.until)
+                .min()
+                .unwrap_or(Hlc(u64::MAX)),
+        }
     }
 
     /// Renews leases while commands keep arriving.
@@ -302,15 +394,18 @@ impl State {
             self.send_lease_requests(now);
         }
         let time = self.lease_time(now);
-        self.atomic.lease.granted.retain(|_, (_, at)| !at.is_older_than(GRANT_PERIOD, time));
+        self.atomic
+            .lease
+            .granted
+            .retain(|_, (_, at)| !at.is_older_than(GRANT_PERIOD, time));
         self.atomic.has_peer_progress |= self.atomic.lease.handover.is_some();
         let age = self.uptime.uptime();
-        self.atomic
-            .timed_out
-            .retain(|_, since| age.since(*since) < Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION));
-        self.atomic
-            .restarted
-            .retain(|_, since| age.since(*since) < Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION));
+        self.atomic.timed_out.retain(|_, since| {
+            age.since(*since) < Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION)
+        });
+        self.atomic.restarted.retain(|_, since| {
+            age.since(*since) < Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION)
+        });
     }
 
     /// Whether leases are renewed before they expire.
@@ -322,27 +417,65 @@ impl State {
     }
 
     /// Handles a node's request for a lease to write under `view`, with timestamps up to `until`.
-    pub(crate) fn handle_lease_request(&mut self, from: Origin, number: u64, view: u64, until: Hlc, now: WallMs) {
-        let request = ReceivedRequest { number, view, until, received_at: self.lease_time(now) };
+    pub(crate) fn handle_lease_request(
+        &mut self,
+        from: Origin,
+        number: u64,
+        view: u64,
+        until: Hlc,
+        now: WallMs,
+    ) {
+        let request = ReceivedRequest {
+            number,
+            view,
+            until,
+            received_at: self.lease_time(now),
+        };
         // A node that requests a different view has left its previous one.
-        self.atomic.lease.granted.retain(|requester, (granted_view, _)| *requester != from || *granted_view == view);
+        self.atomic
+            .lease
+            .granted
+            .retain(|requester, (granted_view, _)| *requester != from || *granted_view == view);
         self.atomic.lease.denied_requests.remove(&from);
         if !self.try_grant(from, request, now) {
             let used = self.atomic.lease.timestamps.used_before(view);
-            self.send_atomic(from, Frame::LeaseReply { number, vector: None, used });
+            self.send_atomic(
+                from,
+                Frame::LeaseReply {
+                    number,
+                    vector: None,
+                    used,
+                },
+            );
         }
         self.retry_rejected_by(from);
     }
 
-    /// Grants a lease if possible, and otherwise stores the request. Returns whether it was granted.
+    /// Grants a lease if possible, and otherwise stores the request. Returns whether it was
+    /// granted.
     fn try_grant(&mut self, from: Origin, request: ReceivedRequest, now: WallMs) -> bool {
-        let (ReceivedRequest { number, view, until, .. }, time) = (request, self.lease_time(now));
+        let (
+            ReceivedRequest {
+                number,
+                view,
+                until,
+                ..
+            },
+            time,
+        ) = (request, self.lease_time(now));
         let is_granted = view == self.view_id() && !self.has_conflicting_grant(from, view, now);
         if is_granted {
             self.atomic.lease.granted.insert(from, (view, time));
             self.atomic.lease.timestamps.grant(view, until);
             let used = self.atomic.lease.timestamps.used_before(view);
-            self.send_atomic(from, Frame::LeaseReply { number, vector: Some(self.wire_vector()), used });
+            self.send_atomic(
+                from,
+                Frame::LeaseReply {
+                    number,
+                    vector: Some(self.wire_vector()),
+                    used,
+                },
+            );
         } else {
             self.atomic.lease.denied_requests.insert(from, request);
         }
@@ -352,17 +485,26 @@ impl State {
     /// Grants recently denied requests where that is now possible.
     pub(super) fn retry_denied_grants(&mut self, now: WallMs) {
         for (from, request) in std::mem::take(&mut self.atomic.lease.denied_requests) {
-            if request.received_at.is_within(LEASE_PERIOD, self.lease_time(now)) {
+            if request
+                .received_at
+                .is_within(LEASE_PERIOD, self.lease_time(now))
+            {
                 self.try_grant(from, request, now);
             }
         }
     }
 
-    /// Rejects a call for a key of which this node is not the home node. The caller retries when it receives this
-    /// node's next lease request.
+    /// Rejects a call for a key of which this node is not the home node. The caller retries when it
+    /// receives this node's next lease request.
     pub(super) fn reject_not_home(&mut self, caller: Origin, number: u64, now: WallMs) {
         self.atomic.lease.blocked_peers_at = Some(self.lease_time(now));
-        self.send_atomic(caller, Frame::AtomicReply { number, outcome: Err(Rejection::NotHome) });
+        self.send_atomic(
+            caller,
+            Frame::AtomicReply {
+                number,
+                outcome: Err(Rejection::NotHome),
+            },
+        );
     }
 
     /// Handles the response to a lease request.
@@ -387,10 +529,12 @@ impl State {
             return;
         };
         lease.denied_by.remove(&from);
-        // Use this only from grants: a node with a different view also counts the timestamps of the coming view as
-        // used.
+        // Use this only from grants: a node with a different view also counts the timestamps of the
+        // coming view as used.
         lease.timestamps.merge(used);
-        let Some(request) = lease.requests.get(&number).copied() else { return };
+        let Some(request) = lease.requests.get(&number).copied() else {
+            return;
+        };
         let known = lease.held.entry(from).or_insert(request);
         if request.sent_at.round >= known.sent_at.round {
             *known = request;
@@ -413,7 +557,11 @@ impl State {
             return;
         }
         let old = std::mem::take(&mut self.atomic.lease);
-        let grants = if old.serving { old.held } else { BTreeMap::new() };
+        let grants = if old.serving {
+            old.held
+        } else {
+            BTreeMap::new()
+        };
         self.atomic.lease = ViewLease {
             view,
             held: BTreeMap::new(),
@@ -431,17 +579,25 @@ impl State {
         self.try_finish_handover(now);
     }
 
-    /// Leaves the previous view once its calls are confirmed, or once it no longer has a quorum of leases. Until then,
-    /// a home node of another view needs this node's grant, through which it learns of those calls.
+    /// Leaves the previous view once its calls are confirmed, or once it no longer has a quorum of
+    /// leases. Until then, a home node of another view needs this node's grant, through which it
+    /// learns of those calls.
     pub(super) fn try_finish_handover(&mut self, now: WallMs) {
         let (time, lease) = (self.lease_time(now), &self.atomic.lease);
-        let Some(grants) = &lease.handover else { return };
-        let is_granted =
-            |origin, _: &Peer| grants.get(&origin).is_some_and(|grant| grant.sent_at.is_within(LEASE_PERIOD, time));
+        let Some(grants) = &lease.handover else {
+            return;
+        };
+        let is_granted = |origin, _: &Peer| {
+            grants
+                .get(&origin)
+                .is_some_and(|grant| grant.sent_at.is_within(LEASE_PERIOD, time))
+        };
         if self.is_confirming() && self.quorum(is_granted).is_met() {
             return;
         }
-        let is_awaited = lease.blocked_peers_at.is_some_and(|since| !since.is_older_than(GRANT_PERIOD, time));
+        let is_awaited = lease
+            .blocked_peers_at
+            .is_some_and(|since| !since.is_older_than(GRANT_PERIOD, time));
         self.atomic.lease.handover = None;
         self.atomic.lease.lapses += 1;
         if is_awaited || self.should_renew_lease() {

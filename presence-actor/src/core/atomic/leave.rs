@@ -2,11 +2,12 @@
 //!
 //! 1. The node starts no new calls and waits for the replies to its pending ones.
 //! 2. It closes: it stops executing commands, and its peers acknowledge its writes.
-//! 3. It steps down: it reports that it is not ready, which removes it from every view, and releases all its leases.
+//! 3. It steps down: it reports that it is not ready, which removes it from every view, and
+//!    releases all its leases.
 //!
-//! Step 3 comes last because the next home node does not ask this node for its version vector. Only the node itself
-//! releases a lease: a leave reported by a third node may be an operator's `FORGET` of a home node that is still
-//! serving.
+//! Step 3 comes last because the next home node does not ask this node for its version vector. Only
+//! the node itself releases a lease: a leave reported by a third node may be an operator's `FORGET`
+//! of a home node that is still serving.
 
 use headcount_cluster::Hlc;
 
@@ -15,8 +16,8 @@ use crate::core::State;
 use crate::error::{Error, Result};
 use crate::wire::Frame;
 
-/// A view that no node has. Requesting it releases a lease without acquiring a new one, which would delay a restarted
-/// node.
+/// A view that no node has. Requesting it releases a lease without acquiring a new one, which would
+/// delay a restarted node.
 const NO_VIEW: u64 = 0;
 
 /// A node's progress through a graceful leave.
@@ -30,18 +31,23 @@ pub(super) enum LeaveStage {
 }
 
 impl State {
-    /// Rejects new atomic commands from now on. Returns whether all earlier ones have their replies.
+    /// Rejects new atomic commands from now on. Returns whether all earlier ones have their
+    /// replies.
     pub fn drain_calls(&mut self) -> bool {
         self.atomic.leave_stage = self.atomic.leave_stage.max(LeaveStage::Draining);
         !self.atomic.calls.has_waiting_caller()
     }
 
     pub(super) fn check_not_leaving(&self) -> Result<()> {
-        if self.atomic.leave_stage == LeaveStage::Running { Ok(()) } else { Err(Error::Closed) }
+        if self.atomic.leave_stage == LeaveStage::Running {
+            Ok(())
+        } else {
+            Err(Error::Closed)
+        }
     }
 
-    /// Stops executing commands for other nodes and withdraws local calls, because this node is leaving. Grants and
-    /// stored replies are kept for as long as other nodes may ask for them.
+    /// Stops executing commands for other nodes and withdraws local calls, because this node is
+    /// leaving. Grants and stored replies are kept for as long as other nodes may ask for them.
     pub(crate) fn close_atomic(&mut self) {
         self.atomic.leave_stage = self.atomic.leave_stage.max(LeaveStage::Closed);
         self.atomic.queue = CallQueue::default();
@@ -49,26 +55,41 @@ impl State {
         self.close_calls();
     }
 
-    /// Whether a leaving node may stop: it is no longer a home node, the outcomes of its calls are known, and no
-    /// element is waiting to be requeued.
+    /// Whether a leaving node may stop: it is no longer a home node, the outcomes of its calls are
+    /// known, and no element is waiting to be requeued.
     pub(crate) fn is_atomic_drained(&self) -> bool {
-        self.atomic.leave_stage != LeaveStage::Closed && self.atomic.calls.is_idle() && self.atomic.requeue.len() == 0
+        self.atomic.leave_stage != LeaveStage::Closed
+            && self.atomic.calls.is_idle()
+            && self.atomic.requeue.len() == 0
     }
 
     pub(super) fn can_step_down(&self) -> bool {
-        self.atomic.leave_stage == LeaveStage::Closed && self.is_handover_replicated() && !self.is_confirming()
+        self.atomic.leave_stage == LeaveStage::Closed
+            && self.is_handover_replicated()
+            && !self.is_confirming()
     }
 
-    /// Ignores joining nodes, which may take long to load and which catch up with the other home nodes before they
-    /// serve.
+    /// Ignores joining nodes, which may take long to load and which catch up with the other home
+    /// nodes before they serve.
     fn is_handover_replicated(&self) -> bool {
-        let applied = self.reachable_peers().filter(|peer| peer.ready).map(|peer| peer.applied).min();
-        applied.map_or_else(|| self.unacked_ops() == 0, |applied| applied >= self.last_seq())
+        let applied = self
+            .reachable_peers()
+            .filter(|peer| peer.ready)
+            .map(|peer| peer.applied)
+            .min();
+        applied.map_or_else(
+            || self.unacked_ops() == 0,
+            |applied| applied >= self.last_seq(),
+        )
     }
 
     pub(super) fn step_down(&mut self) {
         self.atomic.leave_stage = LeaveStage::SteppedDown;
-        self.broadcast(&Frame::LeaseRequest { number: 0, view: NO_VIEW, until: Hlc::default() });
+        self.broadcast(&Frame::LeaseRequest {
+            number: 0,
+            view: NO_VIEW,
+            until: Hlc::default(),
+        });
         self.announce_readiness();
     }
 
@@ -76,7 +97,8 @@ impl State {
         self.atomic.leave_stage == LeaveStage::SteppedDown
     }
 
-    /// Whether this node reports to its peers that it is ready, which makes it eligible as a home node.
+    /// Whether this node reports to its peers that it is ready, which makes it eligible as a home
+    /// node.
     pub(crate) fn is_advertised_ready(&self) -> bool {
         self.readiness.is_ready() && !self.has_stepped_down()
     }

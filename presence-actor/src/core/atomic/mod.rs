@@ -1,17 +1,17 @@
 //! Atomic commands: pops, `SET NX`, compare-and-set, and increments where requested.
 //!
-//! Each key has a *home node*, chosen by rendezvous hashing among the nodes that are Up and ready ([`view`]). The
-//! caller sends its command to the home node ([`calls`]), which executes commands one at a time on its replica
-//! ([`home`]).
+//! Each key has a *home node*, chosen by rendezvous hashing among the nodes that are Up and ready
+//! ([`view`]). The caller sends its command to the home node ([`calls`]), which executes commands
+//! one at a time on its replica ([`home`]).
 //!
-//! The home node writes an ordinary operation that also carries the reply. Every node that has applied the operation
-//! therefore has the reply: a caller reads its own write, and a new home node knows its predecessor's replies. Calls
-//! are numbered, and a call that already has a reply is not executed again. The caller also sees what the key's
-//! previous users wrote ([`causality`]).
+//! The home node writes an ordinary operation that also carries the reply. Every node that has
+//! applied the operation therefore has the reply: a caller reads its own write, and a new home node
+//! knows its predecessor's replies. Calls are numbered, and a call that already has a reply is not
+//! executed again. The caller also sees what the key's previous users wrote ([`causality`]).
 //!
-//! A home node serves only while all nodes in its view share that view and have granted it a one-second lease, during
-//! which they support no other view. The resulting guarantees are documented on
-//! [`Presence`](crate::Presence#commands-at-a-keys-home).
+//! A home node serves only while all nodes in its view share that view and have granted it a
+//! one-second lease, during which they support no other view. The resulting guarantees are
+//! documented on [`Presence`](crate::Presence#commands-at-a-keys-home).
 
 mod blocking_pop;
 mod calls;
@@ -68,7 +68,8 @@ pub(crate) struct AtomicState {
     pub(crate) excluded: BTreeSet<Origin>,
     /// Nodes that timed out, and when. They may be on the other side of a partition.
     pub(crate) timed_out: BTreeMap<NodeId, Uptime>,
-    /// Nodes whose process ended without handing over its data, and when. Kept until a successor votes.
+    /// Nodes whose process ended without handing over its data, and when. Kept until a successor
+    /// votes.
     restarted: BTreeMap<NodeId, Uptime>,
     blocking_pops: BlockingPops,
     waiters: Waiters,
@@ -95,8 +96,8 @@ impl State {
         self.atomic.view.take();
         self.atomic.is_view_dirty = true;
         self.atomic.has_peer_progress = true;
-        // The home node removes an expired key if the node that set the deadline is Gone. The home node may have
-        // changed, possibly to this node because it has just become ready.
+        // The home node removes an expired key if the node that set the deadline is Gone. The home
+        // node may have changed, possibly to this node because it has just become ready.
         self.replica.keyspace.deadlines.recheck_overdue();
         self.wake_atomic();
     }
@@ -107,10 +108,12 @@ impl State {
         is_untouched || self.atomic.is_view_dirty || self.atomic.lease.is_for_view(self.view_id())
     }
 
-    /// Advances pending atomic commands. Call it after every input. Queued commands are executed one slice at a time.
+    /// Advances pending atomic commands. Call it after every input. Queued commands are executed
+    /// one slice at a time.
     pub fn drive_atomic(&mut self, now: WallMs) {
         let mut budget = self.batch_sizes.slice_entries;
-        while std::mem::take(&mut self.atomic.needs_poll) || self.has_atomic_work(now) && budget > 0 {
+        while std::mem::take(&mut self.atomic.needs_poll) || self.has_atomic_work(now) && budget > 0
+        {
             budget = self.drive_atomic_once(budget, now);
         }
     }
@@ -143,7 +146,9 @@ impl State {
         !self.keyspace.awaited_changed.is_empty()
             || self.can_step_down()
             || self.atomic.has_peer_progress && !self.atomic.unconfirmed.is_empty()
-            || !self.atomic.queue.is_empty() && self.next_queued().is_some() && self.check_lease(now)
+            || !self.atomic.queue.is_empty()
+                && self.next_queued().is_some()
+                && self.check_lease(now)
     }
 
     /// Records that a peer has reported its replication progress.
@@ -158,20 +163,27 @@ impl State {
             self.atomic.needs_poll = true;
             return true;
         }
-        let Some(peer) = self.peers.get_mut(to).filter(|peer| peer.is_established()) else { return false };
+        let Some(peer) = self.peers.get_mut(to).filter(|peer| peer.is_established()) else {
+            return false;
+        };
         peer.outbox.send(&frame);
         self.has_output |= *self.sole_recipient.get_or_insert(to) != to;
         true
     }
 
-    /// Handles a member going Up or Down. Waiters on nodes that are Up get offers, and the others keep their positions.
+    /// Handles a member going Up or Down. Waiters on nodes that are Up get offers, and the others
+    /// keep their positions.
     pub(crate) fn atomic_member_changed(&mut self) {
-        self.replica.keyspace.awaited_changed.extend(self.replica.keyspace.awaited.iter().cloned());
+        self.replica
+            .keyspace
+            .awaited_changed
+            .extend(self.replica.keyspace.awaited.iter().cloned());
         self.invalidate_view();
         self.fail_calls_without_majority();
     }
 
-    /// Periodic work of a gossip round: renews leases while they are needed, and retries what could not be sent.
+    /// Periodic work of a gossip round: renews leases while they are needed, and retries what could
+    /// not be sent.
     pub(crate) fn atomic_round(&mut self, now: WallMs) {
         self.atomic.fetches = Fetches::default();
         self.try_to_vote();
@@ -183,7 +195,8 @@ impl State {
         self.wake_atomic();
     }
 
-    /// Handles a new or closed link. The peer's pending requests are discarded, and it resends those it still needs.
+    /// Handles a new or closed link. The peer's pending requests are discarded, and it resends
+    /// those it still needs.
     pub(crate) fn atomic_link_changed(&mut self, peer: Origin, now: WallMs) {
         self.atomic.lease.forget_request_of(peer);
         self.atomic.queue.drop_caller(peer);
@@ -193,8 +206,8 @@ impl State {
         self.wake_atomic();
     }
 
-    /// The number of pending calls, blocking pops, waiters and stored replies, which is zero when idle. Replies kept
-    /// for Gone origins are not counted.
+    /// The number of pending calls, blocking pops, waiters and stored replies, which is zero when
+    /// idle. Replies kept for Gone origins are not counted.
     pub(crate) fn open_calls(&self) -> usize {
         let atomic = &self.atomic;
         atomic.calls.len()
@@ -202,7 +215,11 @@ impl State {
             + atomic.blocking_pops.len()
             + atomic.waiters.len()
             + atomic.queue.len()
-            + atomic.unconfirmed.values().filter(|call| !call.done).count()
+            + atomic
+                .unconfirmed
+                .values()
+                .filter(|call| !call.done)
+                .count()
             + atomic.replies.count(|caller| !self.origins.is_gone(caller))
     }
 }

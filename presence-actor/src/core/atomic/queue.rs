@@ -46,7 +46,8 @@ impl CallQueue {
         self.bytes += request.command.byte_len();
         self.arrivals += 1;
         self.by_call.insert((caller, request.number), self.arrivals);
-        self.by_arrival.insert(self.arrivals, QueuedCall { caller, request });
+        self.by_arrival
+            .insert(self.arrivals, QueuedCall { caller, request });
     }
 
     /// The oldest command that satisfies the predicate.
@@ -63,7 +64,10 @@ impl CallQueue {
     }
 
     pub(super) fn drop_caller(&mut self, caller: Origin) {
-        let calls = self.by_call.range((caller, 0)..=(caller, u64::MAX)).map(|((_, number), _)| *number);
+        let calls = self
+            .by_call
+            .range((caller, 0)..=(caller, u64::MAX))
+            .map(|((_, number), _)| *number);
         for number in calls.collect::<Vec<u64>>() {
             self.take(caller, number);
         }

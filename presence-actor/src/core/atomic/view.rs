@@ -1,7 +1,8 @@
 //! Home node selection.
 //!
-//! A node's *view* is the set of nodes that it considers Up, ready, and reachable by all others. A key's home node is a
-//! function of the view. Each call needs the view several times, so it is cached until it is invalidated.
+//! A node's *view* is the set of nodes that it considers Up, ready, and reachable by all others. A
+//! key's home node is a function of the view. Each call needs the view several times, so it is
+//! cached until it is invalidated.
 
 use std::collections::BTreeMap;
 
@@ -20,21 +21,41 @@ impl State {
     /// The nodes from which home nodes are chosen.
     pub(super) fn view(&self) -> &View {
         let view = self.atomic.view.get_or_init(|| self.build_view());
-        debug_assert_eq!(*view, self.build_view(), "the view changed without being recorded");
+        debug_assert_eq!(
+            *view,
+            self.build_view(),
+            "the view changed without being recorded"
+        );
         view
     }
 
     fn build_view(&self) -> View {
-        let me = self.node.iter().filter(|_| self.is_in_view()).map(|node| (self.origin(), node.clone()));
-        let nodes: BTreeMap<_, _> =
-            me.chain(self.peers_in_view().map(|(origin, peer)| (origin, peer.member.node.clone()))).collect();
-        let names: Vec<u8> = nodes.keys().flat_map(|origin| origin.0.to_le_bytes()).collect();
-        View { nodes, id: xxhash_rust::xxh3::xxh3_64(&names) }
+        let me = self
+            .node
+            .iter()
+            .filter(|_| self.is_in_view())
+            .map(|node| (self.origin(), node.clone()));
+        let nodes: BTreeMap<_, _> = me
+            .chain(
+                self.peers_in_view()
+                    .map(|(origin, peer)| (origin, peer.member.node.clone())),
+            )
+            .collect();
+        let names: Vec<u8> = nodes
+            .keys()
+            .flat_map(|origin| origin.0.to_le_bytes())
+            .collect();
+        View {
+            nodes,
+            id: xxhash_rust::xxh3::xxh3_64(&names),
+        }
     }
 
     /// Whether this node is in its own view.
     pub(super) fn is_in_view(&self) -> bool {
-        self.node.is_some() && self.is_advertised_ready() && !self.atomic.excluded.contains(&self.origin())
+        self.node.is_some()
+            && self.is_advertised_ready()
+            && !self.atomic.excluded.contains(&self.origin())
     }
 
     pub(super) fn peers_in_view(&self) -> impl Iterator<Item = (Origin, &Peer)> {
@@ -57,7 +78,10 @@ impl State {
         }
         let view = &self.view().nodes;
         let home = rendezvous::home(key, view.values());
-        let found = view.iter().find(|(_, node)| Some(*node) == home).map(|(origin, _)| *origin);
+        let found = view
+            .iter()
+            .find(|(_, node)| Some(*node) == home)
+            .map(|(origin, _)| *origin);
         found.unwrap_or_else(|| self.origin())
     }
 

@@ -1,7 +1,8 @@
-//! Checkpoints: the snapshot at the start of a data file, written in chunks while the node keeps running.
+//! Checkpoints: the snapshot at the start of a data file, written in chunks while the node keeps
+//! running.
 //!
-//! A checkpoint's entries may be newer than its version vector. A file is therefore complete only with all journals
-//! taken from the start of the checkpoint until after its end.
+//! A checkpoint's entries may be newer than its version vector. A file is therefore complete only
+//! with all journals taken from the start of the checkpoint until after its end.
 
 use crate::batch_sizes::BatchSizes;
 use crate::core::State;
@@ -9,8 +10,8 @@ use crate::core::peer::snapshot_send::SnapshotScan;
 use crate::journal::JournalRecord;
 use crate::raw::Raw;
 
-/// Entries read per lock acquisition. Kept small because a busy node checkpoints often, and its writers are blocked
-/// meanwhile.
+/// Entries read per lock acquisition. Kept small because a busy node checkpoints often, and its
+/// writers are blocked meanwhile.
 const MAX_CHUNK_ENTRIES: usize = 96;
 
 /// A checkpoint in progress.
@@ -22,17 +23,23 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Starts a checkpoint. Call it right after taking the journal. Returns `None` while the node is merging a
-    /// snapshot.
+    /// Starts a checkpoint. Call it right after taking the journal. Returns `None` while the node
+    /// is merging a snapshot.
     pub fn begin(state: &State) -> Option<Self> {
-        let gone = state.origins.gone().map(|(origin, _)| JournalRecord::Gone(origin));
+        let gone = state
+            .origins
+            .gone()
+            .map(|(origin, _)| JournalRecord::Gone(origin));
         let peers = state.others.keys().copied().map(JournalRecord::Peer);
         let header = gone
             .chain([JournalRecord::OwnOrigin(state.origin())])
             .chain(peers)
             .flat_map(|record| record.encode())
             .collect();
-        Some(Self { header, scan: state.begin_checkpoint_scan()? })
+        Some(Self {
+            header,
+            scan: state.begin_checkpoint_scan()?,
+        })
     }
 
     /// Returns the next records, or `None` when the checkpoint is complete.
@@ -40,10 +47,15 @@ impl Checkpoint {
         if self.scan.is_done() {
             return None;
         }
-        let batch_sizes =
-            BatchSizes { chunk_entries: state.batch_sizes.chunk_entries.min(MAX_CHUNK_ENTRIES), ..state.batch_sizes };
+        let batch_sizes = BatchSizes {
+            chunk_entries: state.batch_sizes.chunk_entries.min(MAX_CHUNK_ENTRIES),
+            ..state.batch_sizes
+        };
         let mut records = std::mem::take(&mut self.header);
-        records.extend(JournalRecord::Chunk(Raw(&state.next_chunk(&mut self.scan, batch_sizes).bytes)).encode());
+        records.extend(
+            JournalRecord::Chunk(Raw(&state.next_chunk(&mut self.scan, batch_sizes).bytes))
+                .encode(),
+        );
         if self.scan.is_done() {
             records.extend(JournalRecord::Snapshot(std::mem::take(&mut self.scan.vector)).encode());
         }

@@ -1,8 +1,9 @@
 //! Persistence, for a node with a data file and for a cluster in which some nodes have one.
 //!
-//! A node reads its file before it contacts any peer. It then behaves like a replica that was disconnected for a while,
-//! and the merge rules decide what is kept. Those rules need metadata that is normally garbage collected, so collection
-//! pauses while a persistent node (one with a data file) is absent.
+//! A node reads its file before it contacts any peer. It then behaves like a replica that was
+//! disconnected for a while, and the merge rules decide what is kept. Those rules need metadata
+//! that is normally garbage collected, so collection pauses while a persistent node (one with a
+//! data file) is absent.
 //!
 //! `checkpoint` writes the start of a file, and `restore` reads a file.
 
@@ -34,7 +35,8 @@ pub(super) struct DiskState {
     awaited_nodes: BTreeSet<NodeId>,
     /// Since when any persistent node has been awaited.
     absent_since: Option<Uptime>,
-    /// Whether a file or node that has not been merged yet may have later deadlines or more counter increments.
+    /// Whether a file or node that has not been merged yet may have later deadlines or more counter
+    /// increments.
     pub(super) awaits_files: bool,
     /// Whether the node that last wrote the file had no peers when it stopped.
     was_alone: bool,
@@ -44,7 +46,11 @@ impl State {
     /// Takes all changes since the last call.
     pub fn take_journal(&mut self) -> Journal {
         self.disk.taken_at = self.uptime.uptime();
-        self.replica.journal.as_mut().map(std::mem::take).unwrap_or_default()
+        self.replica
+            .journal
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default()
     }
 
     /// Records that all journals taken so far are on disk, in a file of `bytes` bytes.
@@ -53,10 +59,16 @@ impl State {
         self.stats.disk_bytes = bytes;
     }
 
-    /// How far the file lags behind memory. Time advances in gossip rounds, so the last round is not counted.
+    /// How far the file lags behind memory. Time advances in gossip rounds, so the last round is
+    /// not counted.
     pub(super) fn disk_lag(&self) -> Duration {
-        let since = self.journal.as_ref().map(|_| self.uptime.uptime().since(self.disk.saved_at));
-        since.unwrap_or_default().saturating_sub(self.limits.gossip_interval)
+        let since = self
+            .journal
+            .as_ref()
+            .map(|_| self.uptime.uptime().since(self.disk.saved_at));
+        since
+            .unwrap_or_default()
+            .saturating_sub(self.limits.gossip_interval)
     }
 
     /// Caps the journal so that a stalled disk cannot exhaust memory.
@@ -68,8 +80,8 @@ impl State {
         }
     }
 
-    /// Called when this node becomes ready. A single-node cluster forgets its previous origin immediately, so that even
-    /// short runs do not accumulate origins.
+    /// Called when this node becomes ready. A single-node cluster forgets its previous origin
+    /// immediately, so that even short runs do not accumulate origins.
     pub(super) fn start_persistence(&mut self) {
         let now = self.uptime.last_round_at();
         self.update_persistent_nodes(now);
@@ -85,13 +97,20 @@ impl State {
         if self.is_persistent() {
             self.replica.register_persistent(now);
         }
-        let is_behind =
-            |peer: &&Peer| self.disk.awaited_nodes.contains(&peer.member.node) && !self.has_merged_file_of(peer);
-        let returning = self.peers.values().filter(is_behind).map(|peer| peer.member.node.clone());
+        let is_behind = |peer: &&Peer| {
+            self.disk.awaited_nodes.contains(&peer.member.node) && !self.has_merged_file_of(peer)
+        };
+        let returning = self
+            .peers
+            .values()
+            .filter(is_behind)
+            .map(|peer| peer.member.node.clone());
         self.disk.awaited_nodes = returning.chain(self.absent_persistent_nodes()).collect();
         let is_incomplete = !self.disk.awaited_nodes.is_empty();
-        self.disk.absent_since = is_incomplete.then(|| self.disk.absent_since.unwrap_or(self.uptime.uptime()));
-        let is_joining = (self.journal.is_some() || self.has_persistence()) && !self.readiness.is_ready();
+        self.disk.absent_since =
+            is_incomplete.then(|| self.disk.absent_since.unwrap_or(self.uptime.uptime()));
+        let is_joining =
+            (self.journal.is_some() || self.has_persistence()) && !self.readiness.is_ready();
         self.replica.freshness = match self.journal {
             Some(_) if is_joining => Freshness::Restored,
             _ if is_joining || is_incomplete => Freshness::Incomplete,
@@ -102,7 +121,9 @@ impl State {
             && self.uptime.uptime().since(Uptime::default()) < self.limits.grace;
         let awaits = is_joining
             || has_unknown_peers
-            || is_incomplete && self.persistent_absence() < Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION);
+            || is_incomplete
+                && self.persistent_absence()
+                    < Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION);
         if std::mem::replace(&mut self.disk.awaits_files, awaits) && !awaits {
             self.replica.keyspace.deadlines.recheck_overdue();
         }
@@ -121,14 +142,21 @@ impl State {
     }
 
     pub(super) fn persistent_absence(&self) -> Duration {
-        self.disk.absent_since.map(|since| self.uptime.uptime().since(since)).unwrap_or_default()
+        self.disk
+            .absent_since
+            .map(|since| self.uptime.uptime().since(since))
+            .unwrap_or_default()
     }
 
-    /// Handles a peer's graceful leave. If this node persists all of the peer's data, no node needs to wait for the
-    /// peer's file.
+    /// Handles a peer's graceful leave. If this node persists all of the peer's data, no node needs
+    /// to wait for the peer's file.
     pub(super) fn take_over_persistence(&mut self, leaver: Origin, now: WallMs) {
         let is_persisting = self.is_persistent() && self.disk_lag() < DISK_STALL_TIMEOUT;
-        if let Some(peer) = self.peers.get(&leaver).filter(|peer| is_persisting && self.is_caught_up_with(peer)) {
+        if let Some(peer) = self
+            .peers
+            .get(&leaver)
+            .filter(|peer| is_persisting && self.is_caught_up_with(peer))
+        {
             self.replica.unregister_persistent(&peer.member.node, now);
         }
     }

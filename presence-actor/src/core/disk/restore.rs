@@ -1,8 +1,10 @@
-//! Restoring from the data file. Records are applied in order, before the node has an origin or any peer.
+//! Restoring from the data file. Records are applied in order, before the node has an origin or any
+//! peer.
 //!
-//! The result is the whole replica, including other nodes' ephemeral entries: the version vector covers them, so their
-//! absence would mean that they were removed. They stay hidden unless their owner turns out to be alive. The origins
-//! that wrote the file are Gone. Leases and votes are not stored.
+//! The result is the whole replica, including other nodes' ephemeral entries: the version vector
+//! covers them, so their absence would mean that they were removed. They stay hidden unless their
+//! owner turns out to be alive. The origins that wrote the file are Gone. Leases and votes are not
+//! stored.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -31,8 +33,8 @@ pub struct Restore {
     next: Option<(Origin, u64)>,
     /// The chunks of a snapshot whose end has not been read yet.
     chunks: VecDeque<Bytes>,
-    /// For each caller, the call number up to which all calls have ended. Applied once at the end, because each update
-    /// scans all of the caller's stored replies.
+    /// For each caller, the call number up to which all calls have ended. Applied once at the end,
+    /// because each update scans all of the caller's stored replies.
     acked: BTreeMap<Origin, u64>,
 }
 
@@ -64,16 +66,19 @@ impl Restore {
                 JournalRecord::Stream(origin, seq) => self.next = Some((origin, seq)),
                 JournalRecord::Chunk(chunk) => self.chunks.push_back(records.slice_ref(chunk.0)),
                 JournalRecord::Snapshot(covered) => {
-                    covered.iter().try_for_each(|(_, seq)| wire::check_sequence(seq))?;
-                    self.state.merge_stored(std::mem::take(&mut self.chunks), covered, self.now);
+                    covered
+                        .iter()
+                        .try_for_each(|(_, seq)| wire::check_sequence(seq))?;
+                    self.state
+                        .merge_stored(std::mem::take(&mut self.chunks), covered, self.now);
                     self.state.replica.purge_gone_entries(usize::MAX);
                 }
                 JournalRecord::OwnOrigin(origin) => self.switch_writer(origin),
                 JournalRecord::Peer(origin) => self.peers.push(origin),
                 JournalRecord::Gone(origin) => self.mark_gone(origin),
-                JournalRecord::Forgotten(origin) => {
-                    self.state.apply_forgotten(&[(origin, self.state.origins.applied(origin))])
-                }
+                JournalRecord::Forgotten(origin) => self
+                    .state
+                    .apply_forgotten(&[(origin, self.state.origins.applied(origin))]),
             }
         }
         self.state.replica.repeat_erasures();
@@ -82,12 +87,19 @@ impl Restore {
 
     /// Returns the restored state, which runs as member `me` and keeps a journal.
     pub fn finish(mut self, me: &Member) -> State {
-        self.state.disk.was_alone = self.peers.iter().all(|peer| self.state.origins.is_gone(*peer));
+        self.state.disk.was_alone = self
+            .peers
+            .iter()
+            .all(|peer| self.state.origins.is_gone(*peer));
         self.switch_writer(me.origin());
         let mut state = self.state;
         let replica = &mut state.replica;
-        let placeholder =
-            std::mem::replace(&mut replica.me, replica.origins.intern_own(me.origin(), replica.uptime.uptime()));
+        let placeholder = std::mem::replace(
+            &mut replica.me,
+            replica
+                .origins
+                .intern_own(me.origin(), replica.uptime.uptime()),
+        );
         replica.keyspace.tombstones.set_own(replica.me);
         replica.origins.set_status(placeholder, OriginStatus::Gone);
         replica.origins.forget(placeholder);
@@ -106,17 +118,21 @@ impl Restore {
     fn apply(&mut self, rest: &mut &[u8]) -> Result<(), CodecError> {
         let before = *rest;
         let op = wire::decode_op(rest)?;
-        let is_contiguous = |(origin, seq): &(Origin, u64)| *seq <= self.state.origins.applied(*origin) + 1;
-        let (origin, seq) =
-            self.next.filter(is_contiguous).ok_or_else(|| CodecError::malformed("operations are missing"))?;
+        let is_contiguous =
+            |(origin, seq): &(Origin, u64)| *seq <= self.state.origins.applied(*origin) + 1;
+        let (origin, seq) = self
+            .next
+            .filter(is_contiguous)
+            .ok_or_else(|| CodecError::malformed("operations are missing"))?;
         self.next = Some((origin, seq + 1));
-        // A snapshot is recorded at the point where its merge began, so it may cover operations that arrived during the
-        // merge.
+        // A snapshot is recorded at the point where its merge began, so it may cover operations
+        // that arrived during the merge.
         if seq > self.state.origins.applied(origin) {
             let (state, raw) = (&mut self.state, &before[..before.len() - rest.len()]);
             let author = state.replica.intern(origin);
             state.replica.apply(author, seq, &op, raw, self.now);
-            // Ensures that later writes get later timestamps, even if the wall clock has moved back.
+            // Ensures that later writes get later timestamps, even if the wall clock has moved
+            // back.
             let _ = state.replica.clock.observe(op.stamp, self.now);
             state.process_atomic_write();
             if let Action::ResultsAcked { through } = op.action {
@@ -133,7 +149,11 @@ impl Restore {
         // The previous writer may have stopped in the middle of a snapshot.
         self.chunks.clear();
         self.peers.clear();
-        if let Some(previous) = self.writer.replace(writer).filter(|previous| *previous != writer) {
+        if let Some(previous) = self
+            .writer
+            .replace(writer)
+            .filter(|previous| *previous != writer)
+        {
             self.mark_gone(previous);
         }
     }

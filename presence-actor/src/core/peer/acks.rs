@@ -1,8 +1,9 @@
 //! Delayed acknowledgements of applied operations.
 //!
-//! A standalone acknowledgement wakes the writer's thread, although usually no caller is waiting for it. So it is sent
-//! with the next frame, or when the shell releases it. A writer that is waiting requests it explicitly. Nodes before
-//! 0.1.2 cannot make that request and are acknowledged immediately.
+//! A standalone acknowledgement wakes the writer's thread, although usually no caller is waiting
+//! for it. So it is sent with the next frame, or when the shell releases it. A writer that is
+//! waiting requests it explicitly. Nodes before 0.1.2 cannot make that request and are acknowledged
+//! immediately.
 
 use headcount_cluster::Origin;
 
@@ -22,8 +23,8 @@ pub(crate) struct LinkAcks {
     /// The peer's last applied operation, if it has not been acknowledged yet.
     pub(crate) pending: Option<u64>,
     sent: u64,
-    /// Acknowledgements up to this sequence number are not delayed. `Disconnected` for a peer that neither delays nor requests
-    /// acknowledgements.
+    /// Acknowledgements up to this sequence number are not delayed. `Disconnected` for a peer that
+    /// neither delays nor requests acknowledgements.
     urgent_through: Option<u64>,
     /// The local operation for which a request for acknowledgement still has to be sent.
     to_request: Option<u64>,
@@ -31,7 +32,10 @@ pub(crate) struct LinkAcks {
 
 impl LinkAcks {
     pub(super) fn new(version: u16) -> Self {
-        Self { urgent_through: (version >= LINK_PROTOCOL_WITH_AWAITS).then_some(0), ..Self::default() }
+        Self {
+            urgent_through: (version >= LINK_PROTOCOL_WITH_AWAITS).then_some(0),
+            ..Self::default()
+        }
     }
 
     pub(super) fn is_due(&self) -> bool {
@@ -57,8 +61,10 @@ impl State {
         if self.acks.requested.replace(head) == Some(head) {
             return;
         }
-        for peer in
-            self.peers.values_mut().filter(|peer| peer.applied < head.1 && peer.link.acks.urgent_through.is_some())
+        for peer in self
+            .peers
+            .values_mut()
+            .filter(|peer| peer.applied < head.1 && peer.link.acks.urgent_through.is_some())
         {
             peer.link.acks.to_request = Some(head.1);
             self.has_output = true;

@@ -1,11 +1,12 @@
 //! Anti-entropy: how a lagging node catches up.
 //!
-//! In each gossip round, a node sends its version vector to one random peer. A peer that lacks operations waits one
-//! round, because they are probably in flight, and then pulls them. Pulls are served from the logs of all origins, so a
-//! third node can supply what a crashed node sent to only some peers. If a log does not reach back far enough, the peer
-//! needs a snapshot.
+//! In each gossip round, a node sends its version vector to one random peer. A peer that lacks
+//! operations waits one round, because they are probably in flight, and then pulls them. Pulls are
+//! served from the logs of all origins, so a third node can supply what a crashed node sent to only
+//! some peers. If a log does not reach back far enough, the peer needs a snapshot.
 //!
-//! An operation is pruned from the log a few rounds after every peer that may return has acknowledged it.
+//! An operation is pruned from the log a few rounds after every peer that may return has
+//! acknowledged it.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +23,9 @@ use crate::origin::OriginState;
 use crate::wire;
 use crate::wire::{Frame, WireVector};
 
-/// Gossip rounds for which operations stay in the log although every known peer has them. A node that this one has not
-/// contacted yet may be joining with an older snapshot. Five seconds at the default interval.
+/// Gossip rounds for which operations stay in the log although every known peer has them. A node
+/// that this one has not contacted yet may be joining with an older snapshot. Five seconds at the
+/// default interval.
 const LOG_RETENTION_ROUNDS: u64 = 25;
 
 /// A range of operations that a peer requested.
@@ -35,18 +37,26 @@ pub(crate) struct Repair {
 }
 
 impl State {
-    /// Runs one round of anti-entropy: sends the version vector to a peer and pulls missing operations.
+    /// Runs one round of anti-entropy: sends the version vector to a peer and pulls missing
+    /// operations.
     pub(crate) fn anti_entropy_round(&mut self) {
         self.time_out_load();
         self.pull_missing();
         self.unblock_stalled_stream();
         self.compare_round();
-        let greeted = self.peers.iter().filter(|(_, peer)| peer.is_established()).map(|(origin, _)| *origin);
+        let greeted = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| peer.is_established())
+            .map(|(origin, _)| *origin);
         if let Some(origin) = greeted.choose(&mut self.rng) {
             self.send_vector(origin, false);
         }
         if !self.readiness.is_ready() {
-            let mut ready = self.peers.iter().filter(|(_, peer)| peer.is_established() && peer.ready);
+            let mut ready = self
+                .peers
+                .iter()
+                .filter(|(_, peer)| peer.is_established() && peer.ready);
             // Pull from one peer at a time, because the others would send duplicates.
             if let Some(origin) = ready.next().map(|(origin, _)| *origin) {
                 self.pull(origin);
@@ -54,12 +64,14 @@ impl State {
         }
     }
 
-    /// Requests a snapshot from the author of a stream that has long been blocked on operations that no peer seems to
-    /// have.
+    /// Requests a snapshot from the author of a stream that has long been blocked on operations
+    /// that no peer seems to have.
     fn unblock_stalled_stream(&mut self) {
         let waiting = self.incoming.blocked().find(|ix| {
             let inbox = &self.origins.get(*ix).buffer;
-            inbox.waiting_since.is_some_and(|since| self.uptime.round() >= since + TIMEOUT_ROUNDS)
+            inbox
+                .waiting_since
+                .is_some_and(|since| self.uptime.round() >= since + TIMEOUT_ROUNDS)
         });
         if let Some(ix) = waiting {
             let author = self.origins.name(ix);
@@ -71,7 +83,11 @@ impl State {
     }
 
     pub(crate) fn send_vector(&mut self, to: Origin, resync: bool) {
-        let frame = Frame::Vector { known: self.vector_report_for(to), ready: self.is_advertised_ready(), resync };
+        let frame = Frame::Vector {
+            known: self.vector_report_for(to),
+            ready: self.is_advertised_ready(),
+            resync,
+        };
         if let Some(peer) = self.peers.get_mut(to) {
             peer.outbox.send(&frame);
             self.has_output = true;
@@ -80,7 +96,9 @@ impl State {
 
     fn pull_missing(&mut self) {
         let origins = &self.replica.origins;
-        for peer in self.pulls.take_due(self.replica.uptime.round(), |origin| origins.applied(origin)) {
+        for peer in self.pulls.take_due(self.replica.uptime.round(), |origin| {
+            origins.applied(origin)
+        }) {
             self.pull(peer);
         }
     }
@@ -91,7 +109,10 @@ impl State {
             return; // a pull would duplicate the snapshot's contents
         }
         let number = self.pulls.next_number();
-        let frame = Frame::Pull { number, vector: self.vector_for(from) };
+        let frame = Frame::Pull {
+            number,
+            vector: self.vector_for(from),
+        };
         if let Some(peer) = self.peers.get_mut(from).filter(|peer| peer.is_linked()) {
             peer.link.last_pull = Some(number);
             peer.outbox.send(&frame);
@@ -111,7 +132,11 @@ impl State {
         let mut repairs = Vec::new();
         let mut beyond = false;
         let cursor = self.peers.get(&from).and_then(|peer| peer.link.cursor);
-        for (ix, state) in self.origins.iter().filter(|(_, state)| state.origin != from) {
+        for (ix, state) in self
+            .origins
+            .iter()
+            .filter(|(_, state)| state.origin != from)
+        {
             let next = known.get(&state.origin).copied().unwrap_or(0) + 1;
             if next > state.applied {
                 continue;
@@ -119,9 +144,20 @@ impl State {
             if !state.log.covers(next, state.applied) {
                 beyond = true;
             } else if ix != self.me {
-                repairs.push(Repair { origin: ix, next, until: state.applied });
-            } else if let Some(pushed) = cursor.map(|cursor| cursor - 1).filter(|pushed| *pushed >= next) {
-                repairs.push(Repair { origin: ix, next, until: pushed });
+                repairs.push(Repair {
+                    origin: ix,
+                    next,
+                    until: state.applied,
+                });
+            } else if let Some(pushed) = cursor
+                .map(|cursor| cursor - 1)
+                .filter(|pushed| *pushed >= next)
+            {
+                repairs.push(Repair {
+                    origin: ix,
+                    next,
+                    until: pushed,
+                });
             }
         }
         if beyond && self.has_persistence() {
@@ -131,7 +167,9 @@ impl State {
         let me = self.origins.get(self.me);
         let mine = known.get(&me.origin).copied().unwrap_or(0);
         let reaches = me.log.covers(mine + 1, me.applied);
-        let Some(peer) = self.peers.get_mut(from) else { return };
+        let Some(peer) = self.peers.get_mut(from) else {
+            return;
+        };
         if peer.link.cursor.is_none() && reaches {
             peer.link.cursor = Some(mine + 1);
         }
@@ -141,26 +179,48 @@ impl State {
         }
     }
 
-    /// Serves a peer some operations of a third node. What the log lacks is left to the peer's next pull, and so is a
-    /// peer without a cursor, which may need a snapshot first.
+    /// Serves a peer some operations of a third node. What the log lacks is left to the peer's next
+    /// pull, and so is a peer without a cursor, which may need a snapshot first.
     pub(crate) fn handle_fetch(&mut self, from: Origin, first: u64, last: Dot) {
-        let Some(origin) = self.origins.find(last.origin).filter(|ix| *ix != self.me) else { return };
-        let Some(peer) = self.peers.get_mut(from).filter(|peer| peer.link.cursor.is_some()) else { return };
-        match peer.link.repairs.iter_mut().find(|repair| repair.origin == origin) {
+        let Some(origin) = self.origins.find(last.origin).filter(|ix| *ix != self.me) else {
+            return;
+        };
+        let Some(peer) = self
+            .peers
+            .get_mut(from)
+            .filter(|peer| peer.link.cursor.is_some())
+        else {
+            return;
+        };
+        match peer
+            .link
+            .repairs
+            .iter_mut()
+            .find(|repair| repair.origin == origin)
+        {
             Some(repair) => repair.until = repair.until.max(last.seq),
-            None => peer.link.repairs.push_back(Repair { origin, next: first, until: last.seq }),
+            None => peer.link.repairs.push_back(Repair {
+                origin,
+                next: first,
+                until: last.seq,
+            }),
         }
     }
 
-    /// Whether a peer lacks history of a Gone origin that only a snapshot can supply. It gets no operations until then,
-    /// or it could keep entries that the origin had removed after all record of the removal is lost.
+    /// Whether a peer lacks history of a Gone origin that only a snapshot can supply. It gets no
+    /// operations until then, or it could keep entries that the origin had removed after all record
+    /// of the removal is lost.
     pub(crate) fn is_missing_gone_history(&self, known: &BTreeMap<Origin, u64>) -> bool {
         let lacks = |state: &OriginState| {
             let next = known.get(&state.origin).copied().unwrap_or(0) + 1;
             !state.log.covers(next, state.applied)
         };
-        let forgotten =
-            |(origin, seq): (&Origin, &u64)| self.origins.forgotten.get(*origin).is_some_and(|it| it > *seq);
+        let forgotten = |(origin, seq): (&Origin, &u64)| {
+            self.origins
+                .forgotten
+                .get(*origin)
+                .is_some_and(|it| it > *seq)
+        };
         self.origins.gone().any(|(_, state)| lacks(state)) || known.iter().any(forgotten)
     }
 
@@ -170,14 +230,21 @@ impl State {
             let peer = self.peers.get_mut(to)?;
             let repair = *peer.link.repairs.front()?;
             let state = self.replica.origins.get(repair.origin);
-            let Some(run) = state.log.run(repair.next, repair.until, self.batch_sizes.frame_bytes) else {
+            let Some(run) = state
+                .log
+                .run(repair.next, repair.until, self.batch_sizes.frame_bytes)
+            else {
                 peer.link.repairs.pop_front();
                 continue;
             };
             if let Some(front) = peer.link.repairs.front_mut() {
                 front.next += run.count;
             }
-            let mut bytes = wire::encode(&Frame::Ops { origin: state.origin, first: run.first, count: run.count });
+            let mut bytes = wire::encode(&Frame::Ops {
+                origin: state.origin,
+                first: run.first,
+                count: run.count,
+            });
             bytes.extend_from_slice(run.bytes);
             self.stats.repaired_ops += run.count;
             self.stats.repaired_bytes += bytes.len() as u64;
@@ -185,29 +252,51 @@ impl State {
         }
     }
 
-    /// Prunes operations that every peer has. Above the size limit it also prunes the oldest, even if peers lack them.
+    /// Prunes operations that every peer has. Above the size limit it also prunes the oldest, even
+    /// if peers lack them.
     pub(crate) fn prune_logs(&mut self) {
         let me = self.me;
         for ix in self.origins.indices() {
-            let OriginState { origin, ref log, .. } = *self.origins.get(ix);
+            let OriginState {
+                origin, ref log, ..
+            } = *self.origins.get(ix);
             if log.bytes() == 0 {
                 continue; // most logs are empty, and checking all peers for each is slow in a large cluster
             }
-            let others = self.peers.iter().filter(|(peer, _)| **peer != origin).map(|(_, peer)| peer);
+            let others = self
+                .peers
+                .iter()
+                .filter(|(peer, _)| **peer != origin)
+                .map(|(_, peer)| peer);
             let min_acked = if ix == me {
                 others.map(|peer| peer.applied).min()
             } else {
-                others.map(|peer| peer.vector.get(&origin).copied().unwrap_or(0)).min()
+                others
+                    .map(|peer| peer.vector.get(&origin).copied().unwrap_or(0))
+                    .min()
             };
             let state = self.replica.origins.get_mut(ix);
             state.log.prune_through(
                 min_acked.unwrap_or(state.applied),
-                self.replica.uptime.round().saturating_sub(Knob::LogRetentionRounds.cap_rounds(LOG_RETENTION_ROUNDS)),
+                self.replica
+                    .uptime
+                    .round()
+                    .saturating_sub(Knob::LogRetentionRounds.cap_rounds(LOG_RETENTION_ROUNDS)),
             );
         }
-        let mut bytes: usize = self.origins.iter().map(|(_, state)| state.log.bytes()).sum();
+        let mut bytes: usize = self
+            .origins
+            .iter()
+            .map(|(_, state)| state.log.bytes())
+            .sum();
         while bytes > self.limits.oplog_bytes {
-            let Some((largest, _)) = self.origins.iter().max_by_key(|(_, state)| state.log.bytes()) else { break };
+            let Some((largest, _)) = self
+                .origins
+                .iter()
+                .max_by_key(|(_, state)| state.log.bytes())
+            else {
+                break;
+            };
             let log = &mut self.replica.origins.get_mut(largest).log;
             let before = log.bytes();
             log.prune_oldest();

@@ -1,9 +1,10 @@
 //! Replication: per-peer state, and the frames sent to and received from peers.
 //!
-//! Each link carries one ordered stream of frames. Frames are built when the link has room, not when the data is
-//! written ([`transmit`]). Operations stay in their origin's log and each peer has only a cursor into it, so a slow
-//! peer costs no memory and loses no operation. Messages are held in a bounded queue and record the local operation
-//! that preceded them, so a subscriber can read what was written before a message was published.
+//! Each link carries one ordered stream of frames. Frames are built when the link has room, not
+//! when the data is written ([`transmit`]). Operations stay in their origin's log and each peer has
+//! only a cursor into it, so a slow peer costs no memory and loses no operation. Messages are held
+//! in a bounded queue and record the local operation that preceded them, so a subscriber can read
+//! what was written before a message was published.
 
 pub(crate) mod acks;
 pub(crate) mod anti_entropy;
@@ -34,7 +35,8 @@ use crate::core::atomic::quorum::PeerVote;
 use crate::outbox::{EnqueueOutcome, Outbox};
 use crate::pubsub::interest::SubscriptionKind;
 use crate::wire::{
-    Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_EDITS, LINK_PROTOCOL_WITH_PARTS, WireVector,
+    Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_EDITS,
+    LINK_PROTOCOL_WITH_PARTS, WireVector,
 };
 
 /// Gossip rounds to wait for the first link to a peer: three seconds by default.
@@ -67,15 +69,16 @@ pub(crate) struct Peer {
     /// Whether the peer is Up. Otherwise it is Down.
     pub(crate) up: bool,
     pub(crate) link: PeerLink,
-    /// How many links to the peer have broken since it last acknowledged this node's subscriptions. Its messages may be
-    /// lost until it does so again.
+    /// How many links to the peer have broken since it last acknowledged this node's subscriptions.
+    /// Its messages may be lost until it does so again.
     pub(crate) broken_links: u32,
     pub(crate) vote: PeerVote,
     /// Whether the peer reports that it is ready.
     pub(crate) ready: bool,
     /// The peer's reported version vector, limited to origins that it or this node still tracks.
     pub(crate) vector: BTreeMap<Origin, u64>,
-    /// The origins that the peer last reported as retired or forgotten, with their sequence numbers.
+    /// The origins that the peer last reported as retired or forgotten, with their sequence
+    /// numbers.
     pub(crate) retired: BTreeMap<Origin, u64>,
     /// The last local operation that the peer has acknowledged.
     pub(crate) applied: u64,
@@ -90,10 +93,11 @@ pub(crate) struct PeerLink {
     pub(crate) connect_deadline: u64,
     /// Whether a third node has reported that this peer left gracefully.
     pub(crate) left_elsewhere: bool,
-    /// The peer's version vector when it first reported being ready. This node must catch up with it to become ready.
+    /// The peer's version vector when it first reported being ready. This node must catch up with
+    /// it to become ready.
     pub(crate) sync_target: Option<WireVector>,
-    /// The next local operation to push. `Disconnected` until the peer reports its position, or while that position is older
-    /// than the log.
+    /// The next local operation to push. `Disconnected` until the peer reports its position, or
+    /// while that position is older than the log.
     pub(crate) cursor: Option<u64>,
     /// What to send next when both local operations and repairs are pending.
     pub(crate) turn: SendTurn,
@@ -119,7 +123,8 @@ impl PeerLink {
         self.version >= LINK_PROTOCOL_WITH_EDITS
     }
 
-    /// Whether the peer understands calls and replies that name their dependencies, and serves fetches.
+    /// Whether the peer understands calls and replies that name their dependencies, and serves
+    /// fetches.
     pub(crate) fn supports_causality(&self) -> bool {
         self.version >= LINK_PROTOCOL_WITH_CAUSALITY
     }
@@ -161,27 +166,49 @@ impl Peer {
 
     /// Whether the peer is known to have an operation. It always has its own.
     pub(crate) fn has(&self, dot: Dot) -> bool {
-        self.member.origin() == dot.origin || self.vector.get(&dot.origin).is_some_and(|known| *known >= dot.seq)
+        self.member.origin() == dot.origin
+            || self
+                .vector
+                .get(&dot.origin)
+                .is_some_and(|known| *known >= dot.seq)
     }
 
     /// Whether the peer is known to have applied everything that a vector covers.
     pub(crate) fn covers(&self, vector: &crdts::VClock<Origin>) -> bool {
-        vector.dots.iter().all(|(origin, seq)| self.vector.get(origin).is_some_and(|known| known >= seq))
+        vector
+            .dots
+            .iter()
+            .all(|(origin, seq)| self.vector.get(origin).is_some_and(|known| known >= seq))
     }
 
-    /// Whether the peer has retired an origin at the same sequence number. An origin without operations appears in no
-    /// vector.
+    /// Whether the peer has retired an origin at the same sequence number. An origin without
+    /// operations appears in no vector.
     pub(crate) fn has_retired(&self, origin: Origin, seq: u64) -> bool {
-        let known = if seq == 0 { &self.vector } else { &self.retired };
+        let known = if seq == 0 {
+            &self.vector
+        } else {
+            &self.retired
+        };
         known.get(&origin).copied().unwrap_or(0) == seq
     }
 
     /// Records the peer's reported vector, and drops origins that neither node tracks any more.
-    pub(crate) fn update_vector(&mut self, known: &KnownVersions, is_tracked: impl Fn(Origin) -> bool) {
-        let mut latest: BTreeMap<Origin, u64> = known.vector.iter().chain(&known.retired).copied().collect();
-        // The peer reports a forgotten origin only because this node mentioned it. Drop it once this node stops
-        // tracking it, or the two would repeat it to each other forever.
-        latest.extend(known.forgotten.iter().copied().filter(|(origin, _)| is_tracked(*origin)));
+    pub(crate) fn update_vector(
+        &mut self,
+        known: &KnownVersions,
+        is_tracked: impl Fn(Origin) -> bool,
+    ) {
+        let mut latest: BTreeMap<Origin, u64> =
+            known.vector.iter().chain(&known.retired).copied().collect();
+        // The peer reports a forgotten origin only because this node mentioned it. Drop it once
+        // this node stops tracking it, or the two would repeat it to each other forever.
+        latest.extend(
+            known
+                .forgotten
+                .iter()
+                .copied()
+                .filter(|(origin, _)| is_tracked(*origin)),
+        );
         for (origin, seq) in &self.vector {
             if latest.contains_key(origin) || is_tracked(*origin) {
                 let merged = latest.entry(*origin).or_default();
@@ -189,12 +216,22 @@ impl Peer {
             }
         }
         self.vector = latest;
-        self.retired = known.retired.iter().chain(&known.forgotten).copied().collect();
+        self.retired = known
+            .retired
+            .iter()
+            .chain(&known.forgotten)
+            .copied()
+            .collect();
     }
 
-    /// Queues a message behind the local operation `after`. A message that cannot be queued is dropped and counted.
-    /// Without a link, the queue counts as full.
-    pub(crate) fn enqueue(&mut self, after: u64, message: &Bytes, queue_bytes: usize) -> EnqueueOutcome {
+    /// Queues a message behind the local operation `after`. A message that cannot be queued is
+    /// dropped and counted. Without a link, the queue counts as full.
+    pub(crate) fn enqueue(
+        &mut self,
+        after: u64,
+        message: &Bytes,
+        queue_bytes: usize,
+    ) -> EnqueueOutcome {
         let posted = if self.is_linked() {
             self.outbox.enqueue_message(after, message, queue_bytes)
         } else {
@@ -206,7 +243,8 @@ impl Peer {
         posted
     }
 
-    /// Notifies the peer that a message on a topic was dropped, if it is linked and supports the notification.
+    /// Notifies the peer that a message on a topic was dropped, if it is linked and supports the
+    /// notification.
     pub(crate) fn report_missed(&mut self, topic: &[u8]) {
         if self.is_linked() && self.vote.supports_votes {
             self.outbox.enqueue_missed(topic);
@@ -215,34 +253,51 @@ impl Peer {
 }
 
 impl State {
-    /// Handles a new link to a member, which uses the given protocol `version`. All state of an earlier link is
-    /// discarded.
+    /// Handles a new link to a member, which uses the given protocol `version`. All state of an
+    /// earlier link is discarded.
     pub fn handle_link_up(&mut self, member: &Member, version: u16) {
         if self.origins.is_gone(member.origin()) {
             return;
         }
         self.replica.add_peer(member);
-        let is_replaced = self.peers.get(&member.origin()).is_some_and(Peer::is_linked);
+        let is_replaced = self
+            .peers
+            .get(&member.origin())
+            .is_some_and(Peer::is_linked);
         self.reset_link(member.origin());
         let known = self.vector_report_for(member.origin());
         let gone = self.gone_and_held();
         let ready = self.is_advertised_ready();
-        // The receiver uses these lists only if this node is ready, and they grow with the cluster size.
-        let (up, absent) =
-            if ready { (self.nodes_up(), self.absent_or_restarted(&member.node)) } else { (Vec::new(), Vec::new()) };
+        // The receiver uses these lists only if this node is ready, and they grow with the cluster
+        // size.
+        let (up, absent) = if ready {
+            (self.nodes_up(), self.absent_or_restarted(&member.node))
+        } else {
+            (Vec::new(), Vec::new())
+        };
         let vote = self.vote_frame(version);
-        let names =
-            self.topics.names().chain(self.direct.local_topics().map(|topic| (SubscriptionKind::Topic, topic, 1)));
+        let names = self.topics.names().chain(
+            self.direct
+                .local_topics()
+                .map(|topic| (SubscriptionKind::Topic, topic, 1)),
+        );
         let peer = self.peers.get_or_add(member);
         peer.broken_links += u32::from(is_replaced);
         peer.link.handshake = Handshake::Linked;
         peer.link.acks = LinkAcks::new(version);
-        peer.outbox.send(&Frame::Hello { known, ready, gone, up, absent });
+        peer.outbox.send(&Frame::Hello {
+            known,
+            ready,
+            gone,
+            up,
+            absent,
+        });
         peer.vote = peer.vote.relinked(version);
         if peer.vote.supports_votes {
             peer.outbox.send(&vote);
         }
-        peer.outbox.enqueue_all_interest(names, self.interest_version);
+        peer.outbox
+            .enqueue_all_interest(names, self.interest_version);
         peer.link.version = version;
         self.comparison.expedite();
         if version >= LINK_PROTOCOL_WITH_PARTS {
@@ -254,12 +309,16 @@ impl State {
 
     fn nodes_up(&self) -> Vec<(Origin, NodeId)> {
         let up = self.peers.iter().filter(|(_, peer)| peer.up);
-        up.map(|(origin, peer)| (*origin, peer.member.node.clone())).collect()
+        up.map(|(origin, peer)| (*origin, peer.member.node.clone()))
+            .collect()
     }
 
     /// Handles the closing of the link to a peer.
     pub fn handle_link_down(&mut self, peer: Origin, now: WallMs) {
-        let left = self.peers.get(&peer).is_some_and(|peer| peer.link.left_elsewhere);
+        let left = self
+            .peers
+            .get(&peer)
+            .is_some_and(|peer| peer.link.left_elsewhere);
         self.reset_link(peer);
         if left {
             self.handle_gone(&[peer], GoneReason::Left, now);
@@ -270,7 +329,9 @@ impl State {
 
     /// Discards the state of a link.
     fn reset_link(&mut self, peer: Origin) {
-        let Some(state) = self.peers.get_mut(peer) else { return };
+        let Some(state) = self.peers.get_mut(peer) else {
+            return;
+        };
         self.stats.messages_dropped += state.outbox.clear();
         state.link = PeerLink::default();
         self.direct.record_loss(peer);
@@ -292,20 +353,24 @@ impl State {
         self.reset_pop_reports();
     }
 
-    /// Whether a peer reads so slowly that frames that cannot be dropped have overflowed its queue. Its link should
-    /// then be closed.
+    /// Whether a peer reads so slowly that frames that cannot be dropped have overflowed its queue.
+    /// Its link should then be closed.
     pub fn is_peer_overflowing(&self, peer: Origin) -> bool {
-        self.peers.get(&peer).is_some_and(|peer| peer.outbox.is_over_limit())
+        self.peers
+            .get(&peer)
+            .is_some_and(|peer| peer.outbox.is_over_limit())
     }
 
     /// How many outgoing messages were dropped for each peer that is not Gone.
     pub fn messages_dropped_for_peers(&self) -> impl Iterator<Item = (Origin, u64)> {
-        self.peers.iter().map(|(origin, peer)| (*origin, peer.outbox.dropped()))
+        self.peers
+            .iter()
+            .map(|(origin, peer)| (*origin, peer.outbox.dropped()))
     }
 
     /// The linked peers with pending output, in a deterministic order. For all others,
-    /// [`poll_stream`](Self::poll_stream), [`poll_part`](Self::poll_part) and [`poll_bulk`](Self::poll_bulk) return
-    /// nothing.
+    /// [`poll_stream`](Self::poll_stream), [`poll_part`](Self::poll_part) and
+    /// [`poll_bulk`](Self::poll_bulk) return nothing.
     pub fn peers_with_output(&mut self) -> Vec<Origin> {
         self.mark_peers_after_write();
         let head = self.last_seq();
@@ -313,16 +378,23 @@ impl State {
     }
 
     pub(crate) fn has_output_for(&self, peer: Origin) -> bool {
-        self.peers.get(&peer).is_some_and(|peer| peer.has_output(self.last_seq()))
+        self.peers
+            .get(&peer)
+            .is_some_and(|peer| peer.has_output(self.last_seq()))
     }
 
     /// The linked peers, in a deterministic order.
     pub fn linked_peers(&self) -> Vec<Origin> {
-        self.peers.iter().filter(|(_, peer)| peer.is_linked()).map(|(origin, _)| *origin).collect()
+        self.peers
+            .iter()
+            .filter(|(_, peer)| peer.is_linked())
+            .map(|(origin, _)| *origin)
+            .collect()
     }
 
-    /// Whether a peer is reachable, and so worth waiting for: it is Up and either has a link or may soon get its first
-    /// one. A peer that has just crashed, or that cannot be linked, therefore blocks nothing.
+    /// Whether a peer is reachable, and so worth waiting for: it is Up and either has a link or may
+    /// soon get its first one. A peer that has just crashed, or that cannot be linked, therefore
+    /// blocks nothing.
     pub(crate) fn is_reachable(&self, peer: &Peer) -> bool {
         peer.up && (peer.is_linked() || self.uptime.round() < peer.link.connect_deadline)
     }
@@ -333,7 +405,10 @@ impl State {
 
     /// The interest version that every reachable peer has acknowledged.
     pub fn acked_interest_version(&self) -> u64 {
-        self.reachable_peers().map(|peer| peer.link.interest_acked).min().unwrap_or(self.interest_version)
+        self.reachable_peers()
+            .map(|peer| peer.link.interest_acked)
+            .min()
+            .unwrap_or(self.interest_version)
     }
 
     pub(crate) fn wire_vector(&self) -> WireVector {

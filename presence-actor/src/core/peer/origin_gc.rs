@@ -1,17 +1,19 @@
 //! Garbage collection of origins, so that restarts do not make version vectors grow.
 //!
-//! A node *retires* a Gone origin when it holds nothing from it: no entry, no pending or logged operation, no erasure
-//! to repeat and no counter tombstone. Nodes report which elements of their vectors are retired. A node *forgets* an
-//! origin when every peer that may return has retired it at the same sequence number. All of them have then applied all
-//! its operations, and none has an entry that could reappear. Retirement is permanent, so the order of the reports does
-//! not matter.
+//! A node *retires* a Gone origin when it holds nothing from it: no entry, no pending or logged
+//! operation, no erasure to repeat and no counter tombstone. Nodes report which elements of their
+//! vectors are retired. A node *forgets* an origin when every peer that may return has retired it
+//! at the same sequence number. All of them have then applied all its operations, and none has an
+//! entry that could reappear. Retirement is permanent, so the order of the reports does not matter.
 //!
-//! Logs must not outlive a forgotten origin. A joining node that catches up from logs could receive an entry but never
-//! the removal that the forgotten origin wrote. So a batch of origins is forgotten only after everything that the logs
-//! held at the start of the batch is pruned. A node that lacks any of that history then needs a snapshot.
+//! Logs must not outlive a forgotten origin. A joining node that catches up from logs could receive
+//! an entry but never the removal that the forgotten origin wrote. So a batch of origins is
+//! forgotten only after everything that the logs held at the start of the batch is pruned. A node
+//! that lacks any of that history then needs a snapshot.
 //!
-//! With persistence, an origin is retired even if some of its entries remain, and files of any age can return. Each
-//! batch then starts with an empty operation, the *witness*: a node whose vector lacks it needs a snapshot.
+//! With persistence, an origin is retired even if some of its entries remain, and files of any age
+//! can return. Each batch then starts with an empty operation, the *witness*: a node whose vector
+//! lacks it needs a snapshot.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,16 +47,19 @@ struct GcBatch {
     origins: Vec<Origin>,
     /// The version vector when the batch started.
     vector: VClock<Origin>,
-    /// The peers' vectors when they had all agreed. A removal that these cover may have observed only some of the
-    /// origins' entries, so it must be applied here before the entries are folded.
+    /// The peers' vectors when they had all agreed. A removal that these cover may have observed
+    /// only some of the origins' entries, so it must be applied here before the entries are folded.
     barrier: Option<WireVector>,
 }
 
 impl State {
-    /// Pauses garbage collection for `time`, at most [`TOMBSTONE_RETENTION`], because a node that timed out may return with its
-    /// data under a new origin.
+    /// Pauses garbage collection for `time`, at most [`TOMBSTONE_RETENTION`], because a node that
+    /// timed out may return with its data under a new origin.
     pub(crate) fn hold_gc(&mut self, origin: Origin, time: Duration) {
-        let until = self.uptime.uptime().plus(time.min(Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION)));
+        let until = self
+            .uptime
+            .uptime()
+            .plus(time.min(Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION)));
         let held = self.origin_gc.holds.entry(origin).or_insert(until);
         *held = until.max(*held);
         self.origin_gc.batch = None;
@@ -70,29 +75,44 @@ impl State {
         !self.origin_gc.holds.is_empty()
     }
 
-    /// Whether a node that this one has never contacted may return: the author of a known operation, or a node that was
-    /// absent when this one joined.
+    /// Whether a node that this one has never contacted may return: the author of a known
+    /// operation, or a node that was absent when this one joined.
     pub fn has_unknown_nodes(&self) -> bool {
         let is_unknown = |(ix, state): (OriginIx, &OriginState)| {
-            ix != self.me && self.origins.status(ix) != OriginStatus::Gone && !self.peers.contains_key(&state.origin)
+            ix != self.me
+                && self.origins.status(ix) != OriginStatus::Gone
+                && !self.peers.contains_key(&state.origin)
         };
         !self.atomic.timed_out.is_empty() || self.origins.iter().any(is_unknown)
     }
 
-    /// Every Gone origin that is not forgotten, with the milliseconds during which its node may still return under
-    /// another origin, or zero if it may not. A joining node waits equally long, because all the nodes that it joins
-    /// may be gone before then.
+    /// Every Gone origin that is not forgotten, with the milliseconds during which its node may
+    /// still return under another origin, or zero if it may not. A joining node waits equally long,
+    /// because all the nodes that it joins may be gone before then.
     pub(crate) fn gone_and_held(&self) -> Vec<(Origin, u64)> {
-        let never_contacted =
-            self.origin_gc.holds.keys().filter(|origin| self.origins.find(**origin).is_none()).copied();
-        let gone = self.origins.gone().map(|(origin, _)| origin).chain(never_contacted);
-        gone.map(|origin| (origin, self.gc_hold_ms(origin))).collect()
+        let never_contacted = self
+            .origin_gc
+            .holds
+            .keys()
+            .filter(|origin| self.origins.find(**origin).is_none())
+            .copied();
+        let gone = self
+            .origins
+            .gone()
+            .map(|(origin, _)| origin)
+            .chain(never_contacted);
+        gone.map(|origin| (origin, self.gc_hold_ms(origin)))
+            .collect()
     }
 
     /// For how many milliseconds a node that timed out may still return; zero for all others.
     pub(crate) fn gc_hold_ms(&self, origin: Origin) -> u64 {
         let age = self.uptime.uptime();
-        let remaining = |until: &Uptime| u64::try_from(until.since(age).as_millis()).unwrap_or(u64::MAX).max(1);
+        let remaining = |until: &Uptime| {
+            u64::try_from(until.since(age).as_millis())
+                .unwrap_or(u64::MAX)
+                .max(1)
+        };
         self.origin_gc.holds.get(&origin).map_or(0, remaining)
     }
 
@@ -104,22 +124,29 @@ impl State {
 
     /// Forgets origins of which no node holds anything.
     pub(crate) fn forget_origins(&mut self, now: WallMs) {
-        // A node that is not ready has not contacted all others, and a snapshot may bring entries of any origin.
+        // A node that is not ready has not contacted all others, and a snapshot may bring entries
+        // of any origin.
         if !self.readiness.is_ready() || self.snapshot_loader.is_active() {
             return;
         }
         let peers = &self.peers;
-        let cap = if self.has_persistence() { MAX_FORGOTTEN_WITH_PERSISTENCE } else { MAX_FORGOTTEN_ORIGINS };
-        self.replica
-            .origins
-            .shrink_forgotten(cap, |origin| peers.values().any(|peer| peer.vector.contains_key(&origin)));
+        let cap = if self.has_persistence() {
+            MAX_FORGOTTEN_WITH_PERSISTENCE
+        } else {
+            MAX_FORGOTTEN_ORIGINS
+        };
+        self.replica.origins.shrink_forgotten(cap, |origin| {
+            peers.values().any(|peer| peer.vector.contains_key(&origin))
+        });
         self.release_dormant();
         if self.is_gc_held() || self.closed || !self.absent_persistent_nodes().is_empty() {
             return;
         }
         match self.origin_gc.batch.take() {
             None => self.begin_gc_batch(now),
-            Some(batch) if self.has_logs_covered_by(&batch.vector) => self.origin_gc.batch = Some(batch),
+            Some(batch) if self.has_logs_covered_by(&batch.vector) => {
+                self.origin_gc.batch = Some(batch)
+            }
             Some(batch) => self.finish_gc_batch(batch),
         }
     }
@@ -127,28 +154,55 @@ impl State {
     fn begin_gc_batch(&mut self, now: WallMs) {
         let retired = |ix: &OriginIx| self.is_retired(*ix);
         let name = |ix: OriginIx| self.origins.name(ix);
-        let origins: Vec<Origin> = self.origins.indices().into_iter().filter(retired).map(name).collect();
+        let origins: Vec<Origin> = self
+            .origins
+            .indices()
+            .into_iter()
+            .filter(retired)
+            .map(name)
+            .collect();
         if origins.is_empty() {
             return;
         }
         if self.has_persistence() {
-            self.replica.commit(now, Action::ResultsAcked { through: self.atomic.calls.announced_through });
+            self.replica.commit(
+                now,
+                Action::ResultsAcked {
+                    through: self.atomic.calls.announced_through,
+                },
+            );
         }
         for ix in self.origins.indices() {
             self.replica.origins.get_mut(ix).log.close_segment();
         }
-        self.origin_gc.batch = Some(GcBatch { origins, vector: self.origins.vector(), barrier: None });
+        self.origin_gc.batch = Some(GcBatch {
+            origins,
+            vector: self.origins.vector(),
+            barrier: None,
+        });
     }
 
     /// Whether any log still holds operations that `vector` covers.
     fn has_logs_covered_by(&self, vector: &VClock<Origin>) -> bool {
-        self.origins.iter().any(|(_, state)| state.log.first().is_some_and(|first| first <= vector.get(&state.origin)))
+        self.origins.iter().any(|(_, state)| {
+            state
+                .log
+                .first()
+                .is_some_and(|first| first <= vector.get(&state.origin))
+        })
     }
 
     fn finish_gc_batch(&mut self, mut batch: GcBatch) {
-        batch.origins.retain(|origin| self.is_retired_by_all(*origin));
+        batch
+            .origins
+            .retain(|origin| self.is_retired_by_all(*origin));
         if self.has_persistence() && !batch.origins.is_empty() {
-            let of_peers = || self.peers.values().flat_map(|peer| peer.vector.clone()).collect();
+            let of_peers = || {
+                self.peers
+                    .values()
+                    .flat_map(|peer| peer.vector.clone())
+                    .collect()
+            };
             let barrier = batch.barrier.get_or_insert_with(of_peers);
             // An operation that was lost with the last node that had it will never arrive.
             let will_arrive = |&(origin, seq): &(Origin, u64)| {
@@ -159,24 +213,39 @@ impl State {
                 return;
             }
         }
-        batch.origins.into_iter().for_each(|origin| self.forget_origin(origin));
+        batch
+            .origins
+            .into_iter()
+            .for_each(|origin| self.forget_origin(origin));
         self.release_dormant();
     }
 
     fn is_retired_by_all(&self, origin: Origin) -> bool {
         let seq = self.origins.applied(origin);
-        self.origins.find(origin).is_some_and(|ix| self.is_retired(ix))
-            && self.peers.values().all(|peer| peer.has_retired(origin, seq))
+        self.origins
+            .find(origin)
+            .is_some_and(|ix| self.is_retired(ix))
+            && self
+                .peers
+                .values()
+                .all(|peer| peer.has_retired(origin, seq))
     }
 
-    /// Forgets origins that a snapshot or the data file lists as forgotten, if only shared entries of them remain here.
+    /// Forgets origins that a snapshot or the data file lists as forgotten, if only shared entries
+    /// of them remain here.
     pub(crate) fn apply_forgotten(&mut self, forgotten: &[(Origin, u64)]) {
         if !self.has_persistence() {
             return;
         }
         let before = self.origins.len();
         for (origin, seq) in forgotten {
-            let Some(ix) = self.origins.find(*origin).filter(|ix| self.is_origin_idle(*ix)) else { continue };
+            let Some(ix) = self
+                .origins
+                .find(*origin)
+                .filter(|ix| self.is_origin_idle(*ix))
+            else {
+                continue;
+            };
             if self.origins.get(ix).applied == *seq && !self.peers.contains_key(origin) {
                 self.replica.origins.set_status(ix, OriginStatus::Gone);
                 self.replica.origins.get_mut(ix).log.clear();
@@ -193,7 +262,9 @@ impl State {
     }
 
     fn forget_origin(&mut self, origin: Origin) {
-        let Some(ix) = self.origins.find(origin) else { return };
+        let Some(ix) = self.origins.find(origin) else {
+            return;
+        };
         for peer in self.peers.values_mut() {
             peer.link.repairs.retain(|repair| repair.origin != ix);
         }
@@ -224,16 +295,20 @@ impl State {
             && self.origins.get(ix).buffer.is_empty()
             && self.keyspace.ledger.any_owner(ix).is_none()
             && !self.incoming.is_blocked(ix)
-            && self.early_erasures.iter().all(|erasure| erasure.author != ix)
+            && self
+                .early_erasures
+                .iter()
+                .all(|erasure| erasure.author != ix)
     }
 
-    /// The vector that this node reports to a peer. Forgotten origins are included only if the peer mentions them,
-    /// because it is then waiting to learn that this node has retired them.
+    /// The vector that this node reports to a peer. Forgotten origins are included only if the peer
+    /// mentions them, because it is then waiting to learn that this node has retired them.
     pub(crate) fn vector_report_for(&self, peer: Origin) -> KnownVersions {
         let mut known = KnownVersions::default();
         for (ix, state) in self.origins.written() {
             let element = (state.origin, state.applied);
-            // Report nothing as retired during a hold, so that peers unaware of the hold do not forget either.
+            // Report nothing as retired during a hold, so that peers unaware of the hold do not
+            // forget either.
             if !self.is_gc_held() && self.is_retired(ix) {
                 known.retired.push(element);
             } else {
@@ -246,12 +321,19 @@ impl State {
 
     /// This node's full vector, in the form that a peer needs to serve a pull.
     pub(crate) fn vector_for(&self, peer: Origin) -> WireVector {
-        self.wire_vector().into_iter().chain(self.forgotten_of(peer)).collect()
+        self.wire_vector()
+            .into_iter()
+            .chain(self.forgotten_of(peer))
+            .collect()
     }
 
     /// Origins that a peer still mentions and this node has forgotten.
     pub(crate) fn forgotten_of(&self, peer: Origin) -> impl Iterator<Item = (Origin, u64)> {
-        let mentioned = self.peers.get(&peer).into_iter().flat_map(|peer| peer.vector.keys());
+        let mentioned = self
+            .peers
+            .get(&peer)
+            .into_iter()
+            .flat_map(|peer| peer.vector.keys());
         mentioned.filter_map(|origin| Some((*origin, self.origins.forgotten.get(*origin)?)))
     }
 }

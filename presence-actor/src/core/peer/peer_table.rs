@@ -1,8 +1,9 @@
 //! The peer table, which tracks the peers that may have pending output.
 //!
-//! The shell asks for peers with pending output after every frame, and in a large cluster few have any. So this type
-//! marks each peer that is modified and checks only those. Invariant: every peer with pending output is marked. This
-//! holds because peers can only be modified through this type, and a local write marks all peers.
+//! The shell asks for peers with pending output after every frame, and in a large cluster few have
+//! any. So this type marks each peer that is modified and checks only those. Invariant: every peer
+//! with pending output is marked. This holds because peers can only be modified through this type,
+//! and a local write marks all peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -48,7 +49,9 @@ impl PeerTable {
     pub(crate) fn get_or_add(&mut self, member: &Member) -> &mut Peer {
         let origin = member.origin();
         self.mark_dirty(origin);
-        self.by_origin.entry(origin).or_insert_with(|| Peer::new(member.clone()))
+        self.by_origin
+            .entry(origin)
+            .or_insert_with(|| Peer::new(member.clone()))
     }
 
     fn mark_dirty(&mut self, origin: Origin) {
@@ -71,15 +74,21 @@ impl PeerTable {
         self.dirty = DirtyPeers::All;
     }
 
-    /// The peers with pending output, in a deterministic order. The others are not checked again until they are marked.
+    /// The peers with pending output, in a deterministic order. The others are not checked again
+    /// until they are marked.
     pub(crate) fn with_output(&mut self, has_output: impl Fn(&Peer) -> bool) -> Vec<Origin> {
         let pending: Vec<Origin> = match &self.dirty {
-            DirtyPeers::All => {
-                self.by_origin.iter().filter(|(_, peer)| has_output(peer)).map(|(origin, _)| *origin).collect()
-            }
-            DirtyPeers::Some(dirty) => {
-                dirty.iter().filter(|origin| self.by_origin.get(origin).is_some_and(&has_output)).copied().collect()
-            }
+            DirtyPeers::All => self
+                .by_origin
+                .iter()
+                .filter(|(_, peer)| has_output(peer))
+                .map(|(origin, _)| *origin)
+                .collect(),
+            DirtyPeers::Some(dirty) => dirty
+                .iter()
+                .filter(|origin| self.by_origin.get(origin).is_some_and(&has_output))
+                .copied()
+                .collect(),
         };
         self.dirty = DirtyPeers::Some(pending.iter().copied().collect());
         pending

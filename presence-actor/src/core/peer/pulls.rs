@@ -1,4 +1,5 @@
-//! Pull tracking: which peers have operations that this node lacks, and which pulls are outstanding.
+//! Pull tracking: which peers have operations that this node lacks, and which pulls are
+//! outstanding.
 
 use std::collections::BTreeMap;
 
@@ -24,14 +25,18 @@ pub(crate) struct Pulls {
 }
 
 impl Pulls {
-    /// Records that a peer has an origin's operations up to `target` and this node does not. They are pulled no earlier
-    /// than the next round, because they are probably in flight.
+    /// Records that a peer has an origin's operations up to `target` and this node does not. They
+    /// are pulled no earlier than the next round, because they are probably in flight.
     pub(crate) fn record_lag(&mut self, origin: Origin, target: u64, from: Origin, round: u64) {
-        self.lags.entry(origin).or_insert(Lag { target, from, round });
+        self.lags.entry(origin).or_insert(Lag {
+            target,
+            from,
+            round,
+        });
     }
 
-    /// The peers to pull from: those with operations that were found missing before this round and have not arrived
-    /// since.
+    /// The peers to pull from: those with operations that were found missing before this round and
+    /// have not arrived since.
     pub(super) fn take_due(&mut self, round: u64, applied: impl Fn(Origin) -> u64) -> Vec<Origin> {
         let mut from = Vec::new();
         self.lags.retain(|origin, lag| {

@@ -1,13 +1,15 @@
 //! Readiness: deciding when a joining node has loaded the cluster's data.
 //!
-//! A node is ready once it has caught up with a ready peer's version vector from their first contact, and has contacted
-//! all nodes that this peer knew, so that they have its subscriptions. A node that finds no ready peer may start a new
-//! cluster. In both cases it may first need a startup quorum ([`startup_quorum`](super::startup_quorum)).
+//! A node is ready once it has caught up with a ready peer's version vector from their first
+//! contact, and has contacted all nodes that this peer knew, so that they have its subscriptions. A
+//! node that finds no ready peer may start a new cluster. In both cases it may first need a startup
+//! quorum ([`startup_quorum`](super::startup_quorum)).
 //!
-//! When several nodes start together and none is ready, the one with the smallest name starts the cluster and the
-//! others catch up with it. It waits first: if all seeds have died, the surviving nodes need time to find their
-//! replacements. Starting too early loses no data, because replicas merge whenever they meet. However, readiness is
-//! then reported too soon, and a key has two home nodes until the merge.
+//! When several nodes start together and none is ready, the one with the smallest name starts the
+//! cluster and the others catch up with it. It waits first: if all seeds have died, the surviving
+//! nodes need time to find their replacements. Starting too early loses no data, because replicas
+//! merge whenever they meet. However, readiness is then reported too soon, and a key has two home
+//! nodes until the merge.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,11 +22,12 @@ use super::startup_quorum::StartupQuorum;
 use crate::core::{State, StateEvent};
 use crate::limits::ALONE_AFTER_ROUNDS;
 
-/// Gossip rounds that a joining node waits to contact all nodes. The wait is bounded so that an unreachable node cannot
-/// block it. Five seconds at the default interval.
+/// Gossip rounds that a joining node waits to contact all nodes. The wait is bounded so that an
+/// unreachable node cannot block it. Five seconds at the default interval.
 const CONTACT_TIMEOUT_ROUNDS: u64 = 25;
 
-/// Gossip rounds for which a voter delays readiness until it can vote. Two seconds at the default interval.
+/// Gossip rounds for which a voter delays readiness until it can vote. Two seconds at the default
+/// interval.
 const VOTE_TIMEOUT_ROUNDS: u64 = 10;
 
 /// How a node became ready.
@@ -35,8 +38,8 @@ pub enum ReadyBy {
         /// The peer.
         peer: NodeId,
     },
-    /// It is the first node of the cluster: it has no seeds, or it started together with other nodes, and no older node
-    /// found them within fifteen gossip intervals.
+    /// It is the first node of the cluster: it has no seeds, or it started together with other
+    /// nodes, and no older node found them within fifteen gossip intervals.
     First,
     /// It reached none of its seeds in time, or all those that it reached have left.
     Alone {
@@ -65,7 +68,8 @@ pub(crate) struct Readiness {
     pub(super) alone: Option<Vec<(String, String)>>,
     /// Peers that have reported being ready.
     pub(crate) ready_peers: BTreeSet<Origin>,
-    /// The nodes to contact, as listed by the first ready peer, and the gossip round in which the wait for them ends.
+    /// The nodes to contact, as listed by the first ready peer, and the gossip round in which the
+    /// wait for them ends.
     expected_nodes: Option<(Vec<(Origin, NodeId)>, u64)>,
     /// Consecutive gossip rounds in which no peer was Up.
     rounds_alone: u64,
@@ -95,7 +99,10 @@ impl Readiness {
 
     /// Whether the first ready peer knew another process under this name.
     pub(crate) fn knows_other_incarnation(&self, origin: Origin, node: &NodeId) -> bool {
-        self.expected_nodes.iter().flat_map(|(up, _)| up).any(|(expected, name)| name == node && *expected != origin)
+        self.expected_nodes
+            .iter()
+            .flat_map(|(up, _)| up)
+            .any(|(expected, name)| name == node && *expected != origin)
     }
 
     /// Whether any seed answered. It may have left since.
@@ -121,12 +128,15 @@ impl State {
 
     /// Records that every seed has been tried once, and that `accepted` of them accepted this node.
     pub fn handle_seeds_tried(&mut self, accepted: usize) {
-        self.readiness.seeds_tried =
-            Some(SeedsTried { accepted, discovery_deadline: self.uptime.round() + DISCOVERY_ROUNDS });
+        self.readiness.seeds_tried = Some(SeedsTried {
+            accepted,
+            discovery_deadline: self.uptime.round() + DISCOVERY_ROUNDS,
+        });
         self.update_readiness();
     }
 
-    /// Records that there are no seeds, or that none was reached in time. Other nodes may have been contacted.
+    /// Records that there are no seeds, or that none was reached in time. Other nodes may have been
+    /// contacted.
     pub fn handle_alone(&mut self, tried: Vec<(String, String)>) {
         self.readiness.alone = Some(tried);
         self.update_readiness();
@@ -141,30 +151,41 @@ impl State {
     /// The name of a node that this one is expected to contact.
     pub(crate) fn expected_node_name(&self, origin: Origin) -> Option<&NodeId> {
         let (up, _) = self.readiness.expected_nodes.as_ref()?;
-        up.iter().find(|(known, _)| *known == origin).map(|(_, node)| node)
+        up.iter()
+            .find(|(known, _)| *known == origin)
+            .map(|(_, node)| node)
     }
 
-    /// The nodes listed by a ready peer that have not been contacted yet, except those that have become unreachable.
+    /// The nodes listed by a ready peer that have not been contacted yet, except those that have
+    /// become unreachable.
     pub(crate) fn uncontacted_nodes(&self) -> impl Iterator<Item = &NodeId> {
         let is_contacted = |origin: &Origin| match self.peers.get(origin) {
             Some(peer) => peer.is_established() || !self.is_reachable(peer),
             None => *origin == self.origin() || self.origins.is_gone(*origin),
         };
         let expected = self.readiness.expected_nodes.iter().flat_map(|(up, _)| up);
-        expected.filter(move |(origin, _)| !is_contacted(origin)).map(|(_, node)| node)
+        expected
+            .filter(move |(origin, _)| !is_contacted(origin))
+            .map(|(_, node)| node)
     }
 
     /// Whether all expected nodes have been contacted or the wait has timed out.
     fn has_contacted_all(&self) -> bool {
         let is_over = |(_, until): &(_, u64)| self.uptime.round() >= *until;
-        self.readiness.expected_nodes.as_ref().is_none_or(is_over) || self.uncontacted_nodes().next().is_none()
+        self.readiness.expected_nodes.as_ref().is_none_or(is_over)
+            || self.uncontacted_nodes().next().is_none()
     }
 
-    /// Treats a node whose seeds answered, but left before it was ready, like one that never reached any.
+    /// Treats a node whose seeds answered, but left before it was ready, like one that never
+    /// reached any.
     pub(crate) fn count_rounds_alone(&mut self) {
         let any_peer_up = self.peers.values().any(|peer| peer.up);
         let readiness = &mut self.readiness;
-        readiness.rounds_alone = if any_peer_up { 0 } else { readiness.rounds_alone + 1 };
+        readiness.rounds_alone = if any_peer_up {
+            0
+        } else {
+            readiness.rounds_alone + 1
+        };
         if readiness.rounds_alone >= ALONE_AFTER_ROUNDS && readiness.has_reached_seed() {
             readiness.alone.get_or_insert_default();
         }
@@ -175,10 +196,13 @@ impl State {
             return;
         }
         if self.quorum_shortfall().is_some() {
-            // The node that ends the wait may be a seed that has just started, and that older nodes have yet to find.
+            // The node that ends the wait may be a seed that has just started, and that older nodes
+            // have yet to find.
             let discovery_deadline = self.uptime.round() + DISCOVERY_ROUNDS;
-            self.readiness.seeds_tried =
-                self.readiness.seeds_tried.map(|tried| SeedsTried { discovery_deadline, ..tried });
+            self.readiness.seeds_tried = self.readiness.seeds_tried.map(|tried| SeedsTried {
+                discovery_deadline,
+                ..tried
+            });
             return;
         }
         if let Some(by) = self.evaluate_readiness()
@@ -199,14 +223,18 @@ impl State {
         }
     }
 
-    /// Whether an otherwise ready voter should wait until it votes, because an operator doing a rolling restart waits
-    /// for `ready`. The wait is short, because voting may require voters that are not running.
+    /// Whether an otherwise ready voter should wait until it votes, because an operator doing a
+    /// rolling restart waits for `ready`. The wait is short, because voting may require voters that
+    /// are not running.
     fn waits_to_vote(&mut self) -> bool {
         if !self.is_pending_voter() {
             return false;
         }
         self.start_voting();
-        let until = *self.readiness.vote_deadline.get_or_insert(self.uptime.round() + VOTE_TIMEOUT_ROUNDS);
+        let until = *self
+            .readiness
+            .vote_deadline
+            .get_or_insert(self.uptime.round() + VOTE_TIMEOUT_ROUNDS);
         self.is_pending_voter() && self.uptime.round() < until
     }
 
@@ -214,45 +242,75 @@ impl State {
         if self.snapshot_loader.is_active() || self.awaits_clocks() {
             return None;
         }
-        let ready = self.readiness.ready_peers.iter().filter_map(|origin| self.peers.get(origin));
+        let ready = self
+            .readiness
+            .ready_peers
+            .iter()
+            .filter_map(|origin| self.peers.get(origin));
         let mut ready = ready.filter(|peer| peer.is_established()).peekable();
         if ready.peek().is_some() {
-            let has_caught_up =
-                |peer: &&Peer| peer.link.sync_target.as_ref().is_some_and(|target| self.has_applied(target));
-            let source = ready.find(has_caught_up).filter(|_| self.has_contacted_all())?;
-            return Some(ReadyBy::Synchronised { peer: source.member.node.clone() });
+            let has_caught_up = |peer: &&Peer| {
+                peer.link
+                    .sync_target
+                    .as_ref()
+                    .is_some_and(|target| self.has_applied(target))
+            };
+            let source = ready
+                .find(has_caught_up)
+                .filter(|_| self.has_contacted_all())?;
+            return Some(ReadyBy::Synchronised {
+                peer: source.member.node.clone(),
+            });
         }
         let established = || self.peers.values().filter(|peer| peer.is_established());
         if let Some(tried) = &self.readiness.alone
             && established().next().is_none()
         {
             // A node without seeds expects no peers.
-            let has_seeds =
-                !tried.is_empty() || self.readiness.has_reached_seed() || self.readiness.startup_quorum.is_waived;
+            let has_seeds = !tried.is_empty()
+                || self.readiness.has_reached_seed()
+                || self.readiness.startup_quorum.is_waived;
             let is_alone = !self.peers.values().any(|peer| peer.up);
-            return is_alone.then(|| if has_seeds { ReadyBy::Alone { tried: tried.clone() } } else { ReadyBy::First });
+            return is_alone.then(|| {
+                if has_seeds {
+                    ReadyBy::Alone {
+                        tried: tried.clone(),
+                    }
+                } else {
+                    ReadyBy::First
+                }
+            });
         }
-        // This runs after every frame, so check first the cheapest condition, which fails on all nodes but one.
+        // This runs after every frame, so check first the cheapest condition, which fails on all
+        // nodes but one.
         if !established().all(|peer| Some(&peer.member.node) > self.node.as_ref()) {
             return None;
         }
         let up = self.peers.values().filter(|peer| peer.up).count();
         let all_contacted = up > 0 && established().filter(|peer| peer.up).count() == up;
         // Seeds that answered were already reported as Up by then.
-        let was_found = self.readiness.seeds_tried.is_some_and(|tried| self.uptime.round() >= tried.discovery_deadline);
+        let was_found = self
+            .readiness
+            .seeds_tried
+            .is_some_and(|tried| self.uptime.round() >= tried.discovery_deadline);
         let is_caught_up = || established().all(|peer| self.is_caught_up_with(peer));
-        let has_waited = self.readiness.alone.is_some() && (was_found || self.limits.fleet_size == 0);
+        let has_waited =
+            self.readiness.alone.is_some() && (was_found || self.limits.fleet_size == 0);
         let may_begin = all_contacted && was_found && self.has_contacted_all() || has_waited;
         (may_begin && is_caught_up()).then_some(ReadyBy::First)
     }
 
     /// Whether this node has applied everything in a peer's reported vector.
     pub(crate) fn is_caught_up_with(&self, peer: &Peer) -> bool {
-        peer.vector.iter().all(|(origin, seq)| self.origins.applied(*origin) >= *seq)
+        peer.vector
+            .iter()
+            .all(|(origin, seq)| self.origins.applied(*origin) >= *seq)
     }
 
     /// Whether this node has applied all that a vector covers.
     pub fn has_applied(&self, vector: &[(Origin, u64)]) -> bool {
-        vector.iter().all(|(origin, seq)| self.origins.applied(*origin) >= *seq)
+        vector
+            .iter()
+            .all(|(origin, seq)| self.origins.applied(*origin) >= *seq)
     }
 }

@@ -1,7 +1,7 @@
 //! Handling of frames received from peers.
 //!
-//! Malformed input yields an error that gives the reason. Operations decoded before it stay applied, because each
-//! operation is self-contained.
+//! Malformed input yields an error that gives the reason. Operations decoded before it stay
+//! applied, because each operation is self-contained.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -68,12 +68,17 @@ struct UnappliedOps {
 }
 
 impl State {
-    /// Handles a frame from a peer. To bound latency, only one slice of its operations is applied. Call
-    /// [`handle_backlog`](Self::handle_backlog) for the remainder.
+    /// Handles a frame from a peer. To bound latency, only one slice of its operations is applied.
+    /// Call [`handle_backlog`](Self::handle_backlog) for the remainder.
     ///
     /// # Errors
     /// [`CodecError`] if the frame is malformed. The link should then be closed.
-    pub fn handle_frame(&mut self, from: Origin, payload: &Bytes, now: WallMs) -> Result<(), CodecError> {
+    pub fn handle_frame(
+        &mut self,
+        from: Origin,
+        payload: &Bytes,
+        now: WallMs,
+    ) -> Result<(), CodecError> {
         if !self.peers.get(&from).is_some_and(Peer::is_linked) {
             return Ok(()); // the link is already closed
         }
@@ -87,59 +92,102 @@ impl State {
         handled
     }
 
-    fn decode_and_dispatch(&mut self, from: Origin, payload: &Bytes, now: WallMs) -> Result<(), CodecError> {
+    fn decode_and_dispatch(
+        &mut self,
+        from: Origin,
+        payload: &Bytes,
+        now: WallMs,
+    ) -> Result<(), CodecError> {
         let mut tail = &payload[..];
         let start = |tail: &[u8]| payload.len() - tail.len();
         match wire::decode(&mut tail)? {
             Frame::Ops { origin, first, .. } => {
                 self.handle_ops(from, origin, first, payload.slice(start(tail)..), now)?;
             }
-            Frame::Interest { version, reset, count } => self.handle_interest(from, version, reset, count, tail)?,
-            Frame::Messages { after, .. } => self.handle_messages(from, after, payload.slice(start(tail)..))?,
-            Frame::MessagePart { after, is_last } => self.handle_part(from, after, is_last, tail)?,
-            Frame::Snapshot { id, last, .. } => self.handle_snapshot(from, id, last, payload.slice(start(tail)..)),
+            Frame::Interest {
+                version,
+                reset,
+                count,
+            } => self.handle_interest(from, version, reset, count, tail)?,
+            Frame::Messages { after, .. } => {
+                self.handle_messages(from, after, payload.slice(start(tail)..))?
+            }
+            Frame::MessagePart { after, is_last } => {
+                self.handle_part(from, after, is_last, tail)?
+            }
+            Frame::Snapshot { id, last, .. } => {
+                self.handle_snapshot(from, id, last, payload.slice(start(tail)..))
+            }
             frame => self.dispatch_frame(from, frame, now),
         }
         Ok(())
     }
 
-    /// Handles a frame without trailing data. It comes from a peer, or from this node when it is a key's home node
-    /// itself.
+    /// Handles a frame without trailing data. It comes from a peer, or from this node when it is a
+    /// key's home node itself.
     pub(crate) fn dispatch_frame(&mut self, from: Origin, frame: Frame, now: WallMs) {
         match frame {
-            Frame::Hello { known, ready, gone, up, absent } => {
+            Frame::Hello {
+                known,
+                ready,
+                gone,
+                up,
+                absent,
+            } => {
                 self.handle_gone_list(gone, now);
-                let Some(peer) = self.peers.get_mut(from) else { return };
+                let Some(peer) = self.peers.get_mut(from) else {
+                    return;
+                };
                 peer.link.handshake = Handshake::Complete;
                 if ready {
                     self.handle_restarts(&absent);
                     // A node that is Up counts as absent here until this node has contacted it.
-                    let uncontacted = up.iter().filter(|(origin, _)| !self.peers.contains_key(origin));
-                    let uncontacted: Vec<NodeId> = uncontacted.map(|(_, node)| node.clone()).chain(absent).collect();
+                    let uncontacted = up
+                        .iter()
+                        .filter(|(origin, _)| !self.peers.contains_key(origin));
+                    let uncontacted: Vec<NodeId> = uncontacted
+                        .map(|(_, node)| node.clone())
+                        .chain(absent)
+                        .collect();
                     self.add_absent_nodes(uncontacted);
                     self.expect_nodes(up);
                 }
                 self.handle_vector(from, &known, ready, true);
                 if self.forgotten_of(from).next().is_some() {
-                    // This node's `Hello` omitted them, because the peer had not mentioned them yet.
+                    // This node's `Hello` omitted them, because the peer had not mentioned them
+                    // yet.
                     self.send_vector(from, false);
                 }
                 self.atomic_link_changed(from, now);
             }
             // These are frequent, and no call waits for them.
-            Frame::Vector { known, ready, resync } => return self.handle_vector(from, &known, ready, resync),
+            Frame::Vector {
+                known,
+                ready,
+                resync,
+            } => return self.handle_vector(from, &known, ready, resync),
             Frame::Applied { seq } => return self.handle_applied(from, seq),
             Frame::AckRequest { seq } => return self.handle_ack_request(from, seq),
             Frame::InterestApplied { version } => return self.handle_interest_ack(from, version),
             Frame::CompareRequest { id, vector, keys } => {
                 return self.handle_compare(from, CompareRequest { id, vector, keys });
             }
-            Frame::CompareReply { id, vector, missing } => return self.handle_compared(from, id, vector, missing),
+            Frame::CompareReply {
+                id,
+                vector,
+                missing,
+            } => return self.handle_compared(from, id, vector, missing),
             Frame::Pull { number, vector } => self.handle_pull(from, number, vector),
             Frame::LogTruncated { number } => self.handle_beyond_log(from, number),
             Frame::Missed { topic, count } => self.topics.notify_missed(topic.as_deref(), count),
-            Frame::Gone { gone, reason: GoneReason::GraceOver } => {
-                let newly_gone = gone.into_iter().filter(|(origin, _)| !self.origins.is_gone(*origin)).collect();
+            Frame::Gone {
+                gone,
+                reason: GoneReason::GraceOver,
+            } => {
+                let newly_gone = gone
+                    .into_iter()
+                    .filter(|(origin, _)| !self.origins.is_gone(*origin))
+                    .collect();
                 self.handle_gone_list(newly_gone, now);
             }
             Frame::Gone { gone, reason } => {
@@ -148,25 +196,76 @@ impl State {
             }
             Frame::SnapshotRequest { id } => self.serve_snapshot(from, id),
             Frame::SnapshotRefused { id } => self.handle_snapshot_refused(from, id),
-            Frame::AtomicRequest { number, command, after, confirm } => {
-                self.handle_call(from, CallRequest { number, command, after, confirm, dependencies: Vec::new() }, now);
+            Frame::AtomicRequest {
+                number,
+                command,
+                after,
+                confirm,
+            } => {
+                self.handle_call(
+                    from,
+                    CallRequest {
+                        number,
+                        command,
+                        after,
+                        confirm,
+                        dependencies: Vec::new(),
+                    },
+                    now,
+                );
             }
-            Frame::AtomicRequestAfter { number, command, after, confirm, dependencies } => {
-                self.handle_call(from, CallRequest { number, command, after, confirm, dependencies }, now);
+            Frame::AtomicRequestAfter {
+                number,
+                command,
+                after,
+                confirm,
+                dependencies,
+            } => {
+                self.handle_call(
+                    from,
+                    CallRequest {
+                        number,
+                        command,
+                        after,
+                        confirm,
+                        dependencies,
+                    },
+                    now,
+                );
             }
-            Frame::AtomicReplyAfter { number, outcome, after } => self.handle_reply_after(from, number, outcome, after),
+            Frame::AtomicReplyAfter {
+                number,
+                outcome,
+                after,
+            } => self.handle_reply_after(from, number, outcome, after),
             Frame::Fetch { first, last } => return self.handle_fetch(from, first, last),
             Frame::AtomicReply { number, outcome } => self.handle_reply(from, number, outcome),
-            Frame::Confirmed { number } => self.handle_confirm_status(from, number, ConfirmStatus::Confirmed),
-            Frame::LeaseExpired { number } => self.handle_confirm_status(from, number, ConfirmStatus::Lapsed),
+            Frame::Confirmed { number } => {
+                self.handle_confirm_status(from, number, ConfirmStatus::Confirmed)
+            }
+            Frame::LeaseExpired { number } => {
+                self.handle_confirm_status(from, number, ConfirmStatus::Lapsed)
+            }
             Frame::Cancel { number } => self.handle_cancel(from, number),
             Frame::PopsRequest { element, by } => self.handle_pop_query(from, element, by),
             Frame::PopsReply { element, pops } => self.handle_pop_report(from, element, pops),
-            Frame::Wait { number, keys, since } => self.handle_wait(from, number, &keys, since, now),
+            Frame::Wait {
+                number,
+                keys,
+                since,
+            } => self.handle_wait(from, number, &keys, since, now),
             Frame::CancelWait { number } => self.remove_waiter(from, number, now),
             Frame::Offer { number, key } => self.handle_offer(from, number, key),
-            Frame::LeaseRequest { number, view, until } => self.handle_lease_request(from, number, view, until, now),
-            Frame::LeaseReply { number, vector, used } => self.handle_lease_response(from, number, vector, used, now),
+            Frame::LeaseRequest {
+                number,
+                view,
+                until,
+            } => self.handle_lease_request(from, number, view, until, now),
+            Frame::LeaseReply {
+                number,
+                vector,
+                used,
+            } => self.handle_lease_response(from, number, vector, used, now),
             Frame::Vote { voters, votes } => self.handle_vote(from, voters, votes),
             // A node that is Up here is not removed, whatever another node believes about it.
             Frame::Forget { node } => drop(self.forget_node(&node)),
@@ -181,15 +280,19 @@ impl State {
         self.wake_atomic();
     }
 
-    /// Handles a peer's list of Gone origins, each with the milliseconds during which it may still return after timing
-    /// out. The hold also applies to nodes that this one has never contacted, because all nodes that knew them may be
-    /// gone when they return.
+    /// Handles a peer's list of Gone origins, each with the milliseconds during which it may still
+    /// return after timing out. The hold also applies to nodes that this one has never contacted,
+    /// because all nodes that knew them may be gone when they return.
     fn handle_gone_list(&mut self, gone: Vec<(Origin, u64)>, now: WallMs) {
-        let (timed_out, ended): (Vec<_>, Vec<_>) = gone.into_iter().partition(|(_, held_ms)| *held_ms > 0);
+        let (timed_out, ended): (Vec<_>, Vec<_>) =
+            gone.into_iter().partition(|(_, held_ms)| *held_ms > 0);
         for (origin, held_ms) in &timed_out {
             self.hold_gc(*origin, Duration::from_millis(*held_ms));
         }
-        for (gone, reason) in [(timed_out, GoneReason::GraceOver), (ended, GoneReason::Reported)] {
+        for (gone, reason) in [
+            (timed_out, GoneReason::GraceOver),
+            (ended, GoneReason::Reported),
+        ] {
             let gone: Vec<Origin> = gone.into_iter().map(|(origin, _)| origin).collect();
             self.handle_gone(&gone, reason, now);
         }
@@ -205,19 +308,21 @@ impl State {
             }
             let linked = self.peers.get_mut(*origin).filter(|peer| peer.is_linked());
             if let (GoneReason::Left, Some(peer)) = (reason, linked) {
-                // A third node's report has overtaken the leave notification. The leaving node's last frames are still
-                // in flight, and it expects its leave to be acknowledged.
+                // A third node's report has overtaken the leave notification. The leaving node's
+                // last frames are still in flight, and it expects its leave to be acknowledged.
                 peer.link.left_elsewhere = true;
             } else if self.origins.find(*origin).is_none() {
-                // Nothing from this origin is or will be stored here. The membership layer must know too: a live node
-                // with this origin must be notified before it gets a link, over which it would load a snapshot that
-                // lacks its own ephemeral entries.
+                // Nothing from this origin is or will be stored here. The membership layer must
+                // know too: a live node with this origin must be notified before it gets a link,
+                // over which it would load a snapshot that lacks its own ephemeral entries.
                 if !self.origins.is_gone(*origin) {
                     self.replica.origins.forgotten.record(*origin, 0);
-                    self.events.push_back(StateEvent::DeclareGone(*origin, reason));
+                    self.events
+                        .push_back(StateEvent::DeclareGone(*origin, reason));
                 }
             } else if self.mark_gone(*origin, reason, now) {
-                self.events.push_back(StateEvent::DeclareGone(*origin, reason));
+                self.events
+                    .push_back(StateEvent::DeclareGone(*origin, reason));
                 newly_gone.push(*origin);
             }
         }
@@ -230,9 +335,12 @@ impl State {
     fn handle_applied(&mut self, from: Origin, seq: u64) {
         let (me, head) = (self.origin(), self.last_seq());
         self.record_peer_progress();
-        let Some(peer) = self.peers.get_mut(from) else { return };
+        let Some(peer) = self.peers.get_mut(from) else {
+            return;
+        };
         if seq > head {
-            self.events.push_back(StateEvent::IdentityReused { peer: from });
+            self.events
+                .push_back(StateEvent::IdentityReused { peer: from });
             return;
         }
         peer.applied = peer.applied.max(seq);
@@ -241,20 +349,29 @@ impl State {
         self.max_acked = self.max_acked.max(seq);
     }
 
-    /// Handles a peer's version vector. `resync` also resets the peer's cursor, the next local operation to push. A
-    /// peer without a cursor may get one from any vector, because another node may have supplied the missing history of
-    /// Gone origins in the meantime.
+    /// Handles a peer's version vector. `resync` also resets the peer's cursor, the next local
+    /// operation to push. A peer without a cursor may get one from any vector, because another node
+    /// may have supplied the missing history of Gone origins in the meantime.
     fn handle_vector(&mut self, from: Origin, known: &KnownVersions, ready: bool, resync: bool) {
         let me = self.origin();
-        let reported = known.iter().find(|(origin, _)| *origin == me).map_or(0, |(_, seq)| seq);
+        let reported = known
+            .iter()
+            .find(|(origin, _)| *origin == me)
+            .map_or(0, |(_, seq)| seq);
         self.handle_applied(from, reported);
         let mine = self.replica.origins.get(self.replica.me);
-        let resets_cursor = resync || self.peers.get(&from).is_some_and(|peer| peer.link.cursor.is_none());
+        let resets_cursor = resync
+            || self
+                .peers
+                .get(&from)
+                .is_some_and(|peer| peer.link.cursor.is_none());
         let reaches = resets_cursor
             && mine.log.covers(reported + 1, mine.applied)
             && !self.is_missing_gone_history(&known.iter().collect());
         let origins = &self.replica.origins;
-        let Some(peer) = self.peers.get_mut(from) else { return };
+        let Some(peer) = self.peers.get_mut(from) else {
+            return;
+        };
         if resets_cursor {
             peer.link.cursor = reaches.then_some(reported + 1);
         }
@@ -273,15 +390,18 @@ impl State {
             self.readiness.set_peer_ready(from, ready);
             self.invalidate_view();
         }
-        let behind: Vec<(Origin, u64)> =
-            known.iter().filter(|(origin, seq)| *origin != me && *seq > self.last_received(*origin)).collect();
+        let behind: Vec<(Origin, u64)> = known
+            .iter()
+            .filter(|(origin, seq)| *origin != me && *seq > self.last_received(*origin))
+            .collect();
         if behind.is_empty() {
             return;
         }
         if self.readiness.is_ready() {
             for (origin, target) in behind {
                 // Do not pull yet: the operations are probably in flight.
-                self.pulls.record_lag(origin, target, from, self.uptime.round());
+                self.pulls
+                    .record_lag(origin, target, from, self.uptime.round());
             }
         } else if self.readiness.last_pull_round != Some(self.uptime.round()) {
             // Pull from one peer per round, because the others would send duplicates.
@@ -292,12 +412,15 @@ impl State {
 
     /// The sequence number of an origin's last received operation, whether applied or pending.
     pub(crate) fn last_received(&self, origin: Origin) -> u64 {
-        let Some(ix) = self.origins.find(origin) else { return 0 };
+        let Some(ix) = self.origins.find(origin) else {
+            return 0;
+        };
         let state = self.origins.get(ix);
         state.buffer.last().unwrap_or(0).max(state.applied)
     }
 
-    /// Handles a batch of an origin's operations: one slice now, the rest in [`handle_backlog`](Self::handle_backlog).
+    /// Handles a batch of an origin's operations: one slice now, the rest in
+    /// [`handle_backlog`](Self::handle_backlog).
     fn handle_ops(
         &mut self,
         from: Origin,
@@ -309,7 +432,12 @@ impl State {
         if author == self.origin() {
             return Ok(());
         }
-        self.incoming.unapplied = Some(UnappliedOps { from, author, next, ops });
+        self.incoming.unapplied = Some(UnappliedOps {
+            from,
+            author,
+            next,
+            ops,
+        });
         self.apply_slice(now)
     }
 
@@ -365,8 +493,18 @@ impl State {
         Ok(())
     }
 
-    fn apply_ops(&mut self, ops: UnappliedOps, budget: &mut usize, now: WallMs) -> Result<(), CodecError> {
-        let UnappliedOps { from, author, mut next, ops } = ops;
+    fn apply_ops(
+        &mut self,
+        ops: UnappliedOps,
+        budget: &mut usize,
+        now: WallMs,
+    ) -> Result<(), CodecError> {
+        let UnappliedOps {
+            from,
+            author,
+            mut next,
+            ops,
+        } = ops;
         let ix = self.replica.intern(author);
         let mut stamp = Hlc::default();
         let mut tail = &ops[..];
@@ -380,13 +518,19 @@ impl State {
             if next <= expected {
                 self.stats.duplicate_ops += 1;
             } else if next > expected + 1 {
-                self.pulls.record_lag(author, next, from, self.uptime.round());
+                self.pulls
+                    .record_lag(author, next, from, self.uptime.round());
                 tail = &[];
             } else if self.origins.get(ix).buffer.is_empty() && self.has_dependencies_applied(&op) {
                 self.apply_remote(ix, next, &op, raw, now);
             } else if self.replica.origins.get_mut(ix).buffer.push(next, raw) {
                 let round = self.uptime.round();
-                self.replica.origins.get_mut(ix).buffer.waiting_since.get_or_insert(round);
+                self.replica
+                    .origins
+                    .get_mut(ix)
+                    .buffer
+                    .waiting_since
+                    .get_or_insert(round);
                 self.track_dependencies(&op, from);
                 self.incoming.blocked.insert(ix);
             } else {
@@ -400,21 +544,32 @@ impl State {
         }
         if !tail.is_empty() {
             let ops = ops.slice(ops.len() - tail.len()..);
-            self.incoming.unapplied = Some(UnappliedOps { from, author, next, ops });
+            self.incoming.unapplied = Some(UnappliedOps {
+                from,
+                author,
+                next,
+                ops,
+            });
         }
         Ok(())
     }
 
-    /// An operation's dependencies normally arrive on their authors' links. If there is no such link, they are pulled
-    /// in the next round from the peer that sent the operation, which has them.
+    /// An operation's dependencies normally arrive on their authors' links. If there is no such
+    /// link, they are pulled in the next round from the peer that sent the operation, which has
+    /// them.
     fn track_dependencies(&mut self, op: &Op<'_>, from: Origin) {
-        if let Some(seen) = op.action.observed().filter(|_| op.result.is_some() || op.action.is_fence()) {
+        if let Some(seen) = op
+            .action
+            .observed()
+            .filter(|_| op.result.is_some() || op.action.is_fence())
+        {
             return self.record_needed(&seen.dots, from); // a caller may be waiting
         }
         for (author, seq) in op.action.observed().into_iter().flat_map(|seen| &seen.dots) {
             let is_linked = self.peers.get(author).is_some_and(Peer::is_established);
             if !is_linked && self.origins.applied(*author) < *seq {
-                self.pulls.record_lag(*author, *seq, from, self.uptime.round());
+                self.pulls
+                    .record_lag(*author, *seq, from, self.uptime.round());
             }
         }
     }
@@ -423,14 +578,21 @@ impl State {
         self.replica.apply(author, seq, op, raw, now);
         self.stats.remote_ops += 1;
         self.record_for_resweep(author, seq, op);
-        self.record_remote_write(Dot { origin: self.origins.name(author), seq }, &op.action);
+        self.record_remote_write(
+            Dot {
+                origin: self.origins.name(author),
+                seq,
+            },
+            &op.action,
+        );
         if let Action::ResultsAcked { through } = op.action {
             self.handle_replies_acked(self.origins.name(author), through);
         }
         self.process_atomic_write();
     }
 
-    /// Applies blocked operations whose dependencies have arrived, within a budget. Returns whether it finished.
+    /// Applies blocked operations whose dependencies have arrived, within a budget. Returns whether
+    /// it finished.
     fn drain_inboxes(&mut self, budget: &mut usize, now: WallMs) -> Result<bool, CodecError> {
         let mut progressed = !self.incoming.blocked.is_empty();
         while progressed {
@@ -449,7 +611,8 @@ impl State {
                     }
                     *budget = budget.saturating_sub(op.action.weight());
                     self.apply_remote(ix, seq, &op, &raw, now);
-                    self.replica.origins.get_mut(ix).buffer.waiting_since = Some(self.replica.uptime.round());
+                    self.replica.origins.get_mut(ix).buffer.waiting_since =
+                        Some(self.replica.uptime.round());
                     progressed = true;
                 }
                 let state = self.replica.origins.get_mut(ix);
@@ -475,30 +638,46 @@ impl State {
             self.direct.forget(from);
             self.interest.forget(from);
         }
-        let Some(peer) = self.peers.get_mut(from) else { return Ok(()) };
+        let Some(peer) = self.peers.get_mut(from) else {
+            return Ok(());
+        };
         for _ in 0..count {
-            let SubscriberCount { kind, name: Raw(name), count } = codec::decode_next(&mut tail)?;
+            let SubscriberCount {
+                kind,
+                name: Raw(name),
+                count,
+            } = codec::decode_next(&mut tail)?;
             match kind {
                 SubscriptionKind::Topic if direct::is_direct(name) => {
                     self.direct.set_receiver(&peer.member, name, count > 0)
                 }
-                SubscriptionKind::Topic | SubscriptionKind::Pattern => self.interest.set(from, kind, name, count),
+                SubscriptionKind::Topic | SubscriptionKind::Pattern => {
+                    self.interest.set(from, kind, name, count)
+                }
             }
         }
         peer.outbox.send(&Frame::InterestApplied { version });
         Ok(())
     }
 
-    /// Declares an origin Gone if it has not been a known member for the grace period. The nodes that would have
-    /// declared it are Gone themselves.
+    /// Declares an origin Gone if it has not been a known member for the grace period. The nodes
+    /// that would have declared it are Gone themselves.
     pub(crate) fn expire_unknown_origins(&mut self, now: WallMs) {
         let age = self.uptime.uptime();
         for ix in self.origins.indices() {
             let state = self.origins.get(ix);
-            let OriginStatus::Hidden { since } = self.origins.status(ix) else { continue };
+            let OriginStatus::Hidden { since } = self.origins.status(ix) else {
+                continue;
+            };
             let origin = state.origin;
-            // A file may lack the record that an origin is Gone, and peers that have forgotten it do not report it.
-            if !state.is_member && self.peers.values().any(|peer| peer.retired.contains_key(&origin)) {
+            // A file may lack the record that an origin is Gone, and peers that have forgotten it
+            // do not report it.
+            if !state.is_member
+                && self
+                    .peers
+                    .values()
+                    .any(|peer| peer.retired.contains_key(&origin))
+            {
                 self.handle_gone(&[origin], GoneReason::Reported, now);
             } else if !state.is_member && age.since(since) > self.limits.grace {
                 self.handle_gone(&[origin], GoneReason::GraceOver, now);

@@ -1,7 +1,8 @@
-//! Snapshot loading: receives the whole snapshot, merges it in slices ([`merge`](crate::core::replica::merge)), and
-//! finally joins the version vectors.
+//! Snapshot loading: receives the whole snapshot, merges it in slices
+//! ([`merge`](crate::core::replica::merge)), and finally joins the version vectors.
 //!
-//! The replica is not modified until the last chunk has arrived, so a sender that crashes midway does no harm.
+//! The replica is not modified until the last chunk has arrived, so a sender that crashes midway
+//! does no harm.
 
 use std::collections::VecDeque;
 
@@ -46,7 +47,9 @@ impl SnapshotLoader {
 
     /// Whether all chunks have arrived.
     pub(crate) fn is_merging(&self) -> bool {
-        self.current.as_ref().is_some_and(|load| load.merge.is_some())
+        self.current
+            .as_ref()
+            .is_some_and(|load| load.merge.is_some())
     }
 
     /// Takes data that the caller should drop where that blocks nothing else.
@@ -63,7 +66,10 @@ impl SnapshotLoader {
     /// The state after this many requests, all of which have ended.
     #[cfg(test)]
     pub(crate) fn with_last_id(last_id: u64) -> Self {
-        Self { last_id, ..Self::default() }
+        Self {
+            last_id,
+            ..Self::default()
+        }
     }
 
     /// Ends the load, whether or not it is complete.
@@ -73,17 +79,23 @@ impl SnapshotLoader {
 
     /// The load with this id from this peer, if it is still receiving chunks.
     fn receiving(&mut self, from: Origin, id: u64) -> Option<&mut SnapshotLoad> {
-        self.current.as_mut().filter(|load| load.from == from && load.id == id && load.merge.is_none())
+        self.current
+            .as_mut()
+            .filter(|load| load.from == from && load.id == id && load.merge.is_none())
     }
 }
 
 impl State {
-    /// Handles a peer's report that its log does not reach back far enough for the pull with this number. That need not
-    /// be the latest pull: a peer with high latency replies after the next one was sent.
+    /// Handles a peer's report that its log does not reach back far enough for the pull with this
+    /// number. That need not be the latest pull: a peer with high latency replies after the next
+    /// one was sent.
     pub(crate) fn handle_beyond_log(&mut self, from: Origin, number: u64) {
-        let was_requested =
-            self.peers.get(&from).is_some_and(|peer| peer.link.last_pull.is_some_and(|last| number <= last));
-        // A pull sent before the last snapshot was loaded asked for operations that the snapshot covers.
+        let was_requested = self
+            .peers
+            .get(&from)
+            .is_some_and(|peer| peer.link.last_pull.is_some_and(|last| number <= last));
+        // A pull sent before the last snapshot was loaded asked for operations that the snapshot
+        // covers.
         if was_requested && !self.pulls.is_superseded(number) {
             self.request_snapshot(from);
         }
@@ -95,14 +107,23 @@ impl State {
         }
         self.snapshot_loader.last_id += 1;
         let id = self.snapshot_loader.last_id;
-        let Some(peer) = self.peers.get_mut(from) else { return };
+        let Some(peer) = self.peers.get_mut(from) else {
+            return;
+        };
         peer.outbox.send(&Frame::SnapshotRequest { id });
         let round = self.uptime.round();
-        self.snapshot_loader.current =
-            Some(SnapshotLoad { from, id, chunks: VecDeque::new(), bytes: 0, last_chunk_round: round, merge: None });
+        self.snapshot_loader.current = Some(SnapshotLoad {
+            from,
+            id,
+            chunks: VecDeque::new(),
+            bytes: 0,
+            last_chunk_round: round,
+            merge: None,
+        });
     }
 
-    /// Abandons a snapshot whose chunks have stopped arriving, because another node may have the missing data.
+    /// Abandons a snapshot whose chunks have stopped arriving, because another node may have the
+    /// missing data.
     pub(crate) fn time_out_load(&mut self) {
         let is_slow = |load: &&SnapshotLoad| {
             load.merge.is_none() && self.uptime.round() >= load.last_chunk_round + TIMEOUT_ROUNDS
@@ -114,24 +135,43 @@ impl State {
         }
     }
 
-    /// Handles a peer's abort of its snapshot. A later gossip round requests one again, possibly from another peer.
+    /// Handles a peer's abort of its snapshot. A later gossip round requests one again, possibly
+    /// from another peer.
     pub(crate) fn handle_snapshot_refused(&mut self, from: Origin, id: u64) {
-        if self.snapshot_loader.current.as_ref().is_some_and(|load| load.id == id) {
+        if self
+            .snapshot_loader
+            .current
+            .as_ref()
+            .is_some_and(|load| load.id == id)
+        {
             self.abandon_load(from);
         }
     }
 
     /// Abandons an incomplete snapshot from a peer, because its remaining chunks will not arrive.
     pub(crate) fn abandon_load(&mut self, from: Origin) {
-        if self.snapshot_loader.current.as_ref().is_some_and(|load| load.from == from && load.merge.is_none()) {
+        if self
+            .snapshot_loader
+            .current
+            .as_ref()
+            .is_some_and(|load| load.from == from && load.merge.is_none())
+        {
             self.snapshot_loader.end();
             self.readiness.last_pull_round = None;
         }
     }
 
     /// Handles a chunk of a snapshot.
-    pub(crate) fn handle_snapshot(&mut self, from: Origin, id: u64, last: Option<KnownVersions>, parts: Bytes) {
-        let Some(load) = self.snapshot_loader.receiving(from, id) else { return };
+    pub(crate) fn handle_snapshot(
+        &mut self,
+        from: Origin,
+        id: u64,
+        last: Option<KnownVersions>,
+        parts: Bytes,
+    ) {
+        let Some(load) = self.snapshot_loader.receiving(from, id) else {
+            return;
+        };
         // An empty chunk also uses memory.
         load.bytes += parts.len() + size_of::<Bytes>();
         load.last_chunk_round = self.replica.uptime.round();
@@ -140,7 +180,8 @@ impl State {
         if load.bytes > limit {
             self.snapshot_loader.end();
             if !std::mem::replace(&mut self.snapshot_loader.is_too_large, true) {
-                self.events.push_back(StateEvent::SnapshotTooLarge { limit });
+                self.events
+                    .push_back(StateEvent::SnapshotTooLarge { limit });
                 self.has_output = true;
             }
             return;
@@ -158,18 +199,28 @@ impl State {
 
     /// Merges one slice, if a merge is in progress.
     pub(crate) fn merge_slice(&mut self, now: WallMs) {
-        let Some(mut load) = self.snapshot_loader.current.take_if(|load| load.merge.is_some()) else { return };
+        let Some(mut load) = self
+            .snapshot_loader
+            .current
+            .take_if(|load| load.merge.is_some())
+        else {
+            return;
+        };
         let Some(merge) = &mut load.merge else { return };
         if !load.chunks.is_empty() {
             if let Err(error) = self.merge_chunks(merge, &mut load.chunks) {
-                // The entries merged so far are valid. The vector is not joined, so nothing counts as applied.
+                // The entries merged so far are valid. The vector is not joined, so nothing counts
+                // as applied.
                 tracing::warn!(node = %self.name(), %error, "dropped a malformed snapshot");
                 self.stats.garbage_frames += 1;
                 self.snapshot_loader.deferred_drop = Some(load);
                 return;
             }
             self.replica.repeat_erasures();
-        } else if self.replica.sweep_slice(merge, self.batch_sizes.slice_entries) {
+        } else if self
+            .replica
+            .sweep_slice(merge, self.batch_sizes.slice_entries)
+        {
             self.join_vectors(merge.covered(), now);
             self.snapshot_loader.deferred_drop = Some(load);
             return;
@@ -178,22 +229,37 @@ impl State {
     }
 
     /// Merges a snapshot from this node's file, all at once.
-    pub(crate) fn merge_stored(&mut self, chunks: VecDeque<Bytes>, covered: KnownVersions, now: WallMs) {
+    pub(crate) fn merge_stored(
+        &mut self,
+        chunks: VecDeque<Bytes>,
+        covered: KnownVersions,
+        now: WallMs,
+    ) {
         let is_first = self.keyspace.change_count == 0;
         let merge = Some(if is_first {
             SnapshotMerge::initial(covered)
         } else {
             SnapshotMerge::new(covered, self.keyspace.seed)
         });
-        self.snapshot_loader.current =
-            Some(SnapshotLoad { from: self.origin(), id: 0, chunks, bytes: 0, last_chunk_round: 0, merge });
+        self.snapshot_loader.current = Some(SnapshotLoad {
+            from: self.origin(),
+            id: 0,
+            chunks,
+            bytes: 0,
+            last_chunk_round: 0,
+            merge,
+        });
         while self.snapshot_loader.is_merging() {
             self.merge_slice(now);
         }
     }
 
     /// Merges one slice, and continues to the end of a folded counter.
-    fn merge_chunks(&mut self, merge: &mut SnapshotMerge, chunks: &mut VecDeque<Bytes>) -> Result<(), CodecError> {
+    fn merge_chunks(
+        &mut self,
+        merge: &mut SnapshotMerge,
+        chunks: &mut VecDeque<Bytes>,
+    ) -> Result<(), CodecError> {
         let mut budget = self.batch_sizes.slice_entries;
         while let Some(chunk) = chunks.pop_front() {
             let merged = self.merge_parts(merge, &chunk, std::mem::take(&mut budget))?;
@@ -226,15 +292,28 @@ impl State {
             budget = budget.saturating_sub(1);
             match part {
                 SnapshotPart::Key(key) => merge.key = key.0.into(),
-                SnapshotPart::String(tag, content) => self.replica.merge_register_entry(merge, None, tag, content),
-                SnapshotPart::Field(field, tag, content) => {
-                    self.replica.merge_register_entry(merge, Some(field.0), tag, content)
+                SnapshotPart::String(tag, content) => {
+                    self.replica.merge_register_entry(merge, None, tag, content)
                 }
-                SnapshotPart::Member(member, tag) => self.replica.merge_member(merge, member.0, tag),
-                SnapshotPart::Expiry(tag, deadline) => self.replica.merge_expiry(merge, tag, deadline),
-                SnapshotPart::ResultsAcked(caller, through) => self.handle_replies_acked(caller, through),
-                SnapshotPart::CallResult(caller, number, record) => self.merge_reply_record(caller, number, record),
-                SnapshotPart::Element(name, owner, value) => self.replica.merge_element(merge, name, owner, value.0),
+                SnapshotPart::Field(field, tag, content) => {
+                    self.replica
+                        .merge_register_entry(merge, Some(field.0), tag, content)
+                }
+                SnapshotPart::Member(member, tag) => {
+                    self.replica.merge_member(merge, member.0, tag)
+                }
+                SnapshotPart::Expiry(tag, deadline) => {
+                    self.replica.merge_expiry(merge, tag, deadline)
+                }
+                SnapshotPart::ResultsAcked(caller, through) => {
+                    self.handle_replies_acked(caller, through)
+                }
+                SnapshotPart::CallResult(caller, number, record) => {
+                    self.merge_reply_record(caller, number, record)
+                }
+                SnapshotPart::Element(name, owner, value) => {
+                    self.replica.merge_element(merge, name, owner, value.0)
+                }
             }
         }
         Ok(chunk.len())
@@ -257,7 +336,11 @@ impl State {
             }
         }
         self.apply_forgotten(&covered.forgotten);
-        let gone: Vec<Origin> = covered.forgotten.iter().map(|(origin, _)| *origin).collect();
+        let gone: Vec<Origin> = covered
+            .forgotten
+            .iter()
+            .map(|(origin, _)| *origin)
+            .collect();
         self.handle_gone(&gone, GoneReason::Reported, now);
         self.replica.repeat_erasures();
         self.process_snapshot_replies();
@@ -284,9 +367,21 @@ impl State {
 
     /// Records an operation that was applied during the sweep of a snapshot merge.
     pub(crate) fn record_for_resweep(&mut self, author: OriginIx, seq: u64, op: &Op<'_>) {
-        let Some(load) = self.snapshot_loader.current.as_mut().filter(|load| load.chunks.is_empty()) else { return };
+        let Some(load) = self
+            .snapshot_loader
+            .current
+            .as_mut()
+            .filter(|load| load.chunks.is_empty())
+        else {
+            return;
+        };
         if let Some(merge) = &mut load.merge {
-            merge.record_op(op, (author, seq), self.replica.origins.name(author), self.batch_sizes.resweep_bytes);
+            merge.record_op(
+                op,
+                (author, seq),
+                self.replica.origins.name(author),
+                self.batch_sizes.resweep_bytes,
+            );
         }
     }
 }

@@ -1,12 +1,13 @@
 //! Serving snapshots: all entries, sent in chunks while the node keeps running.
 //!
-//! The version vector is captured before the first entry is read and sent with the last chunk. Entries may therefore be
-//! newer than the vector. This is safe, because the receiver checks each entry against its own current vector and
-//! applies an operation only after its dependencies. An operation that removes such an entry is not covered by the
-//! snapshot's vector either, so it will still be delivered.
+//! The version vector is captured before the first entry is read and sent with the last chunk.
+//! Entries may therefore be newer than the vector. This is safe, because the receiver checks each
+//! entry against its own current vector and applies an operation only after its dependencies. An
+//! operation that removes such an entry is not covered by the snapshot's vector either, so it will
+//! still be delivered.
 //!
-//! The scan ([`crate::store::scan`]) visits every entry that is not removed meanwhile, whatever else changes between
-//! chunks.
+//! The scan ([`crate::store::scan`]) visits every entry that is not removed meanwhile, whatever
+//! else changes between chunks.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -72,7 +73,12 @@ pub(crate) struct SnapshotChunk {
 
 impl SnapshotChunk {
     fn new(batch_sizes: BatchSizes) -> Self {
-        Self { batch_sizes, bytes: Vec::new(), parts: 0, entries: 0 }
+        Self {
+            batch_sizes,
+            bytes: Vec::new(),
+            parts: 0,
+            entries: 0,
+        }
     }
 
     fn push(&mut self, part: &SnapshotPart<'_>) {
@@ -83,7 +89,11 @@ impl SnapshotChunk {
 
     /// A full chunk has at least one entry, however large that entry is.
     fn is_full(&self) -> bool {
-        let BatchSizes { chunk_entries, frame_bytes, .. } = self.batch_sizes;
+        let BatchSizes {
+            chunk_entries,
+            frame_bytes,
+            ..
+        } = self.batch_sizes;
         self.entries >= chunk_entries || (self.entries > 0 && self.bytes.len() >= frame_bytes)
     }
 }
@@ -96,17 +106,23 @@ impl State {
             ScanStage::Replies(None),
             ScanStage::Entries(ScanCursor::Start),
         ]);
-        let Some(peer) = self.peers.get_mut(to) else { return };
+        let Some(peer) = self.peers.get_mut(to) else {
+            return;
+        };
         match scan {
             Some(scan) => peer.link.outgoing_snapshot = Some(OutgoingSnapshot { id, scan }),
             None => peer.outbox.send(&Frame::SnapshotRefused { id }),
         }
     }
 
-    /// Starts a snapshot for the data file. Counter tombstones come last, or a contribution erased during the scan
-    /// would appear neither as an entry nor as a tombstone.
+    /// Starts a snapshot for the data file. Counter tombstones come last, or a contribution erased
+    /// during the scan would appear neither as an entry nor as a tombstone.
     pub(crate) fn begin_checkpoint_scan(&self) -> Option<SnapshotScan> {
-        self.begin_scan([ScanStage::Replies(None), ScanStage::Entries(ScanCursor::Start), ScanStage::Tombstones(None)])
+        self.begin_scan([
+            ScanStage::Replies(None),
+            ScanStage::Entries(ScanCursor::Start),
+            ScanStage::Tombstones(None),
+        ])
     }
 
     fn begin_scan(&self, stages: [ScanStage; 3]) -> Option<SnapshotScan> {
@@ -119,13 +135,20 @@ impl State {
             retired: vec![],
             forgotten: self.origins.forgotten.iter().collect(),
         };
-        Some(SnapshotScan { vector, stages: stages.into() })
+        Some(SnapshotScan {
+            vector,
+            stages: stages.into(),
+        })
     }
 
-    /// Whether a local operation has erased entries whose own operations are still to arrive. A snapshot would cover
-    /// the erasure but not those operations, so its receiver would apply them and keep the entries.
+    /// Whether a local operation has erased entries whose own operations are still to arrive. A
+    /// snapshot would cover the erasure but not those operations, so its receiver would apply them
+    /// and keep the entries.
     fn has_erased_pending_entries(&self) -> bool {
-        let mut missing = self.early_erasures.iter().flat_map(|erasure| erasure.missing(&self.origins));
+        let mut missing = self
+            .early_erasures
+            .iter()
+            .flat_map(|erasure| erasure.missing(&self.origins));
         missing.any(|dot| self.count_peers_with(dot) > 0)
     }
 
@@ -133,19 +156,30 @@ impl State {
     pub(crate) fn abort_outgoing_snapshots(&mut self) {
         for peer in self.peers.values_mut() {
             if let Some(outgoing) = peer.link.outgoing_snapshot.take() {
-                peer.outbox.send(&Frame::SnapshotRefused { id: outgoing.id });
+                peer.outbox
+                    .send(&Frame::SnapshotRefused { id: outgoing.id });
             }
         }
     }
 
     /// The next bulk frame to a peer; `None` when there is nothing.
     pub fn poll_bulk(&mut self, to: Origin) -> Option<Bytes> {
-        let mut outgoing = self.peers.get_mut(to).filter(|peer| peer.is_linked())?.link.outgoing_snapshot.take()?;
+        let mut outgoing = self
+            .peers
+            .get_mut(to)
+            .filter(|peer| peer.is_linked())?
+            .link
+            .outgoing_snapshot
+            .take()?;
         let chunk = self.next_chunk(&mut outgoing.scan, self.batch_sizes);
         // Many forgotten origins and a large entry might not fit into one frame.
         let done = outgoing.scan.is_done() && chunk.bytes.len() < LARGE_CHUNK_BYTES;
         let last = done.then(|| outgoing.scan.vector.clone());
-        let mut bytes = wire::encode(&Frame::Snapshot { id: outgoing.id, parts: chunk.parts, last });
+        let mut bytes = wire::encode(&Frame::Snapshot {
+            id: outgoing.id,
+            parts: chunk.parts,
+            last,
+        });
         bytes.extend_from_slice(&chunk.bytes);
         self.stats.snapshot_bytes_served += bytes.len() as u64;
         if done {
@@ -157,7 +191,11 @@ impl State {
     }
 
     /// The next chunk of a walk.
-    pub(crate) fn next_chunk(&self, scan: &mut SnapshotScan, batch_sizes: BatchSizes) -> SnapshotChunk {
+    pub(crate) fn next_chunk(
+        &self,
+        scan: &mut SnapshotScan,
+        batch_sizes: BatchSizes,
+    ) -> SnapshotChunk {
         let mut chunk = SnapshotChunk::new(batch_sizes);
         while !chunk.is_full()
             && let Some(stage) = scan.stages.pop_front()
@@ -174,11 +212,33 @@ impl State {
         chunk
     }
 
-    fn scan_tombstones(&self, after: Option<TombstoneCursor>, chunk: &mut SnapshotChunk) -> Option<ScanStage> {
-        for (cursor, TombstoneKey { key, field, origin, owner }, count) in self.keyspace.tombstones.after(after) {
-            let tag = Tag { origin, owner, seq: count.seq, stamp: headcount_cluster::Hlc::default() };
+    fn scan_tombstones(
+        &self,
+        after: Option<TombstoneCursor>,
+        chunk: &mut SnapshotChunk,
+    ) -> Option<ScanStage> {
+        for (
+            cursor,
+            TombstoneKey {
+                key,
+                field,
+                origin,
+                owner,
+            },
+            count,
+        ) in self.keyspace.tombstones.after(after)
+        {
+            let tag = Tag {
+                origin,
+                owner,
+                seq: count.seq,
+                stamp: headcount_cluster::Hlc::default(),
+            };
             let tag = wire_tag(&tag, &self.origins);
-            let content = WireContent::Tombstone { epoch: count.epoch, total: count.total };
+            let content = WireContent::Tombstone {
+                epoch: count.epoch,
+                total: count.total,
+            };
             chunk.push(&SnapshotPart::Key(Raw(key)));
             chunk.push(&match field {
                 Some(field) => SnapshotPart::Field(Raw(field), tag, content),
@@ -188,8 +248,8 @@ impl State {
                 return Some(ScanStage::Tombstones(Some(cursor)));
             }
         }
-        // This node stores no replies to its own calls. The receiver may have stored them from operations, and will not
-        // see the operation that settled them.
+        // This node stores no replies to its own calls. The receiver may have stored them from
+        // operations, and will not see the operation that settled them.
         let own = (self.origin(), self.atomic.calls.announced_through);
         for (caller, through) in self.atomic.replies.acked_numbers().chain([own]) {
             chunk.push(&SnapshotPart::ResultsAcked(caller, through));
@@ -197,11 +257,19 @@ impl State {
         None
     }
 
-    fn scan_replies(&self, after: Option<ReplyKey>, chunk: &mut SnapshotChunk) -> Option<ScanStage> {
+    fn scan_replies(
+        &self,
+        after: Option<ReplyKey>,
+        chunk: &mut SnapshotChunk,
+    ) -> Option<ScanStage> {
         for (caller, number, record) in self.atomic.replies.iter_after(after) {
             chunk.push(&SnapshotPart::CallResult(caller, number, record.clone()));
             if chunk.is_full() {
-                return Some(ScanStage::Replies(Some((caller, number, record.dot.origin))));
+                return Some(ScanStage::Replies(Some((
+                    caller,
+                    number,
+                    record.dot.origin,
+                ))));
             }
         }
         None
@@ -216,8 +284,14 @@ impl State {
             }
             self.encode_item(item, chunk);
             // A fold between two chunks would show some contributions twice, or not at all.
-            let may_end = || chunk.bytes.len() >= LARGE_CHUNK_BYTES || !self.keyspace.splits_counter(key, item);
-            if chunk.is_full() && may_end() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            let may_end = || {
+                chunk.bytes.len() >= LARGE_CHUNK_BYTES || !self.keyspace.splits_counter(key, item)
+            };
+            if chunk.is_full() && may_end() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         });
         (!cursor.is_at_end()).then_some(ScanStage::Entries(cursor))
     }
@@ -225,27 +299,38 @@ impl State {
     fn encode_item(&self, item: ScanItem<'_>, chunk: &mut SnapshotChunk) {
         let tag = |tag: &Tag| wire_tag(tag, &self.origins);
         match item {
-            ScanItem::String(entry) => chunk.push(&SnapshotPart::String(tag(&entry.tag), wire_content(entry))),
-            ScanItem::Expiry(entries) => {
-                entries.iter().for_each(|entry| chunk.push(&SnapshotPart::Expiry(tag(&entry.tag), entry.deadline)))
+            ScanItem::String(entry) => {
+                chunk.push(&SnapshotPart::String(tag(&entry.tag), wire_content(entry)))
             }
+            ScanItem::Expiry(entries) => entries.iter().for_each(|entry| {
+                chunk.push(&SnapshotPart::Expiry(tag(&entry.tag), entry.deadline))
+            }),
             ScanItem::Member(member, tags) => {
                 for entry in tags {
                     chunk.push(&SnapshotPart::Member(Raw(member), tag(entry)));
                 }
             }
-            ScanItem::Element(name, element) => {
-                chunk.push(&SnapshotPart::Element(*name, element.owner, Raw(&element.value)))
-            }
-            ScanItem::Field(field, entry) => {
-                chunk.push(&SnapshotPart::Field(Raw(field), tag(&entry.tag), wire_content(entry)))
-            }
+            ScanItem::Element(name, element) => chunk.push(&SnapshotPart::Element(
+                *name,
+                element.owner,
+                Raw(&element.value),
+            )),
+            ScanItem::Field(field, entry) => chunk.push(&SnapshotPart::Field(
+                Raw(field),
+                tag(&entry.tag),
+                wire_content(entry),
+            )),
         }
     }
 }
 
 fn wire_tag(tag: &Tag, origins: &Authors) -> WireTag {
-    WireTag { origin: origins.name(tag.origin), owner: tag.owner, seq: tag.seq, stamp: tag.stamp }
+    WireTag {
+        origin: origins.name(tag.origin),
+        owner: tag.owner,
+        seq: tag.seq,
+        stamp: tag.stamp,
+    }
 }
 
 fn wire_content(entry: &Entry) -> WireContent<'_> {

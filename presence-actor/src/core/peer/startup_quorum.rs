@@ -1,9 +1,10 @@
-//! Startup quorum: how many nodes must be in contact before a node becomes ready, if `fleet_size` is set.
+//! Startup quorum: how many nodes must be in contact before a node becomes ready, if `fleet_size`
+//! is set.
 //!
-//! More than half are required, so a minority cannot start its own cluster, and a rolling update stops at the first
-//! node that cannot reach the others. A connection refused in either direction because of cluster keys or settings
-//! shows that an older cluster is running. A majority then does not justify starting a second one, and the node waits
-//! for all nodes or for a ready peer.
+//! More than half are required, so a minority cannot start its own cluster, and a rolling update
+//! stops at the first node that cannot reach the others. A connection refused in either direction
+//! because of cluster keys or settings shows that an older cluster is running. A majority then does
+//! not justify starting a second one, and the node waits for all nodes or for a ready peer.
 
 use std::fmt;
 use std::time::Duration;
@@ -11,8 +12,8 @@ use std::time::Duration;
 use crate::core::State;
 use crate::uptime::Uptime;
 
-/// How long a refused connection counts as evidence that the other node is running. Nodes retry several times within
-/// this period.
+/// How long a refused connection counts as evidence that the other node is running. Nodes retry
+/// several times within this period.
 const REFUSAL_TTL: Duration = Duration::from_secs(30);
 
 /// The state that determines the size of the startup quorum.
@@ -35,12 +36,21 @@ pub struct QuorumShortfall {
 
 impl fmt::Display for QuorumShortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { connected, needed, size, is_refused } = self;
-        let reason = if *is_refused { ", because a node with different keys or settings is running" } else { "" };
+        let Self {
+            connected,
+            needed,
+            size,
+            is_refused,
+        } = self;
+        let reason = if *is_refused {
+            ", because a node with different keys or settings is running"
+        } else {
+            ""
+        };
         write!(
             f,
-            "is waiting for more nodes: {connected} of {size} nodes (fleet_size) have connected, and it needs \
-             {needed}{reason}"
+            "is waiting for more nodes: {connected} of {size} nodes (fleet_size) have connected, \
+             and it needs {needed}{reason}"
         )
     }
 }
@@ -52,17 +62,34 @@ impl State {
         if size == 0 || self.readiness.is_ready() || self.readiness.startup_quorum.is_waived {
             return None;
         }
-        let peers = || self.peers.values().filter(|peer| peer.up && peer.is_established());
+        let peers = || {
+            self.peers
+                .values()
+                .filter(|peer| peer.up && peer.is_established())
+        };
         let is_recent = |at| self.uptime.uptime().since(at) < REFUSAL_TTL;
-        let is_refused =
-            self.readiness.startup_quorum.refused_at.is_some_and(is_recent) && !peers().any(|peer| peer.ready);
-        let (connected, needed) = (1 + peers().count(), if is_refused { size } else { size / 2 + 1 });
-        (connected < needed).then_some(QuorumShortfall { connected, needed, size, is_refused })
+        let is_refused = self
+            .readiness
+            .startup_quorum
+            .refused_at
+            .is_some_and(is_recent)
+            && !peers().any(|peer| peer.ready);
+        let (connected, needed) = (
+            1 + peers().count(),
+            if is_refused { size } else { size / 2 + 1 },
+        );
+        (connected < needed).then_some(QuorumShortfall {
+            connected,
+            needed,
+            size,
+            is_refused,
+        })
     }
 
     /// Lets this node proceed without the rest of its cluster. Returns whether it was waiting.
     pub fn proceed(&mut self) -> bool {
-        let waits_to_vote = self.readiness.is_ready() && self.is_vote_pending() && self.is_missing_initial_nodes();
+        let waits_to_vote =
+            self.readiness.is_ready() && self.is_vote_pending() && self.is_missing_initial_nodes();
         let had_waited = self.quorum_shortfall().is_some() || waits_to_vote;
         if had_waited {
             self.readiness.startup_quorum.is_waived = true;

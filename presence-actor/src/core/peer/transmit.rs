@@ -10,13 +10,19 @@ use crate::outbox::Due;
 use crate::wire;
 use crate::wire::Frame;
 
-/// The byte budget for frames that a calling thread sends itself. No new frame is started beyond it.
+/// The byte budget for frames that a calling thread sends itself. No new frame is started beyond
+/// it.
 const DIRECT_WRITE_BYTES: usize = 4096;
 
 impl State {
     /// The next few frames of the ordered stream to a peer; none while large messages wait.
     pub(crate) fn poll_direct_write(&mut self, to: Origin) -> Vec<Bytes> {
-        let (mut frames, mut bytes) = (Vec::new(), self.peers.get(&to).map_or(0, |peer| peer.outbox.message_bytes()));
+        let (mut frames, mut bytes) = (
+            Vec::new(),
+            self.peers
+                .get(&to)
+                .map_or(0, |peer| peer.outbox.message_bytes()),
+        );
         // With their headers, the frames must fit above the low watermark of the link's queue.
         let most_bytes = Knob::StreamQueueBytes.cap(16 * DIRECT_WRITE_BYTES) / 16;
         while bytes < most_bytes
@@ -41,24 +47,42 @@ impl State {
         let waiting = peer.outbox.len();
         let frame = match peer.outbox.due() {
             Some(Due::Now) => self.queued_frame(to),
-            Some(Due::After(seq)) => self.own_ops_frame(to, seq).or_else(|| self.queued_frame(to)),
+            Some(Due::After(seq)) => self
+                .own_ops_frame(to, seq)
+                .or_else(|| self.queued_frame(to)),
             None => {
                 // Alternate, so that a node that writes continuously still serves repairs.
                 let turn = peer.link.turn;
-                peer.link.turn = if turn == SendTurn::Push { SendTurn::Repair } else { SendTurn::Push };
+                peer.link.turn = if turn == SendTurn::Push {
+                    SendTurn::Repair
+                } else {
+                    SendTurn::Push
+                };
                 match turn {
-                    SendTurn::Push => self.own_ops_frame(to, head).or_else(|| self.repair_frame(to)),
-                    SendTurn::Repair => self.repair_frame(to).or_else(|| self.own_ops_frame(to, head)),
+                    SendTurn::Push => self
+                        .own_ops_frame(to, head)
+                        .or_else(|| self.repair_frame(to)),
+                    SendTurn::Repair => self
+                        .repair_frame(to)
+                        .or_else(|| self.own_ops_frame(to, head)),
                 }
             }
         };
-        // A large message was at the head of the queue and is now sent in parts, so the next item is due.
-        let is_shorter = self.peers.get(&to).is_some_and(|peer| peer.outbox.len() < waiting);
-        if frame.is_none() && is_shorter { self.poll_stream(to) } else { frame.map(Bytes::from) }
+        // A large message was at the head of the queue and is now sent in parts, so the next item
+        // is due.
+        let is_shorter = self
+            .peers
+            .get(&to)
+            .is_some_and(|peer| peer.outbox.len() < waiting);
+        if frame.is_none() && is_shorter {
+            self.poll_stream(to)
+        } else {
+            frame.map(Bytes::from)
+        }
     }
 
-    /// The next part of a large message to a peer. It belongs on the ordered stream and delays what follows it, so poll
-    /// for it only when little is queued there.
+    /// The next part of a large message to a peer. It belongs on the ordered stream and delays what
+    /// follows it, so poll for it only when little is queued there.
     pub fn poll_part(&mut self, to: Origin) -> Option<Bytes> {
         let peer = self.peers.get_mut(to).filter(|peer| peer.is_linked())?;
         peer.outbox.take_part().map(Bytes::from)
@@ -73,21 +97,29 @@ impl State {
             return None;
         }
         let Some(run) = me.log.run(cursor, until, self.batch_sizes.frame_bytes) else {
-            // The log was pruned past the peer's cursor. The peer will detect the lag from a vector and pull.
+            // The log was pruned past the peer's cursor. The peer will detect the lag from a vector
+            // and pull.
             peer.link.cursor = None;
             return None;
         };
         peer.link.cursor = Some(cursor + run.count);
-        let mut bytes = wire::encode(&Frame::Ops { origin: me.origin, first: run.first, count: run.count });
+        let mut bytes = wire::encode(&Frame::Ops {
+            origin: me.origin,
+            first: run.first,
+            count: run.count,
+        });
         bytes.extend_from_slice(run.bytes);
         peer.outbox.record_overtake(bytes.len());
         Some(bytes)
     }
 
-    /// The next frame from a peer's queue. Messages wait for the operations that precede them, unless the peer receives
-    /// those through anti-entropy.
+    /// The next frame from a peer's queue. Messages wait for the operations that precede them,
+    /// unless the peer receives those through anti-entropy.
     fn queued_frame(&mut self, to: Origin) -> Option<Vec<u8>> {
         let peer = self.peers.get_mut(to)?;
-        peer.outbox.take(peer.link.cursor.unwrap_or(u64::MAX), self.batch_sizes.frame_bytes)
+        peer.outbox.take(
+            peer.link.cursor.unwrap_or(u64::MAX),
+            self.batch_sizes.frame_bytes,
+        )
     }
 }

@@ -1,4 +1,5 @@
-//! Execution of atomic commands on a key's home node: pops, `SET NX`, `GETSET`, compare-and-set and increments.
+//! Execution of atomic commands on a key's home node: pops, `SET NX`, `GETSET`, compare-and-set and
+//! increments.
 //!
 //! The operation that a command writes carries its reply.
 
@@ -19,13 +20,21 @@ impl Replica {
             AtomicCommand::SetNx { value, seconds, .. } => (Some(value), *seconds),
             AtomicCommand::Getset { value, .. } => (Some(value), None),
             AtomicCommand::CompareAndSet { new, seconds, .. } => (new.as_ref(), *seconds),
-            AtomicCommand::Edit { edit, .. } => return edit.values().try_for_each(|it| self.limits.check_value(it)),
+            AtomicCommand::Edit { edit, .. } => {
+                return edit.values().try_for_each(|it| self.limits.check_value(it));
+            }
             AtomicCommand::Increment { field, seconds, .. } => {
-                seconds.map(|seconds| expiry("hincrbyex", seconds, now)).transpose()?;
-                return field.as_deref().map_or(Ok(()), |field| self.limits.check_counter_field(field));
+                seconds
+                    .map(|seconds| expiry("hincrbyex", seconds, now))
+                    .transpose()?;
+                return field
+                    .as_deref()
+                    .map_or(Ok(()), |field| self.limits.check_counter_field(field));
             }
         };
-        seconds.map(|seconds| positive_deadline("set", seconds, now)).transpose()?;
+        seconds
+            .map(|seconds| positive_deadline("set", seconds, now))
+            .transpose()?;
         value.map_or(Ok(()), |value| self.limits.check_value(value))
     }
 
@@ -38,17 +47,40 @@ impl Replica {
     ) -> Result<AtomicReply> {
         match command {
             AtomicCommand::Pop { end, key, .. } => self.pop(*end, key, call, now),
-            AtomicCommand::SetNx { key, value, seconds } => self.set_nx(key, value, *seconds, call, now),
+            AtomicCommand::SetNx {
+                key,
+                value,
+                seconds,
+            } => self.set_nx(key, value, *seconds, call, now),
             AtomicCommand::Getset { key, value } => self.getset(key, value, call, now),
-            AtomicCommand::CompareAndSet { key, expected, new, seconds } => {
-                self.compare_and_set(key, expected.as_deref(), new.as_deref(), *seconds, call, now)
-            }
+            AtomicCommand::CompareAndSet {
+                key,
+                expected,
+                new,
+                seconds,
+            } => self.compare_and_set(
+                key,
+                expected.as_deref(),
+                new.as_deref(),
+                *seconds,
+                call,
+                now,
+            ),
             AtomicCommand::Edit { key, edit } => self.edit(key, edit, call, now),
-            AtomicCommand::Increment { key, field, by, seconds } => {
+            AtomicCommand::Increment {
+                key,
+                field,
+                by,
+                seconds,
+            } => {
                 // The deadline is checked before anything is written: both happen or neither.
-                seconds.map(|seconds| expiry("hincrbyex", seconds, now)).transpose()?;
+                seconds
+                    .map(|seconds| expiry("hincrbyex", seconds, now))
+                    .transpose()?;
                 let sum = self.increment(Owner::SHARED, key, field.as_deref(), *by, call, now)?;
-                seconds.map(|seconds| self.expire(key, seconds, now)).transpose()?;
+                seconds
+                    .map(|seconds| self.expire(key, seconds, now))
+                    .transpose()?;
                 Ok(AtomicReply::Number(sum))
             }
         }
@@ -68,12 +100,25 @@ impl Replica {
             return Ok(AtomicReply::Flag(false));
         }
         let reply = AtomicReply::Flag(true);
-        self.write_value(Owner::SHARED, key, value, deadline, call.zip(Some(&reply)), now);
+        self.write_value(
+            Owner::SHARED,
+            key,
+            value,
+            deadline,
+            call.zip(Some(&reply)),
+            now,
+        );
         Ok(reply)
     }
 
     /// `GETSET key value`.
-    fn getset(&mut self, key: &[u8], value: &[u8], call: Option<CallContext>, now: WallMs) -> Result<AtomicReply> {
+    fn getset(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        call: Option<CallContext>,
+        now: WallMs,
+    ) -> Result<AtomicReply> {
         self.check_set("getset", key, value, None, now)?;
         let reply = AtomicReply::from_value(self.value(key, now)?.as_deref());
         self.write_value(Owner::SHARED, key, value, None, call.zip(Some(&reply)), now);
@@ -99,7 +144,14 @@ impl Replica {
         }
         let reply = AtomicReply::Flag(true);
         match new {
-            Some(new) => self.write_value(Owner::SHARED, key, new, deadline, call.zip(Some(&reply)), now),
+            Some(new) => self.write_value(
+                Owner::SHARED,
+                key,
+                new,
+                deadline,
+                call.zip(Some(&reply)),
+                now,
+            ),
             None if expected.is_some() => self.remove_with_reply(key, call.zip(Some(&reply)), now),
             None => {}
         }

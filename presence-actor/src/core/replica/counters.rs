@@ -20,7 +20,14 @@ impl Replica {
     }
 
     /// `HINCRBY key field by`.
-    pub fn hincrby(&mut self, owner: Owner, key: &[u8], field: &[u8], by: i64, now: WallMs) -> Result<i64> {
+    pub fn hincrby(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        field: &[u8],
+        by: i64,
+        now: WallMs,
+    ) -> Result<i64> {
         self.increment(owner, key, Some(field), by, None, now)
     }
 
@@ -38,22 +45,37 @@ impl Replica {
         field.map_or(Ok(()), |field| self.limits.check_counter_field(field))?;
         self.purge_expired(key, now)?;
         let (register, not_a_number) = match field {
-            None => (self.lookup_for_write(key, Type::String, now)?.map(KeyState::string), Error::NotAnInteger),
+            None => (
+                self.lookup_for_write(key, Type::String, now)?
+                    .map(KeyState::string),
+                Error::NotAnInteger,
+            ),
             Some(field) => {
-                let hash = self.lookup_for_write(key, Type::Hash, now)?.and_then(|key_state| key_state.hash());
-                (hash.and_then(|hash| hash.registers.get(field)), Error::HashValueNotAnInteger)
+                let hash = self
+                    .lookup_for_write(key, Type::Hash, now)?
+                    .and_then(|key_state| key_state.hash());
+                (
+                    hash.and_then(|hash| hash.registers.get(field)),
+                    Error::HashValueNotAnInteger,
+                )
             }
         };
         let (sum, mut increment) = self.next_increment(register, owner, by, not_a_number)?;
         if increment.epoch > self.last_seq() {
-            // A new epoch is the sequence number of its first increment, so write any preceding operations first.
+            // A new epoch is the sequence number of its first increment, so write any preceding
+            // operations first.
             self.fence();
             if owner.is_shared() {
                 self.fold_counter(key, field, now);
             }
             increment.epoch = self.last_seq() + 1;
         }
-        let action = Action::Incr { key: Raw(key), field: field.map(Raw), owner, step: increment };
+        let action = Action::Incr {
+            key: Raw(key),
+            field: field.map(Raw),
+            owner,
+            step: increment,
+        };
         self.commit_with_reply(now, action, call.zip(Some(&AtomicReply::Number(sum))));
         Ok(sum)
     }
@@ -83,7 +105,9 @@ impl Replica {
         by: i64,
         not_a_number: Error,
     ) -> Result<(i64, CounterStep)> {
-        let seen = register.and_then(|register| register.view(&self.origins)).map(VisibleValue::integer);
+        let seen = register
+            .and_then(|register| register.view(&self.origins))
+            .map(VisibleValue::integer);
         let current = match seen {
             None => 0,
             Some(Some(number)) => number,
@@ -94,6 +118,13 @@ impl Replica {
         let mine = register.and_then(|register| register.contribution(self.me, owner));
         let (epoch, before) = mine.map_or((next, 0), |mine| (mine.epoch, mine.total));
         let total = before.checked_add(by).ok_or(Error::Overflow)?;
-        Ok((sum, CounterStep { delta: by, total, epoch }))
+        Ok((
+            sum,
+            CounterStep {
+                delta: by,
+                total,
+                epoch,
+            },
+        ))
     }
 }

@@ -1,4 +1,5 @@
-//! Execution of [`Edit`]s on a key's home node. The operation that an edit writes carries its reply.
+//! Execution of [`Edit`]s on a key's home node. The operation that an edit writes carries its
+//! reply.
 
 use headcount_cluster::WallMs;
 use rand::SeedableRng;
@@ -22,12 +23,24 @@ impl Replica {
         now: WallMs,
     ) -> Result<AtomicReply> {
         match edit {
-            Edit::Set { value, condition, expiry, get } => {
+            Edit::Set {
+                value,
+                condition,
+                expiry,
+                get,
+            } => {
                 self.check_set("set", key, value, None, now)?;
                 let (is_allowed, reply) = self.compare_string(key, condition, *get, now)?;
                 if is_allowed {
                     let deadline = self.deadline_of(key, *expiry, now)?;
-                    self.write_value(Owner::SHARED, key, value, deadline, call.zip(Some(&reply)), now);
+                    self.write_value(
+                        Owner::SHARED,
+                        key,
+                        value,
+                        deadline,
+                        call.zip(Some(&reply)),
+                        now,
+                    );
                 }
                 Ok(reply)
             }
@@ -39,14 +52,17 @@ impl Replica {
                 Ok(reply)
             }
             Edit::Splice { offset, bytes } => self.splice(key, *offset, bytes, call, now),
-            Edit::SetField { field, value, condition } => {
-                self.set_field(key, field, value.as_deref(), condition, call, now)
-            }
+            Edit::SetField {
+                field,
+                value,
+                condition,
+            } => self.set_field(key, field, value.as_deref(), condition, call, now),
             Edit::PopMember { seed } => self.pop_member(key, *seed, call, now),
         }
     }
 
-    /// Whether a string may be set, and the reply. A key of another type is an error only if its value is needed.
+    /// Whether a string may be set, and the reply. A key of another type is an error only if its
+    /// value is needed.
     fn compare_string(
         &self,
         key: &[u8],
@@ -60,7 +76,14 @@ impl Replica {
         }
         let previous = self.value(key, now)?;
         let is_allowed = condition.allows(previous.as_deref());
-        Ok((is_allowed, if get { AtomicReply::from_value(previous.as_deref()) } else { AtomicReply::Flag(is_allowed) }))
+        Ok((
+            is_allowed,
+            if get {
+                AtomicReply::from_value(previous.as_deref())
+            } else {
+                AtomicReply::Flag(is_allowed)
+            },
+        ))
     }
 
     fn splice(
@@ -76,15 +99,35 @@ impl Replica {
         if offset.is_some() && bytes.is_empty() {
             return Ok(AtomicReply::Number(value.len() as i64));
         }
-        let from = offset.map_or(value.len(), |offset| usize::try_from(offset).unwrap_or(usize::MAX));
-        let (end, limit) = (from.saturating_add(bytes.len()), self.limits.max_value_bytes);
+        let from = offset.map_or(value.len(), |offset| {
+            usize::try_from(offset).unwrap_or(usize::MAX)
+        });
+        let (end, limit) = (
+            from.saturating_add(bytes.len()),
+            self.limits.max_value_bytes,
+        );
         if end > limit {
-            return Err(Error::TooLarge { what: "value", bytes: end, limit, name: "max_value_bytes" });
+            return Err(Error::TooLarge {
+                what: "value",
+                bytes: end,
+                limit,
+                name: "max_value_bytes",
+            });
         }
         value.resize(end.max(value.len()), 0);
         value[from..end].copy_from_slice(bytes);
-        let (reply, deadline) = (AtomicReply::Number(value.len() as i64), self.deadline_of(key, SetExpiry::Keep, now)?);
-        self.write_value(Owner::SHARED, key, &value, deadline, call.zip(Some(&reply)), now);
+        let (reply, deadline) = (
+            AtomicReply::Number(value.len() as i64),
+            self.deadline_of(key, SetExpiry::Keep, now)?,
+        );
+        self.write_value(
+            Owner::SHARED,
+            key,
+            &value,
+            deadline,
+            call.zip(Some(&reply)),
+            now,
+        );
         Ok(reply)
     }
 
@@ -106,25 +149,49 @@ impl Replica {
             self.purge_expired(key, now)?;
         }
         let mut observed = Observed::new(self.me);
-        if let Some(register) = self.keyspace.keys.get(key).and_then(|key_state| key_state.register(Some(field))) {
+        if let Some(register) = self
+            .keyspace
+            .keys
+            .get(key)
+            .and_then(|key_state| key_state.register(Some(field)))
+        {
             observed.add_register(Some(field), register, &self.origins);
         }
         let seen = observed.seen(&self.origins);
         let action = match value {
             Some(value) => {
                 let pairs = RawList([Raw(field), Raw(value)].into());
-                Action::Hset { key: Raw(key), pairs, owner: Owner::SHARED, observed: seen }
+                Action::Hset {
+                    key: Raw(key),
+                    pairs,
+                    owner: Owner::SHARED,
+                    observed: seen,
+                }
             }
-            None => Action::Hdel { key: Raw(key), fields: RawList([Raw(field)].as_slice().into()), observed: seen },
+            None => Action::Hdel {
+                key: Raw(key),
+                fields: RawList([Raw(field)].as_slice().into()),
+                observed: seen,
+            },
         };
         self.commit_with_reply(now, action, call.zip(Some(&reply)));
         self.clear_expiry_if_empty(key, now);
         Ok(reply)
     }
 
-    fn pop_member(&mut self, key: &[u8], seed: u64, call: Option<CallContext>, now: WallMs) -> Result<AtomicReply> {
-        let chosen = self.members_of(key, now)?.random(&mut SmallRng::seed_from_u64(seed));
-        let Some(member) = chosen.map(|(member, _)| Blob::from(member)) else { return Ok(AtomicReply::Nil) };
+    fn pop_member(
+        &mut self,
+        key: &[u8],
+        seed: u64,
+        call: Option<CallContext>,
+        now: WallMs,
+    ) -> Result<AtomicReply> {
+        let chosen = self
+            .members_of(key, now)?
+            .random(&mut SmallRng::seed_from_u64(seed));
+        let Some(member) = chosen.map(|(member, _)| Blob::from(member)) else {
+            return Ok(AtomicReply::Nil);
+        };
         let reply = AtomicReply::Value(member.clone());
         self.remove_members(key, &[&member], call.zip(Some(&reply)), now)?;
         Ok(reply)

@@ -1,8 +1,10 @@
-//! Fences: operations that change nothing, and that every node applies only after the operations that they name.
+//! Fences: operations that change nothing, and that every node applies only after the operations
+//! that they name.
 //!
-//! What a home node writes for a caller is in the home node's stream, so the caller's later writes and messages could
-//! overtake it on their way to a third node. The caller therefore records those operations, and writes a fence before
-//! its next write or message. A node that only sends atomic commands writes one fence per gossip round.
+//! What a home node writes for a caller is in the home node's stream, so the caller's later writes
+//! and messages could overtake it on their way to a third node. The caller therefore records those
+//! operations, and writes a fence before its next write or message. A node that only sends atomic
+//! commands writes one fence per gossip round.
 //!
 //! On the wire, a fence is a set removal with no members, which all releases understand.
 
@@ -15,7 +17,8 @@ use crate::raw::{Raw, RawList};
 use crate::wire::WireVector;
 
 impl Replica {
-    /// Records an operation that a home node wrote for this node. Everything this node does later is ordered after it.
+    /// Records an operation that a home node wrote for this node. Everything this node does later
+    /// is ordered after it.
     pub(crate) fn depend_on(&mut self, dot: Dot) {
         if dot.origin != self.origin() {
             advance_vector(&mut self.unfenced, dot);
@@ -36,10 +39,21 @@ impl Replica {
         if dots.is_empty() {
             return;
         }
-        let observed = ObservedEntries { dots, counts: Vec::new() };
-        let action = Action::Srem { key: Raw(&[]), members: RawList(std::iter::empty().collect()), observed };
+        let observed = ObservedEntries {
+            dots,
+            counts: Vec::new(),
+        };
+        let action = Action::Srem {
+            key: Raw(&[]),
+            members: RawList(std::iter::empty().collect()),
+            observed,
+        };
         // A fence adds no entry, so its timestamp orders nothing.
-        let op = Op { stamp: Hlc::default(), result: None, action };
+        let op = Op {
+            stamp: Hlc::default(),
+            result: None,
+            action,
+        };
         self.append_op(|bytes| codec::append(&op, bytes));
     }
 }

@@ -20,15 +20,24 @@ impl Replica {
     /// The fields of a hash; `Disconnected` when there is no such key.
     pub(crate) fn fields(&self, key: &[u8], now: WallMs) -> Result<Option<&Fields>> {
         self.check_open()?;
-        Ok(self.lookup_typed(key, Type::Hash, now)?.and_then(|key_state| key_state.hash()))
+        Ok(self
+            .lookup_typed(key, Type::Hash, now)?
+            .and_then(|key_state| key_state.hash()))
     }
 
     fn field<'a>(&'a self, fields: Option<&'a Fields>, field: &[u8]) -> Option<VisibleValue<'a>> {
         fields?.registers.get(field)?.view(&self.origins)
     }
 
-    /// `HSET key field value..`. `pairs` alternates fields and values. A field given twice keeps its last value.
-    pub fn hset(&mut self, owner: Owner, key: &[u8], pairs: &[&[u8]], now: WallMs) -> Result<usize> {
+    /// `HSET key field value..`. `pairs` alternates fields and values. A field given twice keeps
+    /// its last value.
+    pub fn hset(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        pairs: &[&[u8]],
+        now: WallMs,
+    ) -> Result<usize> {
         self.check_key_and_memory(key)?;
         self.limits.check_values("hset", pairs)?;
         if let [field, value] = pairs
@@ -39,10 +48,21 @@ impl Replica {
         self.write_fields(owner, key, pairs, now)
     }
 
-    pub(crate) fn write_fields(&mut self, owner: Owner, key: &[u8], pairs: &[&[u8]], now: WallMs) -> Result<usize> {
+    pub(crate) fn write_fields(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        pairs: &[&[u8]],
+        now: WallMs,
+    ) -> Result<usize> {
         self.purge_expired(key, now)?;
         let is_hash = self.lookup_for_write(key, Type::Hash, now)?.is_some();
-        let mut fields = self.keyspace.keys.get_mut(key).filter(|_| is_hash).and_then(KeyState::hash_mut);
+        let mut fields = self
+            .keyspace
+            .keys
+            .get_mut(key)
+            .filter(|_| is_hash)
+            .and_then(KeyState::hash_mut);
         let mut observed = Observed::new(self.me);
         let mut written: RawList<'_> = RawList(smallvec::SmallVec::new());
         let mut named: BTreeSet<&[u8]> = BTreeSet::new();
@@ -51,8 +71,11 @@ impl Replica {
             if pairs.len() > 2 && !named.insert(pair[0]) {
                 continue;
             }
-            let register = fields.as_deref_mut().and_then(|fields| fields.registers.lookup_for_write(pair[0]));
-            added += usize::from(register.is_none_or(|register| register.view(&self.origins).is_none()));
+            let register = fields
+                .as_deref_mut()
+                .and_then(|fields| fields.registers.lookup_for_write(pair[0]));
+            added +=
+                usize::from(register.is_none_or(|register| register.view(&self.origins).is_none()));
             if let Some(register) = register {
                 observed.add_register(Some(pair[0]), register, &self.origins);
             }
@@ -65,20 +88,36 @@ impl Replica {
             observed = Observed::new(self.me);
         }
         let seen = observed.seen(&self.origins);
-        self.commit(now, Action::Hset { key: Raw(key), pairs: written, owner, observed: seen });
+        self.commit(
+            now,
+            Action::Hset {
+                key: Raw(key),
+                pairs: written,
+                owner,
+                observed: seen,
+            },
+        );
         Ok(added)
     }
 
     /// `HGET key field`.
     pub fn hget(&self, key: &[u8], field: &[u8], now: WallMs) -> Result<Option<Bytes>> {
-        Ok(self.field(self.fields(key, now)?, field).map(VisibleValue::to_bytes))
+        Ok(self
+            .field(self.fields(key, now)?, field)
+            .map(VisibleValue::to_bytes))
     }
 
     /// `HGETALL key`.
     pub fn hgetall(&self, key: &[u8], now: WallMs) -> Result<Vec<(Bytes, Bytes)>> {
-        let entries = self.fields(key, now)?.into_iter().flat_map(|fields| fields.registers.iter());
-        let seen = entries.filter_map(|(field, register)| Some((field, register.view(&self.origins)?)));
-        Ok(seen.map(|(field, view)| (field.to_bytes(), view.to_bytes())).collect())
+        let entries = self
+            .fields(key, now)?
+            .into_iter()
+            .flat_map(|fields| fields.registers.iter());
+        let seen =
+            entries.filter_map(|(field, register)| Some((field, register.view(&self.origins)?)));
+        Ok(seen
+            .map(|(field, view)| (field.to_bytes(), view.to_bytes()))
+            .collect())
     }
 
     /// `HEXISTS key field`.
@@ -88,7 +127,9 @@ impl Replica {
 
     /// `HLEN key`.
     pub fn hlen(&self, key: &[u8], now: WallMs) -> Result<usize> {
-        Ok(self.fields(key, now)?.map_or(0, |fields| fields.len(&self.origins)))
+        Ok(self
+            .fields(key, now)?
+            .map_or(0, |fields| fields.len(&self.origins)))
     }
 
     /// `HDEL key field..`
@@ -100,8 +141,11 @@ impl Replica {
     /// Like [`hdel`](Self::hdel), without a limit on the number of fields.
     pub fn drop_fields(&mut self, key: &[u8], fields: &[&[u8]], now: WallMs) -> Result<usize> {
         let hash = self.fields(key, now)?;
-        let existing: BTreeSet<&[u8]> =
-            fields.iter().copied().filter(|field| self.field(hash, field).is_some()).collect();
+        let existing: BTreeSet<&[u8]> = fields
+            .iter()
+            .copied()
+            .filter(|field| self.field(hash, field).is_some())
+            .collect();
         if !existing.is_empty() {
             let names: Vec<&[u8]> = existing.iter().copied().collect();
             self.in_bulk(key, names.len(), now, |replica| {

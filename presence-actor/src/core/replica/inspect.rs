@@ -34,7 +34,8 @@ pub struct KeyItem {
     pub value: Bytes,
     /// The full length of the value, in bytes.
     pub value_bytes: usize,
-    /// The nodes that own the item. It is removed once all of them have left. Empty for a shared item.
+    /// The nodes that own the item. It is removed once all of them have left. Empty for a shared
+    /// item.
     pub owners: Vec<NodeId>,
 }
 
@@ -49,32 +50,47 @@ pub struct InspectLimits {
 
 impl Replica {
     /// Describes the visible contents of a key. Returns `None` if the key does not exist.
-    pub(crate) fn describe_key(&self, key: &[u8], home: Origin, limits: InspectLimits, now: WallMs) -> Option<KeyInfo> {
+    pub(crate) fn describe_key(
+        &self,
+        key: &[u8],
+        home: Origin,
+        limits: InspectLimits,
+        now: WallMs,
+    ) -> Option<KeyInfo> {
         let (key_state, key_type) = self.lookup(key, now)?;
         let authors = &*self.origins;
         let deadline = key_state.deadline(authors);
         let string = || {
             let tags = key_state.string().entries.iter().map(|entry| &entry.tag);
-            key_state.string().view(authors).map(|value| self.describe_item(None, &value.as_bytes(), tags, limits))
+            key_state
+                .string()
+                .view(authors)
+                .map(|value| self.describe_item(None, &value.as_bytes(), tags, limits))
         };
         let (count, items) = match key_type {
             Type::String => (1, string().into_iter().collect()),
             Type::Set => key_state.set().map_or((0, Vec::new()), |set| {
-                let entries = set.entries.iter().filter(|(_, tags)| tags.iter().any(|tag| authors.is_visible(tag)));
-                let items = entries.map(|(member, tags)| self.describe_item(None, member, tags.iter(), limits));
+                let entries = set
+                    .entries
+                    .iter()
+                    .filter(|(_, tags)| tags.iter().any(|tag| authors.is_visible(tag)));
+                let items = entries
+                    .map(|(member, tags)| self.describe_item(None, member, tags.iter(), limits));
                 (set.len(authors), items.take(limits.items).collect())
             }),
             Type::Hash => key_state.hash().map_or((0, Vec::new()), |hash| {
                 let entries = hash.registers.iter().filter_map(|(field, register)| {
                     let tags = register.entries.iter().map(|entry| &entry.tag);
-                    register.view(authors).map(|value| self.describe_item(Some(field), &value.as_bytes(), tags, limits))
+                    register.view(authors).map(|value| {
+                        self.describe_item(Some(field), &value.as_bytes(), tags, limits)
+                    })
                 });
                 (hash.len(authors), entries.take(limits.items).collect())
             }),
             Type::List => key_state.list().map_or((0, Vec::new()), |list| {
-                let items = list
-                    .iter(authors)
-                    .map(|(name, element)| self.describe_item(None, &element.value, [&element.tag(name)], limits));
+                let items = list.iter(authors).map(|(name, element)| {
+                    self.describe_item(None, &element.value, [&element.tag(name)], limits)
+                });
                 (list.len(authors), items.take(limits.items).collect())
             }),
         };
@@ -94,7 +110,8 @@ impl Replica {
         tags: impl IntoIterator<Item = &'a Tag>,
         limits: InspectLimits,
     ) -> KeyItem {
-        let truncate = |bytes: &[u8]| Bytes::copy_from_slice(&bytes[..bytes.len().min(limits.bytes)]);
+        let truncate =
+            |bytes: &[u8]| Bytes::copy_from_slice(&bytes[..bytes.len().min(limits.bytes)]);
         let mut owners = BTreeSet::new();
         for tag in tags.into_iter().filter(|tag| self.origins.is_visible(tag)) {
             if tag.owner.is_shared() {

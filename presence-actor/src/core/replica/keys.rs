@@ -17,7 +17,10 @@ impl Replica {
     pub fn exists(&self, keys: &[&[u8]], now: WallMs) -> Result<usize> {
         self.check_open()?;
         self.limits.check_values("exists", keys)?;
-        Ok(keys.iter().filter(|key| self.lookup(key, now).is_some()).count())
+        Ok(keys
+            .iter()
+            .filter(|key| self.lookup(key, now).is_some())
+            .count())
     }
 
     /// `DEL key..`
@@ -66,14 +69,22 @@ impl Replica {
     /// `TTL key`.
     pub fn ttl(&self, key: &[u8], now: WallMs) -> Result<Ttl> {
         self.check_open()?;
-        let Some(deadline) = self.expires_at(key, now) else { return Ok(Ttl::Missing) };
-        Ok(deadline.map_or(Ttl::Never, |at| Ttl::Remaining(Duration::from_millis(at.since_ms(now)))))
+        let Some(deadline) = self.expires_at(key, now) else {
+            return Ok(Ttl::Missing);
+        };
+        Ok(deadline.map_or(Ttl::Never, |at| {
+            Ttl::Remaining(Duration::from_millis(at.since_ms(now)))
+        }))
     }
 
     /// A key's deadline: `Some(None)` if it has none, and `None` if the key does not exist.
     #[allow(clippy::option_option)]
     pub fn expires_at(&self, key: &[u8], now: WallMs) -> Option<Option<WallMs>> {
-        self.lookup(key, now).map(|(key_state, _)| key_state.deadline(&self.origins).map(|deadline| deadline.at))
+        self.lookup(key, now).map(|(key_state, _)| {
+            key_state
+                .deadline(&self.origins)
+                .map(|deadline| deadline.at)
+        })
     }
 
     /// `TYPE key`.
@@ -85,17 +96,37 @@ impl Replica {
         let mut observed = Observed::new(self.me);
         if let Some(key_state) = self.keyspace.keys.get(key) {
             let values = key_state.string().entries.iter().map(|entry| &entry.tag);
-            // Also observe one data entry, so that no node applies the deadline before the data it belongs to.
-            let member = key_state.set().and_then(|set| set.entries.values().next()?.first());
-            let field = key_state.hash().and_then(|hash| hash.registers.values().next()?.entries.first());
-            let element = key_state.list().and_then(|list| list.elements.last_key_value());
-            element.map(|(key, element)| element.tag(key)).iter().for_each(|tag| observed.add(tag));
+            // Also observe one data entry, so that no node applies the deadline before the data it
+            // belongs to.
+            let member = key_state
+                .set()
+                .and_then(|set| set.entries.values().next()?.first());
+            let field = key_state
+                .hash()
+                .and_then(|hash| hash.registers.values().next()?.entries.first());
+            let element = key_state
+                .list()
+                .and_then(|list| list.elements.last_key_value());
+            element
+                .map(|(key, element)| element.tag(key))
+                .iter()
+                .for_each(|tag| observed.add(tag));
             let data = member.into_iter().chain(field.map(|entry| &entry.tag));
-            for tag in values.chain(data).chain(key_state.expiry().iter().map(|entry| &entry.tag)) {
+            for tag in values
+                .chain(data)
+                .chain(key_state.expiry().iter().map(|entry| &entry.tag))
+            {
                 observed.add(tag);
             }
         }
         let seen = observed.seen(&self.origins);
-        self.commit(now, Action::Expire { key: Raw(key), deadline, observed: seen });
+        self.commit(
+            now,
+            Action::Expire {
+                key: Raw(key),
+                deadline,
+                observed: seen,
+            },
+        );
     }
 }

@@ -9,7 +9,11 @@ use crate::store::key_state::KeyState;
 
 impl Replica {
     pub(crate) fn check_open(&self) -> Result<()> {
-        if self.closed { Err(Error::Closed) } else { Ok(()) }
+        if self.closed {
+            Err(Error::Closed)
+        } else {
+            Ok(())
+        }
     }
 
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<()> {
@@ -20,12 +24,20 @@ impl Replica {
     /// Checks the key of a command that may add data.
     pub(super) fn check_key_and_memory(&self, key: &[u8]) -> Result<()> {
         self.check_key(key)?;
-        // Exempt leases: without them all hosted actors would pause, and none could stop and free its snapshot.
+        // Exempt leases: without them all hosted actors would pause, and none could stop and free
+        // its snapshot.
         if key.starts_with(b"headcount:lease") {
             return Ok(());
         }
-        let (used, limit) = (self.keyspace.ledger.bytes_with_indexes(), self.limits.max_memory_bytes);
-        if used > limit { Err(Error::OutOfMemory { used, limit }) } else { Ok(()) }
+        let (used, limit) = (
+            self.keyspace.ledger.bytes_with_indexes(),
+            self.limits.max_memory_bytes,
+        );
+        if used > limit {
+            Err(Error::OutOfMemory { used, limit })
+        } else {
+            Ok(())
+        }
     }
 
     /// The key's entries and type, if the key is visible.
@@ -33,7 +45,11 @@ impl Replica {
         self.filter_live(self.keyspace.keys.get(key)?, now)
     }
 
-    pub(super) fn filter_live<'a>(&self, key_state: &'a KeyState, now: WallMs) -> Option<(&'a KeyState, Type)> {
+    pub(super) fn filter_live<'a>(
+        &self,
+        key_state: &'a KeyState,
+        now: WallMs,
+    ) -> Option<(&'a KeyState, Type)> {
         if self.is_expired(key_state, now) {
             return None;
         }
@@ -44,35 +60,64 @@ impl Replica {
     ///
     /// # Errors
     /// [`Error::WrongType`].
-    pub(crate) fn lookup_typed(&self, key: &[u8], needed: Type, now: WallMs) -> Result<Option<&KeyState>> {
+    pub(crate) fn lookup_typed(
+        &self,
+        key: &[u8],
+        needed: Type,
+        now: WallMs,
+    ) -> Result<Option<&KeyState>> {
         Self::check_type(self.lookup(key, now), key, needed)
     }
 
-    /// Like [`lookup_typed`](Self::lookup_typed), for a key that was [purged](Self::purge_expired) if necessary and is about to be modified.
-    pub(super) fn lookup_for_write(&self, key: &[u8], needed: Type, now: WallMs) -> Result<Option<&KeyState>> {
-        let live = self.keyspace.keys.get_hinted(key).and_then(|key_state| self.filter_live(key_state, now));
+    /// Like [`lookup_typed`](Self::lookup_typed), for a key that was [purged](Self::purge_expired)
+    /// if necessary and is about to be modified.
+    pub(super) fn lookup_for_write(
+        &self,
+        key: &[u8],
+        needed: Type,
+        now: WallMs,
+    ) -> Result<Option<&KeyState>> {
+        let live = self
+            .keyspace
+            .keys
+            .get_hinted(key)
+            .and_then(|key_state| self.filter_live(key_state, now));
         Self::check_type(live, key, needed)
     }
 
-    fn check_type<'a>(live: Option<(&'a KeyState, Type)>, key: &[u8], needed: Type) -> Result<Option<&'a KeyState>> {
+    fn check_type<'a>(
+        live: Option<(&'a KeyState, Type)>,
+        key: &[u8],
+        needed: Type,
+    ) -> Result<Option<&'a KeyState>> {
         match live {
             None => Ok(None),
             Some((key_state, found)) if found == needed => Ok(Some(key_state)),
-            Some((_, found)) => Err(Error::WrongType { key: bytes::Bytes::copy_from_slice(key), found, needed }),
+            Some((_, found)) => Err(Error::WrongType {
+                key: bytes::Bytes::copy_from_slice(key),
+                found,
+                needed,
+            }),
         }
     }
 
     pub(crate) fn is_expired(&self, key_state: &KeyState, now: WallMs) -> bool {
-        self.needs_time() && key_state.deadline(&self.origins).is_some_and(|deadline| deadline.at <= now)
+        self.needs_time()
+            && key_state
+                .deadline(&self.origins)
+                .is_some_and(|deadline| deadline.at <= now)
     }
 
-    /// Purges an expired key, or a deadline left without data by concurrent removals, before a write, so that the new
-    /// data does not expire with the old. Also prepares the key's lookup for that write.
+    /// Purges an expired key, or a deadline left without data by concurrent removals, before a
+    /// write, so that the new data does not expire with the old. Also prepares the key's lookup for
+    /// that write.
     pub(super) fn purge_expired(&mut self, key: &[u8], now: WallMs) -> Result<()> {
         if self.needs_time() || !self.keyspace.orphans.is_empty() {
-            let is_stale = |key_state: &KeyState| self.is_expired(key_state, now) || key_state.is_orphan();
+            let is_stale =
+                |key_state: &KeyState| self.is_expired(key_state, now) || key_state.is_orphan();
             if self.keyspace.keys.get(key).is_some_and(is_stale) {
-                // The cluster may have extended the key's deadline, and purging would then delete a live key.
+                // The cluster may have extended the key's deadline, and purging would then delete a
+                // live key.
                 if self.freshness == Freshness::Restored {
                     return Err(Error::TryAgain(TryAgain::NotReady));
                 }

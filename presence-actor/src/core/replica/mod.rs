@@ -1,12 +1,12 @@
 //! The replica: this node's copy of the data, and the commands on it.
 //!
-//! A command is evaluated once, against the local data, and its operation carries the result. Most commands check
-//! sizes, purge the key if it has expired, check the type, record the entries they observe, and commit. On error,
-//! nothing is written.
+//! A command is evaluated once, against the local data, and its operation carries the result. Most
+//! commands check sizes, purge the key if it has expired, check the type, record the entries they
+//! observe, and commit. On error, nothing is written.
 //!
-//! A replica has no access to peers, home nodes or topics. It collects what they need to know about its writes, and
-//! `State` takes that under the same lock. It notifies watchers itself, because they see each operation of a command
-//! separately.
+//! A replica has no access to peers, home nodes or topics. It collects what they need to know about
+//! its writes, and `State` takes that under the same lock. It notifies watchers itself, because
+//! they see each operation of a command separately.
 
 mod atomic;
 mod counters;
@@ -66,7 +66,8 @@ pub struct Replica {
     pub(super) me: OriginIx,
     /// This node's name; `None` where there will never be other replicas.
     pub(super) node: Option<NodeId>,
-    /// The names of the other replicas, used to report authors. No log is kept while there are none.
+    /// The names of the other replicas, used to report authors. No log is kept while there are
+    /// none.
     pub(super) others: BTreeMap<Origin, NodeId>,
     pub(super) limits: Limits,
     pub(super) clock: HlcClock,
@@ -95,7 +96,13 @@ pub struct Replica {
 }
 
 impl Replica {
-    pub(super) fn new(origin: Origin, node: Option<NodeId>, limits: Limits, now: WallMs, seed: u64) -> Self {
+    pub(super) fn new(
+        origin: Origin,
+        node: Option<NodeId>,
+        limits: Limits,
+        now: WallMs,
+        seed: u64,
+    ) -> Self {
         let mut origins = Origins::default();
         let uptime = UptimeClock::new(now, limits.gossip_interval);
         Self {
@@ -129,7 +136,11 @@ impl Replica {
 
     /// Registers another replica, which may request this one's log and send snapshots.
     pub(super) fn add_peer(&mut self, other: &Member) -> OriginIx {
-        if self.others.insert(other.origin(), other.node.clone()).is_none() {
+        if self
+            .others
+            .insert(other.origin(), other.node.clone())
+            .is_none()
+        {
             self.record(&JournalRecord::Peer(other.origin()));
         }
         self.keyspace.keep_tombstones = true;
@@ -193,8 +204,8 @@ impl Replica {
         self.origins.vector()
     }
 
-    /// The last applied sequence numbers of origins that were removed from the version vector, as far as they are
-    /// retained.
+    /// The last applied sequence numbers of origins that were removed from the version vector, as
+    /// far as they are retained.
     pub fn forgotten(&self) -> crdts::VClock<Origin> {
         let mut forgotten = crdts::VClock::new();
         forgotten.dots.extend(self.origins.forgotten.iter());
@@ -205,7 +216,10 @@ impl Replica {
     pub fn authors(&self) -> BTreeSet<Origin> {
         let tags = self.keyspace.keys.values().flat_map(KeyState::tags);
         let authors: BTreeSet<OriginIx> = tags.map(|tag| tag.origin).collect();
-        authors.into_iter().map(|ix| self.origins.name(ix)).collect()
+        authors
+            .into_iter()
+            .map(|ix| self.origins.name(ix))
+            .collect()
     }
 
     /// Whether any key has a deadline, in which case reads need the current time.
@@ -213,9 +227,13 @@ impl Replica {
         !self.keyspace.deadlines.is_empty()
     }
 
-    /// The number of stored keys, including hidden ones but not headcount's reserved keys, and the number of deadlines.
+    /// The number of stored keys, including hidden ones but not headcount's reserved keys, and the
+    /// number of deadlines.
     pub fn stored_keys(&self) -> (usize, usize) {
-        (self.keyspace.keys.len() - self.keyspace.ledger.reserved_keys(), self.keyspace.deadlines.len())
+        (
+            self.keyspace.keys.len() - self.keyspace.ledger.reserved_keys(),
+            self.keyspace.deadlines.len(),
+        )
     }
 
     /// Allocates a session id that this node has not used before.

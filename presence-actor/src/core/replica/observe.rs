@@ -1,4 +1,5 @@
-//! Observed-remove metadata: records which entries a command has seen, so that it removes only those.
+//! Observed-remove metadata: records which entries a command has seen, so that it removes only
+//! those.
 
 use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Origin, WallMs};
@@ -38,7 +39,12 @@ pub(super) struct Observed {
 
 impl Observed {
     pub(super) fn new(me: OriginIx) -> Self {
-        Self { me, dots: SmallVec::new(), counts: Vec::new(), field_bytes: 0 }
+        Self {
+            me,
+            dots: SmallVec::new(),
+            counts: Vec::new(),
+            field_bytes: 0,
+        }
     }
 
     pub(super) fn add(&mut self, tag: &Tag) {
@@ -56,7 +62,12 @@ impl Observed {
         }
     }
 
-    pub(super) fn add_register(&mut self, field: Option<&[u8]>, register: &Register, authors: &Authors) {
+    pub(super) fn add_register(
+        &mut self,
+        field: Option<&[u8]>,
+        register: &Register,
+        authors: &Authors,
+    ) {
         for entry in register.entries.iter() {
             self.add(&entry.tag);
             if let Content::Count(count) = entry.content()
@@ -77,7 +88,8 @@ impl Observed {
 
     /// Whether the observations have reached the size limit for one operation.
     pub(super) fn is_full(&self) -> bool {
-        self.counts.len() >= Knob::SeenCounts.cap(MAX_OBSERVED_COUNTS) || self.field_bytes >= MAX_OBSERVED_BYTES
+        self.counts.len() >= Knob::SeenCounts.cap(MAX_OBSERVED_COUNTS)
+            || self.field_bytes >= MAX_OBSERVED_BYTES
     }
 
     pub(super) fn add_key(&mut self, key_state: &KeyState, authors: &Authors) {
@@ -85,10 +97,19 @@ impl Observed {
         if matches!(key_state, KeyState::String(_)) {
             return;
         }
-        for (field, register) in key_state.hash().into_iter().flat_map(|hash| hash.registers.iter()) {
+        for (field, register) in key_state
+            .hash()
+            .into_iter()
+            .flat_map(|hash| hash.registers.iter())
+        {
             self.add_register(Some(field), register, authors);
         }
-        for tag in key_state.set().into_iter().flat_map(|set| set.entries.values()).flat_map(|tags| tags.iter()) {
+        for tag in key_state
+            .set()
+            .into_iter()
+            .flat_map(|set| set.entries.values())
+            .flat_map(|tags| tags.iter())
+        {
             self.add(tag);
         }
         for (key, element) in key_state.list().into_iter().flat_map(|list| &list.elements) {
@@ -110,7 +131,11 @@ impl Observed {
             total: count.total,
         });
         ObservedEntries {
-            dots: self.dots.iter().map(|(ix, seq)| (authors.name(*ix), *seq)).collect(),
+            dots: self
+                .dots
+                .iter()
+                .map(|(ix, seq)| (authors.name(*ix), *seq))
+                .collect(),
             counts: counts.collect(),
         }
     }
@@ -119,20 +144,29 @@ impl Observed {
 impl Replica {
     /// The observations for removing a whole key.
     ///
-    /// Contributions are listed individually. If a hash has very many, those fields are removed first, so that no
-    /// operation exceeds the frame size.
+    /// Contributions are listed individually. If a hash has very many, those fields are removed
+    /// first, so that no operation exceeds the frame size.
     pub(super) fn observe_key(&mut self, key: &[u8], now: WallMs) -> Observed {
         let mut observed = Observed::new(self.me);
-        let Some(key_state) = self.keyspace.keys.lookup_for_write(key) else { return observed };
+        let Some(key_state) = self.keyspace.keys.lookup_for_write(key) else {
+            return observed;
+        };
         observed.add_key(key_state, &self.origins);
         if !observed.is_full() {
             return observed;
         }
-        let mut fields: Vec<Blob> = observed.counts.into_iter().filter_map(|count| count.field).collect();
+        let mut fields: Vec<Blob> = observed
+            .counts
+            .into_iter()
+            .filter_map(|count| count.field)
+            .collect();
         fields.dedup();
         let names: Vec<&[u8]> = fields.iter().map(|field| &**field).collect();
-        self.in_bulk(key, names.len(), now, |replica| replica.remove_fields(key, &names, now));
-        // What remains are values, which need no list, and contributions to a string, of which each origin has one.
+        self.in_bulk(key, names.len(), now, |replica| {
+            replica.remove_fields(key, &names, now)
+        });
+        // What remains are values, which need no list, and contributions to a string, of which each
+        // origin has one.
         let mut observed = Observed::new(self.me);
         if let Some(key_state) = self.keyspace.keys.get(key) {
             observed.add_key(key_state, &self.origins);
@@ -145,15 +179,27 @@ impl Replica {
         self.remove_with_reply(key, None, now);
     }
 
-    pub(super) fn remove_with_reply(&mut self, key: &[u8], reply_to: Option<(CallContext, &AtomicReply)>, now: WallMs) {
+    pub(super) fn remove_with_reply(
+        &mut self,
+        key: &[u8],
+        reply_to: Option<(CallContext, &AtomicReply)>,
+        now: WallMs,
+    ) {
         let observed = self.observe_key(key, now);
         let seen = observed.seen(&self.origins);
-        self.commit_with_reply(now, Action::Del { key: Raw(key), observed: seen }, reply_to);
+        self.commit_with_reply(
+            now,
+            Action::Del {
+                key: Raw(key),
+                observed: seen,
+            },
+            reply_to,
+        );
     }
 
-    /// Removes the deadlines of a key whose data is gone. The operation that removed the data is not recorded, so this
-    /// one depends on all applied operations of origins that are not Gone. A node that still has the data therefore
-    /// keeps its deadlines until the data is removed.
+    /// Removes the deadlines of a key whose data is gone. The operation that removed the data is
+    /// not recorded, so this one depends on all applied operations of origins that are not Gone. A
+    /// node that still has the data therefore keeps its deadlines until the data is removed.
     pub(crate) fn remove_orphan(&mut self, key: &[u8], now: WallMs) {
         let mut observed = self.observe_key(key, now);
         let is_held = |(ix, _): &(OriginIx, _)| self.origins.status(*ix) != OriginStatus::Gone;
@@ -161,15 +207,26 @@ impl Replica {
             observed.add_through(ix, state.applied);
         }
         let seen = observed.seen(&self.origins);
-        self.commit(now, Action::Del { key: Raw(key), observed: seen });
+        self.commit(
+            now,
+            Action::Del {
+                key: Raw(key),
+                observed: seen,
+            },
+        );
     }
 
-    /// Removes the observed entries of fields, in as many operations as are needed for each to fit into a frame.
+    /// Removes the observed entries of fields, in as many operations as are needed for each to fit
+    /// into a frame.
     pub(super) fn remove_fields(&mut self, key: &[u8], fields: &[&[u8]], now: WallMs) {
         let mut rest = fields;
         while !rest.is_empty() {
             let mut observed = Observed::new(self.me);
-            let hash = self.keyspace.keys.get(key).and_then(|key_state| key_state.hash());
+            let hash = self
+                .keyspace
+                .keys
+                .get(key)
+                .and_then(|key_state| key_state.hash());
             let mut taken = 0;
             while taken < rest.len() && !observed.is_full() {
                 if let Some(register) = hash.and_then(|hash| hash.registers.get(rest[taken])) {
@@ -180,12 +237,20 @@ impl Replica {
             let (now_removed, later) = rest.split_at(taken);
             let seen = observed.seen(&self.origins);
             let fields = RawList(now_removed.iter().map(|field| Raw(field)).collect());
-            self.commit(now, Action::Hdel { key: Raw(key), fields, observed: seen });
+            self.commit(
+                now,
+                Action::Hdel {
+                    key: Raw(key),
+                    fields,
+                    observed: seen,
+                },
+            );
             rest = later;
         }
     }
 
-    /// Removes the expiry of a key that has just lost its last entry, because a key without data has no deadline.
+    /// Removes the expiry of a key that has just lost its last entry, because a key without data
+    /// has no deadline.
     pub(super) fn clear_expiry_if_empty(&mut self, key: &[u8], now: WallMs) {
         if self.keyspace.keys.get(key).is_some_and(KeyState::is_orphan) {
             self.remove_observed(key, now);

@@ -1,9 +1,10 @@
 //! Fast path for overwriting this node's own entry, the most common kind of write.
 //!
-//! A game server repeatedly sets the same few fields, strings and members. If the only entry there is this node's own,
-//! with the same owner, in a key of a single type without a deadline, it is updated in place with the new value,
-//! timestamp and sequence number. There is then nothing to observe, nothing to purge and no watcher to notify. Every
-//! other case falls through to the general path with nothing changed.
+//! A game server repeatedly sets the same few fields, strings and members. If the only entry there
+//! is this node's own, with the same owner, in a key of a single type without a deadline, it is
+//! updated in place with the new value, timestamp and sequence number. There is then nothing to
+//! observe, nothing to purge and no watcher to notify. Every other case falls through to the
+//! general path with nothing changed.
 //!
 //! Invariant: both paths produce the same entries, ledger, reply and replicated operation.
 
@@ -19,42 +20,83 @@ use crate::store::ledger::Ledger;
 
 impl Replica {
     /// `SET` without a deadline. Returns whether the fast path applied.
-    pub(crate) fn try_overwrite_string(&mut self, owner: Owner, key: &[u8], value: &[u8], now: WallMs) -> bool {
+    pub(crate) fn try_overwrite_string(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        value: &[u8],
+        now: WallMs,
+    ) -> bool {
         let rewrite = |key_state: &mut KeyState, tag, ledger: &mut Ledger| {
-            let KeyState::String(string) = key_state else { return false };
+            let KeyState::String(string) = key_state else {
+                return false;
+            };
             string.overwrite(tag, value, ledger)
         };
         let seen = ObservedEntries::default;
-        let action = || Action::Set { key: Raw(key), value: Raw(value), deadline: None, owner, observed: seen() };
+        let action = || Action::Set {
+            key: Raw(key),
+            value: Raw(value),
+            deadline: None,
+            owner,
+            observed: seen(),
+        };
         self.try_overwrite(owner, key, now, rewrite, action)
     }
 
-    /// `HSET` of one field. Returns whether the fast path applied, in which case the field already existed.
-    pub(crate) fn try_overwrite_field(&mut self, owner: Owner, key: &[u8], pair: [&[u8]; 2], now: WallMs) -> bool {
+    /// `HSET` of one field. Returns whether the fast path applied, in which case the field already
+    /// existed.
+    pub(crate) fn try_overwrite_field(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        pair: [&[u8]; 2],
+        now: WallMs,
+    ) -> bool {
         let rewrite = |key_state: &mut KeyState, tag, ledger: &mut Ledger| {
-            let KeyState::Hash(hash) = key_state else { return false };
+            let KeyState::Hash(hash) = key_state else {
+                return false;
+            };
             hash.invalidate_cache()
                 .registers
                 .get_mut(pair[0])
                 .is_some_and(|register| register.overwrite(tag, pair[1], ledger))
         };
         let pairs = || RawList(pair.map(Raw).into());
-        let action = || Action::Hset { key: Raw(key), pairs: pairs(), owner, observed: ObservedEntries::default() };
+        let action = || Action::Hset {
+            key: Raw(key),
+            pairs: pairs(),
+            owner,
+            observed: ObservedEntries::default(),
+        };
         self.try_overwrite(owner, key, now, rewrite, action)
     }
 
-    /// `SADD` of one member. Returns whether the fast path applied, in which case the member already existed.
-    pub(crate) fn try_overwrite_member(&mut self, owner: Owner, key: &[u8], member: &[u8], now: WallMs) -> bool {
+    /// `SADD` of one member. Returns whether the fast path applied, in which case the member
+    /// already existed.
+    pub(crate) fn try_overwrite_member(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        member: &[u8],
+        now: WallMs,
+    ) -> bool {
         let renew = |key_state: &mut KeyState, tag, _: &mut Ledger| {
-            let KeyState::Set(set) = key_state else { return false };
+            let KeyState::Set(set) = key_state else {
+                return false;
+            };
             set.overwrite(member, tag)
         };
         let members = || RawList([Raw(member)].as_slice().into());
-        self.try_overwrite(owner, key, now, renew, || Action::Sadd { key: Raw(key), members: members(), owner })
+        self.try_overwrite(owner, key, now, renew, || Action::Sadd {
+            key: Raw(key),
+            members: members(),
+            owner,
+        })
     }
 
-    /// Lets `rewrite` update the entry if the owner's entries are visible and no watcher or blocking pop covers the
-    /// key. On success, numbers and logs the operation and returns `true`.
+    /// Lets `rewrite` update the entry if the owner's entries are visible and no watcher or
+    /// blocking pop covers the key. On success, numbers and logs the operation and returns `true`.
     fn try_overwrite<'a>(
         &mut self,
         owner: Owner,
@@ -66,18 +108,40 @@ impl Replica {
         if !self.unfenced.is_empty() {
             return false;
         }
-        let tag = Tag { origin: self.me, owner, seq: self.last_seq() + 1, stamp: self.clock.peek(now) };
-        let Keyspace { keys, ledger, watches, awaited, .. } = &mut self.keyspace;
+        let tag = Tag {
+            origin: self.me,
+            owner,
+            seq: self.last_seq() + 1,
+            stamp: self.clock.peek(now),
+        };
+        let Keyspace {
+            keys,
+            ledger,
+            watches,
+            awaited,
+            ..
+        } = &mut self.keyspace;
         let is_watched = watches.covers(key) || !awaited.is_empty() && awaited.contains(key);
         let done = !is_watched
             && self.origins.is_visible(&tag)
-            && keys.get_mut(key).is_some_and(|key_state| rewrite(key_state, tag, ledger));
+            && keys
+                .get_mut(key)
+                .is_some_and(|key_state| rewrite(key_state, tag, ledger));
         if done {
             self.keyspace.change_count += 1;
             self.hot_keys.record(key);
             self.notify_expired(now);
             let stamp = self.clock.tick(now);
-            self.append_op(|bytes| codec::append(&Op { stamp, result: None, action: action() }, bytes));
+            self.append_op(|bytes| {
+                codec::append(
+                    &Op {
+                        stamp,
+                        result: None,
+                        action: action(),
+                    },
+                    bytes,
+                )
+            });
         }
         done
     }

@@ -1,4 +1,5 @@
-//! Cleanup of ephemeral entries whose origin is Gone. Those of this node's previous incarnation are written again.
+//! Cleanup of ephemeral entries whose origin is Gone. Those of this node's previous incarnation are
+//! written again.
 
 use headcount_cluster::{Origin, WallMs};
 
@@ -14,7 +15,8 @@ use crate::store::ledger::OwnedSlot;
 use crate::store::register::{Content, Entry, ValueExpiry};
 
 impl Replica {
-    /// Marks an origin Gone. Its ephemeral entries are hidden immediately and dropped incrementally.
+    /// Marks an origin Gone. Its ephemeral entries are hidden immediately and dropped
+    /// incrementally.
     pub(crate) fn schedule_purge(&mut self, ix: OriginIx, now: WallMs) {
         self.change_status(ix, OriginStatus::Gone, now);
         self.pending_purge.push_back(ix);
@@ -34,18 +36,26 @@ impl Replica {
                     return;
                 }
                 budget = budget.saturating_sub(entries);
-                self.keyspace.drop_location(&slot, origin, owner, &self.origins);
+                self.keyspace
+                    .drop_location(&slot, origin, owner, &self.origins);
             }
         }
     }
 
-    /// Switches this node to a new origin and writes its ephemeral entries again, unless it is leaving, in which case
-    /// they would reappear only briefly.
+    /// Switches this node to a new origin and writes its ephemeral entries again, unless it is
+    /// leaving, in which case they would reappear only briefly.
     pub(crate) fn reincarnate(&mut self, new: Origin, now: WallMs) {
-        let old = std::mem::replace(&mut self.me, self.origins.intern_own(new, self.uptime.uptime()));
+        let old = std::mem::replace(
+            &mut self.me,
+            self.origins.intern_own(new, self.uptime.uptime()),
+        );
         self.keyspace.tombstones.set_own(self.me);
         self.record(&JournalRecord::OwnOrigin(new));
-        let owners = if self.closed { Vec::new() } else { self.keyspace.ledger.owners(old) };
+        let owners = if self.closed {
+            Vec::new()
+        } else {
+            self.keyspace.ledger.owners(old)
+        };
         for owner in owners {
             for (key, slot) in self.keyspace.ledger.locations(old, owner) {
                 self.rewrite_owned(old, owner, &key, &slot, now);
@@ -55,63 +65,129 @@ impl Replica {
     }
 
     /// Rewrites the entries that `old` owned in one slot under this node's current origin.
-    fn rewrite_owned(&mut self, old: OriginIx, owner: Owner, key: &Blob, slot: &OwnedSlot, now: WallMs) {
+    fn rewrite_owned(
+        &mut self,
+        old: OriginIx,
+        owner: Owner,
+        key: &Blob,
+        slot: &OwnedSlot,
+        now: WallMs,
+    ) {
         let key: &[u8] = key;
         let entries: Vec<Entry> = match (slot, self.keyspace.keys.get(key)) {
             (_, None) => return,
             (OwnedSlot::Member(member), Some(_)) => {
                 let members = RawList([Raw(member)].into_iter().collect());
-                self.commit(now, Action::Sadd { key: Raw(key), members, owner });
+                self.commit(
+                    now,
+                    Action::Sadd {
+                        key: Raw(key),
+                        members,
+                        owner,
+                    },
+                );
                 return;
             }
             (OwnedSlot::Element(name), Some(key_state)) => {
-                let Some(element) = key_state.list().and_then(|list| list.elements.get(name)) else { return };
+                let Some(element) = key_state.list().and_then(|list| list.elements.get(name))
+                else {
+                    return;
+                };
                 let value = element.value.clone();
                 let values = RawList([Raw(&value)].into_iter().collect());
-                self.commit(now, Action::Push { key: Raw(key), position: name.position, values, owner });
+                self.commit(
+                    now,
+                    Action::Push {
+                        key: Raw(key),
+                        position: name.position,
+                        values,
+                        owner,
+                    },
+                );
                 return;
             }
             (OwnedSlot::String, Some(key_state)) => key_state.string().entries.to_vec(),
             (OwnedSlot::Field(field), Some(key_state)) => {
                 let register = key_state.hash().and_then(|hash| hash.registers.get(field));
-                register.map(|register| register.entries.to_vec()).unwrap_or_default()
+                register
+                    .map(|register| register.entries.to_vec())
+                    .unwrap_or_default()
             }
         };
         let field = match slot {
             OwnedSlot::Field(field) => Some(Raw(field)),
             OwnedSlot::String | OwnedSlot::Member(_) | OwnedSlot::Element(_) => None,
         };
-        for entry in entries.iter().filter(|entry| entry.tag.origin == old && entry.tag.owner == owner) {
+        for entry in entries
+            .iter()
+            .filter(|entry| entry.tag.origin == old && entry.tag.owner == owner)
+        {
             self.rewrite_owned_entry(entry, owner, key, field, now);
         }
     }
 
-    fn rewrite_owned_entry(&mut self, entry: &Entry, owner: Owner, key: &[u8], field: Option<Raw<'_>>, now: WallMs) {
+    fn rewrite_owned_entry(
+        &mut self,
+        entry: &Entry,
+        owner: Owner,
+        key: &[u8],
+        field: Option<Raw<'_>>,
+        now: WallMs,
+    ) {
         let mut observed = Observed::new(self.me);
         observed.add(&entry.tag);
         let seen = observed.seen(&self.origins);
         match (entry.content(), field) {
             (Content::Value { value, .. }, Some(field)) => {
                 let pairs = RawList([field, Raw(value)].into_iter().collect());
-                self.commit(now, Action::Hset { key: Raw(key), pairs, owner, observed: seen });
+                self.commit(
+                    now,
+                    Action::Hset {
+                        key: Raw(key),
+                        pairs,
+                        owner,
+                        observed: seen,
+                    },
+                );
             }
             (Content::Value { value, expiry }, None) => {
                 let key_state = self.keyspace.keys.get(key);
                 let deadline = match expiry {
                     ValueExpiry::At(at) => Some(at),
                     ValueExpiry::Never => None,
-                    ValueExpiry::Superseded => {
-                        key_state.and_then(|key_state| key_state.deadline(&self.origins)).map(|deadline| deadline.at)
-                    }
+                    ValueExpiry::Superseded => key_state
+                        .and_then(|key_state| key_state.deadline(&self.origins))
+                        .map(|deadline| deadline.at),
                 };
-                self.commit(now, Action::Set { key: Raw(key), value: Raw(value), deadline, owner, observed: seen });
+                self.commit(
+                    now,
+                    Action::Set {
+                        key: Raw(key),
+                        value: Raw(value),
+                        deadline,
+                        owner,
+                        observed: seen,
+                    },
+                );
             }
             (Content::Count(count), field) => {
                 let amount = count.total.wrapping_sub(count.erased);
                 self.fence();
                 let epoch = self.last_seq() + 1;
-                let step = CounterStep { delta: amount, total: amount, epoch };
-                self.commit(now, Action::Incr { key: Raw(key), field, owner, step });
+                let step = CounterStep {
+                    delta: amount,
+                    total: amount,
+                    epoch,
+                };
+                self.commit(
+                    now,
+                    Action::Incr {
+                        key: Raw(key),
+                        field,
+                        owner,
+                        step,
+                    },
+                );
             }
         }
     }

@@ -25,10 +25,17 @@ impl Replica {
         meta: &[u8],
         now: WallMs,
     ) -> Result<(PresenceRef, Bytes)> {
-        let (bytes, limit) =
-            (topic_key.len() - KEY_PREFIX.len(), self.limits.max_key_bytes.saturating_sub(KEY_PREFIX.len()));
+        let (bytes, limit) = (
+            topic_key.len() - KEY_PREFIX.len(),
+            self.limits.max_key_bytes.saturating_sub(KEY_PREFIX.len()),
+        );
         if bytes > limit {
-            return Err(Error::TooLarge { what: "topic", bytes, limit, name: "max_key_bytes" });
+            return Err(Error::TooLarge {
+                what: "topic",
+                bytes,
+                limit,
+                name: "max_key_bytes",
+            });
         }
         // The write consumes this sequence number, so the reference is unique.
         let reference = PresenceRef::new(self.origin(), self.last_seq() + 1);
@@ -38,13 +45,22 @@ impl Replica {
     }
 
     /// The cache for a topic's list of sessions, which readers share until the list changes.
-    pub(crate) fn presence_cache(&self, topic_key: &[u8], now: WallMs) -> Result<Arc<OnceLock<Arc<Presences>>>> {
-        Ok(self.fields(topic_key, now)?.map(|hash| hash.cache(&self.origins)).unwrap_or_default())
+    pub(crate) fn presence_cache(
+        &self,
+        topic_key: &[u8],
+        now: WallMs,
+    ) -> Result<Arc<OnceLock<Arc<Presences>>>> {
+        Ok(self
+            .fields(topic_key, now)?
+            .map(|hash| hash.cache(&self.origins))
+            .unwrap_or_default())
     }
 
     /// Copies the entries of all present sessions, so that the remaining work needs no lock.
     pub(crate) fn copy_presences(&self, topic_key: &[u8], now: WallMs) -> Result<TopicCopy> {
-        let Some(hash) = self.fields(topic_key, now)? else { return Ok(TopicCopy::default()) };
+        let Some(hash) = self.fields(topic_key, now)? else {
+            return Ok(TopicCopy::default());
+        };
         let mut copied = TopicCopy::with_capacity(hash.registers.len());
         for (field, register) in hash.registers.iter() {
             if let Some((author, meta)) = self.visible_meta(register) {
@@ -55,15 +71,28 @@ impl Replica {
     }
 
     /// All sessions with their keys, by field.
-    pub(crate) fn presences(&self, topic_key: &[u8], now: WallMs) -> Result<BTreeMap<Bytes, (Bytes, Present)>> {
-        let entries = self.fields(topic_key, now)?.into_iter().flat_map(|hash| hash.registers.iter());
-        let present =
-            entries.filter_map(|(field, register)| Some((field.to_bytes(), self.read_presence(field, register)?)));
+    pub(crate) fn presences(
+        &self,
+        topic_key: &[u8],
+        now: WallMs,
+    ) -> Result<BTreeMap<Bytes, (Bytes, Present)>> {
+        let entries = self
+            .fields(topic_key, now)?
+            .into_iter()
+            .flat_map(|hash| hash.registers.iter());
+        let present = entries.filter_map(|(field, register)| {
+            Some((field.to_bytes(), self.read_presence(field, register)?))
+        });
         Ok(present.collect())
     }
 
     /// The session of a field and its key, when it is present.
-    pub(crate) fn presence_at(&self, topic_key: &[u8], field: &[u8], now: WallMs) -> Option<(Bytes, Present)> {
+    pub(crate) fn presence_at(
+        &self,
+        topic_key: &[u8],
+        field: &[u8],
+        now: WallMs,
+    ) -> Option<(Bytes, Present)> {
         let key_state = self.lookup_typed(topic_key, Type::Hash, now).ok()??;
         self.read_presence(field, key_state.hash()?.registers.get(field)?)
     }
@@ -71,7 +100,14 @@ impl Replica {
     fn read_presence(&self, field: &[u8], register: &Register) -> Option<(Bytes, Present)> {
         let (reference, key) = parse_field(field)?;
         let (author, meta) = self.visible_meta(register)?;
-        Some((Bytes::copy_from_slice(key), Present { reference, node: self.node_of(author), meta: meta.to_bytes() }))
+        Some((
+            Bytes::copy_from_slice(key),
+            Present {
+                reference,
+                node: self.node_of(author),
+                meta: meta.to_bytes(),
+            },
+        ))
     }
 
     /// The author and visible metadata of a session's entry.

@@ -22,11 +22,19 @@ use crate::values::Values;
 impl Replica {
     pub(super) fn members(&self, key: &[u8], now: WallMs) -> Result<Option<&Members>> {
         self.check_open()?;
-        Ok(self.lookup_typed(key, Type::Set, now)?.and_then(|key_state| key_state.set()))
+        Ok(self
+            .lookup_typed(key, Type::Set, now)?
+            .and_then(|key_state| key_state.set()))
     }
 
     /// `SADD key member..`
-    pub fn sadd(&mut self, owner: Owner, key: &[u8], members: &[&[u8]], now: WallMs) -> Result<usize> {
+    pub fn sadd(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        members: &[&[u8]],
+        now: WallMs,
+    ) -> Result<usize> {
         self.check_key_and_memory(key)?;
         self.limits.check_values("sadd", members)?;
         if let [member] = members
@@ -37,20 +45,45 @@ impl Replica {
         self.write_members(owner, key, members, now)
     }
 
-    pub(crate) fn write_members(&mut self, owner: Owner, key: &[u8], members: &[&[u8]], now: WallMs) -> Result<usize> {
+    pub(crate) fn write_members(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        members: &[&[u8]],
+        now: WallMs,
+    ) -> Result<usize> {
         self.purge_expired(key, now)?;
         let is_set = self.lookup_for_write(key, Type::Set, now)?.is_some();
-        let mut set = self.keyspace.keys.get_mut(key).filter(|_| is_set).and_then(KeyState::set_mut);
-        let mut is_new =
-            |member: &[u8]| !set.as_deref_mut().is_some_and(|set| set.contains_for_write(member, &self.origins));
+        let mut set = self
+            .keyspace
+            .keys
+            .get_mut(key)
+            .filter(|_| is_set)
+            .and_then(KeyState::set_mut);
+        let mut is_new = |member: &[u8]| {
+            !set.as_deref_mut()
+                .is_some_and(|set| set.contains_for_write(member, &self.origins))
+        };
         let added = match members {
             [one] => usize::from(is_new(one)),
-            several => several.iter().filter(|member| is_new(member)).collect::<BTreeSet<_>>().len(),
+            several => several
+                .iter()
+                .filter(|member| is_new(member))
+                .collect::<BTreeSet<_>>()
+                .len(),
         };
         self.fold_members(key, members, now);
-        // An existing member is written again, because the addition must win over a concurrent removal.
+        // An existing member is written again, because the addition must win over a concurrent
+        // removal.
         let members = RawList(members.iter().map(|member| Raw(member)).collect());
-        self.commit(now, Action::Sadd { key: Raw(key), members, owner });
+        self.commit(
+            now,
+            Action::Sadd {
+                key: Raw(key),
+                members,
+                owner,
+            },
+        );
         Ok(added)
     }
 
@@ -64,7 +97,14 @@ impl Replica {
         self.in_bulk(key, members.len(), now, |replica| {
             for batch in split_into_ops(members) {
                 let members = RawList(batch.iter().map(|member| Raw(member)).collect());
-                replica.commit(now, Action::Sadd { key: Raw(key), members, owner: Owner::SHARED });
+                replica.commit(
+                    now,
+                    Action::Sadd {
+                        key: Raw(key),
+                        members,
+                        owner: Owner::SHARED,
+                    },
+                );
             }
         });
         Ok(())
@@ -83,17 +123,34 @@ impl Replica {
         reply_to: Option<(CallContext, &AtomicReply)>,
         now: WallMs,
     ) -> Result<usize> {
-        let Some(set) = self.members(key, now)? else { return Ok(0) };
+        let Some(set) = self.members(key, now)? else {
+            return Ok(0);
+        };
         let mut observed = Observed::new(self.me);
         let mut removed: BTreeSet<&[u8]> = BTreeSet::new();
-        for member in members.iter().filter(|member| set.contains(member, &self.origins)) {
+        for member in members
+            .iter()
+            .filter(|member| set.contains(member, &self.origins))
+        {
             removed.insert(member);
-            set.entries.get(member).into_iter().flat_map(|tags| tags.iter()).for_each(|tag| observed.add(tag));
+            set.entries
+                .get(member)
+                .into_iter()
+                .flat_map(|tags| tags.iter())
+                .for_each(|tag| observed.add(tag));
         }
         if !removed.is_empty() {
             let seen = observed.seen(&self.origins);
             let members = RawList(removed.iter().map(|member| Raw(member)).collect());
-            self.commit_with_reply(now, Action::Srem { key: Raw(key), members, observed: seen }, reply_to);
+            self.commit_with_reply(
+                now,
+                Action::Srem {
+                    key: Raw(key),
+                    members,
+                    observed: seen,
+                },
+                reply_to,
+            );
             self.clear_expiry_if_empty(key, now);
         }
         Ok(removed.len())
@@ -101,31 +158,47 @@ impl Replica {
 
     /// `SMEMBERS key`.
     pub fn smembers(&self, key: &[u8], now: WallMs) -> Result<Values> {
-        Ok(self.members(key, now)?.map(|set| set.list(&self.origins)).unwrap_or_default())
+        Ok(self
+            .members(key, now)?
+            .map(|set| set.list(&self.origins))
+            .unwrap_or_default())
     }
 
     /// `SISMEMBER key member`.
     pub fn sismember(&self, key: &[u8], member: &[u8], now: WallMs) -> Result<bool> {
-        Ok(self.members(key, now)?.is_some_and(|set| set.contains(member, &self.origins)))
+        Ok(self
+            .members(key, now)?
+            .is_some_and(|set| set.contains(member, &self.origins)))
     }
 
     /// `SCARD key`.
     pub fn scard(&self, key: &[u8], now: WallMs) -> Result<usize> {
-        Ok(self.members(key, now)?.map_or(0, |set| set.len(&self.origins)))
+        Ok(self
+            .members(key, now)?
+            .map_or(0, |set| set.len(&self.origins)))
     }
 
     /// `SINTER key..`
     pub fn sinter(&self, keys: &[&[u8]], now: WallMs) -> Result<Vec<Bytes>> {
         self.limits.check_values("sinter", keys)?;
         let mut sets = Vec::with_capacity(keys.len());
-        // Check all keys before returning early for a missing one, because a wrong type is an error in any position.
+        // Check all keys before returning early for a missing one, because a wrong type is an error
+        // in any position.
         for key in keys {
             sets.push(self.members(key, now)?);
         }
-        let Some(mut sets) = sets.into_iter().collect::<Option<Vec<&Members>>>() else { return Ok(Vec::new()) };
+        let Some(mut sets) = sets.into_iter().collect::<Option<Vec<&Members>>>() else {
+            return Ok(Vec::new());
+        };
         sets.sort_by_key(|set| set.entries.len());
-        let Some((smallest, others)) = sets.split_first() else { return Ok(Vec::new()) };
+        let Some((smallest, others)) = sets.split_first() else {
+            return Ok(Vec::new());
+        };
         let in_all = |member: &&Blob| others.iter().all(|set| set.contains(member, &self.origins));
-        Ok(smallest.iter(&self.origins).filter(in_all).map(Blob::to_bytes).collect())
+        Ok(smallest
+            .iter(&self.origins)
+            .filter(in_all)
+            .map(Blob::to_bytes)
+            .collect())
     }
 }

@@ -17,22 +17,43 @@ use crate::store::register::VisibleValue;
 
 impl Replica {
     /// `SET key value [EX seconds]`.
-    pub fn set(&mut self, owner: Owner, key: &[u8], value: &[u8], seconds: Option<i64>, now: WallMs) -> Result<()> {
+    pub fn set(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        value: &[u8],
+        seconds: Option<i64>,
+        now: WallMs,
+    ) -> Result<()> {
         let deadline = self.check_set("setex", key, value, seconds, now)?;
         self.replace_value(owner, key, value, deadline, now);
         Ok(())
     }
 
     /// `SET key value [PX ms | PXAT ms | KEEPTTL]`.
-    pub fn set_with_expiry(&mut self, key: &[u8], value: &[u8], expiry: SetExpiry, now: WallMs) -> Result<()> {
+    pub fn set_with_expiry(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expiry: SetExpiry,
+        now: WallMs,
+    ) -> Result<()> {
         self.check_set("set", key, value, None, now)?;
-        self.replace_value(Owner::SHARED, key, value, self.deadline_of(key, expiry, now)?, now);
+        self.replace_value(
+            Owner::SHARED,
+            key,
+            value,
+            self.deadline_of(key, expiry, now)?,
+            now,
+        );
         Ok(())
     }
 
     /// `MSET key value..`. Sets all keys, or none on error.
     pub fn set_all(&mut self, pairs: &[[&[u8]; 2]], now: WallMs) -> Result<()> {
-        pairs.iter().try_for_each(|[key, value]| self.check_set("mset", key, value, None, now).map(drop))?;
+        pairs
+            .iter()
+            .try_for_each(|[key, value]| self.check_set("mset", key, value, None, now).map(drop))?;
         for [key, value] in pairs {
             self.replace_value(Owner::SHARED, key, value, None, now);
         }
@@ -40,18 +61,32 @@ impl Replica {
     }
 
     #[inline]
-    fn replace_value(&mut self, owner: Owner, key: &[u8], value: &[u8], deadline: Option<WallMs>, now: WallMs) {
+    fn replace_value(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        value: &[u8],
+        deadline: Option<WallMs>,
+        now: WallMs,
+    ) {
         if deadline.is_some() || !self.try_overwrite_string(owner, key, value, now) {
             self.write_value(owner, key, value, deadline, None, now);
         }
     }
 
     /// The deadline that results from giving a key this `expiry` now.
-    pub(super) fn deadline_of(&self, key: &[u8], expiry: SetExpiry, now: WallMs) -> Result<Option<WallMs>> {
+    pub(super) fn deadline_of(
+        &self,
+        key: &[u8],
+        expiry: SetExpiry,
+        now: WallMs,
+    ) -> Result<Option<WallMs>> {
         match expiry {
             SetExpiry::Never => Ok(None),
             SetExpiry::Keep => Ok(self.expires_at(key, now).flatten()),
-            SetExpiry::AfterMs(span_ms) => deadline_at("set", now.0.saturating_add(span_ms)).map(Some),
+            SetExpiry::AfterMs(span_ms) => {
+                deadline_at("set", now.0.saturating_add(span_ms)).map(Some)
+            }
             SetExpiry::At(at) => deadline_at("set", at.0).map(Some),
         }
     }
@@ -67,7 +102,9 @@ impl Replica {
     ) -> Result<Option<WallMs>> {
         self.check_key_and_memory(key)?;
         self.limits.check_value(value)?;
-        seconds.map(|seconds| positive_deadline(command, seconds, now)).transpose()
+        seconds
+            .map(|seconds| positive_deadline(command, seconds, now))
+            .transpose()
     }
 
     pub(crate) fn write_value(
@@ -83,7 +120,13 @@ impl Replica {
         let seen = observed.seen(&self.origins);
         self.commit_with_reply(
             now,
-            Action::Set { key: Raw(key), value: Raw(value), deadline, owner, observed: seen },
+            Action::Set {
+                key: Raw(key),
+                value: Raw(value),
+                deadline,
+                owner,
+                observed: seen,
+            },
             reply_to,
         );
     }

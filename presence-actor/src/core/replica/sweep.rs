@@ -1,5 +1,5 @@
-//! The sweep of a snapshot merge: removes local entries that the snapshot lacks although its version vector covers
-//! them.
+//! The sweep of a snapshot merge: removes local entries that the snapshot lacks although its
+//! version vector covers them.
 //!
 //! Each piece is checked first and modified only if it contains such an entry, which is rare.
 
@@ -30,9 +30,15 @@ impl Sweep<'_> {
         match item {
             ScanItem::String(entry) => self.should_remove_entry(key, None, entry),
             ScanItem::Field(field, entry) => self.should_remove_entry(key, Some(field), entry),
-            ScanItem::Expiry(entries) => entries.iter().any(|entry| self.should_remove_expiry(key, entry)),
-            ScanItem::Member(member, tags) => tags.iter().any(|tag| self.should_remove_member(key, member, tag)),
-            ScanItem::Element(name, element) => self.should_remove_element(key, name, &element.tag(name)),
+            ScanItem::Expiry(entries) => entries
+                .iter()
+                .any(|entry| self.should_remove_expiry(key, entry)),
+            ScanItem::Member(member, tags) => tags
+                .iter()
+                .any(|tag| self.should_remove_member(key, member, tag)),
+            ScanItem::Element(name, element) => {
+                self.should_remove_element(key, name, &element.tag(name))
+            }
         }
     }
 
@@ -46,30 +52,54 @@ impl Sweep<'_> {
             ScanPosition::Field(field, _) => Some(WatchedSlot::Field(field.clone())),
         };
         if !keyspace.watches.is_empty() {
-            keyspace.watches.touch(&keyspace.keys, key, slot, self.origins);
+            keyspace
+                .watches
+                .touch(&keyspace.keys, key, slot, self.origins);
         }
         keyspace.update(key, self.origins, |key_state, ledger, _| match position {
             ScanPosition::String(_) => {
                 self.sweep_register(
                     key_state.string_mut(),
-                    &mut RegisterContext { key, field: None, ledger, tombstones: None },
+                    &mut RegisterContext {
+                        key,
+                        field: None,
+                        ledger,
+                        tombstones: None,
+                    },
                 );
             }
             ScanPosition::Field(field, _) => {
                 if let Some(hash) = key_state.hash_mut() {
-                    let mut ctx = RegisterContext { key, field: Some(field), ledger, tombstones: None };
+                    let mut ctx = RegisterContext {
+                        key,
+                        field: Some(field),
+                        ledger,
+                        tombstones: None,
+                    };
                     hash.update(field, |register| self.sweep_register(register, &mut ctx));
                 }
             }
-            ScanPosition::Expiry => key_state.drop_expiry(key, |entry| self.should_remove_expiry(key, entry), ledger),
+            ScanPosition::Expiry => {
+                key_state.drop_expiry(key, |entry| self.should_remove_expiry(key, entry), ledger)
+            }
             ScanPosition::Member(member) => {
                 if let Some(set) = key_state.set_mut() {
-                    set.drop_member(key, member, |tag| self.should_remove_member(key, member, tag), ledger);
+                    set.drop_member(
+                        key,
+                        member,
+                        |tag| self.should_remove_member(key, member, tag),
+                        ledger,
+                    );
                 }
             }
             ScanPosition::Element(name) => {
                 if let Some(list) = key_state.list_mut() {
-                    list.drop_entry(key, name, |tag| self.should_remove_element(key, name, tag), ledger);
+                    list.drop_entry(
+                        key,
+                        name,
+                        |tag| self.should_remove_element(key, name, tag),
+                        ledger,
+                    );
                 }
             }
         });
@@ -77,7 +107,11 @@ impl Sweep<'_> {
 
     fn sweep_register(&self, register: &mut Register, ctx: &mut RegisterContext<'_>) {
         let (key, field) = (ctx.key, ctx.field);
-        retain_entries(register, |entry| !self.should_remove_entry(key, field, entry), ctx);
+        retain_entries(
+            register,
+            |entry| !self.should_remove_entry(key, field, entry),
+            ctx,
+        );
     }
 
     fn should_remove_entry(&self, key: &[u8], field: Option<&[u8]>, entry: &Entry) -> bool {
@@ -95,11 +129,18 @@ impl Sweep<'_> {
     }
 
     fn should_remove_expiry(&self, key: &[u8], entry: &ExpiryEntry) -> bool {
-        self.covers(&entry.tag) && self.merge.is_missing(key, &EntryId::Expiry(self.origin(&entry.tag), entry.tag.seq))
+        self.covers(&entry.tag)
+            && self.merge.is_missing(
+                key,
+                &EntryId::Expiry(self.origin(&entry.tag), entry.tag.seq),
+            )
     }
 
     fn should_remove_element(&self, key: &[u8], name: &ElementKey, tag: &Tag) -> bool {
-        self.covers(tag) && self.merge.is_missing(key, &EntryId::Element(name.origin.0, name.seq, name.index))
+        self.covers(tag)
+            && self
+                .merge
+                .is_missing(key, &EntryId::Element(name.origin.0, name.seq, name.index))
     }
 
     fn covers(&self, tag: &Tag) -> bool {
@@ -141,21 +182,46 @@ impl ResweepQueue {
     /// Records the positions to which an operation adds entries.
     pub(super) fn record_op(&mut self, op: &Op<'_>, dot: (OriginIx, u64), origin: Origin) {
         match &op.action {
-            Action::Set { key, .. } | Action::Incr { key, field: None, .. } => {
-                self.add(key.0, ScanPosition::String(dot))
-            }
-            Action::Incr { key, field: Some(field), .. } => self.add(key.0, ScanPosition::Field(field.0.into(), dot)),
+            Action::Set { key, .. }
+            | Action::Incr {
+                key, field: None, ..
+            } => self.add(key.0, ScanPosition::String(dot)),
+            Action::Incr {
+                key,
+                field: Some(field),
+                ..
+            } => self.add(key.0, ScanPosition::Field(field.0.into(), dot)),
             Action::Sadd { key, members, .. } => {
-                members.0.iter().for_each(|member| self.add(key.0, ScanPosition::Member(member.0.into())));
+                members
+                    .0
+                    .iter()
+                    .for_each(|member| self.add(key.0, ScanPosition::Member(member.0.into())));
             }
             Action::Hset { key, pairs, .. } => {
-                pairs.0.chunks_exact(2).for_each(|pair| self.add(key.0, ScanPosition::Field(pair[0].0.into(), dot)));
+                pairs
+                    .0
+                    .chunks_exact(2)
+                    .for_each(|pair| self.add(key.0, ScanPosition::Field(pair[0].0.into(), dot)));
             }
             Action::Expire { key, .. } => self.add(key.0, ScanPosition::Expiry),
-            Action::Push { key, position, values, .. } => {
+            Action::Push {
+                key,
+                position,
+                values,
+                ..
+            } => {
                 let (seq, stamp, position) = (dot.1, op.stamp, *position);
                 for (index, _) in (0..).zip(&values.0) {
-                    self.add(key.0, ScanPosition::Element(ElementKey { position, stamp, origin, seq, index }));
+                    self.add(
+                        key.0,
+                        ScanPosition::Element(ElementKey {
+                            position,
+                            stamp,
+                            origin,
+                            seq,
+                            index,
+                        }),
+                    );
                 }
             }
             Action::Del { .. }

@@ -14,7 +14,8 @@ use crate::store::ledger::is_reserved;
 use crate::store::members::{Members, Tags, any_visible};
 use crate::store::register::{Register, VisibleValue};
 
-/// The number of failed random probes after which so few entries seem visible that a scan is faster.
+/// The number of failed random probes after which so few entries seem visible that a scan is
+/// faster.
 const MAX_RANDOM_PROBES: usize = 512;
 
 /// A name and its value. A set member's value is empty, and a key's value is the name of its type.
@@ -43,24 +44,34 @@ macro_rules! with_entries {
             TableSource::Nothing => $nothing,
             TableSource::Keys(now) => {
                 let $entries = &replica.keyspace.keys;
-                let $visible = move |(key, key_state): (&'a Blob, &'a KeyState)| -> Option<NamedValue<'a>> {
-                    let (_, shape) = replica.filter_live(key_state, now).filter(|_| !is_reserved(key))?;
-                    Some((key, shape.name().as_bytes().into()))
-                };
+                let $visible =
+                    move |(key, key_state): (&'a Blob, &'a KeyState)| -> Option<NamedValue<'a>> {
+                        let (_, shape) = replica
+                            .filter_live(key_state, now)
+                            .filter(|_| !is_reserved(key))?;
+                        Some((key, shape.name().as_bytes().into()))
+                    };
                 $read
             }
             TableSource::Members(members) => {
                 let $entries = &members.entries;
-                let $visible = move |(member, tags): (&'a Blob, &'a Tags)| -> Option<NamedValue<'a>> {
-                    any_visible(tags, &replica.origins).then(|| (&**member, Cow::default()))
-                };
+                let $visible =
+                    move |(member, tags): (&'a Blob, &'a Tags)| -> Option<NamedValue<'a>> {
+                        any_visible(tags, &replica.origins).then(|| (&**member, Cow::default()))
+                    };
                 $read
             }
             TableSource::Fields(fields) => {
                 let $entries = &fields.registers;
-                let $visible = move |(field, register): (&'a Blob, &'a Register)| -> Option<NamedValue<'a>> {
-                    Some((field, register.view(&replica.origins).map(VisibleValue::as_bytes)?))
-                };
+                let $visible =
+                    move |(field, register): (&'a Blob, &'a Register)| -> Option<NamedValue<'a>> {
+                        Some((
+                            field,
+                            register
+                                .view(&replica.origins)
+                                .map(VisibleValue::as_bytes)?,
+                        ))
+                    };
                 $read
             }
         }
@@ -70,25 +81,45 @@ macro_rules! with_entries {
 impl Replica {
     /// All keys except headcount's reserved ones.
     pub fn keys(&self, now: WallMs) -> Table<'_> {
-        Table { replica: self, source: TableSource::Keys(now) }
+        Table {
+            replica: self,
+            source: TableSource::Keys(now),
+        }
     }
 
     /// The members of a set. Empty if the key does not exist.
     pub fn members_of(&self, key: &[u8], now: WallMs) -> Result<Table<'_>> {
-        Ok(Table { replica: self, source: self.members(key, now)?.map_or(TableSource::Nothing, TableSource::Members) })
+        Ok(Table {
+            replica: self,
+            source: self
+                .members(key, now)?
+                .map_or(TableSource::Nothing, TableSource::Members),
+        })
     }
 
     /// The fields of a hash. Empty if the key does not exist.
     pub fn hash(&self, key: &[u8], now: WallMs) -> Result<Table<'_>> {
-        Ok(Table { replica: self, source: self.fields(key, now)?.map_or(TableSource::Nothing, TableSource::Fields) })
+        Ok(Table {
+            replica: self,
+            source: self
+                .fields(key, now)?
+                .map_or(TableSource::Nothing, TableSource::Fields),
+        })
     }
 
-    /// Counts keys without scanning them all: a key can be invisible only through its deadline or an absent owner.
+    /// Counts keys without scanning them all: a key can be invisible only through its deadline or
+    /// an absent owner.
     fn count_keys(&self, now: WallMs) -> usize {
         let keyspace = &self.keyspace;
-        let is_dead =
-            |key: &&Blob| !is_reserved(key) && keyspace.keys.get(key).is_some() && self.lookup(key, now).is_none();
-        let mut dead: Vec<&Blob> = keyspace.deadlines.expired(now).chain(&keyspace.orphans).filter(is_dead).collect();
+        let is_dead = |key: &&Blob| {
+            !is_reserved(key) && keyspace.keys.get(key).is_some() && self.lookup(key, now).is_none()
+        };
+        let mut dead: Vec<&Blob> = keyspace
+            .deadlines
+            .expired(now)
+            .chain(&keyspace.orphans)
+            .filter(is_dead)
+            .collect();
         if self.origins.may_hide_entries() {
             let is_absent = |origin| self.origins.status(origin) != OriginStatus::Up;
             dead.extend(keyspace.ledger.keys_owned_by(is_absent).filter(is_dead));
@@ -118,27 +149,33 @@ impl<'a> Table<'a> {
 
     /// The value of a name.
     pub fn get(self, name: &[u8]) -> Option<Cow<'a, [u8]>> {
-        with_entries!(self, None, |entries, visible| entries.get_key_value(name).and_then(visible))
-            .map(|(_, value)| value)
+        with_entries!(self, None, |entries, visible| entries
+            .get_key_value(name)
+            .and_then(visible))
+        .map(|(_, value)| value)
     }
 
     /// Iterates over all names and values, in no particular order.
     pub fn iter(self) -> Box<dyn Iterator<Item = NamedValue<'a>> + 'a> {
-        with_entries!(self, Box::new(std::iter::empty()), |entries, visible| Box::new(
-            entries.iter().filter_map(visible)
-        ))
+        with_entries!(self, Box::new(std::iter::empty()), |entries, visible| {
+            Box::new(entries.iter().filter_map(visible))
+        })
     }
 
-    /// Continues a scan from `cursor` over at least `min_entries` stored entries, unless it reaches the end. Returns the
-    /// visible ones and the next cursor. A scan starts and ends with cursor zero. It returns every name that exists
-    /// throughout, in rare cases twice.
+    /// Continues a scan from `cursor` over at least `min_entries` stored entries, unless it reaches
+    /// the end. Returns the visible ones and the next cursor. A scan starts and ends with cursor
+    /// zero. It returns every name that exists throughout, in rare cases twice.
     pub fn scan(self, mut cursor: u32, min_entries: usize) -> (Vec<NamedValue<'a>>, u32) {
         let (mut found, mut passed) = (Vec::new(), 0);
         loop {
             cursor = with_entries!(self, 0, |entries, visible| {
                 let (stretch, next) = entries.segment_entries(cursor);
                 passed += stretch.len().max(1);
-                found.extend(stretch.iter().filter_map(|(name, row)| visible((name, row))));
+                found.extend(
+                    stretch
+                        .iter()
+                        .filter_map(|(name, row)| visible((name, row))),
+                );
                 next
             });
             if cursor == 0 || passed >= min_entries {

@@ -18,7 +18,11 @@ use crate::store::watches::{Selector, WatchId};
 
 impl Replica {
     /// Adds a watcher. Returns its id and its queue.
-    pub(crate) fn watch(&mut self, selector: &Selector, now: WallMs) -> Result<(WatchId, Arc<Mailbox<WatchEvent>>)> {
+    pub(crate) fn watch(
+        &mut self,
+        selector: &Selector,
+        now: WallMs,
+    ) -> Result<(WatchId, Arc<Mailbox<WatchEvent>>)> {
         self.watch_with_queue(selector, self.limits.watcher_queue, now)
     }
 
@@ -32,15 +36,29 @@ impl Replica {
         self.limits.check_key(selector.bytes())?;
         let (count, limit) = (self.keyspace.watches.count() + 1, self.limits.max_watches);
         if count > limit {
-            return Err(Error::TooMany { what: "watches", count, limit, name: "max_watches" });
+            return Err(Error::TooMany {
+                what: "watches",
+                count,
+                limit,
+                name: "max_watches",
+            });
         }
         self.notify_expired(now);
         let mailbox = Arc::new(Mailbox::new(queue));
         let id = self.keyspace.watches.add(selector, Arc::clone(&mailbox));
         // The new watcher gets no events for keys that have already expired.
         self.keyspace.watches.advance_expired(now);
-        let past = self.keyspace.deadlines.expired(now).filter(|key| selector.covers(key));
-        let hidden = |key: &&Blob| self.keyspace.keys.get(key).is_some_and(|key_state| self.is_expired(key_state, now));
+        let past = self
+            .keyspace
+            .deadlines
+            .expired(now)
+            .filter(|key| selector.covers(key));
+        let hidden = |key: &&Blob| {
+            self.keyspace
+                .keys
+                .get(key)
+                .is_some_and(|key_state| self.is_expired(key_state, now))
+        };
         for key in past.filter(hidden).cloned().collect::<Vec<_>>() {
             self.keyspace.watches.set_expired(&key, true);
         }
@@ -52,15 +70,21 @@ impl Replica {
         self.keyspace.watches.remove(selector, id);
     }
 
-    /// Clears a watcher's queue, so that its next event is the first change to what readers see now.
-    pub(crate) fn restart_watch(&mut self, mailbox: &Mailbox<WatchEvent>, now: WallMs) -> Result<()> {
+    /// Clears a watcher's queue, so that its next event is the first change to what readers see
+    /// now.
+    pub(crate) fn restart_watch(
+        &mut self,
+        mailbox: &Mailbox<WatchEvent>,
+        now: WallMs,
+    ) -> Result<()> {
         self.check_open()?;
         self.notify_expired(now);
         mailbox.clear();
         Ok(())
     }
 
-    /// Clears a watcher's queue and returns the current state as a list of changes from an empty one.
+    /// Clears a watcher's queue and returns the current state as a list of changes from an empty
+    /// one.
     pub(crate) fn reset_watch(
         &mut self,
         selector: &Selector,
@@ -71,15 +95,21 @@ impl Replica {
         let all_keys = &self.keyspace.keys;
         let mut keys: Vec<_> = match selector {
             Selector::Key(name) => all_keys.get_key_value(name).into_iter().collect(),
-            Selector::Prefix(_) => all_keys.iter().filter(|(key, _)| selector.covers(key)).collect(),
+            Selector::Prefix(_) => all_keys
+                .iter()
+                .filter(|(key, _)| selector.covers(key))
+                .collect(),
         };
         keys.retain(|(key, _)| self.lookup(key, now).is_some());
         keys.sort_by_key(|(key, _)| *key);
-        let appear = |(key, key_state)| BeforeImage::hidden().changes(key, Some(key_state), false, None, &self.origins);
+        let appear = |(key, key_state)| {
+            BeforeImage::hidden().changes(key, Some(key_state), false, None, &self.origins)
+        };
         Ok(keys.into_iter().flat_map(appear).collect())
     }
 
-    /// Notifies watchers of the visible changes since the last call, and attributes them to `author`.
+    /// Notifies watchers of the visible changes since the last call, and attributes them to
+    /// `author`.
     pub(crate) fn notify_watchers(&mut self, author: Option<Origin>, now: WallMs) {
         if self.keyspace.watches.is_empty() {
             return;
@@ -95,7 +125,13 @@ impl Replica {
                     before.record_all(key_state, &self.origins);
                 }
                 let seen = key_state.filter(|_| !expired);
-                let changes = before.changes(&key, seen, expired, author.as_ref().filter(|_| !expired), &self.origins);
+                let changes = before.changes(
+                    &key,
+                    seen,
+                    expired,
+                    author.as_ref().filter(|_| !expired),
+                    &self.origins,
+                );
                 self.keyspace.watches.deliver(&key, &changes)
             };
             self.changes_missed += missed as u64;
@@ -103,8 +139,8 @@ impl Replica {
         }
     }
 
-    /// Runs a command that changes `entries` entries of a key in several operations. Above [`MAX_WATCHED_ENTRIES`],
-    /// watchers get a single gap instead of individual changes.
+    /// Runs a command that changes `entries` entries of a key in several operations. Above
+    /// [`MAX_WATCHED_ENTRIES`], watchers get a single gap instead of individual changes.
     pub(crate) fn in_bulk<T>(
         &mut self,
         key: &[u8],
@@ -112,7 +148,9 @@ impl Replica {
         now: WallMs,
         command: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        if entries <= Knob::WatchedEntries.cap(MAX_WATCHED_ENTRIES) || !self.keyspace.watches.covers(key) {
+        if entries <= Knob::WatchedEntries.cap(MAX_WATCHED_ENTRIES)
+            || !self.keyspace.watches.covers(key)
+        {
             return command(self);
         }
         self.keyspace.watches.mute(key);
@@ -122,8 +160,8 @@ impl Replica {
         result
     }
 
-    /// Notifies watchers of expired keys. This runs before any other notification, so that an expiry is not attributed
-    /// to the author of the next operation.
+    /// Notifies watchers of expired keys. This runs before any other notification, so that an
+    /// expiry is not attributed to the author of the next operation.
     #[inline]
     pub(crate) fn notify_expired(&mut self, now: WallMs) {
         if !self.keyspace.watches.is_empty() {
@@ -134,7 +172,9 @@ impl Replica {
     fn notify_expired_slow(&mut self, now: WallMs) {
         let from = self.keyspace.watches.advance_expired(now);
         for key in self.keyspace.deadlines.between(from, now) {
-            self.keyspace.watches.touch_all(&self.keyspace.keys, key, &self.origins);
+            self.keyspace
+                .watches
+                .touch_all(&self.keyspace.keys, key, &self.origins);
         }
         self.notify_watchers(None, now);
     }
@@ -144,7 +184,9 @@ impl Replica {
         self.notify_expired(now);
         if !self.keyspace.watches.is_empty() {
             for slot in self.keyspace.ledger.locations_of(ix) {
-                self.keyspace.watches.touch_location(&self.keyspace.keys, slot, &self.origins);
+                self.keyspace
+                    .watches
+                    .touch_location(&self.keyspace.keys, slot, &self.origins);
             }
         }
         self.origins.set_status(ix, status);
@@ -157,7 +199,14 @@ impl Replica {
     }
 
     pub(crate) fn author(&self, origin: Origin) -> Author {
-        let node = if origin == self.origin() { self.node.as_ref() } else { self.others.get(&origin) };
-        Author { origin, node: node.cloned() }
+        let node = if origin == self.origin() {
+            self.node.as_ref()
+        } else {
+            self.others.get(&origin)
+        };
+        Author {
+            origin,
+            node: node.cloned(),
+        }
     }
 }

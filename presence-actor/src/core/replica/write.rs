@@ -1,4 +1,5 @@
-//! The write path: assigns sequence numbers to local operations, and logs and applies all operations.
+//! The write path: assigns sequence numbers to local operations, and logs and applies all
+//! operations.
 
 use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Hlc, Origin, WallMs, codec};
@@ -13,7 +14,8 @@ use crate::origin::Origins;
 use crate::store::erase::{ErasedCount, Erasure};
 use crate::store::keyspace::ApplyMode;
 
-/// The call for which a home node executes a command, and the range of timestamps that it may write.
+/// The call for which a home node executes a command, and the range of timestamps that it may
+/// write.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CallContext {
     pub(crate) caller: Origin,
@@ -48,7 +50,9 @@ impl EarlyErasure {
         let op = crate::wire::decode_op(&mut &self.op[..]).ok();
         let seen = op.as_ref().and_then(|op| op.action.observed());
         let dots = seen.into_iter().flat_map(|seen| seen.dots.iter().copied());
-        dots.filter(|(origin, seq)| origins.applied(*origin) < *seq).map(|(origin, seq)| Dot { origin, seq }).collect()
+        dots.filter(|(origin, seq)| origins.applied(*origin) < *seq)
+            .map(|(origin, seq)| Dot { origin, seq })
+            .collect()
     }
 }
 
@@ -70,61 +74,126 @@ impl Replica {
         if let Some(key) = action.key() {
             self.hot_keys.record(key);
         }
-        let mut op = Op { stamp: self.clock.tick(now), result: None, action };
-        if let Some((CallContext { caller, number, earliest, latest }, reply)) = reply_to {
+        let mut op = Op {
+            stamp: self.clock.tick(now),
+            result: None,
+            action,
+        };
+        if let Some((
+            CallContext {
+                caller,
+                number,
+                earliest,
+                latest,
+            },
+            reply,
+        )) = reply_to
+        {
             op.stamp = op.stamp.max(earliest).min(latest);
-            op.result = Some(Box::new(CallReply { caller, number, reply: reply.clone() }));
+            op.result = Some(Box::new(CallReply {
+                caller,
+                number,
+                reply: reply.clone(),
+            }));
             // As with a peer's timestamp, the clock ignores one that is too far ahead.
             let _ = self.clock.observe(op.stamp, now);
         }
         let seq = self.append_op(|bytes| codec::append(&op, bytes));
         let erase = self.resolve(self.me, seq, &op.action);
-        self.keyspace.apply(&op, &erase, ApplyMode::Full, &self.origins);
-        if erase.dots.iter().any(|(origin, seq)| self.origins.get(*origin).applied < *seq) {
+        self.keyspace
+            .apply(&op, &erase, ApplyMode::Full, &self.origins);
+        if erase
+            .dots
+            .iter()
+            .any(|(origin, seq)| self.origins.get(*origin).applied < *seq)
+        {
             self.defer_erasure(self.me, seq, &op);
         }
-        self.publish_applied(Dot { origin: self.origin(), seq }, &op, false, now);
+        self.publish_applied(
+            Dot {
+                origin: self.origin(),
+                seq,
+            },
+            &op,
+            false,
+            now,
+        );
     }
 
     /// Applies the next operation of another origin. `raw` is its encoded form.
-    pub(crate) fn apply(&mut self, author: OriginIx, seq: u64, op: &Op<'_>, raw: &[u8], now: WallMs) {
+    pub(crate) fn apply(
+        &mut self,
+        author: OriginIx,
+        seq: u64,
+        op: &Op<'_>,
+        raw: &[u8],
+        now: WallMs,
+    ) {
         self.notify_expired(now);
         let erase = self.resolve(author, seq, &op.action);
         let rows = self.keyspace.ledger.entries();
-        self.keyspace.apply(op, &erase, ApplyMode::Full, &self.origins);
-        let is_absent = matches!(op.action, Action::Pop { .. }) && self.keyspace.ledger.entries() == rows;
-        self.origins.advance(author, seq).log.append(seq, self.uptime.round(), |bytes| bytes.extend_from_slice(raw));
+        self.keyspace
+            .apply(op, &erase, ApplyMode::Full, &self.origins);
+        let is_absent =
+            matches!(op.action, Action::Pop { .. }) && self.keyspace.ledger.entries() == rows;
+        self.origins
+            .advance(author, seq)
+            .log
+            .append(seq, self.uptime.round(), |bytes| {
+                bytes.extend_from_slice(raw)
+            });
         if let Some(journal) = &mut self.journal {
-            journal.add_op(self.origins.name(author), seq, |bytes| bytes.extend_from_slice(raw));
+            journal.add_op(self.origins.name(author), seq, |bytes| {
+                bytes.extend_from_slice(raw)
+            });
         }
-        self.publish_applied(Dot { origin: self.origins.name(author), seq }, op, is_absent, now);
+        self.publish_applied(
+            Dot {
+                origin: self.origins.name(author),
+                seq,
+            },
+            op,
+            is_absent,
+            now,
+        );
     }
 
-    /// Stores an operation that erased entries that the version vector does not cover yet, so that it can be repeated.
+    /// Stores an operation that erased entries that the version vector does not cover yet, so that
+    /// it can be repeated.
     pub(crate) fn defer_erasure(&mut self, author: OriginIx, seq: u64, op: &Op<'_>) {
         let mut bytes = Vec::new();
         codec::append(op, &mut bytes);
-        self.early_erasures.push(EarlyErasure { author, seq, op: bytes.into() });
+        self.early_erasures.push(EarlyErasure {
+            author,
+            seq,
+            op: bytes.into(),
+        });
     }
 
     /// Notifies watchers of an applied operation, and records any pop or reply that it carries.
     fn publish_applied(&mut self, dot: Dot, op: &Op<'_>, is_absent: bool, now: WallMs) {
         let popped = op.action.popped();
         if popped.is_some() || op.result.is_some() {
-            self.atomic_write = Some(AtomicWrite { dot, popped, reply: op.result.as_deref().cloned(), is_absent });
+            self.atomic_write = Some(AtomicWrite {
+                dot,
+                popped,
+                reply: op.result.as_deref().cloned(),
+                is_absent,
+            });
         }
         self.notify_watchers(Some(dot.origin), now);
     }
 
     /// Whether all that an operation observed has been applied here.
     pub(crate) fn has_dependencies_applied(&self, op: &Op<'_>) -> bool {
-        op.action
-            .observed()
-            .is_none_or(|seen| seen.dependencies().all(|(origin, seq)| self.origins.applied(origin) >= seq))
+        op.action.observed().is_none_or(|seen| {
+            seen.dependencies()
+                .all(|(origin, seq)| self.origins.applied(origin) >= seq)
+        })
     }
 
-    /// Assigns the next sequence number to a local operation, and appends the output of `encode` to the log and the
-    /// journal.
+    /// Assigns the next sequence number to a local operation, and appends the output of `encode` to
+    /// the log and the journal.
     pub(super) fn append_op(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> u64 {
         let seq = self.last_seq() + 1;
         let me = self.origins.advance(self.me, seq);
@@ -132,7 +201,9 @@ impl Replica {
         if let Some(journal) = &mut self.journal {
             let op = journal.add_op(me.origin, seq, encode);
             if has_peers {
-                me.log.append(seq, self.uptime.round(), |bytes| bytes.extend_from_slice(op));
+                me.log.append(seq, self.uptime.round(), |bytes| {
+                    bytes.extend_from_slice(op)
+                });
             }
         } else if has_peers {
             me.log.append(seq, self.uptime.round(), encode);
@@ -145,31 +216,43 @@ impl Replica {
         seq
     }
 
-    /// Repeats the local erasures that observed entries that the version vector did not cover. A snapshot's entries are
-    /// visible during its merge, and whatever part of them still arrives, from the snapshot or as operations, was
-    /// observed too and must be erased.
+    /// Repeats the local erasures that observed entries that the version vector did not cover. A
+    /// snapshot's entries are visible during its merge, and whatever part of them still arrives,
+    /// from the snapshot or as operations, was observed too and must be erased.
     pub(crate) fn repeat_erasures(&mut self) {
         let mut waiting = std::mem::take(&mut self.early_erasures);
         waiting.retain(|erasure| {
-            let Ok(op) = crate::wire::decode_op(&mut &erasure.op[..]) else { return false };
+            let Ok(op) = crate::wire::decode_op(&mut &erasure.op[..]) else {
+                return false;
+            };
             let erase = self.resolve(erasure.author, erasure.seq, &op.action);
-            self.keyspace.apply(&op, &erase, ApplyMode::RemovalsOnly, &self.origins);
+            self.keyspace
+                .apply(&op, &erase, ApplyMode::RemovalsOnly, &self.origins);
             !self.has_dependencies_applied(&op)
         });
         self.early_erasures = waiting;
     }
 
-    /// Resolves an operation's observation to this node's indices. An origin that is not known here has nothing to
-    /// erase.
+    /// Resolves an operation's observation to this node's indices. An origin that is not known here
+    /// has nothing to erase.
     fn resolve<'a>(&self, author: OriginIx, seq: u64, action: &Action<'a>) -> Erasure<'a> {
-        let mut erase = Erasure { author, seq, dots: SmallVec::new(), counts: Vec::new() };
+        let mut erase = Erasure {
+            author,
+            seq,
+            dots: SmallVec::new(),
+            counts: Vec::new(),
+        };
         if let Some(ObservedEntries { dots, counts }) = action.observed() {
             for (origin, seq) in dots {
-                erase.dots.extend(self.origins.find_author(*origin).map(|ix| (ix, *seq)));
+                erase
+                    .dots
+                    .extend(self.origins.find_author(*origin).map(|ix| (ix, *seq)));
             }
             erase.dots.sort_unstable();
             for count in counts {
-                let Some(origin) = self.origins.find_author(count.origin) else { continue };
+                let Some(origin) = self.origins.find_author(count.origin) else {
+                    continue;
+                };
                 erase.counts.push(ErasedCount {
                     field: count.field.map(|field| field.0),
                     origin,
@@ -185,13 +268,17 @@ impl Replica {
 }
 
 /// Splits names into batches that each fit into one operation.
-pub(super) fn split_into_ops<'a>(mut names: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [&'a [u8]]> {
+pub(super) fn split_into_ops<'a>(
+    mut names: &'a [&'a [u8]],
+) -> impl Iterator<Item = &'a [&'a [u8]]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
         let beyond = names.iter().position(|name| {
             bytes += name.len() + size_of::<u32>();
             bytes > Knob::RunBytes.cap(MAX_OP_BATCH_BYTES)
         });
-        names.split_off(..beyond.map_or(names.len(), |beyond| beyond.max(1))).filter(|batch| !batch.is_empty())
+        names
+            .split_off(..beyond.map_or(names.len(), |beyond| beyond.max(1)))
+            .filter(|batch| !batch.is_empty())
     })
 }

@@ -17,7 +17,13 @@ use crate::wire::{self, Frame};
 fn payloads(events: &[Event]) -> Vec<&Bytes> {
     events
         .iter()
-        .filter_map(|event| if let Event::Message { payload, .. } = event { Some(payload) } else { None })
+        .filter_map(|event| {
+            if let Event::Message { payload, .. } = event {
+                Some(payload)
+            } else {
+                None
+            }
+        })
         .collect()
 }
 
@@ -47,7 +53,10 @@ fn a_large_message_is_not_starved_by_continuous_writes() {
     world.nodes[0].publish(b"maps", &vec![7; 1 << 20]).unwrap();
     let (to, now) = (world.origin(1), world.now);
     for n in 0..100 {
-        world.nodes[0].replica.set(crate::Owner::SHARED, b"map", &vec![n; 500_000], None, now).unwrap();
+        world.nodes[0]
+            .replica
+            .set(crate::Owner::SHARED, b"map", &vec![n; 500_000], None, now)
+            .unwrap();
         while let Some(frame) = world.nodes[0].poll_stream(to) {
             let from = world.origin(0);
             world.nodes[1].handle_frame(from, &frame, now).unwrap();
@@ -78,7 +87,10 @@ fn a_small_reply_does_not_wait_for_a_large_one() {
     let to = world.origin(1);
     for payload in [&vec![7; 1 << 20][..], b"small"] {
         let reply = DirectMessage::new(REPLY_TOPIC, &[payload]);
-        assert!(matches!(world.nodes[0].publish_to(to, &reply), SendOutcome::Queued(_)));
+        assert!(matches!(
+            world.nodes[0].publish_to(to, &reply),
+            SendOutcome::Queued(_)
+        ));
     }
     world.transmit(0, 1);
     world.deliver(0, 1, false);
@@ -99,7 +111,10 @@ fn a_large_message_comes_after_what_was_written_before_it() {
     assert_eq!(drain(&maps), []);
     world.link(0, 2);
     world.settle();
-    assert!(matches!(&drain(&maps)[..], [Event::Gap { .. }, Event::Message { .. }] | [Event::Message { .. }, ..]));
+    assert!(matches!(
+        &drain(&maps)[..],
+        [Event::Gap { .. }, Event::Message { .. }] | [Event::Message { .. }, ..]
+    ));
 }
 
 #[test]
@@ -117,7 +132,13 @@ fn a_partly_sent_message_is_dropped_when_its_link_breaks() {
     world.nodes[0].publish(b"maps", &vec![8; 1 << 20]).unwrap();
     world.settle();
     let events = drain(&maps);
-    assert_eq!(payloads(&events).iter().map(|payload| payload[0]).collect::<Vec<_>>(), [8]);
+    assert_eq!(
+        payloads(&events)
+            .iter()
+            .map(|payload| payload[0])
+            .collect::<Vec<_>>(),
+        [8]
+    );
 }
 
 #[test]
@@ -130,7 +151,11 @@ fn an_older_peer_gets_messages_that_fit_a_frame_and_a_gap_for_the_rest() {
         world.settle();
         drain(&maps);
         while world.nodes[0].poll_event().is_some() {}
-        for bytes in [MAX_UNCHUNKED_BYTES - 100, MAX_UNCHUNKED_BYTES, MAX_UNCHUNKED_BYTES + 1] {
+        for bytes in [
+            MAX_UNCHUNKED_BYTES - 100,
+            MAX_UNCHUNKED_BYTES,
+            MAX_UNCHUNKED_BYTES + 1,
+        ] {
             world.nodes[0].publish(b"maps", &vec![7; bytes]).unwrap();
         }
         world.flush();
@@ -139,14 +164,26 @@ fn an_older_peer_gets_messages_that_fit_a_frame_and_a_gap_for_the_rest() {
         // Version 0.1.0 does not understand a gap that a peer reports.
         let gap = (version > 1).then_some(&Event::Gap { missed: Some(2) });
         assert_eq!(events.get(1), gap);
-        let reported: Vec<StateEvent> = std::iter::from_fn(|| world.nodes[0].poll_event()).collect();
+        let reported: Vec<StateEvent> =
+            std::iter::from_fn(|| world.nodes[0].poll_event()).collect();
         assert!(
-            matches!(reported[..], [StateEvent::MessageTooLong { limit: MAX_UNCHUNKED_BYTES, .. }]),
+            matches!(
+                reported[..],
+                [StateEvent::MessageTooLong {
+                    limit: MAX_UNCHUNKED_BYTES,
+                    ..
+                }]
+            ),
             "{reported:?}"
         );
         let request = DirectMessage::new(b"\0headcount:ask:map", &[&vec![7; MAX_UNCHUNKED_BYTES]]);
         let to = world.origin(1);
-        assert_eq!(world.nodes[0].publish_to(to, &request), SendOutcome::TooLong { limit: MAX_UNCHUNKED_BYTES });
+        assert_eq!(
+            world.nodes[0].publish_to(to, &request),
+            SendOutcome::TooLong {
+                limit: MAX_UNCHUNKED_BYTES
+            }
+        );
     }
 }
 
@@ -154,10 +191,15 @@ fn an_older_peer_gets_messages_that_fit_a_frame_and_a_gap_for_the_rest() {
 fn the_reassembly_buffer_is_bounded() {
     let mut world = World::new(2);
     let (from, now) = (world.origin(0), world.now);
-    let mut part = wire::encode(&Frame::MessagePart { after: 0, is_last: false });
+    let mut part = wire::encode(&Frame::MessagePart {
+        after: 0,
+        is_last: false,
+    });
     part.extend(vec![0; 1 << 20]);
     let part = Bytes::from(part);
-    let accepted = (0..100).take_while(|_| world.nodes[1].handle_frame(from, &part, now).is_ok()).count();
+    let accepted = (0..100)
+        .take_while(|_| world.nodes[1].handle_frame(from, &part, now).is_ok())
+        .count();
     assert_eq!(accepted, MAX_REASSEMBLED_BYTES >> 20);
 }
 

@@ -1,7 +1,9 @@
-//! Every pair of concurrent commands on one key, from every initial state, in every timestamp and arrival order.
+//! Every pair of concurrent commands on one key, from every initial state, in every timestamp and
+//! arrival order.
 //!
-//! The outcome must equal that of some serial order on one node, and a write must never lose to a removal that had not
-//! observed it. The reference is a single node, whose replies [`super::commands`] checks.
+//! The outcome must equal that of some serial order on one node, and a write must never lose to a
+//! removal that had not observed it. The reference is a single node, whose replies
+//! [`super::commands`] checks.
 
 use headcount_cluster::WallMs;
 
@@ -34,7 +36,10 @@ pub(super) enum Command {
     Lpop,
 }
 
-use Command::{Del, Expire, Hdel, Hincrby, Hset, Incrby, Lpop, Lpush, Persist, Rpop, Rpush, Sadd, Set, Setex, Srem};
+use Command::{
+    Del, Expire, Hdel, Hincrby, Hset, Incrby, Lpop, Lpush, Persist, Rpop, Rpush, Sadd, Set, Setex,
+    Srem,
+};
 
 const COMMANDS: &[Command] = &[
     Set("7"),
@@ -89,19 +94,40 @@ impl Command {
     /// Runs the command. Returns whether it succeeded.
     fn run(self, node: &mut State, now: WallMs) -> bool {
         let error = match self {
-            Set(value) => node.replica.set(SHARED, KEY, value.as_bytes(), None, now).err(),
-            Setex(value, seconds) => node.replica.set(SHARED, KEY, value.as_bytes(), Some(seconds), now).err(),
+            Set(value) => node
+                .replica
+                .set(SHARED, KEY, value.as_bytes(), None, now)
+                .err(),
+            Setex(value, seconds) => node
+                .replica
+                .set(SHARED, KEY, value.as_bytes(), Some(seconds), now)
+                .err(),
             Incrby(by) => node.replica.incrby(SHARED, KEY, by, now).err(),
-            Sadd(member) => node.replica.sadd(SHARED, KEY, &[member.as_bytes()], now).err(),
-            Hset(field, value) => node.replica.hset(SHARED, KEY, &[field.as_bytes(), value.as_bytes()], now).err(),
-            Hincrby(field, by) => node.replica.hincrby(SHARED, KEY, field.as_bytes(), by, now).err(),
+            Sadd(member) => node
+                .replica
+                .sadd(SHARED, KEY, &[member.as_bytes()], now)
+                .err(),
+            Hset(field, value) => node
+                .replica
+                .hset(SHARED, KEY, &[field.as_bytes(), value.as_bytes()], now)
+                .err(),
+            Hincrby(field, by) => node
+                .replica
+                .hincrby(SHARED, KEY, field.as_bytes(), by, now)
+                .err(),
             Expire(seconds) => node.replica.expire(KEY, seconds, now).err(),
             Persist => node.replica.persist(KEY, now).err(),
             Del => node.replica.del(&[KEY], now).err(),
             Srem(member) => node.replica.srem(KEY, &[member.as_bytes()], now).err(),
             Hdel(field) => node.replica.hdel(KEY, &[field.as_bytes()], now).err(),
-            Rpush(values) => node.replica.push(SHARED, End::Right, KEY, &bytes(values), now).err(),
-            Lpush(values) => node.replica.push(SHARED, End::Left, KEY, &bytes(values), now).err(),
+            Rpush(values) => node
+                .replica
+                .push(SHARED, End::Right, KEY, &bytes(values), now)
+                .err(),
+            Lpush(values) => node
+                .replica
+                .push(SHARED, End::Left, KEY, &bytes(values), now)
+                .err(),
             Rpop => node.replica.pop(End::Right, KEY, None, now).err(),
             Lpop => node.replica.pop(End::Left, KEY, None, now).err(),
         };
@@ -115,7 +141,10 @@ impl Command {
     }
 
     fn writes_data(self) -> bool {
-        matches!(self, Set(_) | Setex(..) | Incrby(_) | Sadd(_) | Hset(..) | Hincrby(..) | Rpush(_) | Lpush(_))
+        matches!(
+            self,
+            Set(_) | Setex(..) | Incrby(_) | Sadd(_) | Hset(..) | Hincrby(..) | Rpush(_) | Lpush(_)
+        )
     }
 
     fn removes(self) -> bool {
@@ -136,13 +165,25 @@ fn bytes(values: &'static [&'static str]) -> Vec<&'static [u8]> {
 fn describe_key(node: &State, now: WallMs) -> String {
     let text = |bytes: bytes::Bytes| String::from_utf8_lossy(&bytes).into_owned();
     let value = node.get(KEY, now).ok().flatten().map(text);
-    let mut members: Vec<String> = node.smembers(KEY, now).unwrap_or_default().into_iter().map(text).collect();
+    let mut members: Vec<String> = node
+        .smembers(KEY, now)
+        .unwrap_or_default()
+        .into_iter()
+        .map(text)
+        .collect();
     members.sort();
     let fields = node.hgetall(KEY, now).unwrap_or_default().into_iter();
-    let mut fields: Vec<(String, String)> = fields.map(|(field, value)| (text(field), text(value))).collect();
+    let mut fields: Vec<(String, String)> = fields
+        .map(|(field, value)| (text(field), text(value)))
+        .collect();
     fields.sort();
     let ttl = node.ttl(KEY, now).unwrap().as_seconds();
-    let list: Vec<String> = node.lrange(KEY, 0, -1, now).unwrap_or_default().into_iter().map(text).collect();
+    let list: Vec<String> = node
+        .lrange(KEY, 0, -1, now)
+        .unwrap_or_default()
+        .into_iter()
+        .map(text)
+        .collect();
     format!("value {value:?} members {members:?} fields {fields:?} list {list:?} ttl {ttl}")
 }
 
@@ -161,9 +202,13 @@ fn concurrent_result(state: &[Command], commands: [Command; 2], one_first: bool)
     describe_key(&node, now)
 }
 
-/// Runs the commands concurrently on two nodes, with one order of timestamps and of arrival at a third. Asserts that
-/// all nodes agree, and returns one of them.
-pub(super) fn run_concurrently(state: &[Command], [on_0, on_1]: [Command; 2], one_first: bool) -> (State, WallMs) {
+/// Runs the commands concurrently on two nodes, with one order of timestamps and of arrival at a
+/// third. Asserts that all nodes agree, and returns one of them.
+pub(super) fn run_concurrently(
+    state: &[Command],
+    [on_0, on_1]: [Command; 2],
+    one_first: bool,
+) -> (State, WallMs) {
     let mut world = World::new(3);
     for (n, command) in state.iter().enumerate() {
         let now = world.now;
@@ -186,8 +231,15 @@ pub(super) fn run_concurrently(state: &[Command], [on_0, on_1]: [Command; 2], on
     }
     world.flush();
     world.check_invariants();
-    let views: Vec<String> = world.nodes.iter().map(|node| describe_key(node, now)).collect();
-    assert!(views.iter().all(|view| *view == views[0]), "{state:?} {on_0:?} {on_1:?}: {views:#?}");
+    let views: Vec<String> = world
+        .nodes
+        .iter()
+        .map(|node| describe_key(node, now))
+        .collect();
+    assert!(
+        views.iter().all(|view| *view == views[0]),
+        "{state:?} {on_0:?} {on_1:?}: {views:#?}"
+    );
     (world.nodes.swap_remove(0), now)
 }
 
@@ -197,12 +249,19 @@ fn concurrent_pairs_match_a_serial_order_and_no_write_loses_to_a_removal() {
     let mut violations = Vec::new();
     for state in STATES {
         for first in COMMANDS {
-            for second in COMMANDS.iter().filter(|second| !(first.is_atomic() && second.is_atomic())) {
+            for second in COMMANDS
+                .iter()
+                .filter(|second| !(first.is_atomic() && second.is_atomic()))
+            {
                 for one_first in [false, true] {
                     let actual = concurrent_result(state, [*first, *second], one_first);
-                    let serial_results =
-                        [serial_result(state, [*first, *second], now), serial_result(state, [*second, *first], now)];
-                    let case = format!("{state:?}, then {first:?} and {second:?}, stamps reversed: {one_first}");
+                    let serial_results = [
+                        serial_result(state, [*first, *second], now),
+                        serial_result(state, [*second, *first], now),
+                    ];
+                    let case = format!(
+                        "{state:?}, then {first:?} and {second:?}, stamps reversed: {one_first}"
+                    );
                     if !serial_results.contains(&actual) {
                         violations.push(format!(
                             "{case}:\n  {actual}\nis neither\n  {}\n  {}",
@@ -219,5 +278,10 @@ fn concurrent_pairs_match_a_serial_order_and_no_write_loses_to_a_removal() {
             }
         }
     }
-    assert!(violations.is_empty(), "{} of the pairs:\n{}", violations.len(), violations.join("\n"));
+    assert!(
+        violations.is_empty(),
+        "{} of the pairs:\n{}",
+        violations.len(),
+        violations.join("\n")
+    );
 }

@@ -19,28 +19,55 @@ use crate::wire::LINK_PROTOCOL_WITH_DIGESTS;
 const PASS_ROUNDS: usize = PAUSE_ROUNDS as usize + 40;
 
 fn compared_entries(world: &World) -> u64 {
-    world.nodes.iter().map(|node| node.stats().compared_rows).sum()
+    world
+        .nodes
+        .iter()
+        .map(|node| node.stats().compared_rows)
+        .sum()
 }
 
 fn differing_entries(world: &World) -> u64 {
-    world.nodes.iter().map(|node| node.stats().differing_rows).sum()
+    world
+        .nodes
+        .iter()
+        .map(|node| node.stats().differing_rows)
+        .sum()
 }
 
 fn reports(world: &mut World, node: usize) -> Vec<StateEvent> {
     let events = std::iter::from_fn(|| world.nodes[node].poll_event());
-    events.filter(|event| matches!(event, StateEvent::ReplicasDiffer { .. } | StateEvent::ReplicasAgree)).collect()
+    events
+        .filter(|event| {
+            matches!(
+                event,
+                StateEvent::ReplicasDiffer { .. } | StateEvent::ReplicasAgree
+            )
+        })
+        .collect()
 }
 
 /// Removes a node's own entries of a key without logging an operation.
 fn corrupt(world: &mut World, node: usize, key: &str) {
     let replica = &mut world.nodes[node].replica;
-    let erase = Erasure { author: replica.me, seq: u64::MAX, dots: [].into_iter().collect(), counts: Vec::new() };
+    let erase = Erasure {
+        author: replica.me,
+        seq: u64::MAX,
+        dots: [].into_iter().collect(),
+        counts: Vec::new(),
+    };
     let key = key.as_bytes();
-    replica.keyspace.update(key, &replica.origins, |entry, ledger, _| entry.erase_all(key, &erase, ledger, None));
+    replica
+        .keyspace
+        .update(key, &replica.origins, |entry, ledger, _| {
+            entry.erase_all(key, &erase, ledger, None)
+        });
 }
 
 fn skip_pause(world: &mut World) {
-    world.nodes.iter_mut().for_each(|node| node.comparison.expedite());
+    world
+        .nodes
+        .iter_mut()
+        .for_each(|node| node.comparison.expedite());
 }
 
 #[test]
@@ -49,12 +76,23 @@ fn a_missing_entry_of_any_type_is_reported_once_and_repaired() {
         |world| world.set(0, "k", "v"),
         |world| _ = world.incrby(0, "k", 1),
         |world| _ = world.sadd_as(Owner::NODE, 0, "k", "m"),
-        |world| _ = world.nodes[0].replica.hset(Owner::SHARED, b"k", &[b"f", b"v"], world.now),
-        |world| _ = world.nodes[0].replica.push(Owner::SHARED, End::Left, b"k", &[b"v"], world.now),
+        |world| {
+            _ = world.nodes[0]
+                .replica
+                .hset(Owner::SHARED, b"k", &[b"f", b"v"], world.now)
+        },
+        |world| {
+            _ = world.nodes[0]
+                .replica
+                .push(Owner::SHARED, End::Left, b"k", &[b"v"], world.now)
+        },
         |world| {
             world.sadd(1, "k", "m");
             world.flush();
-            world.nodes[0].replica.expire(b"k", 1000, world.now).unwrap();
+            world.nodes[0]
+                .replica
+                .expire(b"k", 1000, world.now)
+                .unwrap();
         },
     ];
     for write in writes {
@@ -63,7 +101,10 @@ fn a_missing_entry_of_any_type_is_reported_once_and_repaired() {
         world.settle();
         corrupt(&mut world, 0, "k");
         world.run_rounds(2 * PASS_ROUNDS);
-        let differ = StateEvent::ReplicasDiffer { peer: world.members[0].node.clone(), key: "k".into() };
+        let differ = StateEvent::ReplicasDiffer {
+            peer: world.members[0].node.clone(),
+            key: "k".into(),
+        };
         assert_eq!(reports(&mut world, 1), [differ, StateEvent::ReplicasAgree]);
         assert_eq!(differing_entries(&world), 1);
         world.assert_converged();
@@ -138,7 +179,10 @@ fn a_difference_is_found_while_all_nodes_write() {
 fn expired_hidden_and_dropped_entries_are_not_differences() {
     let mut world = World::new(3);
     world.sadd_as(Owner::NODE, 2, "lobby", "alice");
-    world.nodes[2].replica.set(Owner::SHARED, b"session", b"v", Some(10), world.now).unwrap();
+    world.nodes[2]
+        .replica
+        .set(Owner::SHARED, b"session", b"v", Some(10), world.now)
+        .unwrap();
     world.settle();
     world.mark_down(2);
     world.advance(20_000);
@@ -179,7 +223,10 @@ fn a_node_compares_one_batch_a_round_and_pauses_after_each_pass() {
         counts.push(world.nodes[0].stats().compared_rows as usize);
     }
     counts.dedup();
-    assert_eq!(counts, [0, 1, 2, 3].map(|batches| batches * SNAPSHOT_CHUNK_ENTRIES));
+    assert_eq!(
+        counts,
+        [0, 1, 2, 3].map(|batches| batches * SNAPSHOT_CHUNK_ENTRIES)
+    );
 }
 
 #[test]

@@ -1,17 +1,19 @@
 //! The conflict resolution table of `docs/guarantees.md`, with test cases for each line.
 //!
-//! The tests of command pairs check a general principle; these check the documented outcomes. A test fails if the
-//! manual's table differs from the one here.
+//! The tests of command pairs check a general principle; these check the documented outcomes. A
+//! test fails if the manual's table differs from the one here.
 
 use headcount_cluster::WallMs;
 
 use super::command_pairs::Command::{
-    Del, Expire, Hdel, Hincrby, Hset, Incrby, Lpop, Lpush, Persist, Rpop, Rpush, Sadd, Set, Setex, Srem,
+    Del, Expire, Hdel, Hincrby, Hset, Incrby, Lpop, Lpush, Persist, Rpop, Rpush, Sadd, Set, Setex,
+    Srem,
 };
 use super::command_pairs::{Command, KEY, run_concurrently};
 use crate::core::State;
 
-/// The key's contents afterwards: if the first command has the later timestamp, and if the second has.
+/// The key's contents afterwards: if the first command has the later timestamp, and if the second
+/// has.
 type Outcomes = (&'static str, &'static str);
 
 struct Conflict {
@@ -33,13 +35,21 @@ const CONFLICTS: &[Conflict] = &[
         cases: &[
             (&[], Set("1"), Set("2"), ("1", "2")),
             (&[Set("0")], Set("x"), Setex("2", 300), ("x", "2 ttl 300")),
-            (&[Hset("f", "0")], Hset("f", "1"), Hset("f", "2"), ("{f:1}", "{f:2}")),
+            (
+                &[Hset("f", "0")],
+                Hset("f", "1"),
+                Hset("f", "2"),
+                ("{f:1}", "{f:2}"),
+            ),
         ],
     },
     Conflict {
         pair: "`HSET` / `HSET` of two fields, `SADD` / `SADD`",
         result: "both are kept",
-        cases: &[(&[], Hset("f", "1"), Hset("g", "2"), both("{f:1,g:2}")), (&[], Sadd("a"), Sadd("b"), both("{a,b}"))],
+        cases: &[
+            (&[], Hset("f", "1"), Hset("g", "2"), both("{f:1,g:2}")),
+            (&[], Sadd("a"), Sadd("b"), both("{a,b}")),
+        ],
     },
     Conflict {
         pair: "`SET` / `DEL`, `HSET` / `HDEL`",
@@ -73,19 +83,31 @@ const CONFLICTS: &[Conflict] = &[
     },
     Conflict {
         pair: "`INCR` / `DEL`, `HINCRBY` / `HDEL`",
-        result: "the value that the removal had observed is removed; only the concurrent increment remains",
+        result: "the value that the removal had observed is removed; only the concurrent \
+                 increment remains",
         cases: &[
             (&[Incrby(40)], Incrby(2), Del, both("2")),
-            (&[Hincrby("f", 40)], Hincrby("f", 2), Hdel("f"), both("{f:2}")),
+            (
+                &[Hincrby("f", 40)],
+                Hincrby("f", 2),
+                Hdel("f"),
+                both("{f:2}"),
+            ),
         ],
     },
     Conflict {
         pair: "`INCR` / `SET`, `HINCRBY` / `HSET`",
-        result: "the new value plus the increments it had not observed; the value alone if it is not an integer",
+        result: "the new value plus the increments it had not observed; the value alone if it is \
+                 not an integer",
         cases: &[
             (&[Set("5")], Incrby(2), Set("40"), both("42")),
             (&[Set("5")], Incrby(2), Set("x"), both("x")),
-            (&[Hincrby("f", 5)], Hincrby("f", 2), Hset("f", "40"), both("{f:42}")),
+            (
+                &[Hincrby("f", 5)],
+                Hincrby("f", 2),
+                Hset("f", "40"),
+                both("{f:42}"),
+            ),
             (&[], Hincrby("f", 2), Hset("f", "x"), both("{f:x}")),
         ],
     },
@@ -115,7 +137,8 @@ const CONFLICTS: &[Conflict] = &[
     },
     Conflict {
         pair: "writes of different types to one key",
-        result: "`SET` wins, otherwise the later write; the other type is hidden and counted in `type_conflicts`",
+        result: "`SET` wins, otherwise the later write; the other type is hidden and counted in \
+                 `type_conflicts`",
         cases: &[
             (&[], Set("v"), Sadd("a"), both("v")),
             (&[], Sadd("a"), Hset("f", "1"), ("{a}", "{f:1}")),
@@ -124,10 +147,21 @@ const CONFLICTS: &[Conflict] = &[
     },
     Conflict {
         pair: "`RPUSH` / `RPUSH`, `LPUSH` / `LPUSH`",
-        result: "both are kept; the elements of each push stay together, in the same order on all nodes",
+        result: "both are kept; the elements of each push stay together, in the same order on all \
+                 nodes",
         cases: &[
-            (&[Rpush(&["a"])], Rpush(&["b", "c"]), Rpush(&["d"]), ("[a,d,b,c]", "[a,b,c,d]")),
-            (&[Rpush(&["a"])], Lpush(&["b", "c"]), Lpush(&["d"]), ("[d,c,b,a]", "[c,b,d,a]")),
+            (
+                &[Rpush(&["a"])],
+                Rpush(&["b", "c"]),
+                Rpush(&["d"]),
+                ("[a,d,b,c]", "[a,b,c,d]"),
+            ),
+            (
+                &[Rpush(&["a"])],
+                Lpush(&["b", "c"]),
+                Lpush(&["d"]),
+                ("[d,c,b,a]", "[c,b,d,a]"),
+            ),
             (&[], Rpush(&["b"]), Lpush(&["a"]), both("[a,b]")),
         ],
     },
@@ -141,12 +175,14 @@ const CONFLICTS: &[Conflict] = &[
     },
     Conflict {
         pair: "pop / pop, `SET NX` / `SET NX`, `atomic()` increments",
-        result: "executed one at a time on the key's home node: see [atomic commands](#atomic-commands)",
+        result: "executed one at a time on the key's home node: see [atomic \
+                 commands](#atomic-commands)",
         cases: &[],
     },
     Conflict {
         pair: "an ephemeral write / the failure of its owner",
-        result: "hidden while the owner is Down, visible again if it returns, and deleted once it is Gone",
+        result: "hidden while the owner is Down, visible again if it returns, and deleted once it \
+                 is Gone",
         cases: &[],
     },
 ];
@@ -154,12 +190,31 @@ const CONFLICTS: &[Conflict] = &[
 /// The key's contents in a compact notation.
 fn describe_key(node: &State, now: WallMs) -> String {
     let text = |bytes: bytes::Bytes| String::from_utf8_lossy(&bytes).into_owned();
-    let mut description = node.get(KEY, now).ok().flatten().map(text).unwrap_or_default();
-    let mut inner: Vec<String> = node.smembers(KEY, now).unwrap_or_default().into_iter().map(text).collect();
+    let mut description = node
+        .get(KEY, now)
+        .ok()
+        .flatten()
+        .map(text)
+        .unwrap_or_default();
+    let mut inner: Vec<String> = node
+        .smembers(KEY, now)
+        .unwrap_or_default()
+        .into_iter()
+        .map(text)
+        .collect();
     let fields = node.hgetall(KEY, now).unwrap_or_default();
-    inner.extend(fields.into_iter().map(|(field, value)| format!("{}:{}", text(field), text(value))));
+    inner.extend(
+        fields
+            .into_iter()
+            .map(|(field, value)| format!("{}:{}", text(field), text(value))),
+    );
     inner.sort();
-    let list: Vec<String> = node.lrange(KEY, 0, -1, now).unwrap_or_default().into_iter().map(text).collect();
+    let list: Vec<String> = node
+        .lrange(KEY, 0, -1, now)
+        .unwrap_or_default()
+        .into_iter()
+        .map(text)
+        .collect();
     if !inner.is_empty() {
         description = format!("{{{}}}", inner.join(","));
     } else if !list.is_empty() {
@@ -177,8 +232,15 @@ fn each_line_of_the_table_holds() {
         for (before, first, second, (first_later, second_later)) in conflict.cases {
             for (one_first, expected) in [(false, second_later), (true, first_later)] {
                 let (node, now) = run_concurrently(before, [*first, *second], one_first);
-                let case = format!("{}: {before:?}, then {first:?} and {second:?}", conflict.pair);
-                assert_eq!(describe_key(&node, now), *expected, "{case}, the first later: {one_first}");
+                let case = format!(
+                    "{}: {before:?}, then {first:?} and {second:?}",
+                    conflict.pair
+                );
+                assert_eq!(
+                    describe_key(&node, now),
+                    *expected,
+                    "{case}, the first later: {one_first}"
+                );
             }
         }
     }
@@ -187,9 +249,16 @@ fn each_line_of_the_table_holds() {
 #[test]
 fn the_manual_contains_this_table() {
     let manual = include_str!("../../../../docs/guarantees.md");
-    let (_, table) =
-        manual.split_once("| concurrent commands | outcome |\n|---|---|\n").expect("the page has the table");
-    let documented: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
-    let expected: Vec<String> = CONFLICTS.iter().map(|line| format!("| {} | {} |", line.pair, line.result)).collect();
+    let (_, table) = manual
+        .split_once("| concurrent commands | outcome |\n|---|---|\n")
+        .expect("the page has the table");
+    let documented: Vec<&str> = table
+        .lines()
+        .take_while(|line| line.starts_with('|'))
+        .collect();
+    let expected: Vec<String> = CONFLICTS
+        .iter()
+        .map(|line| format!("| {} | {} |", line.pair, line.result))
+        .collect();
     assert_eq!(documented, expected);
 }

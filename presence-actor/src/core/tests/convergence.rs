@@ -44,7 +44,11 @@ pub(super) enum Write {
 }
 
 fn owner() -> impl Strategy<Value = Owner> {
-    prop_oneof![Just(Owner::SHARED), Just(Owner::NODE), (0_u32..2).prop_map(Owner::session)]
+    prop_oneof![
+        Just(Owner::SHARED),
+        Just(Owner::NODE),
+        (0_u32..2).prop_map(Owner::session)
+    ]
 }
 
 fn end() -> impl Strategy<Value = End> {
@@ -93,22 +97,41 @@ fn apply(world: &mut World, node: usize, write: &Write) {
     let state = &mut world.nodes[node];
     let key = |k: &u8| [b'k', *k];
     let shared = Owner::SHARED;
-    // Errors (mostly wrong types) are expected. The invariants and digests check that they change nothing.
+    // Errors (mostly wrong types) are expected. The invariants and digests check that they change
+    // nothing.
     let _ = match write {
-        Write::Set(k, v) => state.replica.set(shared, &key(k), v.to_string().as_bytes(), None, now).err(),
-        Write::Setex(k, v, s) => state.replica.set(shared, &key(k), v.to_string().as_bytes(), Some(*s), now).err(),
+        Write::Set(k, v) => state
+            .replica
+            .set(shared, &key(k), v.to_string().as_bytes(), None, now)
+            .err(),
+        Write::Setex(k, v, s) => state
+            .replica
+            .set(shared, &key(k), v.to_string().as_bytes(), Some(*s), now)
+            .err(),
         Write::Incrby(k, by) => state.replica.incrby(shared, &key(k), *by, now).err(),
         Write::Sadd(o, k, m) => state.replica.sadd(*o, &key(k), &[&[*m]], now).err(),
         Write::Srem(k, m) => state.replica.srem(&key(k), &[&[*m]], now).err(),
-        Write::Hset(o, k, f, v) => state.replica.hset(*o, &key(k), &[&[*f], v.to_string().as_bytes()], now).err(),
-        Write::Hincrby(k, f, by) => state.replica.hincrby(shared, &key(k), &[*f], *by, now).err(),
-        Write::Hincrbyex(k, f, by, s) => state.replica.hincrbyex(shared, &key(k), &[*f], *by, *s, now).err(),
+        Write::Hset(o, k, f, v) => state
+            .replica
+            .hset(*o, &key(k), &[&[*f], v.to_string().as_bytes()], now)
+            .err(),
+        Write::Hincrby(k, f, by) => state
+            .replica
+            .hincrby(shared, &key(k), &[*f], *by, now)
+            .err(),
+        Write::Hincrbyex(k, f, by, s) => state
+            .replica
+            .hincrbyex(shared, &key(k), &[*f], *by, *s, now)
+            .err(),
         Write::Hdel(k, f) => state.replica.hdel(&key(k), &[&[*f]], now).err(),
         Write::Del(k) => state.replica.del(&[&key(k)], now).err(),
         Write::Expire(k, s) => state.replica.expire(&key(k), *s, now).err(),
         Write::Persist(k) => state.replica.persist(&key(k), now).err(),
         Write::Push(o, end, k, v) => state.replica.push(*o, *end, &key(k), &[&[*v]], now).err(),
-        Write::PushTwo(end, k, v) => state.replica.push(shared, *end, &key(k), &[&[*v], &[v ^ 1]], now).err(),
+        Write::PushTwo(end, k, v) => state
+            .replica
+            .push(shared, *end, &key(k), &[&[*v], &[v ^ 1]], now)
+            .err(),
         Write::Pop(end, k) => state.replica.pop(*end, &key(k), None, now).err(),
         Write::EndSession(s) => {
             state.end_session(Owner::session(*s), now);
@@ -140,8 +163,13 @@ fn run(nodes: usize, limits: &Limits, steps: &[Step]) -> World {
         let before = digests_and_changes(&world);
         perform(&mut world, step);
         world.check_invariants();
-        for ((old_digest, old_changes), (digest, changes)) in before.into_iter().zip(digests_and_changes(&world)) {
-            assert!(digest == old_digest || changes > old_changes, "every change is counted: {step:?}");
+        for ((old_digest, old_changes), (digest, changes)) in
+            before.into_iter().zip(digests_and_changes(&world))
+        {
+            assert!(
+                digest == old_digest || changes > old_changes,
+                "every change is counted: {step:?}"
+            );
         }
     }
     for a in 0..nodes {
@@ -154,12 +182,21 @@ fn run(nodes: usize, limits: &Limits, steps: &[Step]) -> World {
 
 /// Each node's digest and change counter.
 fn digests_and_changes(world: &World) -> Vec<(u64, u64)> {
-    world.nodes.iter().map(|state| (state.digest(), state.changes())).collect()
+    world
+        .nodes
+        .iter()
+        .map(|state| (state.digest(), state.changes()))
+        .collect()
 }
 
 pub(super) fn assert_same_view(world: &World) {
     // The comparison repairs differences, and must not hide one.
-    assert!(world.nodes.iter().all(|node| node.stats.differing_rows == 0));
+    assert!(
+        world
+            .nodes
+            .iter()
+            .all(|node| node.stats.differing_rows == 0)
+    );
     let now = world.now;
     let view = |node: usize| {
         let state = &world.nodes[node];
@@ -170,11 +207,23 @@ pub(super) fn assert_same_view(world: &World) {
             members.sort();
             fields.sort();
             let list = (state.lrange(&key, 0, -1, now), state.llen(&key, now));
-            (state.get(&key, now), members, fields, state.scard(&key, now), state.hlen(&key, now), list)
+            (
+                state.get(&key, now),
+                members,
+                fields,
+                state.scard(&key, now),
+                state.hlen(&key, now),
+                list,
+            )
         })
     };
     for node in 1..world.nodes.len() {
-        assert!(view(0).eq(view(node)), "{:?}\n{:?}", view(0).collect::<Vec<_>>(), view(node).collect::<Vec<_>>());
+        assert!(
+            view(0).eq(view(node)),
+            "{:?}\n{:?}",
+            view(0).collect::<Vec<_>>(),
+            view(node).collect::<Vec<_>>()
+        );
     }
     for state in &world.nodes {
         for k in 0_u8..4 {
@@ -187,7 +236,10 @@ pub(super) fn assert_same_view(world: &World) {
 
 /// A few hundred by default; `./test --long` raises `PROPTEST_CASES`.
 pub(super) fn test_config() -> ProptestConfig {
-    ProptestConfig { max_shrink_iters: 20_000, ..ProptestConfig::default() }
+    ProptestConfig {
+        max_shrink_iters: 20_000,
+        ..ProptestConfig::default()
+    }
 }
 
 proptest! {

@@ -16,29 +16,46 @@ use crate::store::authors::OriginStatus;
 use crate::wire;
 use crate::wire::{Frame, KnownVersions};
 
-/// Gossip rounds after which every eligible origin is forgotten: the log is pruned, a batch begins, and its log is
-/// pruned.
+/// Gossip rounds after which every eligible origin is forgotten: the log is pruned, a batch begins,
+/// and its log is pruned.
 const FORGET_ROUNDS: usize = 90;
 
 fn origin_counts(world: &World) -> Vec<usize> {
-    world.nodes.iter().map(|node| node.stats().origins).collect()
+    world
+        .nodes
+        .iter()
+        .map(|node| node.stats().origins)
+        .collect()
 }
 
 /// The total repair traffic so far: bytes and snapshots.
 fn repair_totals(world: &World) -> (u64, u64) {
     let stats = world.nodes.iter().map(State::stats);
-    stats.fold((0, 0), |(bytes, snapshots), stats| (bytes + stats.repaired_bytes, snapshots + stats.snapshots_served))
+    stats.fold((0, 0), |(bytes, snapshots), stats| {
+        (
+            bytes + stats.repaired_bytes,
+            snapshots + stats.snapshots_served,
+        )
+    })
 }
 
 fn assert_same_digest(world: &World) {
     let digests: Vec<u64> = world.nodes.iter().map(|node| node.digest()).collect();
-    assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "{digests:?}");
+    assert!(
+        digests.windows(2).all(|pair| pair[0] == pair[1]),
+        "{digests:?}"
+    );
 }
 
 /// The length of the longest version vector that node 0 sends to a peer.
 fn longest_vector(world: &World) -> usize {
     let vector_len = |peer: &Origin| world.nodes[0].vector_report_for(*peer).iter().count();
-    world.nodes[0].linked_peers().iter().map(vector_len).max().unwrap_or(0)
+    world.nodes[0]
+        .linked_peers()
+        .iter()
+        .map(vector_len)
+        .max()
+        .unwrap_or(0)
 }
 
 /// The data that a single Redis would hold.
@@ -50,12 +67,16 @@ struct Model {
 }
 
 impl Model {
-    /// One incarnation of node 2: it overwrites its predecessors' values, increments, adds and removes.
+    /// One incarnation of node 2: it overwrites its predecessors' values, increments, adds and
+    /// removes.
     fn run_incarnation(&mut self, world: &mut World, incarnation: usize) {
         let (slot, value) = (format!("slot{}", incarnation % 5), incarnation.to_string());
         world.set(2, &slot, &value);
         self.strings.insert(slot, value);
-        let (joining, leaving) = (format!("player{}", incarnation % 8), format!("player{}", (incarnation + 4) % 8));
+        let (joining, leaving) = (
+            format!("player{}", incarnation % 8),
+            format!("player{}", (incarnation + 4) % 8),
+        );
         world.sadd(2, "roster", &joining);
         world.srem(2, "roster", &leaving);
         self.roster.insert(joining);
@@ -75,7 +96,10 @@ impl Model {
             assert_eq!(world.get_on_all(key).as_ref(), Some(value));
         }
         assert!(world.smembers_on_all("roster").iter().eq(&self.roster));
-        assert_eq!(world.smembers_on_all("online"), [format!("life{incarnation}")]);
+        assert_eq!(
+            world.smembers_on_all("online"),
+            [format!("life{incarnation}")]
+        );
         let count = (self.count != 0).then(|| self.count.to_string());
         assert_eq!(world.get_on_all("count"), count);
     }
@@ -91,14 +115,19 @@ fn ten_thousand_restarts_keep_the_vector_bounded_and_resurrect_nothing() {
         model.run_incarnation(&mut world, incarnation);
         world.run_rounds(4);
         let max_origins = origin_counts(&world).into_iter().max().unwrap_or(0);
-        assert!(max_origins <= 3 + 30 && longest_vector(&world) <= 3 + 30, "after {incarnation}: {max_origins}");
+        assert!(
+            max_origins <= 3 + 30 && longest_vector(&world) <= 3 + 30,
+            "after {incarnation}: {max_origins}"
+        );
         if incarnation % 100 == 0 {
             world.check_invariants();
             model.check(&world, incarnation);
             assert_same_digest(&world);
         }
     }
-    for key in ["slot0", "slot1", "slot2", "slot3", "slot4", "roster", "count"] {
+    for key in [
+        "slot0", "slot1", "slot2", "slot3", "slot4", "roster", "count",
+    ] {
         world.del(0, key);
     }
     world.run_rounds(FORGET_ROUNDS);
@@ -106,7 +135,11 @@ fn ten_thousand_restarts_keep_the_vector_bounded_and_resurrect_nothing() {
     assert_eq!(longest_vector(&world), 3, "dead origins are no longer sent");
     let before = repair_totals(&world);
     world.run_rounds(50);
-    assert_eq!(repair_totals(&world), before, "an idle cluster repairs nothing");
+    assert_eq!(
+        repair_totals(&world),
+        before,
+        "an idle cluster repairs nothing"
+    );
     assert_same_digest(&world);
 }
 
@@ -144,7 +177,10 @@ fn an_origin_is_forgotten_only_when_its_last_entry_is_removed() {
     assert_eq!(origin_counts(&world), [3; 3]);
     assert!((0..3).all(|node| has_forgotten(&world, node, dead)));
     assert_eq!(world.smembers_on_all("lobby"), ["stays"]);
-    assert!(!world.nodes[0].origins.may_hide_entries(), "the dead origin no longer slows down reads");
+    assert!(
+        !world.nodes[0].origins.may_hide_entries(),
+        "the dead origin no longer slows down reads"
+    );
     world.check_invariants();
 }
 
@@ -164,10 +200,14 @@ fn a_joiner_does_not_see_what_a_forgotten_origin_had_removed() {
     assert!(world.nodes[joiner].ready().is_some());
     assert_eq!(world.smembers_on_all("lobby"), ["stays"]);
     assert_same_digest(&world);
-    assert!(origin_counts(&world)[joiner] == 4, "the joiner never learns of the dead origin");
+    assert!(
+        origin_counts(&world)[joiner] == 4,
+        "the joiner never learns of the dead origin"
+    );
 }
 
-/// The server may crash before the snapshot arrives. Operations sent ahead of it could then be all the joiner gets.
+/// The server may crash before the snapshot arrives. Operations sent ahead of it could then be all
+/// the joiner gets.
 #[test]
 fn a_joiner_gets_no_operations_before_the_removals_of_dead_origins() {
     let (mut world, _) = with_one_dead(&Limits::default());
@@ -175,7 +215,9 @@ fn a_joiner_gets_no_operations_before_the_removals_of_dead_origins() {
     world.srem(1, "lobby", "added by the dead");
     let holds_gone = |node: &State| {
         let mut origins = node.origins.iter();
-        origins.any(|(ix, state)| node.origins.status(ix) == OriginStatus::Gone && state.log.bytes() > 0)
+        origins.any(|(ix, state)| {
+            node.origins.status(ix) == OriginStatus::Gone && state.log.bytes() > 0
+        })
     };
     while holds_gone(&world.nodes[0]) {
         world.sadd(0, "busy", "x");
@@ -187,7 +229,11 @@ fn a_joiner_gets_no_operations_before_the_removals_of_dead_origins() {
         world.transmit(0, usize::MAX);
         while world.deliver(joiner, 0, false) || world.deliver(0, joiner, false) {}
     }
-    assert_eq!(world.nodes[joiner].stats().remote_ops, 0, "the snapshot is in flight, and no operation has arrived");
+    assert_eq!(
+        world.nodes[joiner].stats().remote_ops,
+        0,
+        "the snapshot is in flight, and no operation has arrived"
+    );
     while world.deliver(0, joiner, true) {}
     world.work();
     assert_eq!(world.smembers(joiner, "lobby"), ["stays"]);
@@ -203,7 +249,9 @@ fn a_joiner_that_loads_while_others_forget_becomes_ready_and_resurrects_nothing(
     while !(0..3).any(|node| has_forgotten(&world, node, dead)) {
         world.run_rounds(1);
     }
-    let server = (0..3).find(|node| !has_forgotten(&world, *node, dead)).unwrap_or(0);
+    let server = (0..3)
+        .find(|node| !has_forgotten(&world, *node, dead))
+        .unwrap_or(0);
     let joiner = world.add_with_peers(member(3, 1), Limits::default(), &[server]);
     for _ in 0..3 {
         world.transmit(server, 1);
@@ -217,7 +265,9 @@ fn a_joiner_that_loads_while_others_forget_becomes_ready_and_resurrects_nothing(
             while world.deliver(from, to, false) {}
         }
     }
-    (0..3).filter(|other| *other != server).for_each(|other| world.introduce(joiner, other));
+    (0..3)
+        .filter(|other| *other != server)
+        .for_each(|other| world.introduce(joiner, other));
     world.settle();
     assert!(world.nodes[joiner].ready().is_some());
     assert_eq!(world.smembers_on_all("lobby"), ["stays"]);
@@ -230,7 +280,13 @@ fn a_joiner_that_loads_while_others_forget_becomes_ready_and_resurrects_nothing(
 /// Without a log, only the version vector shows that a peer lacks the dead origin's operations.
 #[test]
 fn an_origin_is_not_forgotten_while_a_peer_lacks_its_operations() {
-    let mut world = World::with_limits(3, &Limits { oplog_bytes: 0, ..Limits::default() });
+    let mut world = World::with_limits(
+        3,
+        &Limits {
+            oplog_bytes: 0,
+            ..Limits::default()
+        },
+    );
     world.sadd(0, "lobby", "removed by the dead");
     world.settle();
     world.isolate(1);
@@ -254,8 +310,8 @@ fn an_origin_is_not_forgotten_while_a_peer_lacks_its_operations() {
     assert!(has_forgotten(&world, 0, dead) && has_forgotten(&world, 1, dead));
 }
 
-/// A node that has forgotten a dead origin says so in its hello. Otherwise a peer that has not forgotten it would push
-/// nothing, until gossip showed the node that it lacks something.
+/// A node that has forgotten a dead origin says so in its hello. Otherwise a peer that has not
+/// forgotten it would push nothing, until gossip showed the node that it lacks something.
 #[test]
 fn a_node_that_forgot_an_origin_before_its_peer_is_pushed_operations_at_once() {
     let (mut world, dead) = with_one_dead(&Limits::default());
@@ -290,7 +346,10 @@ fn a_node_that_is_down_keeps_the_others_from_forgetting_until_it_is_back() {
     world.restart_with_peers(2, &[0, 1]);
     world.srem(0, "lobby", "added by the dead");
     world.run_rounds(3 * FORGET_ROUNDS);
-    assert!(!has_forgotten(&world, 0, dead) && !has_forgotten(&world, 1, dead), "node 3 still has its entry");
+    assert!(
+        !has_forgotten(&world, 0, dead) && !has_forgotten(&world, 1, dead),
+        "node 3 still has its entry"
+    );
     assert_eq!(world.smembers(3, "lobby"), ["added by the dead"]);
     (0..3).for_each(|other| world.introduce(3, other)); // they report the dead origin as Gone, but not as timed out
     world.settle();
@@ -300,7 +359,8 @@ fn a_node_that_is_down_keeps_the_others_from_forgetting_until_it_is_back() {
     assert_same_digest(&world);
 }
 
-/// Node 3 of four has timed out. It still holds an entry of the dead node 2, which the others have since removed.
+/// Node 3 of four has timed out. It still holds an entry of the dead node 2, which the others have
+/// since removed.
 fn with_stale_timed_out_node() -> (World, Origin) {
     let mut world = World::new(4);
     world.sadd(2, "lobby", "added by the dead");
@@ -330,7 +390,10 @@ fn rejoin(world: &mut World) {
 fn nothing_is_forgotten_for_a_day_after_a_peer_timed_out() {
     let (mut world, dead) = with_stale_timed_out_node();
     world.run_rounds(FORGET_ROUNDS);
-    assert!((0..3).all(|node| !has_forgotten(&world, node, dead)), "not even node 2, which does not know why");
+    assert!(
+        (0..3).all(|node| !has_forgotten(&world, node, dead)),
+        "not even node 2, which does not know why"
+    );
     rejoin(&mut world);
     assert!(world.smembers_on_all("lobby").is_empty());
     assert_same_digest(&world);
@@ -345,7 +408,8 @@ fn nothing_is_forgotten_for_a_day_after_a_peer_timed_out() {
     world.check_invariants();
 }
 
-/// All nodes that saw a peer time out may restart. Their successors must continue the hold instead of forgetting it.
+/// All nodes that saw a peer time out may restart. Their successors must continue the hold instead
+/// of forgetting it.
 #[test]
 fn a_joiner_inherits_the_remaining_hold_of_its_peers() {
     let mut world = World::new(3);
@@ -361,12 +425,20 @@ fn a_joiner_inherits_the_remaining_hold_of_its_peers() {
         world.settle();
         world.run_rounds(FORGET_ROUNDS);
     }
-    assert!([1, 2].iter().all(|node| !has_forgotten(&world, *node, silent) && world.nodes[*node].is_gc_held()));
+    assert!(
+        [1, 2]
+            .iter()
+            .all(|node| !has_forgotten(&world, *node, silent) && world.nodes[*node].is_gc_held())
+    );
     world.run_for(TOMBSTONE_RETENTION / 2);
-    assert!([1, 2].iter().all(|node| !world.nodes[*node].is_gc_held()), "restarts do not make it longer");
+    assert!(
+        [1, 2].iter().all(|node| !world.nodes[*node].is_gc_held()),
+        "restarts do not make it longer"
+    );
 }
 
-/// The hold protects against data that a timed-out node may bring back, so it also applies to nodes that never met it.
+/// The hold protects against data that a timed-out node may bring back, so it also applies to nodes
+/// that never met it.
 #[test]
 fn a_reported_timeout_of_an_unknown_node_starts_a_hold() {
     let mut world = World::new(2);
@@ -376,9 +448,14 @@ fn a_reported_timeout_of_an_unknown_node_starts_a_hold() {
     world.settle();
     let (from, now, unknown) = (world.origin(1), world.now, Origin(1_000));
     for (reason, holds) in [(GoneReason::Left, false), (GoneReason::GraceOver, true)] {
-        let gone = vec![(Origin(unknown.0 + u64::from(holds)), if holds { 60_000 } else { 0 })];
+        let gone = vec![(
+            Origin(unknown.0 + u64::from(holds)),
+            if holds { 60_000 } else { 0 },
+        )];
         let frame = wire::encode(&Frame::Gone { gone, reason });
-        world.nodes[joiner].handle_frame(from, &frame.into(), now).unwrap();
+        world.nodes[joiner]
+            .handle_frame(from, &frame.into(), now)
+            .unwrap();
         assert_eq!(world.nodes[joiner].is_gc_held(), holds, "{reason:?}");
     }
 }
@@ -402,8 +479,8 @@ fn events(world: &mut World, node: usize) -> Vec<StateEvent> {
     std::iter::from_fn(|| world.nodes[node].poll_event()).collect()
 }
 
-/// A joiner may know a forgotten origin only from a snapshot. If that origin reconnects, the joiner must declare it
-/// Gone, or their link stays open and idle forever.
+/// A joiner may know a forgotten origin only from a snapshot. If that origin reconnects, the joiner
+/// must declare it Gone, or their link stays open and idle forever.
 #[test]
 fn a_returning_forgotten_origin_is_declared_gone_by_a_node_that_never_met_it() {
     let mut world = with_one_forgotten();
@@ -429,7 +506,9 @@ fn a_peer_that_a_snapshot_lists_as_forgotten_is_declared_gone() {
 #[test]
 fn a_clock_jump_of_more_than_a_day_does_not_end_the_hold() {
     let (mut world, dead) = with_stale_timed_out_node();
-    world.now = world.now.plus_ms(2 * TOMBSTONE_RETENTION.as_millis() as u64);
+    world.now = world
+        .now
+        .plus_ms(2 * TOMBSTONE_RETENTION.as_millis() as u64);
     world.run_rounds(2 * FORGET_ROUNDS);
     assert!((0..3).all(|node| !has_forgotten(&world, node, dead)));
     rejoin(&mut world);
@@ -443,7 +522,10 @@ fn a_node_that_returns_after_the_hold_drops_entries_of_forgotten_origins() {
     world.run_for(TOMBSTONE_RETENTION);
     world.run_rounds(2 * FORGET_ROUNDS);
     assert!((0..3).all(|node| has_forgotten(&world, node, dead)));
-    assert_eq!(world.smembers(3, "lobby"), ["added by the dead", "removed by the dead"]);
+    assert_eq!(
+        world.smembers(3, "lobby"),
+        ["added by the dead", "removed by the dead"]
+    );
     rejoin(&mut world);
     assert!(world.smembers_on_all("lobby").is_empty());
     assert_same_digest(&world);
@@ -475,9 +557,16 @@ fn a_nodes_own_former_incarnations_are_forgotten_too() {
 #[test]
 fn late_frames_about_a_forgotten_origin_change_nothing() {
     let (mut world, dead) = with_one_dead(&Limits::default());
-    let log = &world.nodes[0].origins.get(world.nodes[0].origins.find(dead).unwrap()).log;
+    let log = &world.nodes[0]
+        .origins
+        .get(world.nodes[0].origins.find(dead).unwrap())
+        .log;
     let run = log.run(1, 4, usize::MAX).unwrap();
-    let mut late_ops = wire::encode(&Frame::Ops { origin: dead, first: 1, count: run.count });
+    let mut late_ops = wire::encode(&Frame::Ops {
+        origin: dead,
+        first: 1,
+        count: run.count,
+    });
     late_ops.extend_from_slice(run.bytes);
     world.del(1, "count");
     world.srem(1, "lobby", "added by the dead");
@@ -489,23 +578,42 @@ fn late_frames_about_a_forgotten_origin_change_nothing() {
         "a peer that lacks some of its operations needs a snapshot"
     );
     let (digest, before) = (world.nodes[0].digest(), repair_totals(&world));
-    let peer_known = KnownVersions { vector: vec![(dead, 3)], ..KnownVersions::default() };
+    let peer_known = KnownVersions {
+        vector: vec![(dead, 3)],
+        ..KnownVersions::default()
+    };
     let late_frames = [
         late_ops,
-        wire::encode(&Frame::Gone { gone: vec![(dead, 60_000)], reason: GoneReason::GraceOver }),
-        wire::encode(&Frame::Vector { known: peer_known, ready: true, resync: false }),
+        wire::encode(&Frame::Gone {
+            gone: vec![(dead, 60_000)],
+            reason: GoneReason::GraceOver,
+        }),
+        wire::encode(&Frame::Vector {
+            known: peer_known,
+            ready: true,
+            resync: false,
+        }),
     ];
     let (from, now, dead_member) = (world.origin(1), world.now, member(2, 1));
     for frame in late_frames {
-        world.nodes[0].handle_frame(from, &frame.into(), now).unwrap();
+        world.nodes[0]
+            .handle_frame(from, &frame.into(), now)
+            .unwrap();
         world.run_rounds(1);
     }
     world.nodes[0].handle_member_up(&dead_member, now);
     world.nodes[0].handle_member_gone(&dead_member, GoneReason::GraceOver, now);
     assert!(!world.nodes[0].peers.contains_key(&dead));
     world.run_rounds(FORGET_ROUNDS);
-    assert_eq!((world.nodes[0].digest(), repair_totals(&world)), (digest, before));
-    assert_eq!(origin_counts(&world), [3; 3], "and it is forgotten again, without a day's wait");
+    assert_eq!(
+        (world.nodes[0].digest(), repair_totals(&world)),
+        (digest, before)
+    );
+    assert_eq!(
+        origin_counts(&world),
+        [3; 3],
+        "and it is forgotten again, without a day's wait"
+    );
 }
 
 #[test]
@@ -513,8 +621,14 @@ fn origins_unknown_to_the_membership_are_forgotten_after_the_grace_period() {
     let mut world = World::new(2);
     let (from, now) = (world.origin(1), world.now);
     for unknown in 1_000..1_010 {
-        let frame = wire::encode(&Frame::Ops { origin: Origin(unknown), first: 1, count: 0 });
-        world.nodes[0].handle_frame(from, &frame.into(), now).unwrap();
+        let frame = wire::encode(&Frame::Ops {
+            origin: Origin(unknown),
+            first: 1,
+            count: 0,
+        });
+        world.nodes[0]
+            .handle_frame(from, &frame.into(), now)
+            .unwrap();
     }
     assert_eq!(origin_counts(&world), [12, 2]);
     world.run_for(Limits::default().grace);
@@ -527,21 +641,36 @@ fn origins_unknown_to_the_membership_are_forgotten_after_the_grace_period() {
 fn with_many_dead(origin_count: usize) -> World {
     let mut world = World::new(3);
     let dead: Vec<Origin> = (1_000..1_000 + origin_count as u64).map(Origin).collect();
-    let action =
-        Action::Sadd { key: Raw(b"k"), members: RawList([Raw(b"m")].into_iter().collect()), owner: Owner::SHARED };
-    let op = codec::encode(&Op { stamp: Hlc::default(), result: None, action });
+    let action = Action::Sadd {
+        key: Raw(b"k"),
+        members: RawList([Raw(b"m")].into_iter().collect()),
+        owner: Owner::SHARED,
+    };
+    let op = codec::encode(&Op {
+        stamp: Hlc::default(),
+        result: None,
+        action,
+    });
     for (from, to) in [(0, 1), (1, 2), (2, 0)] {
         let (from, now) = (world.origin(from), world.now);
         for origin in &dead {
-            let mut frame = wire::encode(&Frame::Ops { origin: *origin, first: 1, count: 1 });
+            let mut frame = wire::encode(&Frame::Ops {
+                origin: *origin,
+                first: 1,
+                count: 1,
+            });
             frame.extend_from_slice(&op[1..]); // without the codec's version
-            world.nodes[to].handle_frame(from, &frame.into(), now).unwrap();
+            world.nodes[to]
+                .handle_frame(from, &frame.into(), now)
+                .unwrap();
         }
         let gone = wire::encode(&Frame::Gone {
             gone: dead.iter().map(|origin| (*origin, 0)).collect(),
             reason: GoneReason::Left,
         });
-        world.nodes[to].handle_frame(from, &gone.into(), now).unwrap();
+        world.nodes[to]
+            .handle_frame(from, &gone.into(), now)
+            .unwrap();
     }
     world.settle();
     world.del(0, "k");
@@ -549,8 +678,8 @@ fn with_many_dead(origin_count: usize) -> World {
     world
 }
 
-/// There are far more origins than the long-term list holds. A node that has forgotten them keeps reporting them until
-/// its last peer has forgotten them too.
+/// There are far more origins than the long-term list holds. A node that has forgotten them keeps
+/// reporting them until its last peer has forgotten them too.
 #[test]
 fn nodes_forget_many_dead_origins_at_different_times_without_repair_traffic() {
     let origin_count = 2 * MAX_FORGOTTEN_ORIGINS;
@@ -566,7 +695,11 @@ fn nodes_forget_many_dead_origins_at_different_times_without_repair_traffic() {
         }
         world.work();
     }
-    assert_eq!(origin_counts(&world), [3, 3 + origin_count, 3], "node 1 sends but does not receive");
+    assert_eq!(
+        origin_counts(&world),
+        [3, 3 + origin_count, 3],
+        "node 1 sends but does not receive"
+    );
     assert!(
         world.nodes[0].vector_for(world.origin(1)).len() >= origin_count,
         "node 1 is still sent the forgotten origins"
@@ -574,8 +707,17 @@ fn nodes_forget_many_dead_origins_at_different_times_without_repair_traffic() {
     world.run_rounds(FORGET_ROUNDS);
     assert_eq!(origin_counts(&world), [3; 3]);
     assert_eq!(repair_totals(&world), before);
-    let remembered: Vec<usize> = world.nodes.iter().map(|node| node.origins.forgotten.iter().count()).collect();
-    assert!(remembered.iter().all(|count| *count <= MAX_FORGOTTEN_ORIGINS), "{remembered:?}");
+    let remembered: Vec<usize> = world
+        .nodes
+        .iter()
+        .map(|node| node.origins.forgotten.iter().count())
+        .collect();
+    assert!(
+        remembered
+            .iter()
+            .all(|count| *count <= MAX_FORGOTTEN_ORIGINS),
+        "{remembered:?}"
+    );
 }
 
 #[test]
@@ -583,29 +725,59 @@ fn a_deleted_key_leaves_no_state_once_all_peers_have_the_deletion() {
     let mut world = World::new(3);
     let now = world.now;
     world.fill(0, "set", 50);
-    world.nodes[1].replica.hset(Owner::SHARED, b"hash", &[b"f", b"v"], now).unwrap();
-    world.nodes[1].replica.hincrby(Owner::SHARED, b"hash", b"n", 5, now).unwrap();
-    world.nodes[2].replica.incrby(Owner::NODE, b"count", 3, now).unwrap();
+    world.nodes[1]
+        .replica
+        .hset(Owner::SHARED, b"hash", &[b"f", b"v"], now)
+        .unwrap();
+    world.nodes[1]
+        .replica
+        .hincrby(Owner::SHARED, b"hash", b"n", 5, now)
+        .unwrap();
+    world.nodes[2]
+        .replica
+        .incrby(Owner::NODE, b"count", 3, now)
+        .unwrap();
     world.incrby(1, "count", 3);
-    world.nodes[2].replica.set(Owner::SHARED, b"string", b"v", Some(100), now).unwrap();
+    world.nodes[2]
+        .replica
+        .set(Owner::SHARED, b"string", b"v", Some(100), now)
+        .unwrap();
     world.nodes[0].replica.expire(b"set", 50, now).unwrap();
     world.settle();
     let now = world.now;
     for (node, key) in ["set", "hash", "count", "string"].into_iter().enumerate() {
-        world.nodes[node % 3].replica.del(&[key.as_bytes()], now).unwrap();
+        world.nodes[node % 3]
+            .replica
+            .del(&[key.as_bytes()], now)
+            .unwrap();
     }
     world.run_rounds(FORGET_ROUNDS);
     for node in &world.nodes {
         let (keyspace, stats) = (&node.keyspace, node.stats());
         assert_eq!((stats.keys, stats.rows, stats.oplog_bytes), (0, 0, 0));
         assert_eq!(keyspace.ledger.owned_by_origin().len(), 0);
-        assert!(node.origins.indices().into_iter().all(|ix| keyspace.ledger.entries_of(ix) == 0));
-        assert_eq!(keyspace.tombstones.after(None).count(), 0, "counter tombstones");
+        assert!(
+            node.origins
+                .indices()
+                .into_iter()
+                .all(|ix| keyspace.ledger.entries_of(ix) == 0)
+        );
+        assert_eq!(
+            keyspace.tombstones.after(None).count(),
+            0,
+            "counter tombstones"
+        );
         assert!(keyspace.orphans.is_empty() && keyspace.deadlines.is_empty());
         assert!(
-            node.early_erasures.is_empty() && node.incoming.blocked().next().is_none() && node.pending_purge.is_empty()
+            node.early_erasures.is_empty()
+                && node.incoming.blocked().next().is_none()
+                && node.pending_purge.is_empty()
         );
-        assert!(node.origins.iter().all(|(_, state)| state.buffer.is_empty()));
+        assert!(
+            node.origins
+                .iter()
+                .all(|(_, state)| state.buffer.is_empty())
+        );
     }
 }
 
@@ -674,7 +846,8 @@ proptest! {
     }
 }
 
-/// Node 2 leaves while the link between 0 and 1 is down, and notifies only 0. Node 1 learns of it from 0's hello.
+/// Node 2 leaves while the link between 0 and 1 is down, and notifies only 0. Node 1 learns of it
+/// from 0's hello.
 fn leave_during_link_flap(world: &mut World) {
     world.cut(0, 1);
     let (leaver, now) = (world.members[2].clone(), world.now);
@@ -684,8 +857,8 @@ fn leave_during_link_flap(world: &mut World) {
     world.flush();
 }
 
-/// A node may learn of a graceful leave from the hello of a node that holds for a timed-out peer. It must inherit the
-/// remaining hold, and not start a new day with each leave.
+/// A node may learn of a graceful leave from the hello of a node that holds for a timed-out peer.
+/// It must inherit the remaining hold, and not start a new day with each leave.
 #[test]
 fn a_graceful_leave_does_not_extend_a_hold() {
     let mut world = World::new(4);
@@ -695,9 +868,15 @@ fn a_graceful_leave_does_not_extend_a_hold() {
     world.run_for(TOMBSTONE_RETENTION * 23 / 24);
     let minutes_left = |world: &World, node: usize| {
         let gone = world.nodes[node].gone_and_held();
-        gone.into_iter().map(|(_, held_ms)| held_ms / 60_000).max().unwrap_or(0)
+        gone.into_iter()
+            .map(|(_, held_ms)| held_ms / 60_000)
+            .max()
+            .unwrap_or(0)
     };
-    assert!(minutes_left(&world, 0) <= 60 && minutes_left(&world, 1) <= 60, "an hour is left");
+    assert!(
+        minutes_left(&world, 0) <= 60 && minutes_left(&world, 1) <= 60,
+        "an hour is left"
+    );
     leave_during_link_flap(&mut world);
     let after_goodbye = (minutes_left(&world, 0), minutes_left(&world, 1));
     // After another link flap, node 1 reports the hold back to node 0.
@@ -705,11 +884,16 @@ fn a_graceful_leave_does_not_extend_a_hold() {
     world.link(0, 1);
     world.flush();
     let at_last = (minutes_left(&world, 0), minutes_left(&world, 1));
-    assert!([after_goodbye, at_last].iter().all(|(a, b)| a.max(b) <= &60), "minutes: {after_goodbye:?} {at_last:?}");
+    assert!(
+        [after_goodbye, at_last]
+            .iter()
+            .all(|(a, b)| a.max(b) <= &60),
+        "minutes: {after_goodbye:?} {at_last:?}"
+    );
 }
 
-/// A hello states how long a timed-out peer may still return. A node that relays this must send the remaining time, not
-/// a whole day.
+/// A hello states how long a timed-out peer may still return. A node that relays this must send the
+/// remaining time, not a whole day.
 #[test]
 fn relaying_a_timeout_does_not_extend_its_hold() {
     let mut world = World::new(4);
@@ -721,14 +905,20 @@ fn relaying_a_timeout_does_not_extend_its_hold() {
     world.link(0, 1);
     world.settle();
     let held = [1, 2].map(|node| world.nodes[node].gc_hold_ms(world.origin(3)) / 60_000);
-    assert!(held.iter().all(|minutes| (1..=60).contains(minutes)), "minutes: {held:?}");
+    assert!(
+        held.iter().all(|minutes| (1..=60).contains(minutes)),
+        "minutes: {held:?}"
+    );
 }
 
-/// A node may learn of a graceful leave from a hello that also names a timed-out peer. It must not treat the leaver as
-/// timed out too, or there is no majority for a day.
+/// A node may learn of a graceful leave from a hello that also names a timed-out peer. It must not
+/// treat the leaver as timed out too, or there is no majority for a day.
 #[test]
 fn a_leave_that_is_learned_late_does_not_count_as_a_timeout() {
-    let limits = Limits { home_requires: crate::home_requires::HomeRequires::Majority, ..Limits::default() };
+    let limits = Limits {
+        home_requires: crate::home_requires::HomeRequires::Majority,
+        ..Limits::default()
+    };
     let mut world = World::with_limits(4, &limits);
     world.isolate(3);
     (0..3).for_each(|node| world.mark_gone_at(node, 3));
@@ -736,5 +926,10 @@ fn a_leave_that_is_learned_late_does_not_count_as_a_timeout() {
     leave_during_link_flap(&mut world);
     assert!(!world.nodes[1].peers.contains_key(&world.origin(2)));
     assert_eq!(world.nodes[0].cluster_size(), 3);
-    assert_eq!(world.nodes[1].check_majority(), Ok(()), "of {}", world.nodes[1].cluster_size());
+    assert_eq!(
+        world.nodes[1].check_majority(),
+        Ok(()),
+        "of {}",
+        world.nodes[1].cluster_size()
+    );
 }

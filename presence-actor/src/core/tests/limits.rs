@@ -1,6 +1,7 @@
 //! Resource limits: each is tested at its bound and just beyond it.
 //!
-//! Limits on command arguments are tested in [`super::commands`], and limits on calls with the atomic commands.
+//! Limits on command arguments are tested in [`super::commands`], and limits on calls with the
+//! atomic commands.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -14,7 +15,8 @@ use crate::dot::Owner;
 use crate::element::End;
 use crate::error::{Error, TryAgain};
 use crate::limits::{
-    Limits, MAX_OBSERVED_BYTES, MAX_OBSERVED_COUNTS, MAX_PARKED_COMMANDS, MAX_POSITION, MAX_QUEUED_FRAMES, MAX_SEQUENCE,
+    Limits, MAX_OBSERVED_BYTES, MAX_OBSERVED_COUNTS, MAX_PARKED_COMMANDS, MAX_POSITION,
+    MAX_QUEUED_FRAMES, MAX_SEQUENCE,
 };
 use crate::pubsub::Event;
 use crate::pubsub::interest::SubscriptionKind;
@@ -27,35 +29,75 @@ const NOW: WallMs = WallMs(1_000_000);
 #[test]
 fn over_the_memory_limit_only_commands_that_add_data_are_rejected() {
     let mut node = State::local(Limits::default(), 0);
-    node.replica.set(SHARED, b"k", &[b'x'; 1000], None, NOW).unwrap();
+    node.replica
+        .set(SHARED, b"k", &[b'x'; 1000], None, NOW)
+        .unwrap();
     node.replica.sadd(SHARED, b"s", &[b"a"], NOW).unwrap();
-    node.replica.push(SHARED, End::Left, b"l", &[b"a"], NOW).unwrap();
+    node.replica
+        .push(SHARED, End::Left, b"l", &[b"a"], NOW)
+        .unwrap();
     let used = node.stats().memory_bytes;
     node.replica.limits.max_memory_bytes = used;
-    assert!(node.replica.sadd(SHARED, b"s", &[b"b"], NOW).is_ok(), "at the cap");
+    assert!(
+        node.replica.sadd(SHARED, b"s", &[b"b"], NOW).is_ok(),
+        "at the cap"
+    );
     let used = node.stats().memory_bytes;
     node.replica.limits.max_memory_bytes = used - 1;
-    let refused = Err(Error::OutOfMemory { used, limit: used - 1 });
+    let refused = Err(Error::OutOfMemory {
+        used,
+        limit: used - 1,
+    });
     assert_eq!(
         node.replica.set(SHARED, b"k", b"", None, NOW),
         refused,
         "over the limit even a write that would free memory is rejected, as in Redis"
     );
-    assert_eq!(node.replica.sadd(SHARED, b"s", &[b"c"], NOW).map(drop), refused);
-    assert_eq!(node.replica.hset(SHARED, b"h", &[b"f", b"v"], NOW).map(drop), refused);
+    assert_eq!(
+        node.replica.sadd(SHARED, b"s", &[b"c"], NOW).map(drop),
+        refused
+    );
+    assert_eq!(
+        node.replica
+            .hset(SHARED, b"h", &[b"f", b"v"], NOW)
+            .map(drop),
+        refused
+    );
     assert_eq!(node.replica.incrby(SHARED, b"n", 1, NOW).map(drop), refused);
-    assert_eq!(node.replica.hincrby(SHARED, b"h", b"n", 1, NOW).map(drop), refused);
-    assert_eq!(node.replica.push(SHARED, End::Right, b"l", &[b"b"], NOW).map(drop), refused);
-    assert_eq!(node.replica.set_nx(b"new", b"v", None, None, NOW).map(drop), refused);
+    assert_eq!(
+        node.replica.hincrby(SHARED, b"h", b"n", 1, NOW).map(drop),
+        refused
+    );
+    assert_eq!(
+        node.replica
+            .push(SHARED, End::Right, b"l", &[b"b"], NOW)
+            .map(drop),
+        refused
+    );
+    assert_eq!(
+        node.replica.set_nx(b"new", b"v", None, None, NOW).map(drop),
+        refused
+    );
     assert_eq!(node.stats().memory_bytes, used, "nothing was written");
     assert_eq!(node.scard(b"s", NOW), Ok(2));
     assert_eq!(node.replica.expire(b"s", 100, NOW), Ok(true));
-    assert_eq!(node.replica.pop(End::Left, b"l", None, NOW).unwrap().into_value().as_deref(), Some(&b"a"[..]));
     assert_eq!(
-        node.replica.compare_and_set(b"k", Some(&[b'x'; 1000]), None, None, None, NOW),
+        node.replica
+            .pop(End::Left, b"l", None, NOW)
+            .unwrap()
+            .into_value()
+            .as_deref(),
+        Some(&b"a"[..])
+    );
+    assert_eq!(
+        node.replica
+            .compare_and_set(b"k", Some(&[b'x'; 1000]), None, None, None, NOW),
         Ok(AtomicReply::Flag(true))
     );
-    assert!(node.replica.set(SHARED, b"k", b"v", None, NOW).is_ok(), "there is room again");
+    assert!(
+        node.replica.set(SHARED, b"k", b"v", None, NOW).is_ok(),
+        "there is room again"
+    );
     node.replica.del(&[b"k", b"s"], NOW).unwrap();
     assert_eq!(node.stats().memory_bytes, 0, "deleted keys use no memory");
 }
@@ -74,32 +116,59 @@ fn deadlines_counters_and_containers_count_as_memory() {
     let string = cost(&|node| node.replica.set(SHARED, b"k", b"v", None, NOW).unwrap());
     let expiring = cost(&|node| node.replica.set(SHARED, b"k", b"v", Some(60), NOW).unwrap());
     assert!(expiring >= string + 100, "{expiring}");
-    assert!(cost(&|node| assert_eq!(node.replica.incrby(SHARED, b"k", 1, NOW), Ok(1))) >= string + 32);
-    let set = |members: &[&[u8]]| cost(&|node| assert!(node.replica.sadd(SHARED, b"k", members, NOW).is_ok()));
+    assert!(
+        cost(&|node| assert_eq!(node.replica.incrby(SHARED, b"k", 1, NOW), Ok(1))) >= string + 32
+    );
+    let set = |members: &[&[u8]]| {
+        cost(&|node| assert!(node.replica.sadd(SHARED, b"k", members, NOW).is_ok()))
+    };
     let member = set(&[b"a", b"b"]) - set(&[b"a"]);
     assert!(set(&[b"a"]) >= string + member + 100);
 }
 
 #[test]
 fn an_index_counts_towards_the_memory_limit_until_it_is_dropped() {
-    let mut node = State::local(Limits { max_memory_bytes: 1000, ..Limits::default() }, 0);
+    let mut node = State::local(
+        Limits {
+            max_memory_bytes: 1000,
+            ..Limits::default()
+        },
+        0,
+    );
     let mut index = node.index_memory();
     index.set(2000);
     index.set(1001);
-    assert_eq!(node.replica.set(SHARED, b"k", b"v", None, NOW), Err(Error::OutOfMemory { used: 1001, limit: 1000 }));
+    assert_eq!(
+        node.replica.set(SHARED, b"k", b"v", None, NOW),
+        Err(Error::OutOfMemory {
+            used: 1001,
+            limit: 1000
+        })
+    );
     drop(index);
     assert_eq!(node.replica.set(SHARED, b"k", b"v", None, NOW), Ok(()));
 }
 
 #[test]
 fn replicated_writes_are_accepted_and_counted_beyond_the_memory_limit() {
-    let limits = Limits { max_memory_bytes: 2_000, ..Limits::default() };
+    let limits = Limits {
+        max_memory_bytes: 2_000,
+        ..Limits::default()
+    };
     let mut world = World::with_limits(2, &limits);
-    while world.nodes[0].replica.sadd(SHARED, b"s", &[&[b'x'; 100]], world.now).is_ok() {
+    while world.nodes[0]
+        .replica
+        .sadd(SHARED, b"s", &[&[b'x'; 100]], world.now)
+        .is_ok()
+    {
         world.incrby(1, "n", 1);
         let now = world.now;
         let n = world.nodes[0].stats().rows.to_string();
-        if world.nodes[0].replica.sadd(SHARED, b"t", &[n.as_bytes()], now).is_err() {
+        if world.nodes[0]
+            .replica
+            .sadd(SHARED, b"t", &[n.as_bytes()], now)
+            .is_err()
+        {
             break;
         }
     }
@@ -109,14 +178,25 @@ fn replicated_writes_are_accepted_and_counted_beyond_the_memory_limit() {
     assert_eq!(a, b, "local and replicated entries use the same memory");
     assert!(a > 2_000);
     let now = world.now;
-    assert!(matches!(world.nodes[1].replica.set(SHARED, b"k", b"v", None, now), Err(Error::OutOfMemory { .. })));
+    assert!(matches!(
+        world.nodes[1].replica.set(SHARED, b"k", b"v", None, now),
+        Err(Error::OutOfMemory { .. })
+    ));
 }
 
 #[test]
 fn a_full_subscriber_queue_drops_messages_and_reports_a_gap() {
-    let mut node = State::local(Limits { subscriber_queue: 3, ..Limits::default() }, 0);
+    let mut node = State::local(
+        Limits {
+            subscriber_queue: 3,
+            ..Limits::default()
+        },
+        0,
+    );
     let family = node.open_family();
-    let (_, mailbox, _) = node.subscribe(SubscriptionKind::Topic, b"t", family, SHARED).unwrap();
+    let (_, mailbox, _) = node
+        .subscribe(SubscriptionKind::Topic, b"t", family, SHARED)
+        .unwrap();
     let waker = futures::task::noop_waker();
     for (published, gap) in [(3_u8, None), (4, Some(1))] {
         for n in 0..published {
@@ -126,8 +206,17 @@ fn a_full_subscriber_queue_drops_messages_and_reports_a_gap() {
         while let Poll::Ready(Some(event)) = mailbox.poll_next(&mut Context::from_waker(&waker)) {
             received.push(event);
         }
-        let missed = received.iter().find_map(|event| if let Event::Gap { missed } = event { *missed } else { None });
-        assert_eq!((missed, received.len()), (gap, 3 + usize::from(gap.is_some())));
+        let missed = received.iter().find_map(|event| {
+            if let Event::Gap { missed } = event {
+                *missed
+            } else {
+                None
+            }
+        });
+        assert_eq!(
+            (missed, received.len()),
+            (gap, 3 + usize::from(gap.is_some()))
+        );
     }
 }
 
@@ -135,22 +224,40 @@ fn a_full_subscriber_queue_drops_messages_and_reports_a_gap() {
 fn a_full_peer_queue_drops_and_counts_messages_but_no_operations() {
     let mut world = World::new(2);
     let (family, now) = (world.nodes[1].open_family(), world.now);
-    world.nodes[1].subscribe(SubscriptionKind::Topic, b"t", family, SHARED).unwrap();
+    world.nodes[1]
+        .subscribe(SubscriptionKind::Topic, b"t", family, SHARED)
+        .unwrap();
     world.flush();
     assert_eq!(world.nodes[0].publish(b"t", &[0; 100]), Ok(1));
-    let one = world.nodes[0].peers.values().next().unwrap().outbox.message_bytes();
+    let one = world.nodes[0]
+        .peers
+        .values()
+        .next()
+        .unwrap()
+        .outbox
+        .message_bytes();
     world.nodes[0].replica.limits.peer_queue_bytes = 2 * one;
     assert_eq!(world.nodes[0].publish(b"t", &[0; 100]), Ok(1), "at the cap");
     assert_eq!(world.nodes[0].publish(b"t", &[0; 100]), Ok(0), "past it");
     assert_eq!(world.nodes[0].stats().messages_dropped, 1);
     world.nodes[0].replica.incrby(SHARED, b"n", 1, now).unwrap();
     world.flush();
-    assert_eq!(world.get(1, "n").as_deref(), Some("1"), "operations are never dropped");
+    assert_eq!(
+        world.get(1, "n").as_deref(),
+        Some("1"),
+        "operations are never dropped"
+    );
 }
 
 #[test]
 fn operation_logs_stay_within_their_total_size_limit() {
-    let mut world = World::with_limits(2, &Limits { oplog_bytes: 200_000, ..Limits::default() });
+    let mut world = World::with_limits(
+        2,
+        &Limits {
+            oplog_bytes: 200_000,
+            ..Limits::default()
+        },
+    );
     world.cut(0, 1);
     for n in 0..3_000 {
         world.sadd(0, "s", &format!("{n:0100}"));
@@ -163,38 +270,78 @@ fn operation_logs_stay_within_their_total_size_limit() {
     assert!(log_bytes > 0 && log_bytes <= 200_000, "{log_bytes}");
     world.link(0, 1);
     world.settle();
-    assert_eq!(world.nodes[1].scard(b"s", world.now), Ok(3_000), "a snapshot replaces the pruned log");
+    assert_eq!(
+        world.nodes[1].scard(b"s", world.now),
+        Ok(3_000),
+        "a snapshot replaces the pruned log"
+    );
 }
 
 #[test]
 fn an_oversized_snapshot_is_dropped_and_reported() {
     let run = |snapshot_bytes: usize| {
-        let mut world = World::with_limits(1, &Limits { oplog_bytes: 0, ..Limits::default() });
+        let mut world = World::with_limits(
+            1,
+            &Limits {
+                oplog_bytes: 0,
+                ..Limits::default()
+            },
+        );
         world.fill(0, "s", 2_000);
         world.gossip(0);
-        world.add(member(1, 1), Limits { snapshot_bytes, ..Limits::default() });
+        world.add(
+            member(1, 1),
+            Limits {
+                snapshot_bytes,
+                ..Limits::default()
+            },
+        );
         for _ in 0..20 {
             world.advance(200);
             (0..2).for_each(|node| world.gossip(node));
             world.flush();
         }
         let events = std::iter::from_fn(|| world.nodes[1].poll_event());
-        let reports = events.filter(|event| *event == StateEvent::SnapshotTooLarge { limit: snapshot_bytes }).count();
+        let reports = events
+            .filter(|event| {
+                *event
+                    == StateEvent::SnapshotTooLarge {
+                        limit: snapshot_bytes,
+                    }
+            })
+            .count();
         (world.nodes[1].stats().snapshots_loaded, reports)
     };
-    let needed = (0..20).map(|n| 1_usize << n).find(|bytes| run(*bytes).0 > 0).expect("some size is enough");
+    let needed = (0..20)
+        .map(|n| 1_usize << n)
+        .find(|bytes| run(*bytes).0 > 0)
+        .expect("some size is enough");
     assert_eq!(run(needed).1, 0);
-    assert_eq!(run(needed / 2), (0, 1), "it is reported once, however often it is tried");
+    assert_eq!(
+        run(needed / 2),
+        (0, 1),
+        "it is reported once, however often it is tried"
+    );
 }
 
 #[test]
 fn clock_skew_is_reported_only_beyond_the_limit() {
     let reported = |ahead_ms: u64| {
-        let mut world = World::with_limits(2, &Limits { max_clock_skew: Duration::from_mins(1), ..Limits::default() });
+        let mut world = World::with_limits(
+            2,
+            &Limits {
+                max_clock_skew: Duration::from_mins(1),
+                ..Limits::default()
+            },
+        );
         let then = world.now.plus_ms(ahead_ms);
-        world.nodes[1].replica.incrby(SHARED, b"n", 1, then).unwrap();
+        world.nodes[1]
+            .replica
+            .incrby(SHARED, b"n", 1, then)
+            .unwrap();
         world.flush();
-        std::iter::from_fn(|| world.nodes[0].poll_event()).any(|event| matches!(event, StateEvent::ClockAhead { .. }))
+        std::iter::from_fn(|| world.nodes[0].poll_event())
+            .any(|event| matches!(event, StateEvent::ClockAhead { .. }))
     };
     assert!(!reported(60_000));
     assert!(reported(60_001));
@@ -206,7 +353,10 @@ fn a_removal_of_too_many_contributions_is_split_into_several_operations() {
         let mut world = World::new(2);
         let now = world.now;
         for n in 0..fields {
-            world.nodes[0].replica.hincrby(SHARED, b"h", format!("{n:0name$}").as_bytes(), 1, now).unwrap();
+            world.nodes[0]
+                .replica
+                .hincrby(SHARED, b"h", format!("{n:0name$}").as_bytes(), 1, now)
+                .unwrap();
         }
         world.flush();
         let before = world.nodes[1].stats().local_ops;
@@ -240,14 +390,27 @@ fn a_home_queues_commands_up_to_the_limit_and_then_replies_overloaded() {
     let mut world = World::new(2);
     let (caller, now) = (world.origin(1), world.now);
     let home = &mut world.nodes[0];
-    let key = (0..100).map(|n| format!("k{n}")).find(|key| home.is_home(key.as_bytes())).unwrap();
+    let key = (0..100)
+        .map(|n| format!("k{n}"))
+        .find(|key| home.is_home(key.as_bytes()))
+        .unwrap();
     let request = |number| {
-        let command = AtomicCommand::Pop { end: End::Left, key: key.as_bytes().into(), wait: None };
-        wire::encode(&Frame::AtomicRequest { number, command, after: 0, confirm: false })
+        let command = AtomicCommand::Pop {
+            end: End::Left,
+            key: key.as_bytes().into(),
+            wait: None,
+        };
+        wire::encode(&Frame::AtomicRequest {
+            number,
+            command,
+            after: 0,
+            confirm: false,
+        })
     };
     // The frames arrive back to back, so the home has no time to obtain a lease from its peer.
     for number in 1..=MAX_PARKED_COMMANDS as u64 + 1 {
-        home.handle_frame(caller, &request(number).into(), now).unwrap();
+        home.handle_frame(caller, &request(number).into(), now)
+            .unwrap();
     }
     let mut replies = Vec::new();
     while let Some(frame) = home.poll_stream(caller) {
@@ -265,7 +428,11 @@ fn sequence_numbers_and_positions_are_accepted_up_to_their_limits() {
         let frame = wire::encode(&Frame::Applied { seq });
         assert_eq!(wire::decode(&mut &frame[..]).is_ok(), accepted);
     }
-    for (position, accepted) in [(MAX_POSITION, true), (MAX_POSITION + 1, false), (-MAX_POSITION - 1, false)] {
+    for (position, accepted) in [
+        (MAX_POSITION, true),
+        (MAX_POSITION + 1, false),
+        (-MAX_POSITION - 1, false),
+    ] {
         let op = crate::op::Op {
             stamp: headcount_cluster::Hlc::default(),
             result: None,
@@ -277,6 +444,10 @@ fn sequence_numbers_and_positions_are_accepted_up_to_their_limits() {
             },
         };
         let bytes = headcount_cluster::codec::encode(&op);
-        assert_eq!(wire::decode_op(&mut &bytes[1..]).is_ok(), accepted, "{position}");
+        assert_eq!(
+            wire::decode_op(&mut &bytes[1..]).is_ok(),
+            accepted,
+            "{position}"
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Broken or missing links: subscribing does not wait for the peer, and subscribers are notified of a gap.
+//! Broken or missing links: subscribing does not wait for the peer, and subscribers are notified of
+//! a gap.
 
 use headcount_cluster::{ClusterEvent, Incarnation, Member, NodeId};
 
@@ -17,7 +18,10 @@ fn a_new_subscriber_does_not_wait_for_a_peer_whose_link_broke() {
     let mut world = World::new(3);
     world.cut(0, 2);
     world.subscribe(0, "t");
-    assert!(!is_interest_acked(&world, 0), "the linked peer has not acknowledged yet");
+    assert!(
+        !is_interest_acked(&world, 0),
+        "the linked peer has not acknowledged yet"
+    );
     world.flush();
     assert!(is_interest_acked(&world, 0));
 }
@@ -26,7 +30,11 @@ fn a_new_subscriber_does_not_wait_for_a_peer_whose_link_broke() {
 fn a_new_subscriber_waits_only_briefly_for_a_peer_that_was_never_linked() {
     let mut world = World::new(2);
     let node = NodeId::new("wrong-address").unwrap();
-    let unreachable_peer = Member { node, incarnation: Incarnation(7), addr: "192.0.2.1:7946".parse().unwrap() };
+    let unreachable_peer = Member {
+        node,
+        incarnation: Incarnation(7),
+        addr: "192.0.2.1:7946".parse().unwrap(),
+    };
     world.nodes[0].handle_member_up(&unreachable_peer, world.now);
     world.subscribe(0, "t");
     world.flush();
@@ -44,11 +52,18 @@ fn subscribers_get_a_gap_when_a_link_breaks_and_when_it_is_restored() {
     let mailbox = world.subscribe(1, "t");
     world.nodes[1].register_receiver(DIRECT_PREFIX).unwrap();
     world.settle();
-    assert_eq!((drain(&mailbox), world.nodes[1].take_arrivals()), (vec![], vec![]));
+    assert_eq!(
+        (drain(&mailbox), world.nodes[1].take_arrivals()),
+        (vec![], vec![])
+    );
     let gap = || (vec![Event::Gap { missed: None }], vec![DirectEvent::Gap]);
     let end = |is_leave| {
         let peer = world.members[0].clone();
-        ClusterEvent::LinkDown { peer, reason: "cut".to_owned(), is_graceful: is_leave }
+        ClusterEvent::LinkDown {
+            peer,
+            reason: "cut".to_owned(),
+            is_graceful: is_leave,
+        }
     };
     let [broken, left] = [end(false), end(true)];
     let later = |world: &mut World| {
@@ -58,21 +73,39 @@ fn subscribers_get_a_gap_when_a_link_breaks_and_when_it_is_restored() {
         (drain(&mailbox), world.nodes[1].take_arrivals())
     };
     world.nodes[1].handle_cluster(&broken, world.now);
-    assert_eq!((drain(&mailbox), world.nodes[1].take_arrivals()), gap(), "at once");
+    assert_eq!(
+        (drain(&mailbox), world.nodes[1].take_arrivals()),
+        gap(),
+        "at once"
+    );
     world.nodes[1].handle_cluster(&broken, world.now);
     assert_eq!(later(&mut world), (vec![], vec![]), "once");
     world.cut(0, 1);
     world.link(0, 1);
-    assert_eq!(later(&mut world), (vec![], vec![]), "the publisher does not know of the subscriber yet");
+    assert_eq!(
+        later(&mut world),
+        (vec![], vec![]),
+        "the publisher does not know of the subscriber yet"
+    );
     world.settle();
     assert_eq!(later(&mut world), gap(), "what was published meanwhile");
     world.nodes[1].handle_cluster(&left, world.now);
-    assert_eq!(later(&mut world), (vec![], vec![]), "a node that leaves sends all it had");
+    assert_eq!(
+        later(&mut world),
+        (vec![], vec![]),
+        "a node that leaves sends all it had"
+    );
 }
 
 #[test]
 fn remote_subscribers_learn_how_many_messages_were_dropped() {
-    let mut world = World::with_limits(2, &Limits { peer_queue_bytes: 60, ..Limits::default() });
+    let mut world = World::with_limits(
+        2,
+        &Limits {
+            peer_queue_bytes: 60,
+            ..Limits::default()
+        },
+    );
     let (chat, all) = (world.subscribe(1, "chat"), world.subscribe(1, "other"));
     world.settle();
     for n in 0..6 {
@@ -82,8 +115,17 @@ fn remote_subscribers_learn_how_many_messages_were_dropped() {
     world.nodes[0].publish(b"chat", b"after").unwrap();
     world.settle();
     let events = drain(&chat);
-    let messages = events.iter().filter(|event| matches!(event, Event::Message { .. })).count() as u64;
+    let messages = events
+        .iter()
+        .filter(|event| matches!(event, Event::Message { .. }))
+        .count() as u64;
     assert!(matches!(events.last(), Some(Event::Message { payload, .. }) if payload == "after"));
-    assert_eq!(events[events.len() - 2], Event::Gap { missed: Some(7 - messages) }, "{events:?}");
+    assert_eq!(
+        events[events.len() - 2],
+        Event::Gap {
+            missed: Some(7 - messages)
+        },
+        "{events:?}"
+    );
     assert_eq!(drain(&all), []);
 }

@@ -28,19 +28,61 @@ fn valid_frames() -> Vec<Bytes> {
 /// Handwritten examples of the frames that are rarely sent.
 fn rare_frames() -> Vec<Frame> {
     let (key, since) = (Blob::from(&b"l"[..]), WallMs(1_000_000));
-    let command = AtomicCommand::Increment { key: key.clone(), field: None, by: 3, seconds: None };
+    let command = AtomicCommand::Increment {
+        key: key.clone(),
+        field: None,
+        by: 3,
+        seconds: None,
+    };
     let vector = vec![(member(0, 1).origin(), 3), (member(1, 1).origin(), 5)];
-    let by = Dot { origin: member(0, 1).origin(), seq: 3 };
-    let element = ElementKey { position: 0, stamp: Hlc(1), origin: by.origin, seq: 2, index: 0 };
-    let slots = [EntrySlot::String, EntrySlot::Field(key.clone()), EntrySlot::Element(element)];
-    let entries = slots.map(|slot| EntryDigest { slot, seq: 2, owned_by: None, hash: 7 }).into();
+    let by = Dot {
+        origin: member(0, 1).origin(),
+        seq: 3,
+    };
+    let element = ElementKey {
+        position: 0,
+        stamp: Hlc(1),
+        origin: by.origin,
+        seq: 2,
+        index: 0,
+    };
+    let slots = [
+        EntrySlot::String,
+        EntrySlot::Field(key.clone()),
+        EntrySlot::Element(element),
+    ];
+    let entries = slots
+        .map(|slot| EntryDigest {
+            slot,
+            seq: 2,
+            owned_by: None,
+            hash: 7,
+        })
+        .into();
     vec![
-        Frame::CompareRequest { id: 1, vector: vec![], keys: vec![KeyDigests { key: key.clone(), entries }] },
-        Frame::CompareReply { id: 1, vector: vector.clone(), missing: vec![0, 2] },
-        Frame::Pull { number: 1, vector: vector.clone() },
+        Frame::CompareRequest {
+            id: 1,
+            vector: vec![],
+            keys: vec![KeyDigests {
+                key: key.clone(),
+                entries,
+            }],
+        },
+        Frame::CompareReply {
+            id: 1,
+            vector: vector.clone(),
+            missing: vec![0, 2],
+        },
+        Frame::Pull {
+            number: 1,
+            vector: vector.clone(),
+        },
         Frame::LogTruncated { number: 1 },
         Frame::SnapshotRefused { id: 1 },
-        Frame::Gone { gone: vec![(member(7, 1).origin(), 0)], reason: GoneReason::Left },
+        Frame::Gone {
+            gone: vec![(member(7, 1).origin(), 0)],
+            reason: GoneReason::Left,
+        },
         Frame::AtomicRequestAfter {
             number: 1,
             command: command.clone(),
@@ -48,23 +90,65 @@ fn rare_frames() -> Vec<Frame> {
             confirm: true,
             dependencies: vector.clone(),
         },
-        Frame::AtomicReplyAfter { number: 1, outcome: Ok(AtomicReply::Nil), after: 4 },
+        Frame::AtomicReplyAfter {
+            number: 1,
+            outcome: Ok(AtomicReply::Nil),
+            after: 4,
+        },
         Frame::Fetch { first: 1, last: by },
-        Frame::AtomicRequest { number: 1, command, after: 2, confirm: true },
-        Frame::AtomicReply { number: 1, outcome: Ok(AtomicReply::Number(3)) },
+        Frame::AtomicRequest {
+            number: 1,
+            command,
+            after: 2,
+            confirm: true,
+        },
+        Frame::AtomicReply {
+            number: 1,
+            outcome: Ok(AtomicReply::Number(3)),
+        },
         Frame::Confirmed { number: 1 },
         Frame::LeaseExpired { number: 1 },
         Frame::PopsRequest { element, by },
-        Frame::PopsReply { element, pops: vec![PopRecord { dot: by, call: (by.origin, 1), outcome: None }] },
+        Frame::PopsReply {
+            element,
+            pops: vec![PopRecord {
+                dot: by,
+                call: (by.origin, 1),
+                outcome: None,
+            }],
+        },
         Frame::Cancel { number: 1 },
-        Frame::Wait { number: 2, keys: vec![key.clone()], since },
-        Frame::Offer { number: 2, key: Some(key) },
+        Frame::Wait {
+            number: 2,
+            keys: vec![key.clone()],
+            since,
+        },
+        Frame::Offer {
+            number: 2,
+            key: Some(key),
+        },
         Frame::CancelWait { number: 2 },
-        Frame::LeaseRequest { number: 1, view: 7, until: Hlc(1) },
-        Frame::LeaseReply { number: 1, vector: Some(vector), used: Hlc(1) },
-        Frame::Forget { node: member(7, 1).node },
-        Frame::Missed { topic: Some(Blob::from(&b"chat"[..])), count: 2 },
-        Frame::MessagePart { after: 0, is_last: true },
+        Frame::LeaseRequest {
+            number: 1,
+            view: 7,
+            until: Hlc(1),
+        },
+        Frame::LeaseReply {
+            number: 1,
+            vector: Some(vector),
+            used: Hlc(1),
+        },
+        Frame::Forget {
+            node: member(7, 1).node,
+        },
+        Frame::Missed {
+            topic: Some(Blob::from(&b"chat"[..])),
+            count: 2,
+        },
+        Frame::MessagePart {
+            after: 0,
+            is_last: true,
+        },
         Frame::AckRequest { seq: 2 },
     ]
 }
@@ -114,30 +198,54 @@ fn kind(frame: &Frame) -> usize {
 #[test]
 fn every_frame_kind_has_a_valid_example() {
     let frames = valid_frames();
-    let kinds: BTreeSet<usize> = frames.iter().map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap())).collect();
+    let kinds: BTreeSet<usize> = frames
+        .iter()
+        .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
+        .collect();
     assert_eq!(kinds, (0..=34).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.
 fn recorded_frames() -> Vec<Bytes> {
-    let mut world = World::with_limits(2, &Limits { oplog_bytes: 0, ..Limits::default() });
+    let mut world = World::with_limits(
+        2,
+        &Limits {
+            oplog_bytes: 0,
+            ..Limits::default()
+        },
+    );
     let now = world.now;
     let family = world.nodes[0].open_family();
     for node in &mut world.nodes {
-        node.replica.sadd(Owner::NODE, b"s", &[b"a", b"b"], now).unwrap();
-        node.replica.hset(Owner::SHARED, b"h", &[b"f", b"1"], now).unwrap();
-        node.replica.hincrby(Owner::SHARED, b"h", b"n", 5, now).unwrap();
+        node.replica
+            .sadd(Owner::NODE, b"s", &[b"a", b"b"], now)
+            .unwrap();
+        node.replica
+            .hset(Owner::SHARED, b"h", &[b"f", b"1"], now)
+            .unwrap();
+        node.replica
+            .hincrby(Owner::SHARED, b"h", b"n", 5, now)
+            .unwrap();
         node.replica.incrby(Owner::SHARED, b"c", 7, now).unwrap();
-        node.replica.set(Owner::SHARED, b"t", b"v", Some(100), now).unwrap();
+        node.replica
+            .set(Owner::SHARED, b"t", b"v", Some(100), now)
+            .unwrap();
         node.replica.expire(b"h", 50, now).unwrap();
-        node.replica.push(Owner::SHARED, End::Left, b"l", &[b"a", b"b"], now).unwrap();
+        node.replica
+            .push(Owner::SHARED, End::Left, b"l", &[b"a", b"b"], now)
+            .unwrap();
     }
     // The interest has to be known before the message is published, or nobody is sent it.
-    world.nodes[0].subscribe(SubscriptionKind::Topic, b"chat", family, Owner::SHARED).unwrap();
+    world.nodes[0]
+        .subscribe(SubscriptionKind::Topic, b"chat", family, Owner::SHARED)
+        .unwrap();
     world.settle();
     world.nodes[0].replica.del(&[b"c"], now).unwrap();
     world.nodes[1].replica.srem(b"s", &[b"a"], now).unwrap();
-    world.nodes[1].replica.pop(End::Right, b"l", None, now).unwrap();
+    world.nodes[1]
+        .replica
+        .pop(End::Right, b"l", None, now)
+        .unwrap();
     world.nodes[1].publish(b"chat", b"hello").unwrap();
     let (joiner, server) = (world.add(member(2, 1), Limits::default()), world.origin(0));
     world.nodes[joiner].request_snapshot(server);
@@ -146,8 +254,9 @@ fn recorded_frames() -> Vec<Bytes> {
         for from in 0..3 {
             for to in (0..3).filter(|to| *to != from) {
                 let (origin, to_origin) = (world.origin(from), world.origin(to));
-                while let Some(frame) =
-                    world.nodes[from].poll_stream(to_origin).or_else(|| world.nodes[from].poll_bulk(to_origin))
+                while let Some(frame) = world.nodes[from]
+                    .poll_stream(to_origin)
+                    .or_else(|| world.nodes[from].poll_bulk(to_origin))
                 {
                     world.nodes[to].handle_frame(origin, &frame, now).unwrap();
                     frames.push(frame);
@@ -162,7 +271,8 @@ fn recorded_frames() -> Vec<Bytes> {
 
 /// The chunks of a snapshot with entries of all types.
 fn snapshot_frames() -> Vec<Bytes> {
-    let is_snapshot = |frame: &Bytes| matches!(wire::decode(&mut &frame[..]), Ok(Frame::Snapshot { .. }));
+    let is_snapshot =
+        |frame: &Bytes| matches!(wire::decode(&mut &frame[..]), Ok(Frame::Snapshot { .. }));
     recorded_frames().into_iter().filter(is_snapshot).collect()
 }
 
@@ -177,7 +287,11 @@ fn receiver() -> State {
 
 /// Makes a node request the snapshot to which `frame` belongs.
 fn expect_snapshot(node: &mut State, from: Origin, frame: &[u8]) {
-    let id = if let Ok(Frame::Snapshot { id, .. }) = wire::decode(&mut &frame[..]) { id } else { 1 };
+    let id = if let Ok(Frame::Snapshot { id, .. }) = wire::decode(&mut &frame[..]) {
+        id
+    } else {
+        1
+    };
     node.snapshot_loader = SnapshotLoader::with_last_id(id.saturating_sub(1));
     node.request_snapshot(from);
 }
@@ -264,7 +378,10 @@ proptest! {
 fn timestamps_from_a_clock_minutes_ahead_are_stored_but_not_adopted() {
     let mut world = World::new(2);
     let ahead = world.now.plus_ms(300_000);
-    world.nodes[1].replica.set(Owner::SHARED, b"k", b"from the future", None, ahead).unwrap();
+    world.nodes[1]
+        .replica
+        .set(Owner::SHARED, b"k", b"from the future", None, ahead)
+        .unwrap();
     world.flush();
     let reported = std::iter::from_fn(|| world.nodes[0].poll_event()).collect::<Vec<_>>();
     let peer = world.origin(1);
@@ -283,7 +400,10 @@ fn timestamps_from_a_clock_minutes_ahead_are_stored_but_not_adopted() {
         "an observed value is overwritten, whatever its timestamp"
     );
     for write in 0..10 {
-        world.nodes[1].replica.incrby(Owner::SHARED, b"n", write, ahead).unwrap();
+        world.nodes[1]
+            .replica
+            .incrby(Owner::SHARED, b"n", write, ahead)
+            .unwrap();
         world.flush();
     }
     let reported_again = std::iter::from_fn(|| world.nodes[0].poll_event())
@@ -291,20 +411,30 @@ fn timestamps_from_a_clock_minutes_ahead_are_stored_but_not_adopted() {
     assert!(!reported_again, "the skew is reported only once");
 }
 
-/// Expiry uses the wall clock. If it used HLC timestamps, one fast clock would expire keys early on every node.
+/// Expiry uses the wall clock. If it used HLC timestamps, one fast clock would expire keys early on
+/// every node.
 #[test]
 fn a_fast_clock_on_a_peer_does_not_expire_keys_early() {
     for skew_ms in [40_000, 300_000] {
         let mut world = World::new(3);
         let now = world.now;
-        world.nodes[0].replica.set(Owner::SHARED, b"w", b"v", Some(30), now).unwrap();
+        world.nodes[0]
+            .replica
+            .set(Owner::SHARED, b"w", b"v", Some(30), now)
+            .unwrap();
         world.flush();
-        world.nodes[2].replica.set(Owner::SHARED, b"k", b"v", None, now.plus_ms(skew_ms)).unwrap();
+        world.nodes[2]
+            .replica
+            .set(Owner::SHARED, b"k", b"v", None, now.plus_ms(skew_ms))
+            .unwrap();
         world.nodes[2].handle_time(now);
         world.flush();
         for node in 0..2 {
             assert_eq!(world.nodes[node].ttl(b"w", now).unwrap().as_seconds(), 30);
-            world.nodes[node].replica.set(Owner::SHARED, b"m", b"v", Some(5), now).unwrap();
+            world.nodes[node]
+                .replica
+                .set(Owner::SHARED, b"m", b"v", Some(5), now)
+                .unwrap();
             assert_eq!(world.nodes[node].ttl(b"m", now).unwrap().as_seconds(), 5);
         }
         world.advance(29_000);

@@ -16,13 +16,25 @@ fn drain_events(node: &mut State) -> Vec<StateEvent> {
 
 fn memory_events(world: &mut World) -> Vec<MemoryPressure> {
     world.run_rounds(3);
-    let memory = |event| if let StateEvent::Memory { memory, .. } = event { Some(memory) } else { None };
-    drain_events(&mut world.nodes[0]).into_iter().filter_map(memory).collect()
+    let memory = |event| {
+        if let StateEvent::Memory { memory, .. } = event {
+            Some(memory)
+        } else {
+            None
+        }
+    };
+    drain_events(&mut world.nodes[0])
+        .into_iter()
+        .filter_map(memory)
+        .collect()
 }
 
 #[test]
 fn memory_is_reported_when_it_becomes_low_full_and_available_again() {
-    let limits = Limits { max_memory_bytes: 100_000, ..Limits::default() };
+    let limits = Limits {
+        max_memory_bytes: 100_000,
+        ..Limits::default()
+    };
     let mut world = World::with_limits(1, &limits);
     let fill = |world: &mut World, until: usize| {
         for n in 0.. {
@@ -31,7 +43,16 @@ fn memory_is_reported_when_it_becomes_low_full_and_available_again() {
             }
             let now = world.now;
             let value = [b'x'; 1000];
-            world.nodes[0].replica.set(Owner::SHARED, format!("{until}/{n}").as_bytes(), &value, None, now).unwrap();
+            world.nodes[0]
+                .replica
+                .set(
+                    Owner::SHARED,
+                    format!("{until}/{n}").as_bytes(),
+                    &value,
+                    None,
+                    now,
+                )
+                .unwrap();
         }
     };
     fill(&mut world, 50_000);
@@ -52,16 +73,26 @@ fn memory_is_reported_when_it_becomes_low_full_and_available_again() {
 
 #[test]
 fn a_majority_is_reported_when_it_is_lost_and_regained() {
-    let limits = Limits { home_requires: HomeRequires::Majority, ..Limits::default() };
+    let limits = Limits {
+        home_requires: HomeRequires::Majority,
+        ..Limits::default()
+    };
     let mut world = World::with_limits(3, &limits);
     drain_events(&mut world.nodes[0]);
-    let absent: Vec<NodeId> = (1..3).map(|node| world.members[node].node.clone()).collect();
+    let absent: Vec<NodeId> = (1..3)
+        .map(|node| world.members[node].node.clone())
+        .collect();
     for node in [1, 2] {
         world.mark_down(node);
     }
     world.nodes[0].handle_gossip(world.now);
-    let lost =
-        StateEvent::Majority { is_lost: true, total: 3, voters_only: false, absent: absent.clone(), behind: vec![] };
+    let lost = StateEvent::Majority {
+        is_lost: true,
+        total: 3,
+        voters_only: false,
+        absent: absent.clone(),
+        behind: vec![],
+    };
     assert_eq!(drain_events(&mut world.nodes[0]), [lost]);
     world.introduce(0, 1);
     world.nodes[0].handle_gossip(world.now);
@@ -77,18 +108,33 @@ fn a_majority_is_reported_when_it_is_lost_and_regained() {
 
 #[test]
 fn calls_that_are_refused_for_lack_of_a_majority_are_counted() {
-    let mut world = World::with_limits(3, &Limits { home_requires: HomeRequires::Majority, ..Limits::default() });
+    let mut world = World::with_limits(
+        3,
+        &Limits {
+            home_requires: HomeRequires::Majority,
+            ..Limits::default()
+        },
+    );
     for node in [1, 2] {
         world.mark_down(node);
     }
     let end = crate::element::End::Left;
-    let pop = crate::atomic::AtomicCommand::Pop { key: b"jobs"[..].into(), end, wait: None };
+    let pop = crate::atomic::AtomicCommand::Pop {
+        key: b"jobs"[..].into(),
+        end,
+        wait: None,
+    };
     assert!(world.nodes[0].try_reply_locally(&pop, world.now).is_err());
-    assert!(world.nodes[0].begin_blocking_pop(end, &[b"jobs"], world.now).is_err());
+    assert!(
+        world.nodes[0]
+            .begin_blocking_pop(end, &[b"jobs"], world.now)
+            .is_err()
+    );
     assert_eq!(world.nodes[0].stats().calls_to_try_again, 2);
 }
 
-/// The last node to leave must not warn that its writes may be lost if a dead node had confirmed them all.
+/// The last node to leave must not warn that its writes may be lost if a dead node had confirmed
+/// them all.
 #[test]
 fn writes_confirmed_by_a_node_that_died_count_as_replicated() {
     let mut world = World::new(2);
@@ -98,7 +144,11 @@ fn writes_confirmed_by_a_node_that_died_count_as_replicated() {
     world.mark_down(1);
     assert_eq!(world.nodes[0].unreplicated_ops(), 0);
     world.sadd(0, "lobby", "bob");
-    assert_eq!(world.nodes[0].unreplicated_ops(), 1, "only the second write is unreplicated");
+    assert_eq!(
+        world.nodes[0].unreplicated_ops(),
+        1,
+        "only the second write is unreplicated"
+    );
     world.mark_gone_at(0, 1);
     assert_eq!(world.nodes[0].unreplicated_ops(), 1);
 }
@@ -113,10 +163,14 @@ fn a_joiner_reports_which_nodes_it_waits_for() {
         world.flush();
     }
     let waiting_for = vec![world.members[1].node.clone()];
-    assert_eq!(drain_events(&mut world.nodes[joiner]), [StateEvent::StillJoining { waiting_for }]);
+    assert_eq!(
+        drain_events(&mut world.nodes[joiner]),
+        [StateEvent::StillJoining { waiting_for }]
+    );
 }
 
-/// A node whose only peer is Up by gossip and cannot be linked does not get ready. Its own log must say why.
+/// A node whose only peer is Up by gossip and cannot be linked does not get ready. Its own log must
+/// say why.
 #[test]
 fn a_joiner_reports_peers_that_it_has_no_link_to() {
     let mut world = World::new(1);
@@ -129,7 +183,12 @@ fn a_joiner_reports_peers_that_it_has_no_link_to() {
         state.handle_gossip(world.now);
     }
     assert!(state.ready().is_none());
-    assert_eq!(drain_events(&mut state), [StateEvent::Unlinked { peers: vec![seed.node] }]);
+    assert_eq!(
+        drain_events(&mut state),
+        [StateEvent::Unlinked {
+            peers: vec![seed.node]
+        }]
+    );
 }
 
 #[test]

@@ -1,8 +1,10 @@
-//! Differential tests against `crdts::Orswot`, a `Map` of `MVReg`, and `PNCounter`, under the same deliveries.
+//! Differential tests against `crdts::Orswot`, a `Map` of `MVReg`, and `PNCounter`, under the same
+//! deliveries.
 //!
-//! Each node has a core and an oracle. An operation is applied to the oracle when the core applies it, and both must
-//! agree after each step. There are two deliberate differences: a field returns one of the concurrent values that the
-//! `MVReg` keeps, and counters are compared without removals, which a `PNCounter` does not support.
+//! Each node has a core and an oracle. An operation is applied to the oracle when the core applies
+//! it, and both must agree after each step. There are two deliberate differences: a field returns
+//! one of the concurrent values that the `MVReg` keeps, and counters are compared without removals,
+//! which a `PNCounter` does not support.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -103,13 +105,19 @@ impl Harness {
         let now = self.world.now;
         match step {
             Step::Sadd(node, member) => {
-                self.world.nodes[*node].replica.sadd(SHARED, SET, &[&[*member]], now).unwrap();
+                self.world.nodes[*node]
+                    .replica
+                    .sadd(SHARED, SET, &[&[*member]], now)
+                    .unwrap();
                 let set = &self.oracles[*node].set;
                 let op = set.add(*member, set.read_ctx().derive_add_ctx(*node));
                 self.write(*node, Op::Set(op));
             }
             Step::Srem(node, member) => {
-                let removed = self.world.nodes[*node].replica.srem(SET, &[&[*member]], now).unwrap();
+                let removed = self.world.nodes[*node]
+                    .replica
+                    .srem(SET, &[&[*member]], now)
+                    .unwrap();
                 let current = self.oracles[*node].set.contains(member);
                 assert_eq!(removed == 1, current.val);
                 if current.val {
@@ -118,29 +126,44 @@ impl Harness {
                 }
             }
             Step::Hset(node, field, value) => {
-                self.world.nodes[*node].replica.hset(SHARED, HASH, &[&[*field], &[*value]], now).unwrap();
+                self.world.nodes[*node]
+                    .replica
+                    .hset(SHARED, HASH, &[&[*field], &[*value]], now)
+                    .unwrap();
                 let hash = &self.oracles[*node].hash;
                 let context = hash.read_ctx().derive_add_ctx(*node);
-                let op = hash.update(*field, context, |register, context| register.write(*value, context));
+                let op = hash.update(*field, context, |register, context| {
+                    register.write(*value, context)
+                });
                 self.write(*node, Op::Hash(op));
             }
             Step::Hdel(node, field) => {
-                let removed = self.world.nodes[*node].replica.hdel(HASH, &[&[*field]], now).unwrap();
+                let removed = self.world.nodes[*node]
+                    .replica
+                    .hdel(HASH, &[&[*field]], now)
+                    .unwrap();
                 let current = self.oracles[*node].hash.get(field);
                 assert_eq!(removed == 1, current.val.is_some());
                 if current.val.is_some() {
-                    // Remove everything that the node has seen of the field, including overwritten values, which a
-                    // `Map` would otherwise keep.
+                    // Remove everything that the node has seen of the field, including overwritten
+                    // values, which a `Map` would otherwise keep.
                     let hash = &self.oracles[*node].hash;
                     let op = hash.rm(*field, hash.read_ctx().derive_rm_ctx());
                     self.write(*node, Op::Hash(op));
                 }
             }
             Step::Incrby(node, by) => {
-                self.world.nodes[*node].replica.incrby(SHARED, COUNTER, *by, now).unwrap();
+                self.world.nodes[*node]
+                    .replica
+                    .incrby(SHARED, COUNTER, *by, now)
+                    .unwrap();
                 let counter = &self.oracles[*node].counter;
                 let steps = by.unsigned_abs();
-                let op = if *by < 0 { counter.dec_many(*node, steps) } else { counter.inc_many(*node, steps) };
+                let op = if *by < 0 {
+                    counter.dec_many(*node, steps)
+                } else {
+                    counter.inc_many(*node, steps)
+                };
                 self.write(*node, Op::Counter(op));
             }
             Step::Transmit(node, max_frames) => self.world.transmit(*node, *max_frames),
@@ -158,7 +181,9 @@ impl Harness {
     fn sync_oracles(&mut self) {
         for node in 0..NODES {
             for author in 0..NODES {
-                let applied = self.world.nodes[node].vector().get(&self.world.origin(author));
+                let applied = self.world.nodes[node]
+                    .vector()
+                    .get(&self.world.origin(author));
                 let oracle = &mut self.oracles[node];
                 while oracle.applied[author] < applied {
                     oracle.apply(self.written[author][oracle.applied[author] as usize].clone());
@@ -171,17 +196,43 @@ impl Harness {
     fn compare(&self) {
         let now = self.world.now;
         for (node, oracle) in self.world.nodes.iter().zip(&self.oracles) {
-            let actual: BTreeSet<u8> = node.smembers(SET, now).unwrap().iter().map(|member| member[0]).collect();
-            assert_eq!(actual, oracle.set.read().val.into_iter().collect(), "the set");
-            let actual: BTreeMap<u8, u8> = node.hgetall(HASH, now).unwrap().iter().map(|(f, v)| (f[0], v[0])).collect();
-            let expected: BTreeMap<u8, Vec<u8>> =
-                oracle.hash.iter().map(|field| (*field.val.0, field.val.1.read().val)).collect();
-            assert!(actual.keys().eq(expected.keys()), "the fields: {actual:?} {expected:?}");
+            let actual: BTreeSet<u8> = node
+                .smembers(SET, now)
+                .unwrap()
+                .iter()
+                .map(|member| member[0])
+                .collect();
+            assert_eq!(
+                actual,
+                oracle.set.read().val.into_iter().collect(),
+                "the set"
+            );
+            let actual: BTreeMap<u8, u8> = node
+                .hgetall(HASH, now)
+                .unwrap()
+                .iter()
+                .map(|(f, v)| (f[0], v[0]))
+                .collect();
+            let expected: BTreeMap<u8, Vec<u8>> = oracle
+                .hash
+                .iter()
+                .map(|field| (*field.val.0, field.val.1.read().val))
+                .collect();
+            assert!(
+                actual.keys().eq(expected.keys()),
+                "the fields: {actual:?} {expected:?}"
+            );
             for (field, value) in actual {
-                assert!(expected[&field].contains(&value), "field {field}: {value} of {:?}", expected[&field]);
+                assert!(
+                    expected[&field].contains(&value),
+                    "field {field}: {value} of {:?}",
+                    expected[&field]
+                );
             }
-            let actual =
-                node.get(COUNTER, now).unwrap().map_or("0".to_owned(), |sum| String::from_utf8_lossy(&sum).into());
+            let actual = node
+                .get(COUNTER, now)
+                .unwrap()
+                .map_or("0".to_owned(), |sum| String::from_utf8_lossy(&sum).into());
             assert_eq!(actual, oracle.counter.read().to_string(), "the counter");
         }
     }

@@ -1,4 +1,5 @@
-//! The overwrite fast path: which writes take it, and that its result equals that of the general path.
+//! The overwrite fast path: which writes take it, and that its result equals that of the general
+//! path.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -25,7 +26,10 @@ fn seeded_world() -> World {
     let mut world = World::new(2);
     let (state, now) = (&mut world.nodes[0], world.now);
     state.replica.set(SHARED, b"s", b"v", None, now).unwrap();
-    state.replica.hset(SHARED, b"h", &[b"f", b"v"], now).unwrap();
+    state
+        .replica
+        .hset(SHARED, b"h", &[b"f", b"v"], now)
+        .unwrap();
     state.replica.sadd(SHARED, b"m", &[b"a"], now).unwrap();
     world.settle();
     world
@@ -35,19 +39,32 @@ fn seeded_world() -> World {
 type Overwrite = fn(&mut State, Owner, WallMs) -> bool;
 
 const OVERWRITES: [(&str, Overwrite); 3] = [
-    ("a string", |state, owner, now| state.replica.try_overwrite_string(owner, b"s", b"w", now)),
-    ("a field", |state, owner, now| state.replica.try_overwrite_field(owner, b"h", [b"f", b"w"], now)),
-    ("a member", |state, owner, now| state.replica.try_overwrite_member(owner, b"m", b"a", now)),
+    ("a string", |state, owner, now| {
+        state.replica.try_overwrite_string(owner, b"s", b"w", now)
+    }),
+    ("a field", |state, owner, now| {
+        state
+            .replica
+            .try_overwrite_field(owner, b"h", [b"f", b"w"], now)
+    }),
+    ("a member", |state, owner, now| {
+        state.replica.try_overwrite_member(owner, b"m", b"a", now)
+    }),
 ];
 
-/// Overwrites all three keys. Returns which took the fast path, and asserts that the others changed nothing.
+/// Overwrites all three keys. Returns which took the fast path, and asserts that the others changed
+/// nothing.
 fn overwrite_all(state: &mut State, owner: Owner, now: WallMs) -> [bool; 3] {
     OVERWRITES.map(|(label, overwrite)| {
         let changes = state.changes();
         let before = (state.digest(), state.stats(), state.clock.peek(now));
         let done = overwrite(state, owner, now);
         state.check_invariants();
-        assert_eq!(before == (state.digest(), state.stats(), state.clock.peek(now)), !done, "{label}");
+        assert_eq!(
+            before == (state.digest(), state.stats(), state.clock.peek(now)),
+            !done,
+            "{label}"
+        );
         assert_eq!(state.changes() > changes, done, "{label}");
         done
     })
@@ -69,14 +86,23 @@ fn a_node_overwrites_its_own_entries_on_the_fast_path() {
 
 type Action = fn(&mut State, WallMs);
 
-/// An action on node 0, and whether it disables the fast path for the string, the field and the member.
+/// An action on node 0, and whether it disables the fast path for the string, the field and the
+/// member.
 const SLOW_PATH_CASES: &[(&str, Action, [bool; 3])] = &[
     (
         "a deadline",
-        |s, n| [b"s", b"h", b"m"].iter().for_each(|key| assert!(s.replica.expire(*key, 1000, n).unwrap())),
+        |s, n| {
+            [b"s", b"h", b"m"]
+                .iter()
+                .for_each(|key| assert!(s.replica.expire(*key, 1000, n).unwrap()))
+        },
         [true; 3],
     ),
-    ("a deadline of its own", |s, n| s.replica.set(SHARED, b"s", b"v", Some(9), n).unwrap(), [true, false, false]),
+    (
+        "a deadline of its own",
+        |s, n| s.replica.set(SHARED, b"s", b"v", Some(9), n).unwrap(),
+        [true, false, false],
+    ),
     (
         "removal",
         |s, n| {
@@ -99,7 +125,17 @@ const SLOW_PATH_CASES: &[(&str, Action, [bool; 3])] = &[
         |s, n| drop(s.replica.watch(&Selector::Key(b"h"[..].into()), n).unwrap()),
         [false, true, false],
     ),
-    ("a watch of a prefix", |s, n| drop(s.replica.watch(&Selector::Prefix(b""[..].into()), n).unwrap()), [true; 3]),
+    (
+        "a watch of a prefix",
+        |s, n| {
+            drop(
+                s.replica
+                    .watch(&Selector::Prefix(b""[..].into()), n)
+                    .unwrap(),
+            )
+        },
+        [true; 3],
+    ),
     (
         "a blocked pop of its name",
         |s, _| assert!(s.replica.keyspace.awaited.insert(b"m"[..].into())),
@@ -123,7 +159,11 @@ fn a_write_that_changes_more_than_the_value_skips_the_fast_path() {
         let mut world = seeded_world();
         let now = world.now;
         action(&mut world.nodes[0], now);
-        assert_eq!(overwrite_all(&mut world.nodes[0], SHARED, now), is_slow.map(|is_slow| !is_slow), "{label}");
+        assert_eq!(
+            overwrite_all(&mut world.nodes[0], SHARED, now),
+            is_slow.map(|is_slow| !is_slow),
+            "{label}"
+        );
     }
 }
 
@@ -131,11 +171,28 @@ fn a_write_that_changes_more_than_the_value_skips_the_fast_path() {
 fn entries_of_other_writers_skip_the_fast_path() {
     let mut world = seeded_world();
     let now = world.now;
-    assert_eq!(overwrite_all(&mut world.nodes[1], SHARED, now), [false; 3], "another node's entries");
-    assert_eq!(overwrite_all(&mut world.nodes[0], Owner::NODE, now), [false; 3], "another owner's entries");
-    world.nodes[1].replica.sadd(SHARED, b"m", &[b"a"], now).unwrap();
-    world.nodes[1].replica.set(SHARED, b"s", b"x", None, now).unwrap();
-    world.nodes[1].replica.hset(SHARED, b"h", &[b"f", b"x"], now).unwrap();
+    assert_eq!(
+        overwrite_all(&mut world.nodes[1], SHARED, now),
+        [false; 3],
+        "another node's entries"
+    );
+    assert_eq!(
+        overwrite_all(&mut world.nodes[0], Owner::NODE, now),
+        [false; 3],
+        "another owner's entries"
+    );
+    world.nodes[1]
+        .replica
+        .sadd(SHARED, b"m", &[b"a"], now)
+        .unwrap();
+    world.nodes[1]
+        .replica
+        .set(SHARED, b"s", b"x", None, now)
+        .unwrap();
+    world.nodes[1]
+        .replica
+        .hset(SHARED, b"h", &[b"f", b"x"], now)
+        .unwrap();
     world.settle();
     assert_eq!(
         overwrite_all(&mut world.nodes[0], SHARED, now),
@@ -159,10 +216,18 @@ impl TwinWorlds {
         let watchers = watched.then(|| {
             [&mut fast, &mut general].map(|world| {
                 let now = world.now;
-                world.nodes[0].replica.watch(&Selector::Key(b"k\0"[..].into()), now).unwrap().1
+                world.nodes[0]
+                    .replica
+                    .watch(&Selector::Key(b"k\0"[..].into()), now)
+                    .unwrap()
+                    .1
             })
         });
-        Self { fast, general, watchers }
+        Self {
+            fast,
+            general,
+            watchers,
+        }
     }
 
     fn perform(&mut self, step: &Step) {
@@ -170,19 +235,38 @@ impl TwinWorlds {
         match step {
             Step::Write(node, Write::Set(k, v)) => {
                 let (key, value) = ([b'k', *k], value(*v));
-                self.fast.nodes[*node].replica.set(SHARED, &key, &value, None, now).unwrap();
-                self.general.nodes[*node].replica.write_value(SHARED, &key, &value, None, None, now);
+                self.fast.nodes[*node]
+                    .replica
+                    .set(SHARED, &key, &value, None, now)
+                    .unwrap();
+                self.general.nodes[*node]
+                    .replica
+                    .write_value(SHARED, &key, &value, None, None, now);
             }
             Step::Write(node, Write::Hset(owner, k, f, v)) => {
                 let (key, value) = ([b'k', *k], value(*v));
                 let pair: [&[u8]; 2] = [&[*f], &value];
-                let fast = self.fast.nodes[*node].replica.hset(*owner, &key, &pair, now);
-                assert_eq!(fast, self.general.nodes[*node].replica.write_fields(*owner, &key, &pair, now));
+                let fast = self.fast.nodes[*node]
+                    .replica
+                    .hset(*owner, &key, &pair, now);
+                assert_eq!(
+                    fast,
+                    self.general.nodes[*node]
+                        .replica
+                        .write_fields(*owner, &key, &pair, now)
+                );
             }
             Step::Write(node, Write::Sadd(owner, k, m)) => {
                 let key = [b'k', *k];
-                let fast = self.fast.nodes[*node].replica.sadd(*owner, &key, &[&[*m]], now);
-                assert_eq!(fast, self.general.nodes[*node].replica.write_members(*owner, &key, &[&[*m]], now));
+                let fast = self.fast.nodes[*node]
+                    .replica
+                    .sadd(*owner, &key, &[&[*m]], now);
+                assert_eq!(
+                    fast,
+                    self.general.nodes[*node]
+                        .replica
+                        .write_members(*owner, &key, &[&[*m]], now)
+                );
             }
             other => {
                 convergence::perform(&mut self.fast, other);
@@ -195,10 +279,21 @@ impl TwinWorlds {
         self.fast.check_invariants();
         let now = self.fast.now;
         for (fast, general) in self.fast.nodes.iter().zip(&self.general.nodes) {
-            assert_eq!((fast.digest(), fast.vector()), (general.digest(), general.vector()));
-            assert_eq!((fast.stats(), fast.clock.peek(now)), (general.stats(), general.clock.peek(now)));
-            let logs =
-                |state: &'_ State| -> Vec<_> { state.origins.iter().map(|(_, origin)| log_bytes(origin)).collect() };
+            assert_eq!(
+                (fast.digest(), fast.vector()),
+                (general.digest(), general.vector())
+            );
+            assert_eq!(
+                (fast.stats(), fast.clock.peek(now)),
+                (general.stats(), general.clock.peek(now))
+            );
+            let logs = |state: &'_ State| -> Vec<_> {
+                state
+                    .origins
+                    .iter()
+                    .map(|(_, origin)| log_bytes(origin))
+                    .collect()
+            };
             assert_eq!(logs(fast), logs(general));
         }
         if let Some(watchers) = &self.watchers {
@@ -236,12 +331,14 @@ fn drain(mailbox: &Mailbox<WatchEvent>) -> Vec<WatchEvent> {
 
 /// Steps with frequent overwrites.
 fn steps(nodes: usize) -> impl Strategy<Value = Vec<Step>> {
-    let owner = prop_oneof![3 => Just(SHARED), 1 => Just(Owner::NODE), 1 => Just(Owner::session(0))];
+    let owner =
+        prop_oneof![3 => Just(SHARED), 1 => Just(Owner::NODE), 1 => Just(Owner::session(0))];
     let (key, item) = (0_u8..3, 0_u8..2);
     // Mostly one type for each key, so that few writes are rejected.
     let write = prop_oneof![
         (0_u8..1, any::<u8>()).prop_map(|(k, v)| Write::Set(k, v)),
-        (owner.clone(), 1_u8..2, item.clone(), any::<u8>()).prop_map(|(o, k, f, v)| Write::Hset(o, k, f, v)),
+        (owner.clone(), 1_u8..2, item.clone(), any::<u8>())
+            .prop_map(|(o, k, f, v)| Write::Hset(o, k, f, v)),
         (owner.clone(), 2_u8..3, item.clone()).prop_map(|(o, k, m)| Write::Sadd(o, k, m)),
         (owner, key, item).prop_map(|(o, k, m)| Write::Sadd(o, k, m)),
     ];

@@ -9,14 +9,23 @@ const SHARED: Owner = Owner::SHARED;
 
 fn set(world: &mut World, node: usize, owner: Owner, value: &str) {
     let now = world.now;
-    world.nodes[node].replica.set(owner, b"k", value.as_bytes(), None, now).unwrap();
-    world.nodes[node].replica.hset(owner, b"h", &[b"f", value.as_bytes()], now).unwrap();
+    world.nodes[node]
+        .replica
+        .set(owner, b"k", value.as_bytes(), None, now)
+        .unwrap();
+    world.nodes[node]
+        .replica
+        .hset(owner, b"h", &[b"f", value.as_bytes()], now)
+        .unwrap();
 }
 
 /// Reads the string and the hash field on a node.
 fn read_both(world: &World, node: usize) -> (Option<String>, Option<String>) {
     let field = world.nodes[node].hget(b"h", b"f", world.now).unwrap();
-    (world.get(node, "k"), field.map(|value| String::from_utf8(value.to_vec()).unwrap()))
+    (
+        world.get(node, "k"),
+        field.map(|value| String::from_utf8(value.to_vec()).unwrap()),
+    )
 }
 
 fn both(value: &str) -> (Option<String>, Option<String>) {
@@ -106,7 +115,10 @@ fn a_counter_sums_the_contributions_of_live_owners() {
     let now = world.now;
     let sessions = [(); 3].map(|()| world.nodes[0].replica.open_session());
     for session in sessions {
-        world.nodes[0].replica.incrby(session, b"k", 1, now).unwrap();
+        world.nodes[0]
+            .replica
+            .incrby(session, b"k", 1, now)
+            .unwrap();
     }
     world.incrby(1, "k", 10);
     world.flush();

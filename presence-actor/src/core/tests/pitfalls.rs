@@ -40,7 +40,11 @@ fn an_addition_wins_over_a_removal_that_had_not_seen_it() {
     world.sadd(0, "lobby", "alice");
     world.settle();
     world.srem(0, "lobby", "alice");
-    assert_eq!(world.sadd(1, "lobby", "alice"), 0, "the member exists, but is written again");
+    assert_eq!(
+        world.sadd(1, "lobby", "alice"),
+        0,
+        "the member exists, but is written again"
+    );
     world.settle();
     assert_eq!(world.smembers_on_all("lobby"), ["alice"]);
 }
@@ -78,7 +82,11 @@ fn a_joiner_is_ready_once_it_has_met_all_known_nodes_or_timed_out() {
     let mut world = World::new(2);
     let joiner = world.add_with_peers(member(2, 1), Limits::default(), &[0]);
     world.flush();
-    assert_eq!(world.nodes[joiner].ready(), None, "it has not met node 1 yet");
+    assert_eq!(
+        world.nodes[joiner].ready(),
+        None,
+        "it has not met node 1 yet"
+    );
     world.introduce(joiner, 1);
     world.flush();
     assert!(world.nodes[joiner].ready().is_some());
@@ -87,13 +95,19 @@ fn a_joiner_is_ready_once_it_has_met_all_known_nodes_or_timed_out() {
     world.flush();
     assert_eq!(world.nodes[second_joiner].ready(), None);
     (0..25).for_each(|_| world.gossip(second_joiner));
-    assert!(world.nodes[second_joiner].ready().is_some(), "an unreachable node does not block it forever");
+    assert!(
+        world.nodes[second_joiner].ready().is_some(),
+        "an unreachable node does not block it forever"
+    );
 }
 
 /// The snapshot of a node that deleted part of a contribution has no entry for it.
 #[test]
 fn a_partly_deleted_counter_is_not_resurrected_by_a_snapshot() {
-    let limits = Limits { oplog_bytes: 0, ..Limits::default() };
+    let limits = Limits {
+        oplog_bytes: 0,
+        ..Limits::default()
+    };
     let mut world = World::with_limits(3, &limits);
     world.incrby(0, "games", 5);
     world.settle();
@@ -123,7 +137,10 @@ fn a_set_and_an_unseen_increment_add_up() {
 #[test]
 fn an_extension_concurrent_with_the_expiry_does_not_save_the_value() {
     let mut world = World::new(2);
-    world.nodes[0].replica.set(Owner::SHARED, b"k", b"v", Some(1), world.now).unwrap();
+    world.nodes[0]
+        .replica
+        .set(Owner::SHARED, b"k", b"v", Some(1), world.now)
+        .unwrap();
     world.flush();
     world.cut(0, 1);
     assert!(world.nodes[1].replica.expire(b"k", 100, world.now).unwrap());
@@ -131,7 +148,11 @@ fn an_extension_concurrent_with_the_expiry_does_not_save_the_value() {
     assert_eq!(world.get(0, "k"), None, "hidden at the deadline");
     world.link(0, 1);
     world.settle();
-    assert_eq!(world.get_on_all("k").as_deref(), None, "the removal saw the value, the extension did not save it");
+    assert_eq!(
+        world.get_on_all("k").as_deref(),
+        None,
+        "the removal saw the value, the extension did not save it"
+    );
     world.assert_converged();
 }
 
@@ -139,13 +160,19 @@ fn an_extension_concurrent_with_the_expiry_does_not_save_the_value() {
 fn a_write_that_had_not_seen_the_expiry_survives() {
     let mut world = World::new(2);
     world.sadd(0, "lobby", "alice");
-    world.nodes[0].replica.expire(b"lobby", 1, world.now).unwrap();
+    world.nodes[0]
+        .replica
+        .expire(b"lobby", 1, world.now)
+        .unwrap();
     world.flush();
     world.cut(0, 1);
     world.sadd(1, "lobby", "bob");
     world.advance(1_500);
     assert!(world.smembers(0, "lobby").is_empty());
-    assert!(world.smembers(1, "lobby").is_empty(), "hidden by its own clock");
+    assert!(
+        world.smembers(1, "lobby").is_empty(),
+        "hidden by its own clock"
+    );
     world.link(0, 1);
     world.settle();
     assert_eq!(world.smembers_on_all("lobby"), ["bob"]);
@@ -154,20 +181,29 @@ fn a_write_that_had_not_seen_the_expiry_survives() {
 #[test]
 fn a_key_is_removed_by_its_home_when_the_origin_of_its_deadline_is_gone() {
     let mut world = World::new(3);
-    world.nodes[0].replica.set(Owner::SHARED, b"k", b"v", Some(5), world.now).unwrap();
+    world.nodes[0]
+        .replica
+        .set(Owner::SHARED, b"k", b"v", Some(5), world.now)
+        .unwrap();
     world.flush();
     world.mark_down(0);
     world.mark_gone_at(1, 0);
     world.mark_gone_at(2, 0);
     world.advance(6_000);
     world.flush();
-    assert_eq!((world.nodes[1].stats().rows, world.nodes[2].stats().rows), (0, 0));
+    assert_eq!(
+        (world.nodes[1].stats().rows, world.nodes[2].stats().rows),
+        (0, 0)
+    );
 }
 
 /// A snapshot from a node that has not declared the owner Gone yet still has its entries.
 #[test]
 fn entries_of_a_gone_owner_are_not_resurrected_by_a_snapshot() {
-    let limits = Limits { oplog_bytes: 0, ..Limits::default() };
+    let limits = Limits {
+        oplog_bytes: 0,
+        ..Limits::default()
+    };
     let mut world = World::with_limits(3, &limits);
     world.sadd_as(Owner::NODE, 0, "lobby", "alice");
     world.sadd(0, "lobby", "bob");
@@ -186,10 +222,15 @@ fn entries_of_a_gone_owner_are_not_resurrected_by_a_snapshot() {
         world.flush();
     });
     assert_eq!(world.smembers(1, "lobby"), ["bob", "carol"]);
-    assert_eq!(world.nodes[1].digest(), world.nodes[2].digest(), "what one declared Gone, the other drops too");
+    assert_eq!(
+        world.nodes[1].digest(),
+        world.nodes[2].digest(),
+        "what one declared Gone, the other drops too"
+    );
 }
 
-/// A third node's report that the leaver is Gone must not close the link before the leave is confirmed.
+/// A third node's report that the leaver is Gone must not close the link before the leave is
+/// confirmed.
 #[test]
 fn a_third_nodes_report_does_not_disconnect_a_leaver_before_its_last_writes() {
     let mut world = World::new(3);
@@ -205,11 +246,15 @@ fn a_third_nodes_report_does_not_disconnect_a_leaver_before_its_last_writes() {
     assert_eq!(world.smembers(0, "lobby"), ["last words"]);
     world.cut(0, 2);
     let reported = std::iter::from_fn(|| world.nodes[0].poll_event()).collect::<Vec<_>>();
-    assert!(reported.contains(&StateEvent::DeclareGone(leaver.origin(), GoneReason::Left)), "{reported:?}");
+    assert!(
+        reported.contains(&StateEvent::DeclareGone(leaver.origin(), GoneReason::Left)),
+        "{reported:?}"
+    );
 }
 
-/// A joiner learns that a member which it has not met is Gone. If it later linked with that member, it would send a
-/// snapshot without the member's ephemeral entries, and the running owner would lose them.
+/// A joiner learns that a member which it has not met is Gone. If it later linked with that member,
+/// it would send a snapshot without the member's ephemeral entries, and the running owner would
+/// lose them.
 #[test]
 fn a_joiner_declares_a_member_gone_that_its_peer_reports_as_gone() {
     let mut world = World::new(2);
@@ -222,7 +267,14 @@ fn a_joiner_declares_a_member_gone_that_its_peer_reports_as_gone() {
     world.flush();
     let reported = std::iter::from_fn(|| world.nodes[joiner].poll_event()).collect::<Vec<_>>();
     let declare_gone = StateEvent::DeclareGone(owner, GoneReason::GraceOver);
-    assert_eq!(reported.iter().filter(|event| **event == declare_gone).count(), 1, "{reported:?}");
+    assert_eq!(
+        reported
+            .iter()
+            .filter(|event| **event == declare_gone)
+            .count(),
+        1,
+        "{reported:?}"
+    );
 }
 
 /// The owner times out on the joiner while a snapshot with its entries is in flight.
@@ -230,8 +282,14 @@ fn a_joiner_declares_a_member_gone_that_its_peer_reports_as_gone() {
 fn snapshot_entries_of_an_owner_that_timed_out_meanwhile_are_skipped() {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 0, "lobby", "alice");
-    world.nodes[0].replica.hset(Owner::NODE, b"at", &[b"alice", b"7"], world.now).unwrap();
-    world.nodes[0].replica.incrby(Owner::NODE, b"online", 3, world.now).unwrap();
+    world.nodes[0]
+        .replica
+        .hset(Owner::NODE, b"at", &[b"alice", b"7"], world.now)
+        .unwrap();
+    world.nodes[0]
+        .replica
+        .incrby(Owner::NODE, b"online", 3, world.now)
+        .unwrap();
     world.sadd(0, "lobby", "bob");
     world.settle_and_prune();
     let joiner = world.add_with_peers(member(2, 1), Limits::default(), &[1]);
@@ -243,17 +301,27 @@ fn snapshot_entries_of_an_owner_that_timed_out_meanwhile_are_skipped() {
     world.mark_gone_at(joiner, 0);
     world.flush();
     assert_eq!(world.nodes[joiner].stats().snapshots_loaded, 1);
-    assert_eq!(world.nodes[joiner].stats().rows, 1, "only the shared member remains");
+    assert_eq!(
+        world.nodes[joiner].stats().rows,
+        1,
+        "only the shared member remains"
+    );
     world.check_invariants();
 }
 
 #[test]
 fn the_deleted_part_of_a_contribution_is_not_rewritten_after_reincarnation() {
     let mut world = World::new(2);
-    world.nodes[0].replica.incrby(Owner::NODE, b"online", 3, world.now).unwrap();
+    world.nodes[0]
+        .replica
+        .incrby(Owner::NODE, b"online", 3, world.now)
+        .unwrap();
     world.settle();
     world.del(1, "online");
-    world.nodes[0].replica.incrby(Owner::NODE, b"online", 2, world.now).unwrap();
+    world.nodes[0]
+        .replica
+        .incrby(Owner::NODE, b"online", 2, world.now)
+        .unwrap();
     world.settle();
     assert_eq!(world.get_on_all("online").as_deref(), Some("2"));
     world.mark_down(0);
@@ -292,8 +360,14 @@ fn owned_entries_are_hidden_when_down_shown_when_up_and_dropped_when_gone() {
 fn a_node_that_timed_out_rewrites_its_owned_entries_and_loses_no_write() {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 0, "lobby", "alice");
-    world.nodes[0].replica.hset(Owner::NODE, b"at", &[b"alice", b"7"], world.now).unwrap();
-    world.nodes[0].replica.incrby(Owner::NODE, b"online", 3, world.now).unwrap();
+    world.nodes[0]
+        .replica
+        .hset(Owner::NODE, b"at", &[b"alice", b"7"], world.now)
+        .unwrap();
+    world.nodes[0]
+        .replica
+        .incrby(Owner::NODE, b"online", 3, world.now)
+        .unwrap();
     world.flush();
     world.mark_down(0);
     world.mark_gone_at(1, 0);
@@ -307,12 +381,19 @@ fn a_node_that_timed_out_rewrites_its_owned_entries_and_loses_no_write() {
     assert_eq!(world.smembers_on_all("lobby"), ["alice"]);
     assert_eq!(world.get_on_all("online").as_deref(), Some("3"));
     assert_eq!(world.get_on_all("score").as_deref(), Some("12"));
-    assert_eq!(world.nodes[1].hget(b"at", b"alice", now).unwrap().as_deref(), Some(&b"7"[..]));
+    assert_eq!(
+        world.nodes[1]
+            .hget(b"at", b"alice", now)
+            .unwrap()
+            .as_deref(),
+        Some(&b"7"[..])
+    );
     world.assert_converged();
     world.check_invariants();
 }
 
-/// Subscribe, then request: the reply finds its subscriber, because subscriptions and messages are sent in order.
+/// Subscribe, then request: the reply finds its subscriber, because subscriptions and messages are
+/// sent in order.
 #[test]
 fn a_message_never_overtakes_the_interest_of_its_publisher() {
     let mut world = World::new(2);
@@ -324,7 +405,11 @@ fn a_message_never_overtakes_the_interest_of_its_publisher() {
     world.transmit(0, usize::MAX);
     while world.deliver(0, 1, false) {
         if next_payload(&requests).is_some() {
-            assert_eq!(world.nodes[1].publish(b"late", b"!").unwrap(), 1, "the reply has a subscriber");
+            assert_eq!(
+                world.nodes[1].publish(b"late", b"!").unwrap(),
+                1,
+                "the reply has a subscriber"
+            );
         }
     }
     world.flush();
@@ -339,7 +424,9 @@ fn what_was_written_before_a_message_is_there_when_it_arrives() {
     world.flush();
     for n in 0..100 {
         world.set(0, "n", &n.to_string());
-        world.nodes[0].publish(b"changed", n.to_string().as_bytes()).unwrap();
+        world.nodes[0]
+            .publish(b"changed", n.to_string().as_bytes())
+            .unwrap();
         world.set(0, "later", &n.to_string());
     }
     world.transmit(0, usize::MAX);
@@ -366,17 +453,34 @@ fn what_a_dead_node_sent_to_only_one_reaches_the_others() {
     world.settle();
     assert_eq!(world.get(2, "k").as_deref(), Some("v"));
     assert!(world.nodes[1].stats().repaired_ops >= 1);
-    assert_eq!(world.nodes[1].stats().snapshots_served, 0, "one operation was missing, not all");
+    assert_eq!(
+        world.nodes[1].stats().snapshots_served,
+        0,
+        "one operation was missing, not all"
+    );
 }
 
-/// Advertising the writes of dead origins must not make peers request them repeatedly (Phoenix, issue 135).
+/// Advertising the writes of dead origins must not make peers request them repeatedly (Phoenix,
+/// issue 135).
 #[test]
 fn traffic_after_a_death_returns_to_its_baseline() {
     let mut world = World::new(3);
     world.fill(0, "lobby", 100);
     world.settle();
-    let repaired = |world: &World| world.nodes.iter().map(|node| node.stats().repaired_bytes).sum::<u64>();
-    let snapshots = |world: &World| world.nodes.iter().map(|node| node.stats().snapshots_served).sum::<u64>();
+    let repaired = |world: &World| {
+        world
+            .nodes
+            .iter()
+            .map(|node| node.stats().repaired_bytes)
+            .sum::<u64>()
+    };
+    let snapshots = |world: &World| {
+        world
+            .nodes
+            .iter()
+            .map(|node| node.stats().snapshots_served)
+            .sum::<u64>()
+    };
     world.mark_down(0);
     world.mark_gone_at(1, 0);
     world.mark_gone_at(2, 0);
@@ -384,7 +488,11 @@ fn traffic_after_a_death_returns_to_its_baseline() {
     let before = (repaired(&world), snapshots(&world));
     world.settle_and_prune();
     assert_eq!((repaired(&world), snapshots(&world)), before);
-    assert_eq!(world.nodes[1].stats().oplog_bytes, 0, "acknowledged history is pruned");
+    assert_eq!(
+        world.nodes[1].stats().oplog_bytes,
+        0,
+        "acknowledged history is pruned"
+    );
 }
 
 #[test]
@@ -392,13 +500,25 @@ fn a_late_joiner_gets_an_exact_copy_in_chunks() {
     let mut world = World::new(2);
     for n in 0..5_000 {
         world.sadd(0, &format!("set{}", n % 7), &n.to_string());
-        world.nodes[1].replica.hset(Owner::SHARED, b"h", &[n.to_string().as_bytes(), b"v"], world.now).unwrap();
+        world.nodes[1]
+            .replica
+            .hset(
+                Owner::SHARED,
+                b"h",
+                &[n.to_string().as_bytes(), b"v"],
+                world.now,
+            )
+            .unwrap();
     }
     (0..2_000).step_by(3).for_each(|n| {
         let _ = world.srem(0, &format!("set{}", n % 7), &n.to_string());
     });
     world.settle_and_prune();
-    assert_eq!(world.nodes[0].stats().oplog_bytes, 0, "so that only a snapshot can help");
+    assert_eq!(
+        world.nodes[0].stats().oplog_bytes,
+        0,
+        "so that only a snapshot can help"
+    );
     let joiner = world.add(member(2, 1), Limits::default());
     world.settle();
     world.assert_converged();
@@ -444,7 +564,10 @@ fn a_stale_pull_reply_does_not_trigger_another_snapshot() {
     world.transmit(joiner, usize::MAX);
     while world.deliver(joiner, 1, false) {}
     world.transmit(1, usize::MAX); // its reply stays in flight until the load from node 0 is over
-    while world.deliver(joiner, 0, false) || world.deliver(0, joiner, false) || world.deliver(0, joiner, true) {
+    while world.deliver(joiner, 0, false)
+        || world.deliver(0, joiner, false)
+        || world.deliver(0, joiner, true)
+    {
         world.transmit(0, usize::MAX);
         world.transmit(joiner, usize::MAX);
     }
@@ -454,7 +577,8 @@ fn a_stale_pull_reply_does_not_trigger_another_snapshot() {
     assert_eq!(world.nodes[joiner].stats().snapshots_loaded, 1);
 }
 
-/// Covers entries that are read after the vector was recorded, and removed before the receiver merges it.
+/// Covers entries that are read after the vector was recorded, and removed before the receiver
+/// merges it.
 #[test]
 fn a_snapshot_taken_during_concurrent_writes_is_exact() {
     let mut world = World::new(3);
@@ -469,9 +593,18 @@ fn a_snapshot_taken_during_concurrent_writes_is_exact() {
         for node in 0..4 {
             world.transmit(node, 1);
         }
-        for (from, to) in
-            [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1), (0, joiner), (joiner, 0), (1, joiner), (joiner, 1)]
-        {
+        for (from, to) in [
+            (0, 1),
+            (1, 0),
+            (0, 2),
+            (2, 0),
+            (1, 2),
+            (2, 1),
+            (0, joiner),
+            (joiner, 0),
+            (1, joiner),
+            (joiner, 1),
+        ] {
             world.deliver(from, to, n % 5 == 0);
         }
         if n % 11 == 0 {
@@ -485,7 +618,8 @@ fn a_snapshot_taken_during_concurrent_writes_is_exact() {
     assert_eq!(world.get_on_all("games").as_deref(), Some("3000"));
 }
 
-/// A subscriber sees the writes that preceded a message, even if they were waiting for an operation of a third node.
+/// A subscriber sees the writes that preceded a message, even if they were waiting for an operation
+/// of a third node.
 #[test]
 fn a_message_waits_for_the_preceding_operation() {
     let mut world = World::new(3);
@@ -500,20 +634,32 @@ fn a_message_waits_for_the_preceding_operation() {
         world.nodes[1].publish(b"changed", message).unwrap();
     }
     world.flush();
-    assert_eq!((next_payload(&mailbox), world.smembers(2, "lobby").len()), (None, 0));
+    assert_eq!(
+        (next_payload(&mailbox), world.smembers(2, "lobby").len()),
+        (None, 0)
+    );
     world.link(0, 2);
     world.settle();
     assert_eq!(world.smembers(2, "lobby"), ["bob"]);
-    assert_eq!(next_payload(&mailbox).as_deref(), Some(&b"bob is there"[..]));
+    assert_eq!(
+        next_payload(&mailbox).as_deref(),
+        Some(&b"bob is there"[..])
+    );
     assert_eq!(next_payload(&mailbox).as_deref(), Some(&b"still"[..]));
     assert_eq!(world.nodes[2].stats().messages_dropped, 0);
 }
 
-/// The log no longer has what the subscriber's node lacks, so no operation is pushed to it until it has loaded a
-/// snapshot.
+/// The log no longer has what the subscriber's node lacks, so no operation is pushed to it until it
+/// has loaded a snapshot.
 #[test]
 fn a_message_waits_for_the_snapshot_that_has_what_was_written_before_it() {
-    let mut world = World::with_limits(3, &Limits { oplog_bytes: 0, ..Limits::default() });
+    let mut world = World::with_limits(
+        3,
+        &Limits {
+            oplog_bytes: 0,
+            ..Limits::default()
+        },
+    );
     let mailbox = world.subscribe(1, "changed");
     world.settle();
     world.cut(0, 1);
@@ -525,7 +671,9 @@ fn a_message_waits_for_the_snapshot_that_has_what_was_written_before_it() {
     let mut received = 0;
     for round in 0..60 {
         world.set(0, "round", &round.to_string());
-        world.nodes[0].publish(b"changed", round.to_string().as_bytes()).unwrap();
+        world.nodes[0]
+            .publish(b"changed", round.to_string().as_bytes())
+            .unwrap();
         world.gossip(round % 3);
         for _ in 0..3 {
             (0..3).for_each(|node| world.transmit(node, 1));
@@ -536,8 +684,13 @@ fn a_message_waits_for_the_snapshot_that_has_what_was_written_before_it() {
             while let Some(payload) = next_payload(&mailbox) {
                 received += 1;
                 let written: usize = std::str::from_utf8(&payload).unwrap().parse().unwrap();
-                let found = world.get(1, "round").map_or(0, |round| round.parse().unwrap());
-                assert!(found >= written, "received message {written} but read {found}");
+                let found = world
+                    .get(1, "round")
+                    .map_or(0, |round| round.parse().unwrap());
+                assert!(
+                    found >= written,
+                    "received message {written} but read {found}"
+                );
             }
         }
         world.advance(200);
@@ -551,7 +704,13 @@ fn a_message_waits_for_the_snapshot_that_has_what_was_written_before_it() {
 
 #[test]
 fn buffered_messages_are_dropped_and_counted_on_overflow_or_publisher_death() {
-    let mut world = World::with_limits(3, &Limits { peer_queue_bytes: 100, ..Limits::default() });
+    let mut world = World::with_limits(
+        3,
+        &Limits {
+            peer_queue_bytes: 100,
+            ..Limits::default()
+        },
+    );
     let mailbox = world.subscribe(2, "changed");
     world.flush();
     world.cut(0, 2);
@@ -562,19 +721,30 @@ fn buffered_messages_are_dropped_and_counted_on_overflow_or_publisher_death() {
         world.nodes[1].publish(b"changed", &[b'x'; 40]).unwrap();
         world.flush();
     }
-    assert_eq!(world.nodes[2].stats().messages_dropped, 1, "the third does not fit");
+    assert_eq!(
+        world.nodes[2].stats().messages_dropped,
+        1,
+        "the third does not fit"
+    );
     world.isolate(1);
     world.mark_gone_at(2, 1);
     assert_eq!(world.nodes[2].stats().messages_dropped, 3);
     let publisher = world.origin(1);
-    assert_eq!(world.nodes[2].messages_dropped_from_peers().collect::<Vec<_>>(), [(publisher, 3)]);
+    assert_eq!(
+        world.nodes[2]
+            .messages_dropped_from_peers()
+            .collect::<Vec<_>>(),
+        [(publisher, 3)]
+    );
     assert_eq!(next_payload(&mailbox), None);
 }
 
 fn next_payload(mailbox: &crate::pubsub::Mailbox<crate::pubsub::Event>) -> Option<bytes::Bytes> {
     let waker = futures::task::noop_waker();
     match mailbox.poll_next(&mut std::task::Context::from_waker(&waker)) {
-        std::task::Poll::Ready(Some(crate::pubsub::Event::Message { payload, .. })) => Some(payload),
+        std::task::Poll::Ready(Some(crate::pubsub::Event::Message { payload, .. })) => {
+            Some(payload)
+        }
         _ => None,
     }
 }

@@ -26,16 +26,28 @@ fn without_logs(count: usize) -> World {
 }
 
 fn without_logs_in_batches(count: usize, batch_sizes: BatchSizes) -> World {
-    World::with_batch_sizes(count, &Limits { oplog_bytes: 0, ..Limits::default() }, batch_sizes)
+    World::with_batch_sizes(
+        count,
+        &Limits {
+            oplog_bytes: 0,
+            ..Limits::default()
+        },
+        batch_sizes,
+    )
 }
 
-/// Exchanges frames between a joiner and node 0 until the snapshot's vector is recorded but no entry has been read.
+/// Exchanges frames between a joiner and node 0 until the snapshot's vector is recorded but no
+/// entry has been read.
 fn run_until_snapshot_starts(world: &mut World, joiner: usize) {
     let origin = world.origin(joiner);
     for _ in 0..100 {
         world.transmit(joiner, usize::MAX);
         while world.deliver(joiner, 0, false) {}
-        if world.nodes[0].peers[&origin].link.outgoing_snapshot.is_some() {
+        if world.nodes[0].peers[&origin]
+            .link
+            .outgoing_snapshot
+            .is_some()
+        {
             world.nodes[0].replica.limits = Limits::default(); // from here on it logs its writes
             return;
         }
@@ -71,7 +83,8 @@ fn an_entry_loaded_before_its_operation_stays_removed() {
     world.assert_converged();
 }
 
-/// A snapshot that covers the removal but not the entry would leave the entry on every node that has it.
+/// A snapshot that covers the removal but not the entry would leave the entry on every node that
+/// has it.
 #[test]
 fn removing_an_uncovered_entry_delays_snapshots_for_peers_that_have_it() {
     let (mut world, joiner) = joiner_removes_uncovered_entry();
@@ -116,7 +129,10 @@ fn a_del_during_a_snapshot_merge_converges() {
     for _ in 0..50 {
         world.transmit(0, usize::MAX);
         world.transmit(joiner, usize::MAX);
-        while world.deliver(0, joiner, false) || world.deliver(joiner, 0, false) || world.deliver(0, joiner, true) {}
+        while world.deliver(0, joiner, false)
+            || world.deliver(joiner, 0, false)
+            || world.deliver(0, joiner, true)
+        {}
     }
     let now = world.now;
     assert!(world.nodes[joiner].work(now), "one slice of several");
@@ -175,7 +191,10 @@ impl WallClock for ManualClock {
 fn an_expired_key_stays_hidden_while_its_removal_is_awaited() {
     let mut world = World::new(2);
     let now = world.now;
-    world.nodes[0].replica.set(Owner::SHARED, b"k", b"v", Some(5), now).unwrap();
+    world.nodes[0]
+        .replica
+        .set(Owner::SHARED, b"k", b"v", Some(5), now)
+        .unwrap();
     world.flush();
     let state = world.nodes.pop().unwrap(); // node 1 continues alone
     let clock = Arc::new(ManualClock(AtomicU64::new(now.0)));
@@ -220,11 +239,17 @@ fn a_partly_deleted_counter_is_not_resurrected_by_a_node_that_was_gone() {
     world.assert_converged();
 }
 
-/// A restarted node, which may have run alone before it met the helper, deletes a counter. An absent node has seen more
-/// increments, possibly its own. Returns the cluster after that node has returned and loaded a snapshot from the
-/// restarted one.
+/// A restarted node, which may have run alone before it met the helper, deletes a counter. An
+/// absent node has seen more increments, possibly its own. Returns the cluster after that node has
+/// returned and loaded a snapshot from the restarted one.
 fn delete_counter_after_restart(absent_increments: bool, starts_alone: bool) -> World {
-    let mut world = World::with_limits(3, &Limits { oplog_bytes: 0, ..Limits::default() });
+    let mut world = World::with_limits(
+        3,
+        &Limits {
+            oplog_bytes: 0,
+            ..Limits::default()
+        },
+    );
     let (restarted, helper, absent) = (0, 1, 2);
     let author = if absent_increments { absent } else { restarted };
     world.incrby(author, "n", 18);
@@ -255,13 +280,15 @@ fn delete_counter_after_restart(absent_increments: bool, starts_alone: bool) -> 
     world
 }
 
-/// All peers that the deleting node has met have the deletion. It must still keep the tombstone, because a node that it
-/// has never met may return with further increments.
+/// All peers that the deleting node has met have the deletion. It must still keep the tombstone,
+/// because a node that it has never met may return with further increments.
 #[test]
 fn a_counter_tombstone_is_kept_for_nodes_that_the_deleter_never_met() {
     for (absent_increments, starts_alone) in [(true, false), (true, true), (false, false)] {
         let world = delete_counter_after_restart(absent_increments, starts_alone);
-        let scenario = format!("who is away counted: {absent_increments}; who erased went on alone: {starts_alone}");
+        let scenario = format!(
+            "who is away counted: {absent_increments}; who erased went on alone: {starts_alone}"
+        );
         assert_eq!(world.get_on_all("n").as_deref(), Some("-5"), "{scenario}");
         world.assert_converged();
     }
@@ -291,7 +318,10 @@ fn a_key_emptied_by_two_concurrent_removals_loses_its_deadline() {
 fn a_reincarnated_owner_keeps_its_deadlines() {
     let mut world = World::new(2);
     let now = world.now;
-    world.nodes[0].replica.set(Owner::NODE, b"k", b"v", None, now).unwrap();
+    world.nodes[0]
+        .replica
+        .set(Owner::NODE, b"k", b"v", None, now)
+        .unwrap();
     world.nodes[0].replica.expire(b"k", 100, now).unwrap();
     world.members[0] = member(0, 2);
     let me = world.members[0].clone();
@@ -311,8 +341,15 @@ fn a_leaving_node_that_reincarnates_does_not_restore_its_owned_entries() {
     world.reincarnate(0);
     world.introduce(0, 1);
     world.settle();
-    assert!(world.smembers(1, "lobby").is_empty(), "its players were removed, and it is leaving anyway");
-    assert_eq!(world.smembers(1, "chat"), ["hello"], "its last shared writes are still replicated");
+    assert!(
+        world.smembers(1, "lobby").is_empty(),
+        "its players were removed, and it is leaving anyway"
+    );
+    assert_eq!(
+        world.smembers(1, "chat"),
+        ["hello"],
+        "its last shared writes are still replicated"
+    );
 }
 
 #[test]
@@ -329,18 +366,34 @@ fn confirmations_of_an_old_origin_do_not_prune_the_log_of_the_new_one() {
     world.gossip(0);
     world.introduce(0, 1);
     world.settle();
-    assert_eq!(world.nodes[0].stats().snapshots_served, 0, "one operation is not worth a snapshot");
+    assert_eq!(
+        world.nodes[0].stats().snapshots_served,
+        0,
+        "one operation is not worth a snapshot"
+    );
 }
 
 #[test]
 fn a_vector_with_the_maximum_sequence_number_does_not_panic() {
     let hello = |origin: Origin| {
-        let known = KnownVersions { vector: vec![(origin, u64::MAX)], ..KnownVersions::default() };
-        Frame::Hello { known, ready: true, gone: vec![], up: vec![], absent: vec![] }
+        let known = KnownVersions {
+            vector: vec![(origin, u64::MAX)],
+            ..KnownVersions::default()
+        };
+        Frame::Hello {
+            known,
+            ready: true,
+            gone: vec![],
+            up: vec![],
+            absent: vec![],
+        }
     };
     for frame in [
         hello(Origin(7)),
-        Frame::Pull { number: 1, vector: vec![(member(0, 1).origin(), u64::MAX)] },
+        Frame::Pull {
+            number: 1,
+            vector: vec![(member(0, 1).origin(), u64::MAX)],
+        },
         hello(member(0, 1).origin()),
     ] {
         let mut world = World::new(2);
@@ -358,7 +411,10 @@ fn no_operation_outgrows_a_frame() {
     let now = world.now;
     for n in 0..2_000_u32 {
         let field = [n.to_le_bytes().as_slice(), &[b'f'; 4_000]].concat();
-        world.nodes[0].replica.hincrby(Owner::SHARED, b"h", &field, 1, now).unwrap();
+        world.nodes[0]
+            .replica
+            .hincrby(Owner::SHARED, b"h", &field, 1, now)
+            .unwrap();
     }
     world.flush();
     world.del(1, "h");
@@ -373,7 +429,16 @@ fn expired_keys_of_an_absent_node_are_not_rescanned_at_every_tick() {
     let mut world = World::new(2);
     let now = world.now;
     for n in 0..50_000 {
-        world.nodes[0].replica.set(Owner::SHARED, format!("k{n}").as_bytes(), b"v", Some(1), now).unwrap();
+        world.nodes[0]
+            .replica
+            .set(
+                Owner::SHARED,
+                format!("k{n}").as_bytes(),
+                b"v",
+                Some(1),
+                now,
+            )
+            .unwrap();
     }
     world.flush();
     world.mark_down(0);
@@ -381,7 +446,10 @@ fn expired_keys_of_an_absent_node_are_not_rescanned_at_every_tick() {
     let now = world.now;
     while world.nodes[1].work(now) {}
     assert_eq!(world.get(1, "k7"), None);
-    assert!(!world.nodes[1].keyspace.deadlines.is_due(now), "nothing is due until the membership changes");
+    assert!(
+        !world.nodes[1].keyspace.deadlines.is_due(now),
+        "nothing is due until the membership changes"
+    );
     world.mark_gone_at(1, 0);
     while world.nodes[1].work(now) {}
     assert_eq!(world.nodes[1].stats().rows, 0, "now it is this node's task");
@@ -422,13 +490,19 @@ fn a_joiner_with_a_known_peer_starts_alone_only_once_that_peer_is_down() {
     assert_eq!(state.ready(), Some(&ReadyBy::Alone { tried }));
 }
 
-/// Two seeds have answered, but one is dead, or both are one node under two names. The joiners must not wait for both.
+/// Two seeds have answered, but one is dead, or both are one node under two names. The joiners must
+/// not wait for both.
 #[test]
 fn nodes_that_start_together_get_ready_without_a_seed_that_dies() {
     for dies in [true, false] {
         let mut world = World::new(1);
         for index in 1..4 {
-            let state = State::clustered(&member(index, 1), Limits::default(), world.now, index as u64);
+            let state = State::clustered(
+                &member(index, 1),
+                Limits::default(),
+                world.now,
+                index as u64,
+            );
             world.nodes.push(state);
             world.members.push(member(index, 1));
         }
@@ -440,12 +514,15 @@ fn nodes_that_start_together_get_ready_without_a_seed_that_dies() {
         }
         (1..3).for_each(|node| world.nodes[node].handle_seeds_tried(2));
         world.run_rounds(50);
-        assert!((1..3).all(|node| world.nodes[node].ready().is_some()), "dies {dies}");
+        assert!(
+            (1..3).all(|node| world.nodes[node].ready().is_some()),
+            "dies {dies}"
+        );
     }
 }
 
-/// A deadline without data is removed. On a node that has not received the removal of the data yet, that must not leave
-/// the key without a deadline.
+/// A deadline without data is removed. On a node that has not received the removal of the data yet,
+/// that must not leave the key without a deadline.
 #[test]
 fn an_orphaned_deadline_is_never_removed_before_its_data() {
     let mut world = World::new(3);
@@ -457,39 +534,62 @@ fn an_orphaned_deadline_is_never_removed_before_its_data() {
     world.isolate(2);
     let now = world.now;
     for key in &keys {
-        world.nodes[1].replica.expire(key.as_bytes(), 100, now).unwrap();
+        world.nodes[1]
+            .replica
+            .expire(key.as_bytes(), 100, now)
+            .unwrap();
         world.del(2, key);
     }
     world.link(0, 2);
     world.flush();
     world.gossip(0);
-    assert!(world.nodes[0].stats().keys < keys.len(), "it is the home of some");
+    assert!(
+        world.nodes[0].stats().keys < keys.len(),
+        "it is the home of some"
+    );
     world.transmit(0, usize::MAX);
     while world.deliver(0, 1, false) {
         world.nodes[1].work(now);
-        let has_no_expiry = |key: &&String| world.nodes[1].ttl(key.as_bytes(), now) == Ok(Ttl::Never);
+        let has_no_expiry =
+            |key: &&String| world.nodes[1].ttl(key.as_bytes(), now) == Ok(Ttl::Never);
         assert_eq!(keys.iter().find(has_no_expiry), None);
     }
     world.run_rounds(20);
-    assert!(keys.iter().all(|key| world.nodes[1].ttl(key.as_bytes(), now) == Ok(Ttl::Missing)));
+    assert!(
+        keys.iter()
+            .all(|key| world.nodes[1].ttl(key.as_bytes(), now) == Ok(Ttl::Missing))
+    );
 }
 
-/// All seeds of a running cluster restart at once. They must not form a new cluster before the other nodes find them,
-/// or they would grant a lock that is held.
+/// All seeds of a running cluster restart at once. They must not form a new cluster before the
+/// other nodes find them, or they would grant a lock that is held.
 #[test]
 fn seeds_that_start_together_wait_for_running_nodes_to_find_them() {
     let mut world = World::new(1);
     world.set(0, "lock", "held");
     for index in 1..3 {
-        world.add_with_peers(member(index, 1), Limits::default(), &(1..index).collect::<Vec<_>>());
+        world.add_with_peers(
+            member(index, 1),
+            Limits::default(),
+            &(1..index).collect::<Vec<_>>(),
+        );
     }
     world.run_rounds(5);
-    assert!((1..3).all(|node| world.nodes[node].ready().is_none()), "another node may be running");
+    assert!(
+        (1..3).all(|node| world.nodes[node].ready().is_none()),
+        "another node may be running"
+    );
     world.introduce(0, 2);
     world.introduce(0, 1);
     world.run_rounds(20);
     for node in 1..3 {
-        assert!(matches!(world.nodes[node].ready(), Some(ReadyBy::Synchronised { .. })), "n{node}");
+        assert!(
+            matches!(
+                world.nodes[node].ready(),
+                Some(ReadyBy::Synchronised { .. })
+            ),
+            "n{node}"
+        );
         assert_eq!(world.get(node, "lock").as_deref(), Some("held"));
     }
 }
@@ -509,7 +609,13 @@ fn a_joiner_is_served_when_replies_take_longer_than_its_retry_interval() {
 fn a_snapshot_that_nobody_serves_does_not_stop_repair() {
     let mut world = World::new(3);
     let (from, now) = (world.origin(1), world.now);
-    world.nodes[0].handle_frame(from, &wire::encode(&Frame::LogTruncated { number: u64::MAX }).into(), now).unwrap();
+    world.nodes[0]
+        .handle_frame(
+            from,
+            &wire::encode(&Frame::LogTruncated { number: u64::MAX }).into(),
+            now,
+        )
+        .unwrap();
     while world.nodes[0].poll_stream(from).is_some() {} // the request is lost in a server that never answers
     world.cut(0, 2);
     world.set(2, "k", "v");
@@ -523,9 +629,22 @@ fn unknown_gone_origins_are_neither_stored_nor_relayed() {
     let (from, now) = (world.origin(1), world.now);
     let gone = (1_000..51_000).map(|origin| (Origin(origin), 0)).collect();
     world.nodes[0]
-        .handle_frame(from, &wire::encode(&Frame::Gone { gone, reason: GoneReason::Left }).into(), now)
+        .handle_frame(
+            from,
+            &wire::encode(&Frame::Gone {
+                gone,
+                reason: GoneReason::Left,
+            })
+            .into(),
+            now,
+        )
         .unwrap();
-    let queued = world.nodes[0].peers.values().map(|peer| peer.outbox.len()).max().unwrap();
+    let queued = world.nodes[0]
+        .peers
+        .values()
+        .map(|peer| peer.outbox.len())
+        .max()
+        .unwrap();
     assert!(queued < 10, "{queued} frames go out for one that came in");
     assert!(world.nodes[0].origins.len() < 10);
 }
@@ -545,7 +664,10 @@ fn a_new_origin_is_not_flushed_because_the_old_was_confirmed() {
 
 #[test]
 fn a_counter_tombstone_is_kept_while_a_snapshot_is_in_flight() {
-    let limits = Limits { oplog_bytes: 0, ..Limits::default() };
+    let limits = Limits {
+        oplog_bytes: 0,
+        ..Limits::default()
+    };
     let mut world = World::with_limits(2, &limits);
     world.incrby(0, "n", 5);
     world.settle();
@@ -559,7 +681,8 @@ fn a_counter_tombstone_is_kept_while_a_snapshot_is_in_flight() {
         while world.deliver(0, 1, false) || world.deliver(1, 0, false) {}
         world.gossip(1);
     }
-    // The chunk with n = 6 is in flight. Node 1 deletes the 5 that it has seen, and node 0 receives the deletion.
+    // The chunk with n = 6 is in flight. Node 1 deletes the 5 that it has seen, and node 0 receives
+    // the deletion.
     world.del(1, "n");
     for _ in 0..8 {
         world.transmit(1, usize::MAX);
@@ -580,7 +703,10 @@ fn a_snapshot_chunk_fits_a_frame() {
     (0..5).for_each(|node| world.isolate(node));
     let (big, now) = (vec![b'v'; 1 << 20], world.now);
     for node in 0..5 {
-        world.nodes[node].replica.set(Owner::SHARED, b"k", &big, None, now).unwrap();
+        world.nodes[node]
+            .replica
+            .set(Owner::SHARED, b"k", &big, None, now)
+            .unwrap();
     }
     for a in 0..5 {
         (0..a).for_each(|b| world.link(a, b));
@@ -608,12 +734,16 @@ fn entries_of_many_sessions_are_dropped_in_slices() {
     let before = world.nodes[1].stats().rows;
     assert!(world.nodes[1].work(now), "there is more to do");
     let dropped = before - world.nodes[1].stats().rows;
-    assert!((1..=crate::limits::SLICE_ENTRIES).contains(&dropped), "{dropped} entries in a slice");
+    assert!(
+        (1..=crate::limits::SLICE_ENTRIES).contains(&dropped),
+        "{dropped} entries in a slice"
+    );
     while world.nodes[1].work(now) {}
     assert_eq!(world.nodes[1].stats().rows, 0);
 }
 
-/// Moves frames between two nodes until the first has all chunks of a snapshot of the second, and merges none of them.
+/// Moves frames between two nodes until the first has all chunks of a snapshot of the second, and
+/// merges none of them.
 fn run_until_merging(world: &mut World, node: usize, server: usize) {
     for _ in 0..20 {
         world.gossip(node);
@@ -635,17 +765,36 @@ fn run_until_merging(world: &mut World, node: usize, server: usize) {
 /// Writes one key of each type.
 fn write_all_kinds(world: &mut World, node: usize) {
     let (now, state) = (world.now, &mut world.nodes[node]);
-    state.replica.sadd(Owner::SHARED, b"set", &[b"x", b"y"], now).unwrap();
+    state
+        .replica
+        .sadd(Owner::SHARED, b"set", &[b"x", b"y"], now)
+        .unwrap();
     state.replica.expire(b"set", 1_000, now).unwrap();
-    state.replica.set(Owner::SHARED, b"string", b"v", Some(1_000), now).unwrap();
-    state.replica.incrby(Owner::SHARED, b"count", 5, now).unwrap();
-    state.replica.hset(Owner::SHARED, b"hash", &[b"f", b"1"], now).unwrap();
-    state.replica.hincrby(Owner::SHARED, b"hash", b"n", 5, now).unwrap();
-    state.replica.push(Owner::SHARED, End::Right, b"list", &[b"a", b"b"], now).unwrap();
+    state
+        .replica
+        .set(Owner::SHARED, b"string", b"v", Some(1_000), now)
+        .unwrap();
+    state
+        .replica
+        .incrby(Owner::SHARED, b"count", 5, now)
+        .unwrap();
+    state
+        .replica
+        .hset(Owner::SHARED, b"hash", &[b"f", b"1"], now)
+        .unwrap();
+    state
+        .replica
+        .hincrby(Owner::SHARED, b"hash", b"n", 5, now)
+        .unwrap();
+    state
+        .replica
+        .push(Owner::SHARED, End::Right, b"list", &[b"a", b"b"], now)
+        .unwrap();
 }
 
-/// Node 1 merges a snapshot from node 0, which covers node 2's writes of all types and their removal. The writes reach
-/// node 1 after `slices` slices. Returns whether the merge was still in progress then.
+/// Node 1 merges a snapshot from node 0, which covers node 2's writes of all types and their
+/// removal. The writes reach node 1 after `slices` slices. Returns whether the merge was still in
+/// progress then.
 fn deliver_writes_during_merge(slices: usize, batch_sizes: BatchSizes) -> bool {
     let mut world = without_logs_in_batches(3, batch_sizes);
     world.cut(0, 1);
@@ -678,19 +827,27 @@ fn deliver_writes_during_merge(slices: usize, batch_sizes: BatchSizes) -> bool {
     was_merging
 }
 
-/// An operation that the snapshot covers is applied where the sweep has already passed. When the vectors are joined,
-/// its removal counts as known.
+/// An operation that the snapshot covers is applied where the sweep has already passed. When the
+/// vectors are joined, its removal counts as known.
 #[test]
 fn a_removed_entry_is_not_resurrected_behind_the_sweep() {
     for resweep_bytes in [SMALL.resweep_bytes, BatchSizes::default().resweep_bytes] {
-        let batch_sizes = BatchSizes { resweep_bytes, ..SMALL };
-        let slices = (0..200).take_while(|slices| deliver_writes_during_merge(*slices, batch_sizes)).count();
-        assert!((10..200).contains(&slices), "{slices} slices with something to do in between");
+        let batch_sizes = BatchSizes {
+            resweep_bytes,
+            ..SMALL
+        };
+        let slices = (0..200)
+            .take_while(|slices| deliver_writes_during_merge(*slices, batch_sizes))
+            .count();
+        assert!(
+            (10..200).contains(&slices),
+            "{slices} slices with something to do in between"
+        );
     }
 }
 
-/// Sequence numbers restart with each incarnation. A removal that is replayed after a merge must not be replayed under
-/// the new origin.
+/// Sequence numbers restart with each incarnation. A removal that is replayed after a merge must
+/// not be replayed under the new origin.
 #[test]
 fn a_replayed_removal_keeps_the_writes_of_a_new_incarnation() {
     let mut world = without_logs_in_batches(3, SMALL);
@@ -703,7 +860,11 @@ fn a_replayed_removal_keeps_the_writes_of_a_new_incarnation() {
     let now = world.now;
     let found = std::iter::from_fn(|| {
         assert!(world.nodes[1].work(now), "the merge is still in progress");
-        Some((0..20).map(|n| format!("k{n}")).find(|key| world.get(1, key).is_some()))
+        Some(
+            (0..20)
+                .map(|n| format!("k{n}"))
+                .find(|key| world.get(1, key).is_some()),
+        )
     });
     let key = found.flatten().next().unwrap();
     world.del(1, &key);
@@ -725,25 +886,39 @@ fn a_replayed_removal_keeps_the_writes_of_a_new_incarnation() {
 /// The second element replaces the first, so the first must be removed from the indexes.
 #[test]
 fn a_duplicate_element_in_a_snapshot_does_not_corrupt_the_indexes() {
-    for (first, second) in [(Owner::SHARED, Owner::SHARED), (Owner::SHARED, Owner::NODE), (Owner::NODE, Owner::SHARED)]
-    {
+    for (first, second) in [
+        (Owner::SHARED, Owner::SHARED),
+        (Owner::SHARED, Owner::NODE),
+        (Owner::NODE, Owner::SHARED),
+    ] {
         let mut world = without_logs(2);
         let (from, now) = (world.origin(0), world.now);
         world.nodes[1].request_snapshot(from);
         let id = world.nodes[1].snapshot_loader.last_id();
-        let name = ElementKey { position: 1, stamp: Hlc::default(), origin: from, seq: 9, index: 0 };
+        let name = ElementKey {
+            position: 1,
+            stamp: Hlc::default(),
+            origin: from,
+            seq: 9,
+            index: 0,
+        };
         let long = [7_u8; 1000];
         let parts = [
             SnapshotPart::Key(Raw(b"l")),
             SnapshotPart::Element(name, first, Raw(b"short")),
             SnapshotPart::Element(name, second, Raw(&long)),
         ];
-        let last = Some(KnownVersions { vector: vec![(from, 9)], ..KnownVersions::default() });
+        let last = Some(KnownVersions {
+            vector: vec![(from, 9)],
+            ..KnownVersions::default()
+        });
         let mut frame = wire::encode(&Frame::Snapshot { id, parts: 3, last });
         for part in &parts {
             codec::append(part, &mut frame);
         }
-        world.nodes[1].handle_frame(from, &frame.into(), now).unwrap();
+        world.nodes[1]
+            .handle_frame(from, &frame.into(), now)
+            .unwrap();
         world.nodes[1].check_invariants();
         while world.nodes[1].work(now) {}
         assert_eq!(world.nodes[1].stats().rows, 1);
@@ -757,8 +932,15 @@ fn an_owned_list_is_dropped_in_slices() {
     let mut world = World::with_batch_sizes(2, &Limits::default(), SMALL);
     let now = world.now;
     for n in 0..30_u8 {
-        let owner = if n % 2 == 0 { Owner::NODE } else { Owner::SHARED };
-        world.nodes[0].replica.push(owner, End::Right, b"l", &[&[n]], now).unwrap();
+        let owner = if n % 2 == 0 {
+            Owner::NODE
+        } else {
+            Owner::SHARED
+        };
+        world.nodes[0]
+            .replica
+            .push(owner, End::Right, b"l", &[&[n]], now)
+            .unwrap();
     }
     world.flush();
     world.mark_gone_at(1, 0);
@@ -769,39 +951,68 @@ fn an_owned_list_is_dropped_in_slices() {
         entry_counts.push(world.nodes[1].stats().rows);
         world.nodes[1].check_invariants();
     }
-    assert!(entry_counts.windows(2).all(|pair| pair[0] - pair[1] <= SMALL.slice_entries), "{entry_counts:?}");
-    assert_eq!(world.nodes[1].llen(b"l", now), Ok(15), "shared elements remain");
+    assert!(
+        entry_counts
+            .windows(2)
+            .all(|pair| pair[0] - pair[1] <= SMALL.slice_entries),
+        "{entry_counts:?}"
+    );
+    assert_eq!(
+        world.nodes[1].llen(b"l", now),
+        Ok(15),
+        "shared elements remain"
+    );
 }
 
-/// No operation of this node covers such an entry, so its removal would be written in an endless loop.
+/// No operation of this node covers such an entry, so its removal would be written in an endless
+/// loop.
 #[test]
 fn a_snapshot_entry_falsely_attributed_to_this_node_is_ignored() {
     let mut world = without_logs(2);
     let (me, from, now) = (world.origin(1), world.origin(0), world.now);
     world.nodes[1].request_snapshot(from);
     let id = world.nodes[1].snapshot_loader.last_id();
-    let tag = WireTag { origin: me, owner: Owner::SHARED, seq: 1 << 40, stamp: Hlc::default() };
-    let content = WireContent::Value { value: Raw(b"v"), expiry: WireExpiry::At(WallMs(1)) };
-    let last = Some(KnownVersions { vector: vec![(from, 1)], ..KnownVersions::default() });
+    let tag = WireTag {
+        origin: me,
+        owner: Owner::SHARED,
+        seq: 1 << 40,
+        stamp: Hlc::default(),
+    };
+    let content = WireContent::Value {
+        value: Raw(b"v"),
+        expiry: WireExpiry::At(WallMs(1)),
+    };
+    let last = Some(KnownVersions {
+        vector: vec![(from, 1)],
+        ..KnownVersions::default()
+    });
     let mut frame = wire::encode(&Frame::Snapshot { id, parts: 2, last });
-    for part in [SnapshotPart::Key(Raw(b"k")), SnapshotPart::String(tag, content)] {
+    for part in [
+        SnapshotPart::Key(Raw(b"k")),
+        SnapshotPart::String(tag, content),
+    ] {
         codec::append(&part, &mut frame);
     }
-    world.nodes[1].handle_frame(from, &frame.into(), now).unwrap();
+    world.nodes[1]
+        .handle_frame(from, &frame.into(), now)
+        .unwrap();
     let slices = (0..100).take_while(|_| world.nodes[1].work(now)).count();
     assert!(slices < 100, "the work terminates");
     assert_eq!(world.nodes[1].stats().rows, 0);
 }
 
-/// Asserts that a joiner does not time out a node that it has not met when its clock jumps ahead by these multiples of
-/// the grace period.
+/// Asserts that a joiner does not time out a node that it has not met when its clock jumps ahead by
+/// these multiples of the grace period.
 fn assert_clock_jumps_time_out_no_peer(times: impl IntoIterator<Item = u64>) {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 1, "lobby", "bob");
     world.settle();
     let joiner = world.add_with_peers(member(2, 1), Limits::default(), &[0]);
     world.run_rounds(5);
-    assert!(world.nodes[joiner].origins.find(world.origin(1)).is_some(), "the origin is known, but was never met");
+    assert!(
+        world.nodes[joiner].origins.find(world.origin(1)).is_some(),
+        "the origin is known, but was never met"
+    );
     let grace_ms = Limits::default().grace.as_millis() as u64;
     for times in times {
         let ahead = world.now.plus_ms(times * grace_ms);
@@ -813,8 +1024,8 @@ fn assert_clock_jumps_time_out_no_peer(times: impl IntoIterator<Item = u64>) {
     assert_eq!(world.smembers_on_all("lobby"), ["bob"]);
 }
 
-/// A joiner's clock jumps ahead by more than the grace period. It must not time out a node that it has not met yet, or
-/// the whole cluster loses that node's ephemeral entries.
+/// A joiner's clock jumps ahead by more than the grace period. It must not time out a node that it
+/// has not met yet, or the whole cluster loses that node's ephemeral entries.
 #[test]
 fn a_clock_jump_times_out_no_peer() {
     assert_clock_jumps_time_out_no_peer([10]);
@@ -826,12 +1037,22 @@ fn repeated_clock_jumps_time_out_no_peer() {
     assert_clock_jumps_time_out_no_peer(1..=20);
 }
 
-/// A node that is not ready leaves an expired key to its home. Once it is ready, it may be that home itself.
+/// A node that is not ready leaves an expired key to its home. Once it is ready, it may be that
+/// home itself.
 #[test]
 fn a_home_removes_keys_that_expired_before_it_was_ready() {
     let mut world = without_logs_in_batches(2, SMALL);
     for key in 0..20 {
-        world.nodes[1].replica.set(Owner::SHARED, format!("k{key}").as_bytes(), b"v", Some(100), world.now).unwrap();
+        world.nodes[1]
+            .replica
+            .set(
+                Owner::SHARED,
+                format!("k{key}").as_bytes(),
+                b"v",
+                Some(100),
+                world.now,
+            )
+            .unwrap();
     }
     world.settle();
     world.isolate(1);
@@ -845,5 +1066,8 @@ fn a_home_removes_keys_that_expired_before_it_was_ready() {
     world.run_rounds(5);
     world.now = fast;
     world.settle_and_prune();
-    assert_eq!([0, joiner].map(|node| world.nodes[node].stats().keys), [0, 0]);
+    assert_eq!(
+        [0, joiner].map(|node| world.nodes[node].stats().keys),
+        [0, 0]
+    );
 }

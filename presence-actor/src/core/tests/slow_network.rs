@@ -17,7 +17,12 @@ pub(super) struct SlowNetwork {
 
 impl SlowNetwork {
     pub(super) fn new(world: World, delay_rounds: usize) -> Self {
-        Self { world, delay_rounds, round: 0, in_flight: VecDeque::new() }
+        Self {
+            world,
+            delay_rounds,
+            round: 0,
+            in_flight: VecDeque::new(),
+        }
     }
 
     /// Runs gossip rounds on all nodes. A frame is lost if its link is cut when it is due.
@@ -25,10 +30,14 @@ impl SlowNetwork {
         for _ in 0..rounds {
             self.round += 1;
             self.world.advance(ROUND_MS);
-            while let Some((_, from, to, frame)) = self.in_flight.pop_front_if(|(due, ..)| *due <= self.round) {
+            while let Some((_, from, to, frame)) =
+                self.in_flight.pop_front_if(|(due, ..)| *due <= self.round)
+            {
                 if self.world.is_linked(from, to) {
                     let (sender, now) = (self.world.origin(from), self.world.now);
-                    self.world.nodes[to].handle_frame(sender, &frame, now).unwrap();
+                    self.world.nodes[to]
+                        .handle_frame(sender, &frame, now)
+                        .unwrap();
                     self.world.nodes[to].drive_atomic(now);
                 }
             }
@@ -45,8 +54,12 @@ impl SlowNetwork {
         for to in (0..self.world.nodes.len()).filter(|to| *to != from) {
             let receiver = self.world.origin(to);
             let node = &mut self.world.nodes[from];
-            let frames = std::iter::from_fn(|| node.poll_stream(receiver).or_else(|| node.poll_bulk(receiver)));
-            self.in_flight.extend(frames.map(|frame| (self.round + self.delay_rounds, from, to, frame)));
+            let frames = std::iter::from_fn(|| {
+                node.poll_stream(receiver)
+                    .or_else(|| node.poll_bulk(receiver))
+            });
+            self.in_flight
+                .extend(frames.map(|frame| (self.round + self.delay_rounds, from, to, frame)));
         }
     }
 }

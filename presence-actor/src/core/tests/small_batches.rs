@@ -1,7 +1,7 @@
 //! Convergence with tiny frames and slices, forced snapshots, and arbitrary events between them.
 //!
-//! With the default batch sizes, a small world applies each frame and merges each snapshot in one step, so nothing can
-//! interleave.
+//! With the default batch sizes, a small world applies each frame and merges each snapshot in one
+//! step, so nothing can interleave.
 
 use headcount_cluster::GoneReason;
 use proptest::prelude::*;
@@ -13,8 +13,13 @@ use crate::core::peer::Peer;
 use crate::limits::Limits;
 
 /// Batch sizes of only a few entries.
-pub(super) const SMALL: BatchSizes =
-    BatchSizes { frame_bytes: 40, part_bytes: 30, chunk_entries: 2, slice_entries: 3, resweep_bytes: 200 };
+pub(super) const SMALL: BatchSizes = BatchSizes {
+    frame_bytes: 40,
+    part_bytes: 30,
+    chunk_entries: 2,
+    slice_entries: 3,
+    resweep_bytes: 200,
+};
 
 #[derive(Debug, Clone)]
 enum Input {
@@ -61,7 +66,9 @@ fn input_with_restarts(nodes: usize) -> impl Strategy<Value = Input> {
 }
 
 fn others(world: &World, node: usize) -> Vec<usize> {
-    (0..world.nodes.len()).filter(|other| *other != node).collect()
+    (0..world.nodes.len())
+        .filter(|other| *other != node)
+        .collect()
 }
 
 fn introduce_others(world: &mut World, node: usize) {
@@ -79,7 +86,12 @@ fn introduce_all(world: &mut World) {
 /// Transfers a snapshot and the accompanying frames from one node to another, without merging it.
 fn load_snapshot(world: &mut World, to: usize, from: usize) {
     let origin = world.origin(from);
-    if world.is_linked(to, from) && world.nodes[to].peers.get(&origin).is_some_and(Peer::is_established) {
+    if world.is_linked(to, from)
+        && world.nodes[to]
+            .peers
+            .get(&origin)
+            .is_some_and(Peer::is_established)
+    {
         world.nodes[to].request_snapshot(origin);
     }
     for _ in 0..2 {
@@ -127,25 +139,34 @@ fn apply(world: &mut World, input: &Input) {
     }
 }
 
-/// Applies the inputs and checks that all nodes converge. Version vectors may differ, because nodes forget an origin at
-/// different times.
+/// Applies the inputs and checks that all nodes converge. Version vectors may differ, because nodes
+/// forget an origin at different times.
 fn check(nodes: usize, limits: &Limits, inputs: &[Input]) {
     let mut world = World::with_batch_sizes(nodes, limits, SMALL);
     for input in inputs {
         apply(&mut world, input);
-        world.nodes.iter_mut().for_each(|node| node.comparison.expedite());
+        world
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.comparison.expedite());
         world.check_invariants();
     }
     introduce_all(&mut world);
     world.settle();
     world.check_invariants();
     let digests: Vec<u64> = world.nodes.iter().map(|node| node.digest()).collect();
-    assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "{digests:?}");
+    assert!(
+        digests.windows(2).all(|pair| pair[0] == pair[1]),
+        "{digests:?}"
+    );
     assert_same_view(&world);
 }
 
 fn with_log_bytes(oplog_bytes: usize) -> Limits {
-    Limits { oplog_bytes, ..Limits::default() }
+    Limits {
+        oplog_bytes,
+        ..Limits::default()
+    }
 }
 
 proptest! {

@@ -1,4 +1,5 @@
-//! A deleted counter stays deleted, however many other counters are deleted while the node that counted is absent.
+//! A deleted counter stays deleted, however many other counters are deleted while the node that
+//! counted is absent.
 
 use super::world::World;
 use crate::core::StateEvent;
@@ -7,7 +8,11 @@ use crate::limits::Limits;
 
 /// Without logs, and with room for about 200 tombstones.
 pub(super) fn limits() -> Limits {
-    Limits { oplog_bytes: 0, max_memory_bytes: 40_000, ..Limits::default() }
+    Limits {
+        oplog_bytes: 0,
+        max_memory_bytes: 40_000,
+        ..Limits::default()
+    }
 }
 
 /// Nodes 0 and 1 create and delete several times as many counters as there is room for tombstones.
@@ -24,7 +29,16 @@ pub(super) fn count_and_delete(world: &mut World) {
 fn count_players(world: &mut World, node: usize, key: &str, players: usize) {
     for player in 0..players {
         let field = format!("player{player}");
-        world.nodes[node].replica.hincrby(Owner::SHARED, key.as_bytes(), field.as_bytes(), 1, world.now).unwrap();
+        world.nodes[node]
+            .replica
+            .hincrby(
+                Owner::SHARED,
+                key.as_bytes(),
+                field.as_bytes(),
+                1,
+                world.now,
+            )
+            .unwrap();
     }
 }
 
@@ -53,7 +67,11 @@ pub(super) fn heal(world: &mut World) {
 }
 
 fn tombstone_counts(world: &World) -> Vec<usize> {
-    world.nodes.iter().map(|node| node.stats().counter_tombstones).collect()
+    world
+        .nodes
+        .iter()
+        .map(|node| node.stats().counter_tombstones)
+        .collect()
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Watch events must match what readers see. Checked with a table, with scenarios, and with a mirror that is built only
-//! from the events.
+//! Watch events must match what readers see. Checked with a table, with scenarios, and with a
+//! mirror that is built only from the events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,12 +40,20 @@ struct TestWatcher {
 impl TestWatcher {
     fn new(state: &mut State, selector: Selector, now: WallMs) -> Self {
         let (id, mailbox) = state.replica.watch(&selector, now).unwrap();
-        Self { selector, id, mailbox }
+        Self {
+            selector,
+            id,
+            mailbox,
+        }
     }
 
     fn on_key(world: &mut World, node: usize, key: &str) -> Self {
         let now = world.now;
-        Self::new(&mut world.nodes[node], Selector::Key(key.as_bytes().into()), now)
+        Self::new(
+            &mut world.nodes[node],
+            Selector::Key(key.as_bytes().into()),
+            now,
+        )
     }
 
     fn take_events(&self) -> Vec<WatchEvent> {
@@ -77,10 +85,16 @@ fn describe(change: &Change) -> String {
     let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
     let value = |bytes: &Option<Bytes>| match (bytes, change.kind) {
         (None, _) => "-".to_owned(),
-        (Some(at), ChangeKind::Deadline) => (text(at).parse::<u64>().unwrap() / 1_000_000).to_string(),
+        (Some(at), ChangeKind::Deadline) => {
+            (text(at).parse::<u64>().unwrap() / 1_000_000).to_string()
+        }
         (Some(bytes), _) => text(bytes),
     };
-    let field = change.field.as_ref().map(|field| format!(" {}", text(field))).unwrap_or_default();
+    let field = change
+        .field
+        .as_ref()
+        .map(|field| format!(" {}", text(field)))
+        .unwrap_or_default();
     let values = if change.old.is_none() && change.new.is_none() {
         String::new()
     } else {
@@ -90,14 +104,23 @@ fn describe(change: &Change) -> String {
         Some(node) => format!(" by {node}"),
         None => format!(" by {}", author.origin),
     });
-    format!("{:?}{field}{values}{}", change.kind, author.unwrap_or_default())
+    format!(
+        "{:?}{field}{values}{}",
+        change.kind,
+        author.unwrap_or_default()
+    )
 }
 
 type Action = fn(&mut State, WallMs);
 
 /// The name, the setup, the command, and the changes that watchers on both nodes receive.
 const CASES: &[(&str, Action, Action, &[&str])] = &[
-    ("SET", |_, _| {}, |s, n| s.replica.set(SHARED, b"k", b"v", None, n).unwrap(), &["Set ->v by n0"]),
+    (
+        "SET",
+        |_, _| {},
+        |s, n| s.replica.set(SHARED, b"k", b"v", None, n).unwrap(),
+        &["Set ->v by n0"],
+    ),
     (
         "SET of the same value",
         |s, n| s.replica.set(SHARED, b"k", b"v", None, n).unwrap(),
@@ -107,30 +130,54 @@ const CASES: &[(&str, Action, Action, &[&str])] = &[
     (
         "SETEX",
         |s, n| s.replica.set(SHARED, b"k", b"v", None, n).unwrap(),
-        |s, n| s.replica.set(SHARED, b"k", b"w", Some(1_000_000), n).unwrap(),
+        |s, n| {
+            s.replica
+                .set(SHARED, b"k", b"w", Some(1_000_000), n)
+                .unwrap()
+        },
         &["Set v>w by n0", "Deadline ->2000 by n0"],
     ),
     (
         "SET over a deadline",
-        |s, n| s.replica.set(SHARED, b"k", b"v", Some(1_000_000), n).unwrap(),
+        |s, n| {
+            s.replica
+                .set(SHARED, b"k", b"v", Some(1_000_000), n)
+                .unwrap()
+        },
         |s, n| s.replica.set(SHARED, b"k", b"w", None, n).unwrap(),
         &["Set v>w by n0", "Deadline 2000>- by n0"],
     ),
     (
         "SET over a hash",
         |s, n| {
-            s.replica.hset(SHARED, b"k", &[b"f", b"1", b"g", b"2"], n).unwrap();
+            s.replica
+                .hset(SHARED, b"k", &[b"f", b"1", b"g", b"2"], n)
+                .unwrap();
         },
         |s, n| s.replica.set(SHARED, b"k", b"v", None, n).unwrap(),
-        &["Removed f 1>- by n0", "Removed g 2>- by n0", "Set ->v by n0"],
+        &[
+            "Removed f 1>- by n0",
+            "Removed g 2>- by n0",
+            "Set ->v by n0",
+        ],
     ),
     (
         "SETEX over a hash with a deadline",
         |s, n| {
-            s.replica.hincrbyex(SHARED, b"k", b"f", 1, 1_000_000, n).unwrap();
+            s.replica
+                .hincrbyex(SHARED, b"k", b"f", 1, 1_000_000, n)
+                .unwrap();
         },
-        |s, n| s.replica.set(SHARED, b"k", b"v", Some(1_000_000), n).unwrap(),
-        &["Removed f 1>- by n0", "Set ->v by n0", "Deadline ->2000 by n0"],
+        |s, n| {
+            s.replica
+                .set(SHARED, b"k", b"v", Some(1_000_000), n)
+                .unwrap()
+        },
+        &[
+            "Removed f 1>- by n0",
+            "Set ->v by n0",
+            "Deadline ->2000 by n0",
+        ],
     ),
     (
         "INCRBY",
@@ -148,7 +195,9 @@ const CASES: &[(&str, Action, Action, &[&str])] = &[
             s.replica.sadd(SHARED, b"k", &[b"a"], n).unwrap();
         },
         |s, n| {
-            s.replica.sadd(SHARED, b"k", &[b"c", b"a", b"b"], n).unwrap();
+            s.replica
+                .sadd(SHARED, b"k", &[b"c", b"a", b"b"], n)
+                .unwrap();
         },
         &["Added b by n0", "Added c by n0"],
     ),
@@ -165,10 +214,14 @@ const CASES: &[(&str, Action, Action, &[&str])] = &[
     (
         "HSET",
         |s, n| {
-            s.replica.hset(SHARED, b"k", &[b"f", b"1", b"g", b"1"], n).unwrap();
+            s.replica
+                .hset(SHARED, b"k", &[b"f", b"1", b"g", b"1"], n)
+                .unwrap();
         },
         |s, n| {
-            s.replica.hset(SHARED, b"k", &[b"f", b"2", b"g", b"1", b"h", b"3"], n).unwrap();
+            s.replica
+                .hset(SHARED, b"k", &[b"f", b"2", b"g", b"1", b"h", b"3"], n)
+                .unwrap();
         },
         &["Set f 1>2 by n0", "Set h ->3 by n0"],
     ),
@@ -176,14 +229,18 @@ const CASES: &[(&str, Action, Action, &[&str])] = &[
         "HINCRBYEX",
         |_, _| {},
         |s, n| {
-            s.replica.hincrbyex(SHARED, b"k", b"f", 3, 1_000_000, n).unwrap();
+            s.replica
+                .hincrbyex(SHARED, b"k", b"f", 3, 1_000_000, n)
+                .unwrap();
         },
         &["Set f ->3 by n0", "Deadline ->2000 by n0"],
     ),
     (
         "HDEL of the last field",
         |s, n| {
-            s.replica.hincrbyex(SHARED, b"k", b"f", 3, 1_000_000, n).unwrap();
+            s.replica
+                .hincrbyex(SHARED, b"k", b"f", 3, 1_000_000, n)
+                .unwrap();
         },
         |s, n| {
             s.replica.hdel(b"k", &[b"f"], n).unwrap();
@@ -193,10 +250,14 @@ const CASES: &[(&str, Action, Action, &[&str])] = &[
     (
         "RPUSH and LPUSH",
         |s, n| {
-            s.replica.push(SHARED, End::Right, b"k", &[b"m"], n).unwrap();
+            s.replica
+                .push(SHARED, End::Right, b"k", &[b"m"], n)
+                .unwrap();
         },
         |s, n| {
-            s.replica.push(SHARED, End::Right, b"k", &[b"x", b"y"], n).unwrap();
+            s.replica
+                .push(SHARED, End::Right, b"k", &[b"x", b"y"], n)
+                .unwrap();
             s.replica.push(SHARED, End::Left, b"k", &[b"a"], n).unwrap();
         },
         &["Pushed ->x by n0", "Pushed ->y by n0", "Pushed ->a by n0"],
@@ -204,7 +265,9 @@ const CASES: &[(&str, Action, Action, &[&str])] = &[
     (
         "LPOP",
         |s, n| {
-            s.replica.push(SHARED, End::Right, b"k", &[b"x", b"y"], n).unwrap();
+            s.replica
+                .push(SHARED, End::Right, b"k", &[b"x", b"y"], n)
+                .unwrap();
         },
         |s, n| {
             s.replica.pop(End::Left, b"k", None, n).unwrap();
@@ -243,7 +306,12 @@ const CASES: &[(&str, Action, Action, &[&str])] = &[
         |s, n| s.end_session(Owner::session(0), n),
         &["Removed a by n0"],
     ),
-    ("another key", |_, _| {}, |s, n| s.replica.set(SHARED, b"kk", b"v", None, n).unwrap(), &[]),
+    (
+        "another key",
+        |_, _| {},
+        |s, n| s.replica.set(SHARED, b"kk", b"v", None, n).unwrap(),
+        &[],
+    ),
 ];
 
 #[test]
@@ -279,7 +347,11 @@ fn owned_entries_are_reported_on_down_and_up_but_not_again_on_gone() {
     world.mark_down(1);
     world.mark_gone_at(0, 1);
     world.work();
-    assert_eq!(watcher.take_descriptions(), ["Removed bob"], "dropping hidden entries is not reported again");
+    assert_eq!(
+        watcher.take_descriptions(),
+        ["Removed bob"],
+        "dropping hidden entries is not reported again"
+    );
 }
 
 #[test]
@@ -292,22 +364,36 @@ fn an_expiry_is_reported_once_at_the_deadline_on_every_node() {
     world.cut(0, 1);
     world.advance(1_000);
     for watcher in &watchers {
-        assert_eq!(watcher.take_descriptions(), ["Expired a"], "on node 1 too, which leaves the removal to node 0");
+        assert_eq!(
+            watcher.take_descriptions(),
+            ["Expired a"],
+            "on node 1 too, which leaves the removal to node 0"
+        );
     }
     world.link(0, 1);
     world.settle();
-    assert!(watchers.iter().all(|watcher| watcher.take_descriptions().is_empty()));
+    assert!(
+        watchers
+            .iter()
+            .all(|watcher| watcher.take_descriptions().is_empty())
+    );
     assert_eq!(world.nodes[1].stats().keys, 0);
 }
 
 #[test]
 fn a_write_after_the_deadline_is_reported_separately_after_the_expiry() {
     let mut world = World::new(1);
-    world.nodes[0].replica.set(SHARED, b"k", b"old", Some(1), world.now).unwrap();
+    world.nodes[0]
+        .replica
+        .set(SHARED, b"k", b"old", Some(1), world.now)
+        .unwrap();
     let watcher = TestWatcher::on_key(&mut world, 0, "k");
     world.now = world.now.plus_ms(1_000); // no expiry processing has run yet
     world.set(0, "k", "new");
-    assert_eq!(watcher.take_descriptions(), ["Expired old>-", "Set ->new by n0"]);
+    assert_eq!(
+        watcher.take_descriptions(),
+        ["Expired old>-", "Set ->new by n0"]
+    );
 }
 
 #[test]
@@ -318,13 +404,19 @@ fn an_extension_that_comes_late_shows_the_key_again() {
     world.nodes[0].replica.expire(b"k", 1, world.now).unwrap();
     world.flush();
     let watcher = TestWatcher::on_key(&mut world, 1, "k");
-    world.nodes[0].replica.expire(b"k", 1_000_000, world.now).unwrap(); // node 1 does not receive it in time
+    world.nodes[0]
+        .replica
+        .expire(b"k", 1_000_000, world.now)
+        .unwrap(); // node 1 does not receive it in time
     world.advance(1_000);
     assert_eq!(watcher.take_descriptions(), ["Expired a", "Expired b"]);
     world.flush();
     let shown = watcher.take_changes();
     let kinds: Vec<_> = shown.iter().map(|change| change.kind).collect();
-    assert_eq!(kinds, [ChangeKind::Added, ChangeKind::Added, ChangeKind::Deadline]);
+    assert_eq!(
+        kinds,
+        [ChangeKind::Added, ChangeKind::Added, ChangeKind::Deadline]
+    );
     assert_eq!(world.smembers_on_all("k"), ["a", "b"]);
 }
 
@@ -344,7 +436,10 @@ fn a_deadline_that_is_set_in_the_past_expires_the_whole_key() {
 #[test]
 fn a_new_watcher_is_not_notified_of_an_earlier_expiry() {
     let mut world = World::new(1);
-    world.nodes[0].replica.set(SHARED, b"k", b"v", Some(1), world.now).unwrap();
+    world.nodes[0]
+        .replica
+        .set(SHARED, b"k", b"v", Some(1), world.now)
+        .unwrap();
     world.now = world.now.plus_ms(1_000);
     let watcher = TestWatcher::on_key(&mut world, 0, "k");
     world.work();
@@ -354,12 +449,18 @@ fn a_new_watcher_is_not_notified_of_an_earlier_expiry() {
 #[test]
 fn a_key_recreated_before_a_peer_removed_it_is_watched_normally() {
     let mut world = World::new(2);
-    world.nodes[1].replica.set(SHARED, b"k", b"v", Some(1), world.now).unwrap();
+    world.nodes[1]
+        .replica
+        .set(SHARED, b"k", b"v", Some(1), world.now)
+        .unwrap();
     world.flush();
     world.cut(0, 1);
     world.advance(1_000);
     world.sadd(0, "k", "a");
-    assert!(!world.nodes[0].needs_time(), "the old deadline is forgotten");
+    assert!(
+        !world.nodes[0].needs_time(),
+        "the old deadline is forgotten"
+    );
     let watcher = TestWatcher::on_key(&mut world, 0, "k");
     world.del(0, "k");
     assert_eq!(watcher.take_descriptions(), ["Removed a by n0"]);
@@ -367,7 +468,10 @@ fn a_key_recreated_before_a_peer_removed_it_is_watched_normally() {
 
 #[test]
 fn a_snapshot_is_reported_as_the_changes_it_makes() {
-    let limits = Limits { oplog_bytes: 0, ..Limits::default() };
+    let limits = Limits {
+        oplog_bytes: 0,
+        ..Limits::default()
+    };
     let mut world = World::with_limits(2, &limits);
     for (key, member) in [("k", "a"), ("k", "b")] {
         world.sadd(0, key, member);
@@ -382,7 +486,11 @@ fn a_snapshot_is_reported_as_the_changes_it_makes() {
     world.link(0, 1);
     world.settle();
     assert!(world.nodes[1].stats().snapshots_loaded > loaded);
-    assert_eq!(watcher.take_descriptions(), ["Added c", "Removed a"], "changes from a snapshot have no author");
+    assert_eq!(
+        watcher.take_descriptions(),
+        ["Added c", "Removed a"],
+        "changes from a snapshot have no author"
+    );
 }
 
 #[test]
@@ -398,7 +506,13 @@ fn a_prefix_watch_covers_matching_keys_and_an_ended_watch_gets_nothing() {
     for key in ["room:1", "room", "room:", "lobby"] {
         world.sadd(0, key, "x");
     }
-    let keys = |watcher: &TestWatcher| watcher.take_changes().into_iter().map(|change| change.key).collect::<Vec<_>>();
+    let keys = |watcher: &TestWatcher| {
+        watcher
+            .take_changes()
+            .into_iter()
+            .map(|change| change.key)
+            .collect::<Vec<_>>()
+    };
     assert_eq!(keys(&rooms), ["room:1", "room:"]);
     assert_eq!(keys(&all), ["room:1", "room", "room:", "lobby"]);
     assert!(ended.take_descriptions().is_empty());
@@ -409,40 +523,81 @@ fn a_prefix_watch_covers_matching_keys_and_an_ended_watch_gets_nothing() {
 
 #[test]
 fn a_slow_watcher_gets_a_gap_and_resumes_from_the_current_state() {
-    let limits = Limits { watcher_queue: 2, ..Limits::default() };
+    let limits = Limits {
+        watcher_queue: 2,
+        ..Limits::default()
+    };
     let mut world = World::with_limits(1, &limits);
     let watcher = TestWatcher::on_key(&mut world, 0, "k");
     for member in ["a", "b"] {
         world.sadd(0, "k", member);
     }
-    assert_eq!(watcher.take_descriptions().len(), 2, "at the cap nothing is missed");
+    assert_eq!(
+        watcher.take_descriptions().len(),
+        2,
+        "at the cap nothing is missed"
+    );
     for member in ["c", "d", "e"] {
         world.sadd(0, "k", member);
     }
     assert_eq!(watcher.take_events()[0], WatchEvent::Gap { missed: 1 });
     assert_eq!(world.nodes[0].stats().changes_missed, 1);
     world.sadd(0, "k", "f");
-    let now = world.nodes[0].replica.reset_watch(&watcher.selector, &watcher.mailbox, world.now).unwrap();
+    let now = world.nodes[0]
+        .replica
+        .reset_watch(&watcher.selector, &watcher.mailbox, world.now)
+        .unwrap();
     assert_eq!(now.len(), 6);
     world.sadd(0, "k", "g");
-    assert_eq!(watcher.take_descriptions(), ["Added g by n0"], "changes in the current state are not repeated");
+    assert_eq!(
+        watcher.take_descriptions(),
+        ["Added g by n0"],
+        "changes in the current state are not repeated"
+    );
 }
 
 #[test]
 fn watch_limits_accept_the_bound_and_reject_one_more() {
-    let limits = Limits { max_watches: 1, max_key_bytes: 2, ..Limits::default() };
+    let limits = Limits {
+        max_watches: 1,
+        max_key_bytes: 2,
+        ..Limits::default()
+    };
     let mut state = State::local(limits, 0);
     let key = |name: &[u8]| Selector::Key(name.into());
     let too_long = state.replica.watch(&key(b"abc"), WallMs(0));
-    assert!(matches!(too_long, Err(Error::TooLarge { name: "max_key_bytes", .. })));
+    assert!(matches!(
+        too_long,
+        Err(Error::TooLarge {
+            name: "max_key_bytes",
+            ..
+        })
+    ));
     let (id, mailbox) = state.replica.watch(&key(b"ab"), WallMs(0)).unwrap();
     let over_limit = state.replica.watch(&key(b"a"), WallMs(0));
-    assert!(matches!(over_limit, Err(Error::TooMany { name: "max_watches", .. })));
+    assert!(matches!(
+        over_limit,
+        Err(Error::TooMany {
+            name: "max_watches",
+            ..
+        })
+    ));
     state.replica.unwatch(&key(b"ab"), id);
-    assert!(state.replica.watch(&Selector::Prefix(b"ab"[..].into()), WallMs(0)).is_ok());
+    assert!(
+        state
+            .replica
+            .watch(&Selector::Prefix(b"ab"[..].into()), WallMs(0))
+            .is_ok()
+    );
     state.close();
-    assert!(matches!(state.replica.watch(&key(b"a"), WallMs(0)), Err(Error::Closed)));
-    assert!(matches!(state.replica.reset_watch(&key(b"ab"), &mailbox, WallMs(0)), Err(Error::Closed)));
+    assert!(matches!(
+        state.replica.watch(&key(b"a"), WallMs(0)),
+        Err(Error::Closed)
+    ));
+    assert!(matches!(
+        state.replica.reset_watch(&key(b"ab"), &mailbox, WallMs(0)),
+        Err(Error::Closed)
+    ));
 }
 
 /// The keyspace as a watcher reconstructs it from changes alone.
@@ -491,7 +646,15 @@ impl Mirror {
 
     /// Replays a change, which must fit what is known.
     fn replay(&mut self, change: &Change) {
-        let Change { key, kind, shape, field, old, new, .. } = change.clone();
+        let Change {
+            key,
+            kind,
+            shape,
+            field,
+            old,
+            new,
+            ..
+        } = change.clone();
         let slot = (key.clone(), field.clone().unwrap_or_default());
         let replaced = match (kind, shape) {
             (ChangeKind::Deadline, _) => match new {
@@ -515,12 +678,18 @@ impl Mirror {
                 None
             }
             (ChangeKind::Pushed, Type::List) => {
-                *self.elements.entry((key.clone(), new.unwrap())).or_default() += 1;
+                *self
+                    .elements
+                    .entry((key.clone(), new.unwrap()))
+                    .or_default() += 1;
                 None
             }
             (_, Type::List) => {
                 let slot = (key.clone(), old.clone().unwrap());
-                let count = self.elements.get_mut(&slot).unwrap_or_else(|| panic!("{change:?} is not there"));
+                let count = self
+                    .elements
+                    .get_mut(&slot)
+                    .unwrap_or_else(|| panic!("{change:?} is not there"));
                 *count -= 1;
                 self.elements.retain(|_, count| *count > 0);
                 old.clone()
@@ -557,7 +726,8 @@ fn input() -> impl Strategy<Value = Input> {
     ]
 }
 
-/// Applies the inputs while every node is watched, and compares the mirrors with the replicas after each.
+/// Applies the inputs while every node is watched, and compares the mirrors with the replicas after
+/// each.
 fn check_watchers(limits: &Limits, inputs: &[Input]) {
     let mut world = World::with_limits(NODES, limits);
     let mut watchers = Vec::new();
@@ -581,7 +751,10 @@ fn check_watchers(limits: &Limits, inputs: &[Input]) {
             Input::Watch(node) => add_watchers(&mut world, *node, &mut watchers),
         }
         for (node, watcher, mirror) in &mut watchers {
-            watcher.take_changes().iter().for_each(|change| mirror.replay(change));
+            watcher
+                .take_changes()
+                .iter()
+                .for_each(|change| mirror.replay(change));
             let mut seen = Mirror::read(&world.nodes[*node], world.now);
             if let Selector::Key(key) = &watcher.selector {
                 seen.retain_key(key);
@@ -593,11 +766,17 @@ fn check_watchers(limits: &Limits, inputs: &[Input]) {
 
 /// Adds a key watcher and a prefix watcher to a node, each with a mirror of the current state.
 fn add_watchers(world: &mut World, node: usize, watchers: &mut Vec<(usize, TestWatcher, Mirror)>) {
-    for selector in [Selector::Key(b"k\0"[..].into()), Selector::Prefix(b"k"[..].into())] {
+    for selector in [
+        Selector::Key(b"k\0"[..].into()),
+        Selector::Prefix(b"k"[..].into()),
+    ] {
         let now = world.now;
         let watcher = TestWatcher::new(&mut world.nodes[node], selector, now);
         let mut mirror = Mirror::default();
-        let existing = world.nodes[node].replica.reset_watch(&watcher.selector, &watcher.mailbox, now).unwrap();
+        let existing = world.nodes[node]
+            .replica
+            .reset_watch(&watcher.selector, &watcher.mailbox, now)
+            .unwrap();
         for change in &existing {
             mirror.replay(change);
         }
@@ -669,21 +848,34 @@ async fn without_an_actor_a_watch_reports_an_expiry_on_an_idle_node() {
     presence.expire("k", 10).await.unwrap();
     let mut received = Vec::new();
     for _ in 0..4 {
-        let Some(WatchEvent::Change(change)) = watch.recv().await else { panic!("the node runs") };
+        let Some(WatchEvent::Change(change)) = watch.recv().await else {
+            panic!("the node runs")
+        };
         received.push((change.kind, change.author.is_some()));
     }
-    assert_eq!(received, [(Set, true), (Deadline, true), (Deadline, true), (Expired, false)]);
+    assert_eq!(
+        received,
+        [
+            (Set, true),
+            (Deadline, true),
+            (Deadline, true),
+            (Expired, false)
+        ]
+    );
     assert_eq!(watch.current(), Ok(vec![]));
     assert_eq!(presence.exists("k").await, Ok(0));
 }
 
-/// A snapshot chunk can remove one field and add another. A watcher that replays the changes must not see an empty key
-/// in between, or it would drop the deadline.
+/// A snapshot chunk can remove one field and add another. A watcher that replays the changes must
+/// not see an empty key in between, or it would drop the deadline.
 #[test]
 fn a_key_that_stays_is_never_empty_in_between() {
     let (now, later) = (WallMs(1_000_000), 1_000);
     let mut state = State::local(Limits::default(), 0);
-    state.replica.hset(Owner::SHARED, b"k", &[b"f", b"1"], now).unwrap();
+    state
+        .replica
+        .hset(Owner::SHARED, b"k", &[b"f", b"1"], now)
+        .unwrap();
     state.replica.expire(b"k", later, now).unwrap();
     let key = Blob::from(&b"k"[..]);
     let entry = state.keyspace.keys.get(&key);
@@ -691,9 +883,27 @@ fn a_key_that_stays_is_never_empty_in_between() {
     for field in [&b"f"[..], b"g"] {
         before.record(WatchedSlot::Field(field.into()), entry, &state.origins);
     }
-    state.replica.hset(Owner::SHARED, b"k", &[b"g", b"2"], now).unwrap();
+    state
+        .replica
+        .hset(Owner::SHARED, b"k", &[b"g", b"2"], now)
+        .unwrap();
     state.replica.hdel(b"k", &[b"f"], now).unwrap();
-    let changes = before.changes(&key, state.keyspace.keys.get(&key), false, None, &state.origins);
-    let kinds: Vec<_> = changes.iter().map(|change| (change.kind, change.field.as_deref())).collect();
-    assert_eq!(kinds, [(ChangeKind::Set, Some(&b"g"[..])), (ChangeKind::Removed, Some(&b"f"[..]))]);
+    let changes = before.changes(
+        &key,
+        state.keyspace.keys.get(&key),
+        false,
+        None,
+        &state.origins,
+    );
+    let kinds: Vec<_> = changes
+        .iter()
+        .map(|change| (change.kind, change.field.as_deref()))
+        .collect();
+    assert_eq!(
+        kinds,
+        [
+            (ChangeKind::Set, Some(&b"g"[..])),
+            (ChangeKind::Removed, Some(&b"f"[..]))
+        ]
+    );
 }

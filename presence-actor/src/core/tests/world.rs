@@ -1,7 +1,8 @@
 //! The test harness: several cores with a manual network and a manual clock.
 //!
-//! A link has two frame queues in each direction, one for each class. Cutting it loses the frames in flight, as a
-//! broken TCP connection does. Nothing happens unless a test drives it; [`World::settle`] runs until nothing changes.
+//! A link has two frame queues in each direction, one for each class. Cutting it loses the frames
+//! in flight, as a broken TCP connection does. Nothing happens unless a test drives it;
+//! [`World::settle`] runs until nothing changes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -58,7 +59,13 @@ impl World {
     /// Like the other constructors, with batch sizes that also apply to nodes added later.
     pub(super) fn with_batch_sizes(count: usize, limits: &Limits, batch_sizes: BatchSizes) -> Self {
         let now = WallMs(1_000_000);
-        let mut world = Self { nodes: vec![], members: vec![], now, batch_sizes, links: BTreeMap::new() };
+        let mut world = Self {
+            nodes: vec![],
+            members: vec![],
+            now,
+            batch_sizes,
+            links: BTreeMap::new(),
+        };
         for index in 0..count {
             world.add(member(index, 1), limits.clone());
         }
@@ -73,7 +80,12 @@ impl World {
     }
 
     /// Adds a node that knows only the given peers.
-    pub(super) fn add_with_peers(&mut self, member: Member, limits: Limits, peers: &[usize]) -> usize {
+    pub(super) fn add_with_peers(
+        &mut self,
+        member: Member,
+        limits: Limits,
+        peers: &[usize],
+    ) -> usize {
         let index = self.nodes.len();
         let state = self.start(&member, limits, index as u64);
         self.nodes.push(state);
@@ -113,7 +125,9 @@ impl World {
 
     /// Restarts a node under the same name, without data, and links it to all others.
     pub(super) fn restart(&mut self, node: usize) {
-        let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != node).collect();
+        let others: Vec<usize> = (0..self.nodes.len())
+            .filter(|other| *other != node)
+            .collect();
         self.restart_with_peers(node, &others);
     }
 
@@ -163,7 +177,9 @@ impl World {
 
     /// Cuts all links of a node, without any membership event.
     pub(super) fn isolate(&mut self, node: usize) {
-        (0..self.nodes.len()).filter(|other| *other != node).for_each(|other| self.cut(node, other));
+        (0..self.nodes.len())
+            .filter(|other| *other != node)
+            .for_each(|other| self.cut(node, other));
     }
 
     /// Isolates a node and marks it Down on all others.
@@ -192,30 +208,49 @@ impl World {
         self.work();
     }
 
-    /// Moves a node's pending frames onto its links, up to the given number for each link and class.
+    /// Moves a node's pending frames onto its links, up to the given number for each link and
+    /// class.
     pub(super) fn transmit(&mut self, from: usize, max_frames: usize) {
-        for ((_, to), queues) in self.links.iter_mut().filter(|((source, _), _)| *source == from) {
+        for ((_, to), queues) in self
+            .links
+            .iter_mut()
+            .filter(|((source, _), _)| *source == from)
+        {
             let to = self.members[*to].origin();
             let node = &mut self.nodes[from];
-            queues.stream.extend((0..max_frames).map_while(|_| node.poll_stream(to).or_else(|| node.poll_part(to))));
-            queues.bulk.extend((0..max_frames).map_while(|_| self.nodes[from].poll_bulk(to)));
+            queues.stream.extend(
+                (0..max_frames).map_while(|_| node.poll_stream(to).or_else(|| node.poll_part(to))),
+            );
+            queues
+                .bulk
+                .extend((0..max_frames).map_while(|_| self.nodes[from].poll_bulk(to)));
         }
     }
 
     /// Delivers the oldest frame of a class on a link. Returns whether there was one.
     pub(super) fn deliver(&mut self, from: usize, to: usize, bulk: bool) -> bool {
-        let Some(queues) = self.links.get_mut(&(from, to)) else { return false };
-        let Some(frame) = (if bulk { queues.bulk.pop_front() } else { queues.stream.pop_front() }) else {
+        let Some(queues) = self.links.get_mut(&(from, to)) else {
+            return false;
+        };
+        let Some(frame) = (if bulk {
+            queues.bulk.pop_front()
+        } else {
+            queues.stream.pop_front()
+        }) else {
             return false;
         };
         let origin = self.members[from].origin();
-        self.nodes[to].handle_frame(origin, &frame, self.now).expect("a frame from another core is valid");
+        self.nodes[to]
+            .handle_frame(origin, &frame, self.now)
+            .expect("a frame from another core is valid");
         true
     }
 
     pub(super) fn work(&mut self) {
         let now = self.now;
-        self.nodes.iter_mut().for_each(|node| while node.work(now) {});
+        self.nodes
+            .iter_mut()
+            .for_each(|node| while node.work(now) {});
     }
 
     /// One slice of every node's work.
@@ -281,7 +316,10 @@ impl World {
         for _ in 0..=span.as_secs() / 60 {
             self.now = self.now.plus_ms(60_000);
             for node in 0..self.nodes.len() {
-                self.nodes[node].replica.uptime.advance(Duration::from_mins(1));
+                self.nodes[node]
+                    .replica
+                    .uptime
+                    .advance(Duration::from_mins(1));
                 self.gossip(node);
             }
             self.flush();
@@ -306,7 +344,10 @@ impl World {
     }
 
     pub(super) fn sadd_as(&mut self, owner: Owner, node: usize, key: &str, member: &str) -> usize {
-        self.nodes[node].replica.sadd(owner, key.as_bytes(), &[member.as_bytes()], self.now).unwrap()
+        self.nodes[node]
+            .replica
+            .sadd(owner, key.as_bytes(), &[member.as_bytes()], self.now)
+            .unwrap()
     }
 
     /// Adds that many members, named by their numbers.
@@ -317,27 +358,51 @@ impl World {
     }
 
     pub(super) fn srem(&mut self, node: usize, key: &str, member: &str) -> usize {
-        self.nodes[node].replica.srem(key.as_bytes(), &[member.as_bytes()], self.now).unwrap()
+        self.nodes[node]
+            .replica
+            .srem(key.as_bytes(), &[member.as_bytes()], self.now)
+            .unwrap()
     }
 
     /// Subscribes a node to a topic.
     pub(super) fn subscribe(&mut self, node: usize, topic: &str) -> Arc<Mailbox<Event>> {
         let family = self.nodes[node].open_family();
-        let (_, mailbox, _) =
-            self.nodes[node].subscribe(SubscriptionKind::Topic, topic.as_bytes(), family, Owner::SHARED).unwrap();
+        let (_, mailbox, _) = self.nodes[node]
+            .subscribe(
+                SubscriptionKind::Topic,
+                topic.as_bytes(),
+                family,
+                Owner::SHARED,
+            )
+            .unwrap();
         mailbox
     }
 
     pub(super) fn set(&mut self, node: usize, key: &str, value: &str) {
-        self.nodes[node].replica.set(Owner::SHARED, key.as_bytes(), value.as_bytes(), None, self.now).unwrap();
+        self.nodes[node]
+            .replica
+            .set(
+                Owner::SHARED,
+                key.as_bytes(),
+                value.as_bytes(),
+                None,
+                self.now,
+            )
+            .unwrap();
     }
 
     pub(super) fn incrby(&mut self, node: usize, key: &str, by: i64) -> i64 {
-        self.nodes[node].replica.incrby(Owner::SHARED, key.as_bytes(), by, self.now).unwrap()
+        self.nodes[node]
+            .replica
+            .incrby(Owner::SHARED, key.as_bytes(), by, self.now)
+            .unwrap()
     }
 
     pub(super) fn del(&mut self, node: usize, key: &str) -> usize {
-        self.nodes[node].replica.del(&[key.as_bytes()], self.now).unwrap()
+        self.nodes[node]
+            .replica
+            .del(&[key.as_bytes()], self.now)
+            .unwrap()
     }
 
     pub(super) fn get(&self, node: usize, key: &str) -> Option<String> {
@@ -347,31 +412,51 @@ impl World {
 
     pub(super) fn smembers(&self, node: usize, key: &str) -> Vec<String> {
         let members = self.nodes[node].smembers(key.as_bytes(), self.now).unwrap();
-        let mut members: Vec<String> = members.into_iter().map(|m| String::from_utf8(m.to_vec()).unwrap()).collect();
+        let mut members: Vec<String> = members
+            .into_iter()
+            .map(|m| String::from_utf8(m.to_vec()).unwrap())
+            .collect();
         members.sort();
         members
     }
 
     /// The value of a string on all nodes. Panics if they differ.
     pub(super) fn get_on_all(&self, key: &str) -> Option<String> {
-        let values: Vec<_> = (0..self.nodes.len()).map(|node| self.get(node, key)).collect();
-        assert!(values.windows(2).all(|pair| pair[0] == pair[1]), "{key}: {values:?}");
+        let values: Vec<_> = (0..self.nodes.len())
+            .map(|node| self.get(node, key))
+            .collect();
+        assert!(
+            values.windows(2).all(|pair| pair[0] == pair[1]),
+            "{key}: {values:?}"
+        );
         values[0].clone()
     }
 
     /// The members of a set on all nodes. Panics if they differ.
     pub(super) fn smembers_on_all(&self, key: &str) -> Vec<String> {
-        let values: Vec<_> = (0..self.nodes.len()).map(|node| self.smembers(node, key)).collect();
-        assert!(values.windows(2).all(|pair| pair[0] == pair[1]), "{key}: {values:?}");
+        let values: Vec<_> = (0..self.nodes.len())
+            .map(|node| self.smembers(node, key))
+            .collect();
+        assert!(
+            values.windows(2).all(|pair| pair[0] == pair[1]),
+            "{key}: {values:?}"
+        );
         values[0].clone()
     }
 
     /// Panics if two nodes hold different entries or version vectors.
     pub(super) fn assert_converged(&self) {
         let digests: Vec<u64> = self.nodes.iter().map(|node| node.digest()).collect();
-        assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "{digests:?}\n{:#?}", self.dump());
+        assert!(
+            digests.windows(2).all(|pair| pair[0] == pair[1]),
+            "{digests:?}\n{:#?}",
+            self.dump()
+        );
         let vectors: Vec<_> = self.nodes.iter().map(|node| node.vector()).collect();
-        assert!(vectors.windows(2).all(|pair| pair[0] == pair[1]), "{vectors:?}");
+        assert!(
+            vectors.windows(2).all(|pair| pair[0] == pair[1]),
+            "{vectors:?}"
+        );
     }
 
     fn dump(&self) -> Vec<Vec<String>> {
@@ -379,7 +464,14 @@ impl World {
             let entries = node.keyspace.keys.iter().map(|(key, entry)| {
                 let tags: Vec<String> = entry
                     .tags()
-                    .map(|tag| format!("{}/{:?}/{}", node.origins.name(tag.origin), tag.owner, tag.seq))
+                    .map(|tag| {
+                        format!(
+                            "{}/{:?}/{}",
+                            node.origins.name(tag.origin),
+                            tag.owner,
+                            tag.seq
+                        )
+                    })
                     .collect();
                 format!("{key:?} {tags:?} {entry:?}")
             });
@@ -394,6 +486,12 @@ impl World {
 /// Takes all events from a subscriber's queue.
 pub(super) fn drain(mailbox: &Mailbox<Event>) -> Vec<Event> {
     let mut context = Context::from_waker(Waker::noop());
-    let mut next = || if let Poll::Ready(event) = mailbox.poll_next(&mut context) { event } else { None };
+    let mut next = || {
+        if let Poll::Ready(event) = mailbox.poll_next(&mut context) {
+            event
+        } else {
+            None
+        }
+    };
     std::iter::from_fn(&mut next).collect()
 }

@@ -1,14 +1,14 @@
 //! Causal buffer for messages that arrive before the writes that preceded them.
 //!
-//! On a link, a message follows its publisher's operations, but those may still be waiting here for a third node's
-//! operation or for a snapshot. So each frame of messages names the publisher's last preceding operation, and this node
-//! buffers the messages until that operation is applied. A subscriber can therefore read whatever the publisher wrote
-//! before publishing.
+//! On a link, a message follows its publisher's operations, but those may still be waiting here for
+//! a third node's operation or for a snapshot. So each frame of messages names the publisher's last
+//! preceding operation, and this node buffers the messages until that operation is applied. A
+//! subscriber can therefore read whatever the publisher wrote before publishing.
 //!
 //! Large messages arrive in parts and are reassembled here first.
 //!
-//! The buffer is bounded, like the queues to peers. Messages that do not fit, and those whose publisher is Gone, are
-//! dropped and counted.
+//! The buffer is bounded, like the queues to peers. Messages that do not fit, and those whose
+//! publisher is Gone, are dropped and counted.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -47,8 +47,8 @@ struct BufferedFrame {
 }
 
 impl State {
-    /// Handles one part of a large message. The buffer grows with the bytes received, never by a length that the
-    /// publisher claims.
+    /// Handles one part of a large message. The buffer grows with the bytes received, never by a
+    /// length that the publisher claims.
     pub(crate) fn handle_part(
         &mut self,
         from: Origin,
@@ -56,10 +56,14 @@ impl State {
         is_last: bool,
         part: &[u8],
     ) -> Result<(), CodecError> {
-        let Some(peer) = self.peers.get_mut(from) else { return Ok(()) };
+        let Some(peer) = self.peers.get_mut(from) else {
+            return Ok(());
+        };
         let partial = &mut peer.link.partial_message;
         if partial.len() + part.len() > MAX_REASSEMBLED_BYTES {
-            return Err(CodecError::malformed("a message exceeds the maximum length"));
+            return Err(CodecError::malformed(
+                "a message exceeds the maximum length",
+            ));
         }
         partial.extend_from_slice(part);
         if !is_last {
@@ -70,7 +74,12 @@ impl State {
     }
 
     /// Handles a publisher's messages, in publication order.
-    pub(crate) fn handle_messages(&mut self, from: Origin, after: u64, messages: Bytes) -> Result<(), CodecError> {
+    pub(crate) fn handle_messages(
+        &mut self,
+        from: Origin,
+        after: u64,
+        messages: Bytes,
+    ) -> Result<(), CodecError> {
         if self.origins.applied(from) >= after && !self.causal_buffer.queues.contains_key(&from) {
             return self.deliver_frame(from, &messages);
         }
@@ -81,14 +90,22 @@ impl State {
             count += 1;
         }
         // An empty queue accepts messages of any length.
-        let waiting = self.causal_buffer.queues.get(&from).map_or(0, |queue| queue.bytes);
+        let waiting = self
+            .causal_buffer
+            .queues
+            .get(&from)
+            .map_or(0, |queue| queue.bytes);
         if waiting > 0 && waiting + messages.len() > self.limits.peer_queue_bytes {
             self.count_dropped(from, count);
             return Ok(());
         }
         let waiting = self.causal_buffer.queues.entry(from).or_default();
         waiting.bytes += messages.len();
-        waiting.frames.push_back(BufferedFrame { after, count, messages });
+        waiting.frames.push_back(BufferedFrame {
+            after,
+            count,
+            messages,
+        });
         Ok(())
     }
 
@@ -98,7 +115,13 @@ impl State {
         if self.causal_buffer.queues.is_empty() {
             return;
         }
-        for from in self.causal_buffer.queues.keys().copied().collect::<Vec<_>>() {
+        for from in self
+            .causal_buffer
+            .queues
+            .keys()
+            .copied()
+            .collect::<Vec<_>>()
+        {
             let applied = self.origins.applied(from);
             while let Some(frame) = self.causal_buffer.take(from, applied) {
                 if let Err(error) = self.deliver_frame(from, &frame.messages) {
@@ -114,20 +137,29 @@ impl State {
         self.count_dropped(from, queue.frames.iter().map(|frame| frame.count).sum());
     }
 
-    /// How many messages from each publisher were dropped here because the writes that preceded them did not arrive in
-    /// time.
+    /// How many messages from each publisher were dropped here because the writes that preceded
+    /// them did not arrive in time.
     pub fn messages_dropped_from_peers(&self) -> impl Iterator<Item = (Origin, u64)> {
-        self.causal_buffer.dropped.iter().map(|(origin, count)| (*origin, *count))
+        self.causal_buffer
+            .dropped
+            .iter()
+            .map(|(origin, count)| (*origin, *count))
     }
 
     fn deliver_frame(&mut self, from: Origin, messages: &Bytes) -> Result<(), CodecError> {
         let mut tail = &messages[..];
         while !tail.is_empty() {
-            let Message { topic: Raw(topic), payload: Raw(payload) } = codec::decode_next(&mut tail)?;
+            let Message {
+                topic: Raw(topic),
+                payload: Raw(payload),
+            } = codec::decode_next(&mut tail)?;
             if !direct::is_direct(topic) {
-                self.deliver(topic, payload, |payload| message::share_or_copy(messages, payload));
+                self.deliver(topic, payload, |payload| {
+                    message::share_or_copy(messages, payload)
+                });
             } else if let Some(peer) = self.peers.get(&from) {
-                self.direct.push_message(peer.member.node.clone(), from, messages, topic, payload);
+                self.direct
+                    .push_message(peer.member.node.clone(), from, messages, topic, payload);
             }
         }
         Ok(())

@@ -10,8 +10,8 @@ use crate::pubsub::direct::{DirectEvent, DirectMessage, SendOutcome};
 use crate::pubsub::interest::SubscriptionKind;
 
 impl State {
-    /// Registers this node as a receiver of a direct topic. Returns the interest version: a peer that has acknowledged
-    /// it knows of the registration.
+    /// Registers this node as a receiver of a direct topic. Returns the interest version: a peer
+    /// that has acknowledged it knows of the registration.
     ///
     /// # Errors
     /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed).
@@ -41,8 +41,14 @@ impl State {
 
     /// The peers that receive a direct topic, except those that are neither linked nor Up.
     pub fn receivers(&self, topic: &[u8]) -> impl Iterator<Item = (&NodeId, Origin)> {
-        let is_available = |origin| self.peers.get(&origin).is_some_and(|peer| peer.is_linked() || peer.up);
-        self.direct.receivers(topic).filter(move |(_, origin)| is_available(*origin))
+        let is_available = |origin| {
+            self.peers
+                .get(&origin)
+                .is_some_and(|peer| peer.is_linked() || peer.up)
+        };
+        self.direct
+            .receivers(topic)
+            .filter(move |(_, origin)| is_available(*origin))
     }
 
     /// The named peer's origin if it receives the direct topic, whether or not it is linked.
@@ -50,23 +56,32 @@ impl State {
         self.direct.receiver(topic, node)
     }
 
-    /// Whether the named peer is linked, or `Disconnected` if there is no such peer. Scans all peers.
+    /// Whether the named peer is linked, or `Disconnected` if there is no such peer. Scans all
+    /// peers.
     pub fn is_linked(&self, node: &NodeId) -> Option<bool> {
-        self.peers.values().filter(|peer| peer.member.node == *node).map(Peer::is_linked).max()
+        self.peers
+            .values()
+            .filter(|peer| peer.member.node == *node)
+            .map(Peer::is_linked)
+            .max()
     }
 
     /// Publishes a message to one peer, whether or not it receives the topic.
     pub fn publish_to(&mut self, peer: Origin, message: &DirectMessage) -> SendOutcome {
         self.replica.fence();
         let (after, queue_bytes) = (self.last_seq(), self.limits.peer_queue_bytes);
-        let Some(to) = self.peers.get_mut(peer).filter(|peer| peer.is_linked()) else { return SendOutcome::NotLinked };
+        let Some(to) = self.peers.get_mut(peer).filter(|peer| peer.is_linked()) else {
+            return SendOutcome::NotLinked;
+        };
         let sent = match to.enqueue(after, &message.0, queue_bytes) {
             EnqueueOutcome::Queued => {
                 self.has_output |= *self.sole_recipient.get_or_insert(peer) != peer;
                 return self.direct.record_queued(peer);
             }
             EnqueueOutcome::Full => SendOutcome::Full,
-            EnqueueOutcome::TooLong => SendOutcome::TooLong { limit: to.outbox.max_message_bytes() },
+            EnqueueOutcome::TooLong => SendOutcome::TooLong {
+                limit: to.outbox.max_message_bytes(),
+            },
         };
         self.stats.messages_dropped += 1;
         sent

@@ -1,8 +1,9 @@
 //! Gap notifications, which warn local subscribers that messages from other nodes may be missing.
 //!
-//! Messages can be lost from the moment a link breaks until the peer has received this node's subscriptions again. The
-//! first gap is reported immediately, so that subscribers see it before any message from the next link. Links often
-//! break together, so further gaps are reported at most once per second.
+//! Messages can be lost from the moment a link breaks until the peer has received this node's
+//! subscriptions again. The first gap is reported immediately, so that subscribers see it before
+//! any message from the next link. Links often break together, so further gaps are reported at most
+//! once per second.
 
 use headcount_cluster::Origin;
 
@@ -24,15 +25,18 @@ impl Gaps {
     fn take_due(&mut self, round: u64) -> bool {
         let is_due = self.is_pending && round >= self.next_round;
         if is_due {
-            *self = Self { is_pending: false, next_round: round + GAP_ROUNDS };
+            *self = Self {
+                is_pending: false,
+                next_round: round + GAP_ROUNDS,
+            };
         }
         is_due
     }
 }
 
 impl State {
-    /// Records that a link broke. The peer's messages may be lost until it has received this node's subscriptions
-    /// again.
+    /// Records that a link broke. The peer's messages may be lost until it has received this node's
+    /// subscriptions again.
     pub(crate) fn record_broken_link(&mut self, peer: Origin) {
         if let Some(peer) = self.peers.get_mut(peer).filter(|peer| peer.is_linked()) {
             peer.broken_links += 1;
@@ -42,7 +46,9 @@ impl State {
 
     /// Handles a peer's acknowledgement of this node's subscriptions, up to an interest version.
     pub(crate) fn handle_interest_ack(&mut self, from: Origin, version: u64) {
-        let Some(peer) = self.peers.get_mut(from) else { return };
+        let Some(peer) = self.peers.get_mut(from) else {
+            return;
+        };
         peer.link.interest_acked = peer.link.interest_acked.max(version);
         if std::mem::take(&mut peer.broken_links) > 0 {
             self.record_gap();

@@ -1,7 +1,7 @@
 //! Pub/sub commands: `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE`, `PUBLISH`, `PUBSUB CHANNELS`.
 //!
-//! `direct` sends messages to single nodes, `causal_buffer` buffers messages that arrive before their publisher's writes, and
-//! `gaps` notifies subscribers of lost messages.
+//! `direct` sends messages to single nodes, `causal_buffer` buffers messages that arrive before
+//! their publisher's writes, and `gaps` notifies subscribers of lost messages.
 
 pub(super) mod causal_buffer;
 mod direct;
@@ -27,8 +27,8 @@ impl State {
         self.limits.check_topic(topic)
     }
 
-    /// Adds a subscriber. Returns its id, its queue, and the interest version that peers must acknowledge before
-    /// delivery is guaranteed.
+    /// Adds a subscriber. Returns its id, its queue, and the interest version that peers must
+    /// acknowledge before delivery is guaranteed.
     pub(crate) fn subscribe(
         &mut self,
         kind: SubscriptionKind,
@@ -39,13 +39,15 @@ impl State {
         self.check_topic(name)?;
         self.limits.check_subscriptions(self.topics.count())?;
         let mailbox = Arc::new(Mailbox::new(self.limits.subscriber_queue));
-        let id = self.topics.add(kind, name, family, session, Arc::clone(&mailbox));
+        let id = self
+            .topics
+            .add(kind, name, family, session, Arc::clone(&mailbox));
         self.interest_changed(kind, name);
         Ok((id, mailbox, self.interest_version))
     }
 
-    /// Subscribes a listener to all of the names, or to none on error. Returns the subscription ids and the interest
-    /// version that peers must acknowledge.
+    /// Subscribes a listener to all of the names, or to none on error. Returns the subscription ids
+    /// and the interest version that peers must acknowledge.
     pub fn listen(
         &mut self,
         kind: SubscriptionKind,
@@ -74,7 +76,9 @@ impl State {
     /// Ends a family's subscriptions to a topic.
     pub(crate) fn unsubscribe_family(&mut self, topic: &[u8], family: HandleId) -> Result<usize> {
         self.check_open()?;
-        let ended = self.topics.remove_by_handle(SubscriptionKind::Topic, topic, family);
+        let ended = self
+            .topics
+            .remove_by_handle(SubscriptionKind::Topic, topic, family);
         if ended > 0 {
             self.interest_changed(SubscriptionKind::Topic, topic);
         }
@@ -107,11 +111,20 @@ impl State {
         self.limits.check_message(payload)
     }
 
-    /// Publishes a message that was validated and encoded outside the lock. Its last `payload_bytes` bytes are the
-    /// payload.
-    pub(crate) fn publish_encoded(&mut self, topic: &[u8], message: &Bytes, payload_bytes: usize) -> Result<usize> {
+    /// Publishes a message that was validated and encoded outside the lock. Its last
+    /// `payload_bytes` bytes are the payload.
+    pub(crate) fn publish_encoded(
+        &mut self,
+        topic: &[u8],
+        message: &Bytes,
+        payload_bytes: usize,
+    ) -> Result<usize> {
         self.check_open()?;
-        Ok(self.fan_out(topic, &message[message.len() - payload_bytes..], Some(message)))
+        Ok(self.fan_out(
+            topic,
+            &message[message.len() - payload_bytes..],
+            Some(message),
+        ))
     }
 
     fn fan_out(&mut self, topic: &[u8], payload: &[u8], encoded: Option<&Bytes>) -> usize {
@@ -126,7 +139,9 @@ impl State {
         }
         let mut encoded = encoded.cloned();
         for (origin, subscribers) in self.interest.subscribed_peers(topic) {
-            let Some(peer) = self.peers.get_mut(origin) else { continue };
+            let Some(peer) = self.peers.get_mut(origin) else {
+                continue;
+            };
             self.replica.fence();
             let after = self.replica.last_seq();
             let message = encoded.get_or_insert_with(|| message::encode(topic, &[payload]));
@@ -138,16 +153,28 @@ impl State {
             }
             peer.report_missed(topic);
             self.stats.messages_dropped += 1;
-            if posted == EnqueueOutcome::TooLong && !std::mem::replace(&mut peer.link.reported_too_long, true) {
+            if posted == EnqueueOutcome::TooLong
+                && !std::mem::replace(&mut peer.link.reported_too_long, true)
+            {
                 let (peer, limit) = (peer.member.node.clone(), peer.outbox.max_message_bytes());
-                self.events.push_back(StateEvent::MessageTooLong { peer, bytes: message.len(), limit });
+                self.events.push_back(StateEvent::MessageTooLong {
+                    peer,
+                    bytes: message.len(),
+                    limit,
+                });
             }
         }
         recipients
     }
 
-    /// Delivers a message to local subscribers. `keep` converts the payload into the buffer that they retain.
-    pub(crate) fn deliver(&mut self, topic: &[u8], payload: &[u8], keep: impl FnOnce(&[u8]) -> Bytes) -> usize {
+    /// Delivers a message to local subscribers. `keep` converts the payload into the buffer that
+    /// they retain.
+    pub(crate) fn deliver(
+        &mut self,
+        topic: &[u8],
+        payload: &[u8],
+        keep: impl FnOnce(&[u8]) -> Bytes,
+    ) -> usize {
         let delivered = self.topics.deliver(topic, payload, keep);
         self.stats.messages_delivered += delivered.subscribers as u64;
         self.stats.messages_dropped += delivered.dropped as u64;
@@ -158,19 +185,33 @@ impl State {
     pub fn channels(&self, pattern: Option<&[u8]>) -> Result<Vec<Bytes>> {
         self.check_topic(pattern.unwrap_or_default())?;
         let is_match = |topic: &[u8]| pattern.is_none_or(|pattern| glob::matches(pattern, topic));
-        let topics =
-            self.subscribed(SubscriptionKind::Topic, |topic| !topic.starts_with(SHARD_PREFIX) && is_match(topic));
+        let topics = self.subscribed(SubscriptionKind::Topic, |topic| {
+            !topic.starts_with(SHARD_PREFIX) && is_match(topic)
+        });
         Ok(topics.into_iter().map(Bytes::copy_from_slice).collect())
     }
 
-    /// The topics or patterns that satisfy `is_match` and have a subscriber anywhere in the cluster.
-    pub fn subscribed(&self, kind: SubscriptionKind, is_match: impl Fn(&[u8]) -> bool) -> BTreeSet<&[u8]> {
-        let names = self.topics.names().map(|(kind, name, _)| (kind, name)).chain(self.interest.names());
-        names.filter(|(of, name)| *of == kind && is_match(name)).map(|(_, name)| &**name).collect()
+    /// The topics or patterns that satisfy `is_match` and have a subscriber anywhere in the
+    /// cluster.
+    pub fn subscribed(
+        &self,
+        kind: SubscriptionKind,
+        is_match: impl Fn(&[u8]) -> bool,
+    ) -> BTreeSet<&[u8]> {
+        let names = self
+            .topics
+            .names()
+            .map(|(kind, name, _)| (kind, name))
+            .chain(self.interest.names());
+        names
+            .filter(|(of, name)| *of == kind && is_match(name))
+            .map(|(_, name)| &**name)
+            .collect()
     }
 
     /// `PUBSUB NUMSUB topic`, counted across the cluster.
     pub fn subscribers(&self, topic: &[u8]) -> usize {
-        self.topics.subscribers(SubscriptionKind::Topic, topic) as usize + self.interest.subscribers(topic)
+        self.topics.subscribers(SubscriptionKind::Topic, topic) as usize
+            + self.interest.subscribers(topic)
     }
 }

@@ -1,7 +1,8 @@
 //! Command-line arguments.
 //!
-//! Flags that are node settings remain strings here and are parsed by [`headcount::config::Layers`], so that a value
-//! has the same meaning and the same error message whether it comes from a flag, a variable or a file.
+//! Flags that are node settings remain strings here and are parsed by
+//! [`headcount::config::Layers`], so that a value has the same meaning and the same error message
+//! whether it comes from a flag, a variable or a file.
 
 use std::path::PathBuf;
 
@@ -9,11 +10,22 @@ use clap::{Args, Parser, Subcommand};
 
 /// Shared presence, pub/sub and match hosting for game servers, with no Redis to run.
 #[derive(Debug, Parser)]
-#[command(name = "headcount", version, propagate_version = true, arg_required_else_help = true)]
+#[command(
+    name = "headcount",
+    version,
+    propagate_version = true,
+    arg_required_else_help = true
+)]
 pub(crate) struct Cli {
-    /// Log level for stderr: error, warn, info, debug, trace, off, or directives such as `warn,headcount=debug`
-    /// [default: info; error for the demo]
-    #[arg(long, global = true, env = "HEADCOUNT_LOG", hide_env_values = true, value_name = "LEVEL")]
+    /// Log level for stderr: error, warn, info, debug, trace, off, or directives such as
+    /// `warn,headcount=debug` [default: info; error for the demo]
+    #[arg(
+        long,
+        global = true,
+        env = "HEADCOUNT_LOG",
+        hide_env_values = true,
+        value_name = "LEVEL"
+    )]
     pub(crate) log: Option<String>,
     #[command(subcommand)]
     pub(crate) command: CliCommand,
@@ -41,12 +53,15 @@ pub(crate) enum CliCommand {
 }
 
 const NODE_NOTES: &str = "\
-A node reads its settings from the configuration file, then from HEADCOUNT_* variables (HEADCOUNT_NAME, \
-HEADCOUNT_SEEDS, HEADCOUNT_LIMITS_MAX_KEY_BYTES, ..), then from flags. A later source overrides an earlier one.
+A node reads its settings from the configuration file, then from HEADCOUNT_* variables \
+                          (HEADCOUNT_NAME, HEADCOUNT_SEEDS, HEADCOUNT_LIMITS_MAX_KEY_BYTES, ..), \
+                          then from flags. A later source overrides an earlier one.
 
-Standard input is a console: it takes one command per line, in Redis syntax, and HELP lists the commands. On a \
-terminal, Ctrl-D makes the node leave. When any other input ends, the console closes and the node keeps running. On \
-SIGINT or SIGTERM the node leaves gracefully; on a second signal it stops immediately.
+Standard input is a console: it takes one command per line, in Redis syntax, and HELP lists the \
+                          commands. On a terminal, Ctrl-D makes the node leave. When any other \
+                          input ends, the console closes and the node keeps running. On SIGINT or \
+                          SIGTERM the node leaves gracefully; on a second signal it stops \
+                          immediately.
 
 Two nodes on one machine. Both have the same seeds, so that either finds the other after a restart:
   headcount node --name a --listen 127.0.0.1:7946 --seeds 127.0.0.1:7946,127.0.0.1:7947
@@ -60,36 +75,39 @@ A node that stores its data in Redis:
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct NodeArgs {
-    /// The node's name, unique among live nodes, at most 63 bytes [default: host name and port; on the Redis backend,
-    /// host name and a random number]
+    /// The node's name, unique among live nodes, at most 63 bytes [default: host name and port; on
+    /// the Redis backend, host name and a random number]
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// The address to listen on, for both UDP and TCP. With a range of ports, such as 127.0.0.1:7946-7955, the first
-    /// free port is used and appended to the name [default: 127.0.0.1:7946]
+    /// The address to listen on, for both UDP and TCP. With a range of ports, such as
+    /// 127.0.0.1:7946-7955, the first free port is used and appended to the name
+    /// [default: 127.0.0.1:7946]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) listen: Option<String>,
     #[command(flatten)]
     pub(crate) cluster: ClusterFlags,
-    /// The address for HTTP: the dashboard, /health, /ready, /metrics, /members and /stats [default: disabled]
+    /// The address for HTTP: the dashboard, /health, /ready, /metrics, /members and /stats
+    /// [default: disabled]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) http: Option<String>,
-    /// The address for Redis clients, such as 127.0.0.1:6379. A non-loopback address requires a password in
-    /// `HEADCOUNT_RESP_PASSWORD` or the configuration file [default: disabled]
+    /// The address for Redis clients, such as 127.0.0.1:6379. A non-loopback address requires a
+    /// password in `HEADCOUNT_RESP_PASSWORD` or the configuration file [default: disabled]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) resp_listen: Option<String>,
     /// Exit if no seed is reached, instead of continuing alone
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) require_join: Option<String>,
-    /// The expected number of nodes; this node is ready once more than half of them have connected [default: do not
-    /// wait for a quorum]
+    /// The expected number of nodes; this node is ready once more than half of them have connected
+    /// [default: do not wait for a quorum]
     #[arg(long, value_name = "NODES")]
     pub(crate) fleet_size: Option<String>,
-    /// Persist the data in a subdirectory of this directory, named after the node [default: in memory only]
+    /// Persist the data in a subdirectory of this directory, named after the node
+    /// [default: in memory only]
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) data_dir: Option<String>,
-    /// Where the data is stored: `cluster`, or a Redis URL, redis://user:password@host:port/database. Other users of
-    /// the machine can see flags, so put a URL with a password in `HEADCOUNT_BACKEND` or the configuration file
-    /// [default: cluster]
+    /// Where the data is stored: `cluster`, or a Redis URL,
+    /// redis://user:password@host:port/database. Other users of the machine can see flags, so put a
+    /// URL with a password in `HEADCOUNT_BACKEND` or the configuration file [default: cluster]
     #[arg(long, value_name = "cluster|REDIS-URL")]
     pub(crate) backend: Option<String>,
     /// Do not read standard input; required when the node runs as a background job of a terminal
@@ -100,25 +118,30 @@ pub(crate) struct NodeArgs {
 /// Options for joining a cluster.
 #[derive(Debug, Default, Args)]
 pub(crate) struct ClusterFlags {
-    /// The address at which other nodes reach this one; the port defaults to the listen port [default: the listen
-    /// address]
+    /// The address at which other nodes reach this one; the port defaults to the listen port
+    /// [default: the listen address]
     #[arg(long, value_name = "IP[:PORT]")]
     pub(crate) advertise: Option<String>,
-    /// Comma-separated nodes through which to join the cluster; port ranges are allowed. A few are enough, and all
-    /// nodes should use the same list
+    /// Comma-separated nodes through which to join the cluster; port ranges are allowed. A few are
+    /// enough, and all nodes should use the same list
     #[arg(long, value_name = "HOST:PORT,..")]
     pub(crate) seeds: Option<String>,
     /// The cluster's name; nodes of different clusters refuse each other [default: headcount]
     #[arg(long)]
     pub(crate) cluster: Option<String>,
     /// A TOML configuration file
-    #[arg(long, value_name = "FILE", env = "HEADCOUNT_CONFIG", hide_env_values = true)]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HEADCOUNT_CONFIG",
+        hide_env_values = true
+    )]
     pub(crate) config: Option<PathBuf>,
     /// How long to try to reach a seed before continuing alone [default: 10s]
     #[arg(long, value_name = "TIME")]
     pub(crate) join_timeout: Option<String>,
-    /// Whether atomic commands (pops, locks and atomic counters) require a majority of the nodes to be up; must be the
-    /// same on all nodes [default: any]
+    /// Whether atomic commands (pops, locks and atomic counters) require a majority of the nodes to
+    /// be up; must be the same on all nodes [default: any]
     #[arg(long, value_name = "any|majority")]
     pub(crate) home_requires: Option<String>,
     /// Comma-separated names of the nodes that count towards a majority [default: all]
@@ -141,13 +164,19 @@ copied, 1 if a key could not be copied or an error occurred, and 130 if the impo
   headcount import redis://127.0.0.1:6379/0 --dry-run
   headcount import redis://127.0.0.1:6379/0 --seeds 127.0.0.1:7946 --cluster demo --pattern 'room*'";
 
-// Without the feature `redis`, the CLI accepts these arguments only to report that it cannot import.
+// Without the feature `redis`, the CLI accepts these arguments only to report that it cannot
+// import.
 #[cfg_attr(not(feature = "redis"), allow(dead_code))]
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
-    /// The Redis server to copy from: redis://user:password@host:port/database, or rediss:// for TLS. Other users of
-    /// the machine can see arguments, so put a URL with a password in `HEADCOUNT_IMPORT_FROM`
-    #[arg(env = "HEADCOUNT_IMPORT_FROM", hide_env_values = true, value_name = "REDIS-URL")]
+    /// The Redis server to copy from: redis://user:password@host:port/database, or rediss:// for
+    /// TLS. Other users of the machine can see arguments, so put a URL with a password in
+    /// `HEADCOUNT_IMPORT_FROM`
+    #[arg(
+        env = "HEADCOUNT_IMPORT_FROM",
+        hide_env_values = true,
+        value_name = "REDIS-URL"
+    )]
     pub(crate) from: String,
     /// Copy only the keys that match this glob
     #[arg(long, value_name = "GLOB")]
@@ -158,36 +187,48 @@ pub(crate) struct ImportArgs {
     /// Overwrite keys that have a different value in the cluster
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Also copy sorted sets with integer scores, as the hashes that leaderboards and Redis clients read
+    /// Also copy sorted sets with integer scores, as the hashes that leaderboards and Redis clients
+    /// read
     #[arg(long)]
     pub(crate) sorted_sets: bool,
-    /// The address to listen on while copying, for both UDP and TCP [default: a free port on the address that reaches
-    /// the seeds]
+    /// The address to listen on while copying, for both UDP and TCP [default: a free port on the
+    /// address that reaches the seeds]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) listen: Option<String>,
     #[command(flatten)]
     pub(crate) cluster: ClusterFlags,
 }
 
-const KEYGEN_NOTES: &str = "Give the key to all nodes as `keys` in the configuration file, as HEADCOUNT_KEYS, or as a \
-    line of the file that `keys_file` names. To add or rotate a key in a running cluster without downtime, see \
-    docs/keys.md.";
+const KEYGEN_NOTES: &str = "Give the key to all nodes as `keys` in the configuration file, as \
+                            HEADCOUNT_KEYS, or as a line of the file that `keys_file` names. To \
+                            add or rotate a key in a running cluster without downtime, see \
+                            docs/keys.md.";
 
 const EMIT_NOTES: &str = "\
 If the cluster has a key, it is read from HEADCOUNT_KEYS or HEADCOUNT_KEYS_FILE.
 
-The exit code is 0 if every node with matching sockets has delivered the packet to them, and 1 otherwise, with the \
-reason on stderr.
+The exit code is 0 if every node with matching sockets has delivered the packet to them, and 1 \
+                          otherwise, with the reason on stderr.
 
   headcount emit --connect 127.0.0.1:7946 --cluster demo --room game-1 --event score '{\"n\":1}'";
 
 #[derive(Debug, Args)]
 pub(crate) struct EmitArgs {
     /// Comma-separated nodes to send the packet through; the first that responds is used
-    #[arg(long, required = true, value_delimiter = ',', value_name = "HOST:PORT,..")]
+    #[arg(
+        long,
+        required = true,
+        value_delimiter = ',',
+        value_name = "HOST:PORT,.."
+    )]
     pub(crate) connect: Vec<String>,
     /// The cluster's name
-    #[arg(long, env = "HEADCOUNT_CLUSTER", hide_env_values = true, default_value = "headcount")]
+    #[arg(
+        long,
+        env = "HEADCOUNT_CLUSTER",
+        hide_env_values = true,
+        default_value = "headcount"
+    )]
     pub(crate) cluster: String,
     /// The namespace of the sockets
     #[arg(long, default_value = "/")]
@@ -207,10 +248,11 @@ pub(crate) struct EmitArgs {
 }
 
 const ASK_NOTES: &str = "\
-Without COMMAND, commands are read from standard input, one per line, until end of input or QUIT. After a SUBSCRIBE, \
-messages are printed until this process or the node is stopped. If the cluster has a key, it is read from \
-HEADCOUNT_KEYS or HEADCOUNT_KEYS_FILE. The exit code is 1 if the node's last reply is an error, or if the node does \
-not reply.
+Without COMMAND, commands are read from standard input, one per line, until end of input or QUIT. \
+                         After a SUBSCRIBE, messages are printed until this process or the node \
+                         is stopped. If the cluster has a key, it is read from HEADCOUNT_KEYS or \
+                         HEADCOUNT_KEYS_FILE. The exit code is 1 if the node's last reply is an \
+                         error, or if the node does not reply.
 
   headcount ask 127.0.0.1:7946 MEMBERS
   headcount ask --cluster demo 127.0.0.1:7946 SADD lobby 'alice b.'";
@@ -221,10 +263,20 @@ pub(crate) struct AskArgs {
     #[arg(value_name = "HOST:PORT,..")]
     pub(crate) nodes: String,
     /// The cluster's name
-    #[arg(long, env = "HEADCOUNT_CLUSTER", hide_env_values = true, default_value = "headcount")]
+    #[arg(
+        long,
+        env = "HEADCOUNT_CLUSTER",
+        hide_env_values = true,
+        default_value = "headcount"
+    )]
     pub(crate) cluster: String,
-    /// The command, as typed at the console. Put options before the node: everything after it is part of the command
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]
+    /// The command, as typed at the console. Put options before the node: everything after it is
+    /// part of the command
+    #[arg(
+        trailing_var_arg = true,
+        allow_hyphen_values = true,
+        value_name = "COMMAND"
+    )]
     pub(crate) command: Vec<String>,
 }
 
@@ -264,36 +316,62 @@ mod tests {
     #[test]
     fn a_node_takes_the_flags_of_the_readme() {
         let args = node(
-            "headcount node --name a --listen 127.0.0.1:7946 --advertise 127.0.0.1:7946 \
-             --seeds 127.0.0.1:7947,127.0.0.1:7948 --cluster demo",
+            "headcount node --name a --listen 127.0.0.1:7946 --advertise 127.0.0.1:7946 --seeds \
+             127.0.0.1:7947,127.0.0.1:7948 --cluster demo",
         );
         assert_eq!(args.name.as_deref(), Some("a"));
-        assert_eq!(args.cluster.seeds.as_deref(), Some("127.0.0.1:7947,127.0.0.1:7948"));
+        assert_eq!(
+            args.cluster.seeds.as_deref(),
+            Some("127.0.0.1:7947,127.0.0.1:7948")
+        );
         assert_eq!(args.require_join, None);
     }
 
     #[test]
     fn require_join_is_a_switch_that_also_accepts_false() {
-        assert_eq!(node("headcount node --require-join").require_join.as_deref(), Some("true"));
-        assert_eq!(node("headcount node --require-join=false").require_join.as_deref(), Some("false"));
+        assert_eq!(
+            node("headcount node --require-join")
+                .require_join
+                .as_deref(),
+            Some("true")
+        );
+        assert_eq!(
+            node("headcount node --require-join=false")
+                .require_join
+                .as_deref(),
+            Some("false")
+        );
         assert!(node("headcount node --require-join --no-console").no_console);
     }
 
     #[test]
     fn wrong_usage_is_refused() {
         let table = [
-            ("headcount", ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand),
+            (
+                "headcount",
+                ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand,
+            ),
             ("headcount nod", ErrorKind::InvalidSubcommand),
             ("headcount node --nmae a", ErrorKind::UnknownArgument),
             ("headcount node --name", ErrorKind::InvalidValue),
-            ("headcount emit --event a", ErrorKind::MissingRequiredArgument),
-            ("headcount emit --connect a:1", ErrorKind::MissingRequiredArgument),
+            (
+                "headcount emit --event a",
+                ErrorKind::MissingRequiredArgument,
+            ),
+            (
+                "headcount emit --connect a:1",
+                ErrorKind::MissingRequiredArgument,
+            ),
             ("headcount demo --nodes 1", ErrorKind::ValueValidation),
             ("headcount demo --nodes 17", ErrorKind::ValueValidation),
             ("headcount demo --seconds soon", ErrorKind::ValueValidation),
         ];
         for (line, expected) in table {
-            assert_eq!(Cli::try_parse_from(line.split(' ')).unwrap_err().kind(), expected, "{line}");
+            assert_eq!(
+                Cli::try_parse_from(line.split(' ')).unwrap_err().kind(),
+                expected,
+                "{line}"
+            );
         }
     }
 }

@@ -16,31 +16,51 @@ use crate::node::{CliError, failure};
 /// The timeout for flushing the last reply.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs one command, or the commands on standard input. After a subscription, it keeps running until it is terminated
-/// or the node stops.
+/// Runs one command, or the commands on standard input. After a subscription, it keeps running
+/// until it is terminated or the node stops.
 ///
 /// # Errors
 /// If the node does not reply.
 pub(crate) async fn run(args: AskArgs) -> Result<ExitCode, CliError> {
     let key = cluster_key().map_err(failure)?;
-    let console = RemoteConsole::connect(&args.cluster, key, args.nodes.split(',').map(str::trim).collect::<Vec<_>>())
-        .await
-        .map_err(failure)?;
+    let console = RemoteConsole::connect(
+        &args.cluster,
+        key,
+        args.nodes.split(',').map(str::trim).collect::<Vec<_>>(),
+    )
+    .await
+    .map_err(failure)?;
     let output = Output::start();
-    let mut session = ConsoleSession { console: Arc::new(console), output: output.clone(), is_subscribed: false };
+    let mut session = ConsoleSession {
+        console: Arc::new(console),
+        output: output.clone(),
+        is_subscribed: false,
+    };
     let result = if args.command.is_empty() {
         session.run_stdin().await
     } else {
         // A single argument is a whole command line, and may contain spaces.
-        let quoted: Vec<String> = args.command.iter().map(|arg| reply::quote(arg.as_bytes())).collect();
-        let line = if let [line] = &args.command[..] { line.clone() } else { quoted.join(" ") };
+        let quoted: Vec<String> = args
+            .command
+            .iter()
+            .map(|arg| reply::quote(arg.as_bytes()))
+            .collect();
+        let line = if let [line] = &args.command[..] {
+            line.clone()
+        } else {
+            quoted.join(" ")
+        };
         match session.ask(line.as_bytes()).await {
             Ok(_) if session.is_subscribed => Err(session.wait_until_closed().await),
             result => result,
         }
     };
     output.finish(FLUSH_TIMEOUT).await;
-    Ok(if result? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if result? {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 struct ConsoleSession {
@@ -59,14 +79,21 @@ impl ConsoleSession {
         if !self.output.flush().await {
             return Err(stdout_closed());
         }
-        if is_ok && !self.is_subscribed && matches!(parse_request(line), Some(ConsoleRequest::Subscribe(..))) {
+        if is_ok
+            && !self.is_subscribed
+            && matches!(parse_request(line), Some(ConsoleRequest::Subscribe(..)))
+        {
             self.is_subscribed = true;
-            tokio::spawn(print_messages(Arc::clone(&self.console), self.output.clone()));
+            tokio::spawn(print_messages(
+                Arc::clone(&self.console),
+                self.output.clone(),
+            ));
         }
         Ok(is_ok)
     }
 
-    /// Runs the commands on standard input. If that is not a terminal, subscriptions continue after it ends.
+    /// Runs the commands on standard input. If that is not a terminal, subscriptions continue after
+    /// it ends.
     async fn run_stdin(&mut self) -> Result<bool, CliError> {
         let (mut input, mut is_ok) = (Input::start(), true);
         loop {
@@ -77,17 +104,23 @@ impl ConsoleSession {
                 () = self.output.closed() => return Err(stdout_closed()),
             };
             match line {
-                Some(Line::Text(line)) if parse_request(&line) == Some(ConsoleRequest::Quit) => return Ok(is_ok),
+                Some(Line::Text(line)) if parse_request(&line) == Some(ConsoleRequest::Quit) => {
+                    return Ok(is_ok);
+                }
                 Some(Line::Text(line)) => is_ok = self.ask(&line).await?,
-                Some(Line::TooLong) => return Err(failure("the input line exceeds the maximum command length")),
-                None if self.is_subscribed && !input.is_terminal() => return Err(self.wait_until_closed().await),
+                Some(Line::TooLong) => {
+                    return Err(failure("the input line exceeds the maximum command length"));
+                }
+                None if self.is_subscribed && !input.is_terminal() => {
+                    return Err(self.wait_until_closed().await);
+                }
                 None => return Ok(is_ok),
             }
         }
     }
 
-    /// Waits while [`print_messages`] prints subscription messages. Returns why it stopped: the node is gone, or standard
-    /// output is closed.
+    /// Waits while [`print_messages`] prints subscription messages. Returns why it stopped: the
+    /// node is gone, or standard output is closed.
     async fn wait_until_closed(&self) -> CliError {
         tokio::select! {
             end = self.console.ended() => failure(end),

@@ -1,7 +1,7 @@
 //! The CLI's abstraction over a cluster node and a node with a Redis backend.
 //!
-//! The CLI behaves the same with both. Where a feature does not apply, the reply explains why: for example, a Redis
-//! backend has a single copy of the data, and so no digest.
+//! The CLI behaves the same with both. Where a feature does not apply, the reply explains why: for
+//! example, a Redis backend has a single copy of the data, and so no digest.
 
 use std::fmt::Display;
 
@@ -21,7 +21,8 @@ pub(crate) trait CliNode {
     /// The handle to its data.
     fn presence(&self) -> <Self::Node as ConsoleNode>::Presence;
 
-    /// Waits until the node can serve commands. Returns the text that follows `ready ` on the ready line.
+    /// Waits until the node can serve commands. Returns the text that follows `ready ` on the ready
+    /// line.
     ///
     /// # Errors
     /// If the node will never be ready.
@@ -61,15 +62,27 @@ impl CliNode for ClusterNode {
         let ready = self.node.ready().await.map_err(error_text)?;
         let me = self.node.me();
         let members = self.node.members().current();
-        let others =
-            members.iter().filter(|(member, state)| *state == MemberState::Up && member.node != me.node).count();
+        let others = members
+            .iter()
+            .filter(|(member, state)| *state == MemberState::Up && member.node != me.node)
+            .count();
         let by = match &ready.how {
             ReadyBy::First => "first".to_owned(),
             ReadyBy::Synchronised { peer } => format!("synchronised({peer})"),
             ReadyBy::Alone { .. } => "alone".to_owned(),
         };
-        let resp = self.node.resp_address().map(|address| format!(" resp={address}")).unwrap_or_default();
-        Ok(format!("{} {} cluster={} members={} by={by}{resp}", me.node, me.addr, self.cluster, others + 1))
+        let resp = self
+            .node
+            .resp_address()
+            .map(|address| format!(" resp={address}"))
+            .unwrap_or_default();
+        Ok(format!(
+            "{} {} cluster={} members={} by={by}{resp}",
+            me.node,
+            me.addr,
+            self.cluster,
+            others + 1
+        ))
     }
 
     async fn stopped(&self) -> String {
@@ -102,8 +115,15 @@ impl CliNode for RedisNode {
     async fn ready(&self) -> Result<String, String> {
         self.ready().await.map_err(error_text)?;
         let members = self.ask_members().await.map_err(error_text)?;
-        let up = members.iter().filter(|(_, state)| *state == MemberState::Up).count();
-        Ok(format!("{} {} backend=redis members={up} by=lease", self.name(), self.redis()))
+        let up = members
+            .iter()
+            .filter(|(_, state)| *state == MemberState::Up)
+            .count();
+        Ok(format!(
+            "{} {} backend=redis members={up} by=lease",
+            self.name(),
+            self.redis()
+        ))
     }
 
     /// Never completes: if Redis becomes unreachable, the node keeps trying to reconnect.
@@ -113,7 +133,9 @@ impl CliNode for RedisNode {
 
     async fn leave(self) -> Option<String> {
         let failed = self.leave().await.err()?;
-        Some(format!("this node could not deregister from Redis: {failed}"))
+        Some(format!(
+            "this node could not deregister from Redis: {failed}"
+        ))
     }
 }
 

@@ -23,10 +23,17 @@ pub(crate) async fn run(args: EmitArgs) -> Result<ExitCode, Box<dyn Display>> {
     let emitter = connected.map_err(boxed)?;
     let node = emitter.node().unwrap_or_default();
     let all = emitter.namespace(args.namespace).except(args.except);
-    let selection = if args.room.is_empty() { all } else { all.to(args.room) };
+    let selection = if args.room.is_empty() {
+        all
+    } else {
+        all.to(args.room)
+    };
     let sockets = selection.broadcast(packet).await.map_err(boxed)?;
     let failed = emitter.failed();
-    let mut report = format!("sockets reached: {sockets}, through {node}; nodes tried: {}", failed.len() + 1);
+    let mut report = format!(
+        "sockets reached: {sockets}, through {node}; nodes tried: {}",
+        failed.len() + 1
+    );
     for (node, reason) in &failed {
         report.extend(["\n  ", node, ": ", reason]);
     }
@@ -39,23 +46,35 @@ pub(crate) async fn run(args: EmitArgs) -> Result<ExitCode, Box<dyn Display>> {
 pub(crate) fn cluster_key() -> Result<Option<ClusterKey>, ConfigError> {
     let names = ["HEADCOUNT_KEYS", "HEADCOUNT_KEYS_FILE"];
     let variables = std::env::vars_os().filter(|(name, _)| names.iter().any(|known| name == known));
-    Ok(Layers::new().environment(variables)?.finish()?.keys_in_use()?.into_iter().next())
+    Ok(Layers::new()
+        .environment(variables)?
+        .finish()?
+        .keys_in_use()?
+        .into_iter()
+        .next())
 }
 
 /// Builds the packet: the data unchanged, or a JSON array of the event name and its data.
 fn build_packet(event: Option<&str>, data: Option<String>) -> Result<String, String> {
-    let Some(event) = event else { return Ok(data.unwrap_or_default()) };
+    let Some(event) = event else {
+        return Ok(data.unwrap_or_default());
+    };
     if Emitter::RESERVED_EVENTS.contains(&event) {
-        return Err(format!("the event name {event:?} is reserved by Socket.IO; choose another"));
+        return Err(format!(
+            "the event name {event:?} is reserved by Socket.IO; choose another"
+        ));
     }
     let event = serde_json::Value::from(event);
-    let Some(data) = data else { return Ok(format!("[{event}]")) };
+    let Some(data) = data else {
+        return Ok(format!("[{event}]"));
+    };
     // Validate without re-encoding, so that numbers keep all their digits.
     match serde_json::from_str::<IgnoredAny>(&data) {
         Ok(_) => Ok(format!("[{event},{}]", data.trim())),
-        Err(error) => {
-            Err(format!("the event data is not valid JSON: {error}; a string needs its own quotes, as in '\"text\"'"))
-        }
+        Err(error) => Err(format!(
+            "the event data is not valid JSON: {error}; a string needs its own quotes, as in \
+             '\"text\"'"
+        )),
     }
 }
 
@@ -70,7 +89,10 @@ mod tests {
     #[test]
     fn an_event_becomes_a_json_array_and_plain_data_is_sent_unchanged() {
         let packet = |event, data: &str| build_packet(event, Some(data.to_owned()));
-        assert_eq!(packet(Some("score"), r#"{"n":1}"#).unwrap(), r#"["score",{"n":1}]"#);
+        assert_eq!(
+            packet(Some("score"), r#"{"n":1}"#).unwrap(),
+            r#"["score",{"n":1}]"#
+        );
         assert_eq!(
             packet(Some("say \"hi\""), " 12345678901234567890123 ").unwrap(),
             r#"["say \"hi\"",12345678901234567890123]"#
@@ -78,7 +100,12 @@ mod tests {
         assert_eq!(build_packet(Some("tick"), None).unwrap(), r#"["tick"]"#);
         assert_eq!(packet(None, "{n:1}").unwrap(), "{n:1}");
         for wrong in ["{n:1}", "text", "", "1,2", "{\"n\":1"] {
-            assert!(packet(Some("score"), wrong).unwrap_err().contains("not valid JSON"), "{wrong}");
+            assert!(
+                packet(Some("score"), wrong)
+                    .unwrap_err()
+                    .contains("not valid JSON"),
+                "{wrong}"
+            );
         }
     }
 
@@ -87,6 +114,9 @@ mod tests {
         let refused = build_packet(Some("disconnect"), None).unwrap_err();
         assert!(refused.contains("\"disconnect\""), "{refused}");
         // Data without an event name is not specific to Socket.IO.
-        assert_eq!(build_packet(None, Some("disconnect".to_owned())).unwrap(), "disconnect");
+        assert_eq!(
+            build_packet(None, Some("disconnect".to_owned())).unwrap(),
+            "disconnect"
+        );
     }
 }

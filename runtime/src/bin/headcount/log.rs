@@ -1,7 +1,7 @@
 //! Logging to stderr.
 //!
-//! Other crates log only warnings and errors, and a plain log level applies only to headcount's crates. Standard output
-//! is reserved for the console.
+//! Other crates log only warnings and errors, and a plain log level applies only to headcount's
+//! crates. Standard output is reserved for the console.
 
 use std::io::IsTerminal as _;
 
@@ -18,11 +18,17 @@ use crate::log_writer::LogWriter;
 ///
 /// # Errors
 /// A message if `level` is invalid.
-pub(crate) fn start(level: Option<&str>, command: &CliCommand, lines: &LogWriter) -> Result<(), String> {
+pub(crate) fn start(
+    level: Option<&str>,
+    command: &CliCommand,
+    lines: &LogWriter,
+) -> Result<(), String> {
     let level = level.unwrap_or(match command {
         CliCommand::Node(_) => "info",
         // These subcommands report their own results.
-        CliCommand::Import(_) | CliCommand::Emit(_) | CliCommand::Ask(_) | CliCommand::Keygen => "warn",
+        CliCommand::Import(_) | CliCommand::Emit(_) | CliCommand::Ask(_) | CliCommand::Keygen => {
+            "warn"
+        }
         // The demo narrates its own events, including the staged crash that would cause warnings.
         CliCommand::Demo(_) => "error",
     });
@@ -49,14 +55,16 @@ fn filter(level: &str) -> Result<EnvFilter, String> {
         _ if !level.contains('=') => return Err(invalid_level(level)),
         _ => level.to_owned(),
     };
-    EnvFilter::builder().parse(directives).map_err(|_| invalid_level(level))
+    EnvFilter::builder()
+        .parse(directives)
+        .map_err(|_| invalid_level(level))
 }
 
 fn invalid_level(level: &str) -> String {
     let level: String = level.chars().take(64).collect();
     format!(
-        "invalid log level {level:?} (from --log or HEADCOUNT_LOG); use error, warn, info, debug, trace, off, or \
-         directives such as warn,headcount=debug"
+        "invalid log level {level:?} (from --log or HEADCOUNT_LOG); use error, warn, info, debug, \
+         trace, off, or directives such as warn,headcount=debug"
     )
 }
 
@@ -67,7 +75,10 @@ mod tests {
     #[test]
     fn a_plain_level_applies_only_to_headcount_crates() {
         assert_eq!(filter("DEBUG").unwrap().to_string(), "headcount=debug,warn");
-        assert_eq!(filter("headcount_cluster=trace").unwrap().to_string(), "headcount_cluster=trace");
+        assert_eq!(
+            filter("headcount_cluster=trace").unwrap().to_string(),
+            "headcount_cluster=trace"
+        );
     }
 
     #[test]

@@ -1,7 +1,8 @@
 //! A non-blocking writer for stderr.
 //!
-//! A dedicated thread writes the lines. A stalled reader, such as `| less`, Ctrl-S or a hung log shipper, blocks only
-//! that thread and never the node. Lines that overflow the buffer are dropped, and their number is logged.
+//! A dedicated thread writes the lines. A stalled reader, such as `| less`, Ctrl-S or a hung log
+//! shipper, blocks only that thread and never the node. Lines that overflow the buffer are dropped,
+//! and their number is logged.
 
 use std::io::{self, Write};
 use std::mem;
@@ -49,7 +50,9 @@ impl LogWriter {
     pub(crate) fn spawn(sink: impl Write + Send + 'static) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let for_thread = Arc::clone(&shared);
-        thread::Builder::new().name("log".to_owned()).spawn(move || for_thread.write_to(sink))?;
+        thread::Builder::new()
+            .name("log".to_owned())
+            .spawn(move || for_thread.write_to(sink))?;
         Ok(Self(shared))
     }
 
@@ -57,7 +60,9 @@ impl LogWriter {
     pub(crate) fn finish(&self) {
         let mut buffer = self.0.buffer.lock();
         let is_busy = |buffer: &mut LogBuffer| buffer.is_writing || !buffer.is_empty();
-        self.0.changed.wait_while_for(&mut buffer, is_busy, FLUSH_TIMEOUT);
+        self.0
+            .changed
+            .wait_while_for(&mut buffer, is_busy, FLUSH_TIMEOUT);
     }
 }
 
@@ -84,14 +89,23 @@ impl Shared {
             let mut buffer = self.buffer.lock();
             buffer.is_writing = false;
             self.changed.notify_all();
-            self.changed.wait_while(&mut buffer, |buffer| buffer.is_empty());
-            let LogBuffer { text, dropped, .. } =
-                mem::replace(&mut *buffer, LogBuffer { is_writing: true, ..LogBuffer::default() });
+            self.changed
+                .wait_while(&mut buffer, |buffer| buffer.is_empty());
+            let LogBuffer { text, dropped, .. } = mem::replace(
+                &mut *buffer,
+                LogBuffer {
+                    is_writing: true,
+                    ..LogBuffer::default()
+                },
+            );
             drop(buffer);
             // A closed stderr is not fatal.
             let _ = sink.write_all(&text);
             if dropped > 0 {
-                let _ = writeln!(sink, "warning: {dropped} lines of this log were dropped because its reader stalled");
+                let _ = writeln!(
+                    sink,
+                    "warning: {dropped} lines of this log were dropped because its reader stalled"
+                );
             }
             let _ = sink.flush();
         }
@@ -113,7 +127,9 @@ mod tests {
     impl Write for BlockedSink {
         fn write(&mut self, text: &[u8]) -> io::Result<usize> {
             let _ = self.release.recv();
-            self.read.send(String::from_utf8_lossy(text).into_owned()).unwrap();
+            self.read
+                .send(String::from_utf8_lossy(text).into_owned())
+                .unwrap();
             Ok(text.len())
         }
 
@@ -125,8 +141,16 @@ mod tests {
     #[test]
     fn a_stalled_reader_does_not_block_writers_and_dropped_lines_are_reported() {
         let ((release, wait), (read, written)) = (channel(), channel());
-        let mut lines = LogWriter::spawn(BlockedSink { release: wait, read }).unwrap();
-        let line = [b'x'; 1023].iter().chain(b"\n").copied().collect::<Vec<_>>();
+        let mut lines = LogWriter::spawn(BlockedSink {
+            release: wait,
+            read,
+        })
+        .unwrap();
+        let line = [b'x'; 1023]
+            .iter()
+            .chain(b"\n")
+            .copied()
+            .collect::<Vec<_>>();
         for _ in 0..10_000 {
             lines.write_all(&line).unwrap();
         }
@@ -136,9 +160,13 @@ mod tests {
         while kept + dropped < 10_000 {
             all += &written.recv().unwrap();
             kept = all.lines().filter(|line| line.starts_with('x')).count();
-            let warnings =
-                all.lines().filter_map(|line| line.strip_prefix("warning: ")?.split_once(" lines of this log"));
-            dropped = warnings.map(|(count, _)| count.parse::<usize>().unwrap()).sum();
+            let warnings = all.lines().filter_map(|line| {
+                line.strip_prefix("warning: ")?
+                    .split_once(" lines of this log")
+            });
+            dropped = warnings
+                .map(|(count, _)| count.parse::<usize>().unwrap())
+                .sum();
         }
         assert_eq!(kept + dropped, 10_000);
         assert!(dropped > 0 && kept >= 1024, "{kept} lines were kept");
@@ -148,7 +176,11 @@ mod tests {
     fn finish_waits_for_the_last_line() {
         let (read, written) = channel();
         let ((release, wait), last) = (channel(), "the last line\n");
-        let mut lines = LogWriter::spawn(BlockedSink { release: wait, read }).unwrap();
+        let mut lines = LogWriter::spawn(BlockedSink {
+            release: wait,
+            read,
+        })
+        .unwrap();
         drop(release);
         lines.write_all(last.as_bytes()).unwrap();
         lines.finish();

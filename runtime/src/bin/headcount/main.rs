@@ -1,8 +1,8 @@
 //! The `headcount` CLI: runs a cluster node with a console, or a demo of a whole cluster.
 //!
-//! This file has only what all subcommands share: arguments, logging and exit codes. `0` means that a node left on
-//! request or that all demo checks passed, `1` a failure, with one `error:` line on stderr, `2` a usage error, and
-//! `130` an interruption before the node had left.
+//! This file has only what all subcommands share: arguments, logging and exit codes. `0` means that
+//! a node left on request or that all demo checks passed, `1` a failure, with one `error:` line on
+//! stderr, `2` a usage error, and `130` an interruption before the node had left.
 //!
 //! # Layout
 //! - `args`: flags
@@ -48,7 +48,10 @@ fn main() -> ExitCode {
         return usage_error(&reason);
     }
     // The node has its own thread. This one runs the console or the demo's players.
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    let runtime = match tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+    {
         Ok(runtime) => runtime,
         Err(reason) => return failure(&format!("cannot start the tokio runtime: {reason}")),
     };

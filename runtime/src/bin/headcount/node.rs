@@ -1,7 +1,7 @@
 //! `headcount node`: runs one node from startup to shutdown.
 //!
-//! Standard output has only the `ready ..` line and the console's replies, so that scripts can parse it. The node runs
-//! until a signal, `QUIT` or Ctrl-D, or until it stops by itself.
+//! Standard output has only the `ready ..` line and the console's replies, so that scripts can
+//! parse it. The node runs until a signal, `QUIT` or Ctrl-D, or until it stops by itself.
 
 use std::fmt::Display;
 use std::process::ExitCode;
@@ -25,8 +25,9 @@ pub(crate) const EXIT_INTERRUPTED: u8 = 130;
 
 /// The error if Redis is needed but the feature was not compiled in.
 #[cfg(not(feature = "redis"))]
-pub(crate) const WITHOUT_REDIS: &str = "this binary was built without the cargo feature `redis`, so it cannot use \
-    Redis; rebuild it with the default features: cargo install --path runtime";
+pub(crate) const WITHOUT_REDIS: &str = "this binary was built without the cargo feature `redis`, \
+                                        so it cannot use Redis; rebuild it with the default \
+                                        features: cargo install --path runtime";
 
 /// A fatal error, printed as an `error:` line.
 pub(crate) type CliError = Box<dyn Display>;
@@ -48,7 +49,16 @@ pub(crate) async fn run(args: &NodeArgs) -> Result<ExitCode, CliError> {
     let Some(node) = start(NodeBuilder::from(config).start(), &mut signals).await? else {
         return Ok(ExitCode::from(EXIT_INTERRUPTED));
     };
-    let code = run_until_shutdown(ClusterNode { node: node.clone(), cluster }, args, &mut signals, reloads).await?;
+    let code = run_until_shutdown(
+        ClusterNode {
+            node: node.clone(),
+            cluster,
+        },
+        args,
+        &mut signals,
+        reloads,
+    )
+    .await?;
     if has_file && code == ExitCode::SUCCESS {
         node.save(1, FLUSH_TIMEOUT).await.map_err(failure)?;
     }
@@ -60,14 +70,17 @@ fn warn_of_unused_redis_settings(config: &Config) {
     if unused.is_empty() {
         return;
     }
-    let has_port = config.redis.url.is_none() && (config.resp.listen.is_some() || config.resp.unix_socket.is_some());
+    let has_port = config.redis.url.is_none()
+        && (config.resp.listen.is_some() || config.resp.unix_socket.is_some());
     let hint = if has_port {
-        ". They do not protect or configure this node's own Redis port: for that, set `resp.password` and the other `resp.*` settings"
+        ". They do not protect or configure this node's own Redis port: for that, set \
+         `resp.password` and the other `resp.*` settings"
     } else {
         ""
     };
     warn!(
-        "these settings have no effect, because they apply only with `backend = \"redis\"`: {}{hint}",
+        "these settings have no effect, because they apply only with `backend = \"redis\"`: \
+         {}{hint}",
         unused.join(", ")
     );
 }
@@ -82,14 +95,20 @@ async fn over_redis(
     let unused = config.idle_over_redis();
     if !unused.is_empty() {
         warn!(
-            "nodes on the Redis backend discover each other through Redis, so these settings have no effect: {}",
+            "nodes on the Redis backend discover each other through Redis, so these settings have \
+             no effect: {}",
             unused.join(", ")
         );
     }
     let Some(options) = config.redis_options().map_err(failure)? else {
         unreachable!("this function is only called when a Redis address is configured");
     };
-    match start(Box::pin(NodeBuilder::from(config).redis(options).start()), signals).await? {
+    match start(
+        Box::pin(NodeBuilder::from(config).redis(options).start()),
+        signals,
+    )
+    .await?
+    {
         Some(node) => run_until_shutdown(node, args, signals, reloads).await,
         None => Ok(ExitCode::from(EXIT_INTERRUPTED)),
     }
@@ -146,8 +165,12 @@ async fn run_until_shutdown(
 
 fn reload(node: &impl CliNode) {
     match node.reload_tls() {
-        Ok(true) => info!("SIGHUP: the TLS certificate was reloaded, and new Redis connections use it"),
-        Ok(false) => info!("SIGHUP: this node has no TLS certificate to reload; send SIGTERM to stop it"),
+        Ok(true) => {
+            info!("SIGHUP: the TLS certificate was reloaded, and new Redis connections use it")
+        }
+        Ok(false) => {
+            info!("SIGHUP: this node has no TLS certificate to reload; send SIGTERM to stop it")
+        }
         Err(error) => warn!("SIGHUP: the node keeps its current TLS certificate: {error}"),
     }
 }
@@ -173,7 +196,8 @@ fn load_config(args: &NodeArgs) -> Result<Config, ConfigError> {
         .finish()
 }
 
-/// Layers the file, the environment and the common cluster flags, in increasing order of precedence.
+/// Layers the file, the environment and the common cluster flags, in increasing order of
+/// precedence.
 pub(crate) fn layers(flags: &ClusterFlags) -> Result<Layers, ConfigError> {
     let mut layers = Layers::new();
     if let Some(file) = &flags.config {
@@ -189,11 +213,12 @@ pub(crate) fn layers(flags: &ClusterFlags) -> Result<Layers, ConfigError> {
         .flag("--voters", flags.voters.as_deref())
 }
 
-/// Prints the `ready` line and runs the console until it ends. Data commands wait until the node is ready, because they
-/// could otherwise read incomplete data. `MEMBERS`, `STATS` and `QUIT` do not wait, so that an operator can investigate
-/// a slow start.
+/// Prints the `ready` line and runs the console until it ends. Data commands wait until the node is
+/// ready, because they could otherwise read incomplete data. `MEMBERS`, `STATS` and `QUIT` do not
+/// wait, so that an operator can investigate a slow start.
 async fn serve(node: &impl CliNode, with_console: bool, output: &Output) -> ShutdownCause {
-    // Start reading first, so that input typed during startup is not lost in the terminal's line buffer.
+    // Start reading first, so that input typed during startup is not lost in the terminal's line
+    // buffer.
     let input = with_console.then(Input::start);
     let (ready_sender, ready) = watch::channel(false);
     let announce = async {
@@ -213,7 +238,10 @@ async fn serve(node: &impl CliNode, with_console: bool, output: &Output) -> Shut
                 ConsoleExit::Quit => return ShutdownCause::Console("QUIT"),
                 ConsoleExit::TerminalClosed => return ShutdownCause::Console("Ctrl-D"),
                 ConsoleExit::InputClosed => {
-                    info!("the console's input has ended; the node keeps running until it receives a signal")
+                    info!(
+                        "the console's input has ended; the node keeps running until it receives \
+                         a signal"
+                    )
                 }
             }
         }

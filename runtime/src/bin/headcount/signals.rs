@@ -1,7 +1,8 @@
-//! Signal handling: SIGINT (Ctrl-C) and SIGTERM request a graceful leave, and SIGHUP reloads the TLS certificate.
+//! Signal handling: SIGINT (Ctrl-C) and SIGTERM request a graceful leave, and SIGHUP reloads the
+//! TLS certificate.
 //!
-//! Once a [`Signals`] exists, the first two no longer terminate the process. The caller decides how to handle both the
-//! first signal and a repeated one.
+//! Once a [`Signals`] exists, the first two no longer terminate the process. The caller decides how
+//! to handle both the first signal and a repeated one.
 
 use std::convert::Infallible;
 use std::io;
@@ -9,7 +10,8 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 
-/// Signals within this interval count as one request, because a supervisor may signal the process and then its group.
+/// Signals within this interval count as one request, because a supervisor may signal the process
+/// and then its group.
 const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The signals that request a shutdown.
@@ -26,7 +28,10 @@ impl Signals {
     /// Installs the signal handlers.
     pub(crate) fn new() -> io::Result<Self> {
         use tokio::signal::unix::{SignalKind, signal};
-        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+        })
     }
 
     /// Waits for the next signal and returns its name.
@@ -65,7 +70,8 @@ impl Signals {
     }
 }
 
-/// Requests to reload the TLS certificate: SIGHUP, which no longer ends the process once this exists.
+/// Requests to reload the TLS certificate: SIGHUP, which no longer ends the process once this
+/// exists.
 #[derive(Debug)]
 pub(crate) struct ReloadSignal {
     #[cfg(unix)]

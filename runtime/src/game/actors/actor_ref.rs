@@ -26,13 +26,14 @@ impl<A: Hosted> ActorRef<A> {
         &self.id
     }
 
-    /// Returns the node that runs or last ran the actor according to the local replica, or `None` if the actor does not
-    /// exist.
+    /// Returns the node that runs or last ran the actor according to the local replica, or `None`
+    /// if the actor does not exist.
     pub fn node(&self) -> Option<NodeId> {
         Some(self.actors.router.kind.claim(&self.id).ok()??.node)
     }
 
-    /// Sends a message and waits for the reply, retrying while the actor moves. The message is handled at most once.
+    /// Sends a message and waits for the reply, retrying while the actor moves. The message is
+    /// handled at most once.
     ///
     /// # Errors
     /// [`ActorError`], which indicates whether the actor may have handled the message.
@@ -46,49 +47,71 @@ impl<A: Hosted> ActorRef<A> {
         if let Some(cell) = cells.get(&self.id) {
             let (reply, replied) = oneshot::channel();
             cell.push(Box::new(move |turn| match turn {
-                Ok(turn) if !reply.is_closed() => turn.handle(message, |value| drop(reply.send(Ok(value)))),
+                Ok(turn) if !reply.is_closed() => {
+                    turn.handle(message, |value| drop(reply.send(Ok(value))))
+                }
                 Ok(_) | Err(_) => drop(reply.send(Err(message))),
             }));
             message = match timeout_at(deadline, replied).await {
                 Ok(Ok(Ok(value))) => return Ok(value),
                 Ok(Ok(Err(unhandled))) => unhandled,
-                Ok(Err(_)) => return Err(ActorError::unknown(&self.id, "its handler panicked or was stopped")),
-                Err(_) => return Err(ActorError::unknown(&self.id, format!("timed out after {:?}", router.timeout))),
+                Ok(Err(_)) => {
+                    return Err(ActorError::unknown(
+                        &self.id,
+                        "its handler panicked or was stopped",
+                    ));
+                }
+                Err(_) => {
+                    return Err(ActorError::unknown(
+                        &self.id,
+                        format!("timed out after {:?}", router.timeout),
+                    ));
+                }
             };
         }
         let json = encode(&message)?;
-        self.ask_via(&router.timeout(deadline - Instant::now()), name, &json).await
+        self.ask_via(&router.timeout(deadline - Instant::now()), name, &json)
+            .await
     }
 
-    /// Like [`ask`](Self::ask), for a message given by its registered name and a value that serializes to its JSON.
+    /// Like [`ask`](Self::ask), for a message given by its registered name and a value that
+    /// serializes to its JSON.
     pub async fn ask_by_name<R: DeserializeOwned>(
         &self,
         name: &str,
         message: &impl Serialize,
     ) -> Result<R, ActorError> {
-        self.ask_via(&self.actors.router, name, &encode(message)?).await
+        self.ask_via(&self.actors.router, name, &encode(message)?)
+            .await
     }
 
-    /// Sends a message without waiting. Delivery is at most once: the message is lost if the actor is moving or its
-    /// mailbox is full.
+    /// Sends a message without waiting. Delivery is at most once: the message is lost if the actor
+    /// is moving or its mailbox is full.
     ///
     /// # Errors
-    /// [`ActorError::NoSuchActor`] if the actor is not in the local replica, [`ActorError::Invalid`] or
-    /// [`ActorError::Node`].
+    /// [`ActorError::NoSuchActor`] if the actor is not in the local replica,
+    /// [`ActorError::Invalid`] or [`ActorError::Node`].
     pub fn tell<M>(&self, message: M) -> Result<(), ActorError>
     where
         A: Handler<M>,
         M: Message + Serialize + Send + 'static,
     {
         let name = self.actors.cells.calls.name_of::<M>()?;
-        let Some(cell) = self.actors.cells.get(&self.id) else { return self.tell_by_name(name, &message) };
-        cell.push(Box::new(move |turn| drop(turn.map(|turn| turn.handle(message, drop)))));
+        let Some(cell) = self.actors.cells.get(&self.id) else {
+            return self.tell_by_name(name, &message);
+        };
+        cell.push(Box::new(move |turn| {
+            drop(turn.map(|turn| turn.handle(message, drop)))
+        }));
         Ok(())
     }
 
-    /// Like [`tell`](Self::tell), for a message given by its registered name and a value that serializes to its JSON.
+    /// Like [`tell`](Self::tell), for a message given by its registered name and a value that
+    /// serializes to its JSON.
     pub fn tell_by_name(&self, name: &str, message: &impl Serialize) -> Result<(), ActorError> {
-        self.actors.router.tell(&self.id, ActorCall::Message(name), &encode(message)?)
+        self.actors
+            .router
+            .tell(&self.id, ActorCall::Message(name), &encode(message)?)
     }
 
     /// Subscribes to the events that the actor emits from now on, without taking a seat.
@@ -105,25 +128,38 @@ impl<A: Hosted> ActorRef<A> {
         name: &str,
         json: &[u8],
     ) -> Result<R, ActorError> {
-        let reply = router.call(&self.id, ActorCall::Message(name), json).await?;
-        let type_mismatch = |error| ActorError::unknown(&self.id, format!("its reply has an unexpected type: {error}"));
+        let reply = router
+            .call(&self.id, ActorCall::Message(name), json)
+            .await?;
+        let type_mismatch = |error| {
+            ActorError::unknown(
+                &self.id,
+                format!("its reply has an unexpected type: {error}"),
+            )
+        };
         serde_json::from_slice(&reply).map_err(type_mismatch)
     }
 }
 
 impl<A: Hosted> Clone for ActorRef<A> {
     fn clone(&self) -> Self {
-        Self { actors: self.actors.clone(), id: Arc::clone(&self.id) }
+        Self {
+            actors: self.actors.clone(),
+            id: Arc::clone(&self.id),
+        }
     }
 }
 
 impl<A: Hosted> fmt::Debug for ActorRef<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ActorRef").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("ActorRef")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
     }
 }
 
 fn encode(message: &impl Serialize) -> Result<Vec<u8>, ActorError> {
-    serde_json::to_vec(message)
-        .map_err(|error| ActorError::invalid(format!("the message cannot be serialized as JSON: {error}")))
+    serde_json::to_vec(message).map_err(|error| {
+        ActorError::invalid(format!("the message cannot be serialized as JSON: {error}"))
+    })
 }

@@ -1,7 +1,8 @@
-//! Actor cell: the thread-safe part of a local actor, which holds its mailbox and the state that its host requests.
+//! Actor cell: the thread-safe part of a local actor, which holds its mailbox and the state that
+//! its host requests.
 //!
-//! The `actix` mailbox is not used, because jobs that have not started must be returned to their callers when the actor
-//! moves.
+//! The `actix` mailbox is not used, because jobs that have not started must be returned to their
+//! callers when the actor moves.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,7 +24,10 @@ pub(super) struct ActorCells<A: Hosted> {
 
 impl<A: Hosted> ActorCells<A> {
     pub(super) fn for_kind(kind: &ActorKind) -> Arc<Self> {
-        kind.services.shared_instance(&kind.name, || Self { calls: Calls::for_actor(), by_id: RwLock::default() })
+        kind.services.shared_instance(&kind.name, || Self {
+            calls: Calls::for_actor(),
+            by_id: RwLock::default(),
+        })
     }
 
     pub(super) fn get(&self, id: &str) -> Option<Arc<ActorCell<A>>> {
@@ -79,7 +83,12 @@ struct CellState<A: Hosted> {
 }
 
 impl<A: Hosted> ActorCell<A> {
-    pub(super) fn new(id: Arc<str>, kind: Arc<ActorKind>, claim: PlacementClaim, term: Arc<LeaseTerm>) -> Self {
+    pub(super) fn new(
+        id: Arc<str>,
+        kind: Arc<ActorKind>,
+        claim: PlacementClaim,
+        term: Arc<LeaseTerm>,
+    ) -> Self {
         let state = CellState {
             jobs: VecDeque::new(),
             waker: Waker::noop().clone(),
@@ -88,15 +97,24 @@ impl<A: Hosted> ActorCell<A> {
             desired: DesiredState::Run,
             exit: None,
         };
-        Self { id, kind, state: Mutex::new(state) }
+        Self {
+            id,
+            kind,
+            state: Mutex::new(state),
+        }
     }
 
     pub(super) fn push(&self, job: Job<A>) {
-        let (mut state, limit) = (self.state.lock(), self.kind.services.dispatcher.limits().max_handled_requests);
+        let (mut state, limit) = (
+            self.state.lock(),
+            self.kind.services.dispatcher.limits().max_handled_requests,
+        );
         let rejection = if state.exit.is_some() || state.desired > DesiredState::Run {
             state.rejection()
         } else if state.jobs.len() >= limit {
-            CallStatus::Retry(format!("its mailbox has reached the limit of {limit} calls (max_handled_requests)"))
+            CallStatus::Retry(format!(
+                "its mailbox has reached the limit of {limit} calls (max_handled_requests)"
+            ))
         } else {
             state.jobs.push_back(job);
             let waker = state.waker.clone();
@@ -110,11 +128,13 @@ impl<A: Hosted> ActorCell<A> {
     /// Returns the next job, if the actor may start one.
     pub(super) fn pop(&self) -> Option<Job<A>> {
         let mut state = self.state.lock();
-        let can_start = !state.jobs.is_empty() && state.desired == DesiredState::Run && state.term.is_valid();
+        let can_start =
+            !state.jobs.is_empty() && state.desired == DesiredState::Run && state.term.is_valid();
         can_start.then(|| state.jobs.pop_front())?
     }
 
-    /// Returns the requested state and the current epoch, or `None` while the actor must pause for lack of a lease.
+    /// Returns the requested state and the current epoch, or `None` while the actor must pause for
+    /// lack of a lease.
     pub(super) fn poll_desired(&self, waker: &Waker) -> Option<(DesiredState, u64)> {
         let mut state = self.state.lock();
         state.waker.clone_from(waker);
@@ -184,8 +204,12 @@ impl<A: Hosted> CellState<A> {
     fn rejection(&self) -> CallStatus {
         match &self.exit {
             Some(ExitReason::Ended) => CallStatus::Ended,
-            None if !self.term.is_valid() => CallStatus::Retry("its host has lost its lease".to_owned()),
-            None | Some(ExitReason::Moved | ExitReason::Aborted | ExitReason::Failed(..)) => CallStatus::moving(),
+            None if !self.term.is_valid() => {
+                CallStatus::Retry("its host has lost its lease".to_owned())
+            }
+            None | Some(ExitReason::Moved | ExitReason::Aborted | ExitReason::Failed(..)) => {
+                CallStatus::moving()
+            }
         }
     }
 }

@@ -41,8 +41,13 @@ pub(super) struct ReplyGuard<A: Hosted>(Here<A>);
 
 impl<A: Hosted> Here<A> {
     pub(super) fn new(cell: Arc<ActorCell<A>>, seating: Seating, data: HostData) -> Self {
-        let (wants_snapshot, last_snapshot_at, pending_replies, has_warned_of_snapshot, has_warned_of_event) =
-            Default::default();
+        let (
+            wants_snapshot,
+            last_snapshot_at,
+            pending_replies,
+            has_warned_of_snapshot,
+            has_warned_of_event,
+        ) = Default::default();
         Self(Rc::new(HereInner {
             cell,
             seating: RefCell::new(seating),
@@ -60,8 +65,8 @@ impl<A: Hosted> Here<A> {
         &self.0.cell.id
     }
 
-    /// Returns the actor's epoch, which starts at 1 and increases on each later host. Use it as a fencing token: a
-    /// database can reject writes with a lower epoch.
+    /// Returns the actor's epoch, which starts at 1 and increases on each later host. Use it as a
+    /// fencing token: a database can reject writes with a lower epoch.
     pub fn epoch(&self) -> u64 {
         self.0.cell.claim().epoch
     }
@@ -76,14 +81,18 @@ impl<A: Hosted> Here<A> {
         if self.0.cell.can_act() {
             let json = serde_json::to_vec(event).map_err(|error| error.to_string());
             let sent = json.and_then(|json| {
-                self.0.cell.kind.publish(self.id(), &EventHeader::Event, &json).map_err(|it| it.to_string())
+                self.0
+                    .cell
+                    .kind
+                    .publish(self.id(), &EventHeader::Event, &json)
+                    .map_err(|it| it.to_string())
             });
             self.warn_once(&self.0.has_warned_of_event, "an event was not sent", sent);
         }
     }
 
-    /// Requests a snapshot. The host takes it after the handler returns, but no sooner than one second after the
-    /// previous one.
+    /// Requests a snapshot. The host takes it after the handler returns, but no sooner than one
+    /// second after the previous one.
     pub fn save(&self) {
         if !self.0.wants_snapshot.replace(true) {
             self.0.cell.wake();
@@ -95,20 +104,22 @@ impl<A: Hosted> Here<A> {
         self.0.seating.borrow().pool.clone()
     }
 
-    /// Returns the players who have a seat, sorted by name, including those whose seat is only reserved.
+    /// Returns the players who have a seat, sorted by name, including those whose seat is only
+    /// reserved.
     pub fn players(&self) -> Vec<String> {
         self.0.seating.borrow().players()
     }
 
-    /// Sets whether new players may take free seats. A match created by a queue starts closed, and any other actor
-    /// starts open.
+    /// Sets whether new players may take free seats. A match created by a queue starts closed, and
+    /// any other actor starts open.
     pub fn set_open(&self, is_open: bool) {
         self.0.seating.borrow_mut().set_open(is_open);
         self.0.cell.wake();
     }
 
-    /// Awards points on a [leaderboard](crate::Leaderboard::award), at most once for this actor and player, even across
-    /// failovers. Transient errors, such as those during membership changes, are retried.
+    /// Awards points on a [leaderboard](crate::Leaderboard::award), at most once for this actor and
+    /// player, even across failovers. Transient errors, such as those during membership changes,
+    /// are retried.
     pub fn award(
         &self,
         leaderboard: &str,
@@ -119,11 +130,14 @@ impl<A: Hosted> Here<A> {
         self.0.last_snapshot_at.set(None);
         self.save();
         let (presence, creation_id) = (self.presence(), self.0.cell.claim().creation_id);
-        let (leaderboard, player, mut backoff) = (leaderboard.to_owned(), player.to_owned(), RETRY_BACKOFF);
+        let (leaderboard, player, mut backoff) =
+            (leaderboard.to_owned(), player.to_owned(), RETRY_BACKOFF);
         async move {
             loop {
                 match award(&presence, &leaderboard, &player, &creation_id, points).await {
-                    Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }) => {
+                    Err(
+                        Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. },
+                    ) => {
                         sleep(backoff.next_span()).await;
                     }
                     outcome => return outcome,
@@ -148,11 +162,18 @@ impl<A: Hosted> Here<A> {
     }
 
     pub(super) fn reply_guard(&self) -> ReplyGuard<A> {
-        self.0.pending_replies.update(|pending_replies| pending_replies + 1);
+        self.0
+            .pending_replies
+            .update(|pending_replies| pending_replies + 1);
         ReplyGuard(self.clone())
     }
 
-    pub(super) fn warn_once(&self, has_warned: &Flag<bool>, what: &str, outcome: Result<(), String>) {
+    pub(super) fn warn_once(
+        &self,
+        has_warned: &Flag<bool>,
+        what: &str,
+        outcome: Result<(), String>,
+    ) {
         if let Err(reason) = outcome
             && !has_warned.replace(true)
         {
@@ -166,7 +187,9 @@ impl<A: Hosted> Here<A> {
 impl<A: Hosted> Drop for ReplyGuard<A> {
     fn drop(&mut self) {
         let inner = &self.0.0;
-        inner.pending_replies.update(|pending_replies| pending_replies - 1);
+        inner
+            .pending_replies
+            .update(|pending_replies| pending_replies - 1);
         if inner.pending_replies.get() == 0 {
             inner.cell.wake();
         }
@@ -181,6 +204,8 @@ impl<A: Hosted> Clone for Here<A> {
 
 impl<A: Hosted> fmt::Debug for Here<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Here").field("id", &self.id()).finish_non_exhaustive()
+        f.debug_struct("Here")
+            .field("id", &self.id())
+            .finish_non_exhaustive()
     }
 }

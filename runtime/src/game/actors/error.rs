@@ -17,7 +17,9 @@ pub enum ActorError {
         id: String,
     },
     /// The call was not delivered before the timeout. It is safe to retry.
-    #[error("the actor or pool {id:?} was not reached in time, so the call was not delivered: {reason}")]
+    #[error(
+        "the actor or pool {id:?} was not reached in time, so the call was not delivered: {reason}"
+    )]
     NotReached {
         /// The actor's id, or the pool's name.
         id: String,
@@ -39,7 +41,9 @@ pub enum ActorError {
         id: String,
     },
     /// A player in this party entered the queue again, and the newer ticket replaced this one.
-    #[error("a player in this party entered the queue again, and the newer ticket replaced this one")]
+    #[error(
+        "a player in this party entered the queue again, and the newer ticket replaced this one"
+    )]
     Replaced,
     /// The call is invalid. Retrying it unchanged will not help.
     #[error("{reason}")]
@@ -53,17 +57,23 @@ pub enum ActorError {
 }
 
 impl ActorError {
-    /// Whether a handler may have run. If false, a retry cannot cause the message to be handled twice.
+    /// Whether a handler may have run. If false, a retry cannot cause the message to be handled
+    /// twice.
     pub fn may_have_been_handled(&self) -> bool {
         matches!(self, Self::Unknown { .. })
     }
 
     pub(super) fn invalid(reason: impl std::fmt::Display) -> Self {
-        Self::Invalid { reason: reason.to_string() }
+        Self::Invalid {
+            reason: reason.to_string(),
+        }
     }
 
     pub(super) fn unknown(id: &str, reason: impl std::fmt::Display) -> Self {
-        Self::Unknown { id: id.to_owned(), reason: reason.to_string() }
+        Self::Unknown {
+            id: id.to_owned(),
+            reason: reason.to_string(),
+        }
     }
 }
 
@@ -71,5 +81,8 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), ActorError> {
     if (1..=MAX_NAME_BYTES).contains(&name.len()) {
         return Ok(());
     }
-    Err(ActorError::invalid(format!("{what} has {} bytes, but must have 1 to {MAX_NAME_BYTES}", name.len())))
+    Err(ActorError::invalid(format!(
+        "{what} has {} bytes, but must have 1 to {MAX_NAME_BYTES}",
+        name.len()
+    )))
 }

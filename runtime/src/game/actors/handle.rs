@@ -18,7 +18,8 @@ use super::wire::ActorCall;
 use super::{ActorError, ActorRef, Hosted, Pool, Seat};
 use crate::game::lease::NodeServices;
 
-/// A handle to the actors of one kind on all nodes. Clones are cheap and can be used from any thread.
+/// A handle to the actors of one kind on all nodes. Clones are cheap and can be used from any
+/// thread.
 ///
 /// # Examples
 /// Host a kind of actor, create one, and send it a message:
@@ -90,7 +91,8 @@ pub struct Actors<A: Hosted> {
     pub(super) cells: Arc<ActorCells<A>>,
 }
 
-/// A guard that keeps this node hosting a kind. When it is dropped or the node leaves, the actors move to other hosts.
+/// A guard that keeps this node hosting a kind. When it is dropped or the node leaves, the actors
+/// move to other hosts.
 #[derive(Debug)]
 #[must_use = "the node stops hosting when this is dropped"]
 #[doc(alias = "HostGuard")]
@@ -117,15 +119,21 @@ impl<A: Hosted> Actors<A> {
     }
 
     pub(super) fn for_kind(kind: Arc<ActorKind>) -> Self {
-        Self { cells: ActorCells::for_kind(&kind), router: ActorRouter::new(kind) }
+        Self {
+            cells: ActorCells::for_kind(&kind),
+            router: ActorRouter::new(kind),
+        }
     }
 
-    /// Returns a handle with a different timeout for each call. The default of 15 seconds is long enough for a
-    /// failover.
+    /// Returns a handle with a different timeout for each call. The default of 15 seconds is long
+    /// enough for a failover.
     #[must_use]
     #[doc(alias = "within")]
     pub fn timeout(&self, timeout: Duration) -> Self {
-        Self { router: self.router.timeout(timeout), cells: Arc::clone(&self.cells) }
+        Self {
+            router: self.router.timeout(timeout),
+            cells: Arc::clone(&self.cells),
+        }
     }
 
     /// The former name of [`timeout`](Self::timeout).
@@ -135,8 +143,8 @@ impl<A: Hosted> Actors<A> {
         self.timeout(deadline)
     }
 
-    /// Makes this node a host for this kind, so that it runs new actors and takes over those of failed nodes. Waits
-    /// until the node is ready.
+    /// Makes this node a host for this kind, so that it runs new actors and takes over those of
+    /// failed nodes. Waits until the node is ready.
     ///
     /// # Errors
     /// [`ActorError::Invalid`] if this node already hosts the kind, or [`ActorError::Node`].
@@ -144,47 +152,58 @@ impl<A: Hosted> Actors<A> {
         self.host_with(()).await
     }
 
-    /// Like [`host`](Self::host), with a value, such as a database handle, that actors can access through
-    /// [`Here::data`](super::Here::data).
+    /// Like [`host`](Self::host), with a value, such as a database handle, that actors can access
+    /// through [`Here::data`](super::Here::data).
     pub async fn host_with(&self, data: impl Any + Send + Sync) -> Result<Hosting, ActorError> {
         let kind = &self.router.kind;
         if !kind.services.wait_until_ready().await {
             return Err(Error::Closed.into());
         }
         let stop = kind.services.leaving.child_token();
-        let hosting = Hosting { _stop: stop.clone().drop_guard() };
+        let hosting = Hosting {
+            _stop: stop.clone().drop_guard(),
+        };
         start_host::<A>(Arc::clone(kind), Arc::new(data), stop.clone()).await?;
         start_host::<Matchmaker>(kind.matchmaker_kind(), Arc::new(()), stop).await?;
         Ok(hosting)
     }
 
-    /// Creates an actor on one of the hosts, unless one with this id exists. It lives until it calls `ctx.stop()`.
+    /// Creates an actor on one of the hosts, unless one with this id exists. It lives until it
+    /// calls `ctx.stop()`.
     ///
     /// # Errors
     /// [`ActorError`]. It is safe to retry.
     pub async fn create(&self, id: impl AsRef<str>) -> Result<ActorRef<A>, ActorError> {
         let actor = self.get(id);
         self.router.call(actor.id(), ActorCall::Create, &[]).await?;
-        // Wait for the claim to replicate, so that `tell` finds the actor. It may already have ended.
+        // Wait for the claim to replicate, so that `tell` finds the actor. It may already have
+        // ended.
         drop(self.router.wait_for_claim(actor.id()).await);
         Ok(actor)
     }
 
     /// Returns a reference to the actor with this id, without checking that it exists.
     pub fn get(&self, id: impl AsRef<str>) -> ActorRef<A> {
-        ActorRef { actors: self.clone(), id: id.as_ref().into() }
+        ActorRef {
+            actors: self.clone(),
+            id: id.as_ref().into(),
+        }
     }
 
     /// Seats a player in an actor, using the seat reserved for that player or else a free one.
     ///
     /// # Errors
     /// [`ActorError::NoSeat`], [`ActorError::NoSuchActor`], or any other error of a call.
-    pub async fn join(&self, id: impl AsRef<str>, player: impl AsRef<str>) -> Result<Seat<A>, ActorError> {
+    pub async fn join(
+        &self,
+        id: impl AsRef<str>,
+        player: impl AsRef<str>,
+    ) -> Result<Seat<A>, ActorError> {
         Seat::acquire(self.get(id), player.as_ref().to_owned()).await
     }
 
-    /// Returns the pool with this name, whose matches have `seats` seats each. Encode options in the name, as in
-    /// `duel/eu`.
+    /// Returns the pool with this name, whose matches have `seats` seats each. Encode options in
+    /// the name, as in `duel/eu`.
     pub fn pool(&self, name: impl AsRef<str>, seats: usize) -> Pool<A> {
         Pool::new(self.clone(), name.as_ref(), seats)
     }
@@ -192,9 +211,18 @@ impl<A: Hosted> Actors<A> {
     /// Returns the matches of a pool, sorted by id, from the local replica.
     pub fn list(&self, pool: impl AsRef<str>) -> Vec<Listed> {
         let kind = &self.router.kind;
-        let listed = |(free, id): (usize, String)| Some(Listed { node: kind.claim(&id).ok()??.node, id, free });
-        let mut matches: Vec<Listed> =
-            kind.listed_matches("pool", pool.as_ref()).into_iter().filter_map(listed).collect();
+        let listed = |(free, id): (usize, String)| {
+            Some(Listed {
+                node: kind.claim(&id).ok()??.node,
+                id,
+                free,
+            })
+        };
+        let mut matches: Vec<Listed> = kind
+            .listed_matches("pool", pool.as_ref())
+            .into_iter()
+            .filter_map(listed)
+            .collect();
         matches.sort_by(|a, b| a.id.cmp(&b.id));
         matches
     }
@@ -208,6 +236,8 @@ impl<A: Hosted> Clone for Actors<A> {
 
 impl<A: Hosted> fmt::Debug for Actors<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Actors").field("kind", &self.router.kind.name).finish_non_exhaustive()
+        f.debug_struct("Actors")
+            .field("kind", &self.router.kind.name)
+            .finish_non_exhaustive()
     }
 }

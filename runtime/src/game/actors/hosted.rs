@@ -8,13 +8,15 @@ use serde::de::DeserializeOwned;
 
 use super::{Calls, Here};
 
-/// An actor that runs on one node of the cluster at a time. It uses ordinary `actix` handlers and timers.
+/// An actor that runs on one node of the cluster at a time. It uses ordinary `actix` handlers and
+/// timers.
 ///
-/// `Actor::started` runs on every host that starts the actor. `ctx.stop()` ends the actor permanently, and `stopping`
-/// and `stopped` run only then, not when it moves.
+/// `Actor::started` runs on every host that starts the actor. `ctx.stop()` ends the actor
+/// permanently, and `stopping` and `stopped` run only then, not when it moves.
 #[doc(alias("grain", "virtual_actor"))]
 pub trait Hosted: Actor<Context = Context<Self>> {
-    /// The snapshot from which the actor is restored. It is stored as JSON, so a new field needs `#[serde(default)]`.
+    /// The snapshot from which the actor is restored. It is stored as JSON, so a new field needs
+    /// `#[serde(default)]`.
     #[doc(alias = "Snapshot")]
     type Saved: Serialize + DeserializeOwned;
 
@@ -28,19 +30,22 @@ pub trait Hosted: Actor<Context = Context<Self>> {
     /// Registers the messages that callers may send.
     fn calls(calls: &mut Calls<Self>);
 
-    /// Constructs the actor on a host. `saved` is its latest snapshot, or `Disconnected` if there is none.
+    /// Constructs the actor on a host. `saved` is its latest snapshot, or `Disconnected` if there
+    /// is none.
     #[doc(alias("restore", "activate"))]
     fn begin(here: Here<Self>, saved: Option<Self::Saved>) -> Self;
 
-    /// Returns a snapshot. The host calls this after [`Here::save`], when seats change, and before the actor moves.
+    /// Returns a snapshot. The host calls this after [`Here::save`], when seats change, and before
+    /// the actor moves.
     #[doc(alias = "snapshot")]
     fn save(&self) -> Self::Saved;
 
-    /// Called when a player takes a seat or returns to it. The player receives the events emitted from this point on.
+    /// Called when a player takes a seat or returns to it. The player receives the events emitted
+    /// from this point on.
     fn joined(&mut self, _player: &str, _ctx: &mut Self::Context) {}
 
     /// Called when a player's seat is freed, because the player dropped it or was absent for
-    /// [`COMEBACK`](Self::COMEBACK). In a match created by a queue, it is also called for a player who never joined,
-    /// provided that another player did.
+    /// [`COMEBACK`](Self::COMEBACK). In a match created by a queue, it is also called for a player
+    /// who never joined, provided that another player did.
     fn left(&mut self, _player: &str, _ctx: &mut Self::Context) {}
 }

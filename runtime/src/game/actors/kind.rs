@@ -13,7 +13,8 @@ use super::wire::{CallStatus, EventHeader, with_header};
 use crate::game::lease::{NodeServices, expect_ready};
 use crate::rpc::{Requests, Responder};
 
-/// The tombstone snapshot of an actor that has ended. It prevents the next host from restoring the actor.
+/// The tombstone snapshot of an actor that has ended. It prevents the next host from restoring the
+/// actor.
 pub(super) const ENDED_TOMBSTONE: &[u8] = b"ended";
 
 pub(super) struct ActorKind {
@@ -37,7 +38,10 @@ impl ActorKind {
 
     /// The kind for which these matchmakers create matches.
     pub(super) fn match_kind(&self) -> Arc<Self> {
-        Self::with_escaped_name(&self.services, self.name.trim_end_matches("%pools").to_owned())
+        Self::with_escaped_name(
+            &self.services,
+            self.name.trim_end_matches("%pools").to_owned(),
+        )
     }
 
     fn with_escaped_name(services: &Arc<NodeServices>, name: String) -> Arc<Self> {
@@ -65,8 +69,10 @@ impl ActorKind {
 
     /// Reads an actor's claim from the local replica.
     pub(super) fn claim(&self, id: &str) -> Result<Option<PlacementClaim>, Error> {
-        Ok(expect_ready(self.services.presence.get(self.key("actor", id)))?
-            .and_then(|value| PlacementClaim::parse(&value)))
+        Ok(
+            expect_ready(self.services.presence.get(self.key("actor", id)))?
+                .and_then(|value| PlacementClaim::parse(&value)),
+        )
     }
 
     /// Atomically replaces a claim if its home node has `old`.
@@ -77,24 +83,43 @@ impl ActorKind {
         new: Option<&PlacementClaim>,
     ) -> Result<bool, Error> {
         let [old, new] = [old, new].map(|claim| claim.map(|claim| claim.to_string().into_bytes()));
-        self.services.presence.compare_and_set(self.key("actor", id), old.as_deref(), new.as_deref()).await
+        self.services
+            .presence
+            .compare_and_set(self.key("actor", id), old.as_deref(), new.as_deref())
+            .await
     }
 
     /// The latest snapshot whose epoch is not above the claim's.
     pub(super) fn latest_snapshot(&self, claim: &PlacementClaim) -> Option<Bytes> {
-        let stored = self.snapshots(claim).filter(|(epoch, _)| *epoch <= claim.epoch);
-        stored.max_by_key(|(epoch, _)| *epoch).map(|(_, snapshot)| snapshot)
+        let stored = self
+            .snapshots(claim)
+            .filter(|(epoch, _)| *epoch <= claim.epoch);
+        stored
+            .max_by_key(|(epoch, _)| *epoch)
+            .map(|(_, snapshot)| snapshot)
     }
 
     pub(super) fn has_ended(&self, claim: &PlacementClaim) -> bool {
-        self.latest_snapshot(claim).is_some_and(|snapshot| snapshot == ENDED_TOMBSTONE)
+        self.latest_snapshot(claim)
+            .is_some_and(|snapshot| snapshot == ENDED_TOMBSTONE)
     }
 
-    /// Stores a snapshot under the claim's epoch, so that a late write by an earlier host cannot overwrite it.
-    pub(super) fn write_snapshot(&self, claim: &PlacementClaim, snapshot: &[u8]) -> Result<(), Error> {
-        let (presence, key) = (&self.services.presence, self.key("saved", &claim.creation_id));
+    /// Stores a snapshot under the claim's epoch, so that a late write by an earlier host cannot
+    /// overwrite it.
+    pub(super) fn write_snapshot(
+        &self,
+        claim: &PlacementClaim,
+        snapshot: &[u8],
+    ) -> Result<(), Error> {
+        let (presence, key) = (
+            &self.services.presence,
+            self.key("saved", &claim.creation_id),
+        );
         if expect_ready(presence.hset(&key, claim.epoch, snapshot))? {
-            for (epoch, _) in self.snapshots(claim).filter(|(epoch, _)| *epoch != claim.epoch) {
+            for (epoch, _) in self
+                .snapshots(claim)
+                .filter(|(epoch, _)| *epoch != claim.epoch)
+            {
                 expect_ready(presence.hdel(&key, epoch))?;
             }
         }
@@ -102,12 +127,19 @@ impl ActorKind {
     }
 
     fn snapshots(&self, claim: &PlacementClaim) -> impl Iterator<Item = (u64, Bytes)> + use<> {
-        let fields =
-            expect_ready(self.services.presence.hgetall(self.key("saved", &claim.creation_id))).unwrap_or_default();
-        fields.into_iter().filter_map(|(epoch, snapshot)| Some((str::from_utf8(&epoch).ok()?.parse().ok()?, snapshot)))
+        let fields = expect_ready(
+            self.services
+                .presence
+                .hgetall(self.key("saved", &claim.creation_id)),
+        )
+        .unwrap_or_default();
+        fields.into_iter().filter_map(|(epoch, snapshot)| {
+            Some((str::from_utf8(&epoch).ok()?.parse().ok()?, snapshot))
+        })
     }
 
-    /// Rejects an invalid message. The first one is logged, because the sender of a `tell` gets no error.
+    /// Rejects an invalid message. The first one is logged, because the sender of a `tell` gets no
+    /// error.
     pub(super) fn reject_invalid(&self, responder: Responder, reason: String) {
         self.warn_once.call_once(|| {
             tracing::warn!(node = %self.services.me, "a message to {:?} was rejected, and further rejections are not \
@@ -117,14 +149,28 @@ impl ActorKind {
         CallStatus::Invalid(reason).send(responder, &[]);
     }
 
-    pub(super) fn publish(&self, id: &str, header: &EventHeader, value: &[u8]) -> Result<(), Error> {
-        expect_ready(self.services.presence.publish(self.key("events", id), with_header(header, value))).map(drop)
+    pub(super) fn publish(
+        &self,
+        id: &str,
+        header: &EventHeader,
+        value: &[u8],
+    ) -> Result<(), Error> {
+        expect_ready(
+            self.services
+                .presence
+                .publish(self.key("events", id), with_header(header, value)),
+        )
+        .map(drop)
     }
 
-    /// Lists a match with its number of free seats, or unlists it if `free` is `None`. Open matches have a second list,
-    /// so that a join does not read the full ones.
+    /// Lists a match with its number of free seats, or unlists it if `free` is `None`. Open matches
+    /// have a second list, so that a join does not read the full ones.
     pub(super) fn update_listing(&self, pool: &str, id: &str, free: Option<usize>) {
-        let (presence, all, open) = (&self.services.presence, self.key("pool", pool), self.key("open", pool));
+        let (presence, all, open) = (
+            &self.services.presence,
+            self.key("pool", pool),
+            self.key("open", pool),
+        );
         for (key, free) in [(all, free), (open, free.filter(|free| *free > 0))] {
             // Errors are ignored here: a node that is full logs that itself.
             match free {
@@ -136,9 +182,13 @@ impl ActorKind {
 
     /// The matches on the list `"pool"` or `"open"`, with their free seats.
     pub(super) fn listed_matches(&self, list: &str, pool: &str) -> Vec<(usize, String)> {
-        let fields = expect_ready(self.services.presence.hgetall(self.key(list, pool))).unwrap_or_default();
+        let fields =
+            expect_ready(self.services.presence.hgetall(self.key(list, pool))).unwrap_or_default();
         let parse = |(id, free): (Bytes, Bytes)| {
-            Some((str::from_utf8(&free).ok()?.parse().ok()?, String::from_utf8(id.into()).ok()?))
+            Some((
+                str::from_utf8(&free).ok()?.parse().ok()?,
+                String::from_utf8(id.into()).ok()?,
+            ))
         };
         fields.into_iter().filter_map(parse).collect()
     }

@@ -1,13 +1,15 @@
-//! Hosted actors: `actix` actors that run on one node of the cluster at a time and fail over to another node.
+//! Hosted actors: `actix` actors that run on one node of the cluster at a time and fail over to
+//! another node.
 //!
-//! [`Node::actors`](crate::Node::actors) returns the [`Actors`] handle for a kind. That type has a short example, and
-//! `docs/actors.md` has a complete game.
+//! [`Node::actors`](crate::Node::actors) returns the [`Actors`] handle for a kind. That type has a
+//! short example, and `docs/actors.md` has a complete game.
 //!
 //! # Layout
 //! - public API: `hosted`, `context`, `handle`, `actor_ref`, `updates`, `seat`, `error`
-//! - shared by all nodes: `kind` (key layout), `placement_record` (placement records), `wire` (wire format), `router` (routing)
-//! - on a host: `host/` (placement), `cell` (the mailbox), `task` and `driver` (the actor's task), `registry` (the
-//!   message registry), `seat_assignment` (seat assignment)
+//! - shared by all nodes: `kind` (key layout), `placement_record` (placement records), `wire` (wire
+//!   format), `router` (routing)
+//! - on a host: `host/` (placement), `cell` (the mailbox), `task` and `driver` (the actor's task),
+//!   `registry` (the message registry), `seat_assignment` (seat assignment)
 //! - `matchmaking/`: matchmaking
 
 mod actor_ref;

@@ -28,8 +28,8 @@ impl<A: Hosted> Calls<A> {
         calls
     }
 
-    /// Registers a message type. Other nodes and JavaScript identify it by `name`, so keep the name if you rename the
-    /// type.
+    /// Registers a message type. Other nodes and JavaScript identify it by `name`, so keep the name
+    /// if you rename the type.
     ///
     /// # Panics
     /// If another message is already registered under this name.
@@ -39,13 +39,21 @@ impl<A: Hosted> Calls<A> {
         A: Handler<M>,
         M: Message<Result: Serialize> + DeserializeOwned + 'static,
     {
-        assert!(self.by_name(name).is_err(), "two message types of {} are registered as {name:?}", type_name::<A>());
+        assert!(
+            self.by_name(name).is_err(),
+            "two message types of {} are registered as {name:?}",
+            type_name::<A>()
+        );
         self.0.push((name, TypeId::of::<M>(), serve::<A, M>));
         self
     }
 
     pub(super) fn name_of<M: 'static>(&self) -> Result<&'static str, ActorError> {
-        let found = self.0.iter().find(|(_, type_id, _)| *type_id == TypeId::of::<M>()).map(|(name, ..)| *name);
+        let found = self
+            .0
+            .iter()
+            .find(|(_, type_id, _)| *type_id == TypeId::of::<M>())
+            .map(|(name, ..)| *name);
         found.ok_or_else(|| {
             ActorError::invalid(format!(
                 "add `calls.on::<{}>(\"..\")` to `Hosted::calls` of {}",
@@ -56,14 +64,22 @@ impl<A: Hosted> Calls<A> {
     }
 
     pub(super) fn by_name(&self, name: &str) -> Result<ServeFn<A>, String> {
-        let found = self.0.iter().find(|(known, ..)| *known == name).map(|(.., serve)| *serve);
-        found.ok_or_else(|| format!("the actor does not handle the message \"{name:.64}\", only {self:?}"))
+        let found = self
+            .0
+            .iter()
+            .find(|(known, ..)| *known == name)
+            .map(|(.., serve)| *serve);
+        found.ok_or_else(|| {
+            format!("the actor does not handle the message \"{name:.64}\", only {self:?}")
+        })
     }
 }
 
 impl<A: Hosted> fmt::Debug for Calls<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.0.iter().map(|(name, ..)| name)).finish()
+        f.debug_list()
+            .entries(self.0.iter().map(|(name, ..)| name))
+            .finish()
     }
 }
 
@@ -76,26 +92,28 @@ where
         Ok(message) => turn.handle(message, |reply| match serde_json::to_vec(&reply) {
             Ok(json) => CallStatus::Done.send(responder, &json),
             Err(error) => {
-                CallStatus::Failed(format!("its reply cannot be serialized as JSON: {error}")).send(responder, &[])
+                CallStatus::Failed(format!("its reply cannot be serialized as JSON: {error}"))
+                    .send(responder, &[])
             }
         }),
-        Err(error) => turn
-            .here
-            .0
-            .cell
-            .kind
-            .reject_invalid(responder, format!("the message is not a valid {}: {error}", type_name::<M>())),
+        Err(error) => turn.here.0.cell.kind.reject_invalid(
+            responder,
+            format!("the message is not a valid {}: {error}", type_name::<M>()),
+        ),
     }
 }
 
 impl<A: Hosted> ActorTurn<'_, A> {
-    /// Calls the handler. If it replies synchronously, a snapshot that is due is written before the reply.
+    /// Calls the handler. If it replies synchronously, a snapshot that is due is written before the
+    /// reply.
     pub(super) fn handle<M: Message>(mut self, message: M, reply: impl FnOnce(M::Result) + 'static)
     where
         A: Handler<M>,
     {
         let (sender, mut receiver) = oneshot::channel();
-        self.actor.handle(message, self.ctx).handle(self.ctx, Some(sender));
+        self.actor
+            .handle(message, self.ctx)
+            .handle(self.ctx, Some(sender));
         if let Ok(value) = receiver.try_recv() {
             self.snapshot_if_due();
             return reply(value);

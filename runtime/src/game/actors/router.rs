@@ -1,7 +1,8 @@
 //! Call routing: delivers a call to the node that hosts the actor.
 //!
-//! The caller routes by its local replica, which may be stale. A node that does not run the actor rejects the call, and
-//! the caller retries until its deadline. Invariant: a message that may have reached a handler is never resent.
+//! The caller routes by its local replica, which may be stale. A node that does not run the actor
+//! rejects the call, and the caller retries until its deadline. Invariant: a message that may have
+//! reached a handler is never resent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,8 @@ use crate::rpc::{RequestError, Requests, envelope};
 /// The default call timeout. It is longer than a failover with the default settings.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// No retry starts this close to the deadline, because it could turn a definite failure into an unknown outcome.
+/// No retry starts this close to the deadline, because it could turn a definite failure into an
+/// unknown outcome.
 const RETRY_MARGIN: Duration = Duration::from_millis(150);
 
 #[derive(Clone)]
@@ -34,23 +36,36 @@ pub(super) struct ActorRouter {
 
 impl ActorRouter {
     pub(super) fn new(kind: Arc<ActorKind>) -> Self {
-        Self { kind, timeout: DEFAULT_TIMEOUT }
+        Self {
+            kind,
+            timeout: DEFAULT_TIMEOUT,
+        }
     }
 
     pub(super) fn timeout(&self, timeout: Duration) -> Self {
-        Self { kind: Arc::clone(&self.kind), timeout: timeout.min(Duration::from_hours(24 * 365)) }
+        Self {
+            kind: Arc::clone(&self.kind),
+            timeout: timeout.min(Duration::from_hours(24 * 365)),
+        }
     }
 
-    /// Makes a call, with retries. Calls other than messages are idempotent, so they are also retried after an unknown
-    /// outcome.
-    pub(super) async fn call(&self, id: &str, call: ActorCall<'_>, value: &[u8]) -> Result<Bytes, ActorError> {
+    /// Makes a call, with retries. Calls other than messages are idempotent, so they are also
+    /// retried after an unknown outcome.
+    pub(super) async fn call(
+        &self,
+        id: &str,
+        call: ActorCall<'_>,
+        value: &[u8],
+    ) -> Result<Bytes, ActorError> {
         check_name("the actor id", id)?;
         let (deadline, request) = (Instant::now() + self.timeout, call.encode(id, value));
         let (mut backoff, mut unknown) = (RETRY_BACKOFF, None);
         loop {
             let error = match self.attempt(id, call, request.clone(), deadline).await {
                 Err(error @ ActorError::NotReached { .. }) => error,
-                Err(error @ ActorError::Unknown { .. }) if !matches!(call, ActorCall::Message(_)) => {
+                Err(error @ ActorError::Unknown { .. })
+                    if !matches!(call, ActorCall::Message(_)) =>
+                {
                     unknown.insert(error).clone()
                 }
                 outcome => return outcome,
@@ -63,12 +78,23 @@ impl ActorRouter {
     }
 
     /// Sends a one-way call, without retries.
-    pub(super) fn tell(&self, id: &str, call: ActorCall<'_>, value: &[u8]) -> Result<(), ActorError> {
+    pub(super) fn tell(
+        &self,
+        id: &str,
+        call: ActorCall<'_>,
+        value: &[u8],
+    ) -> Result<(), ActorError> {
         let (kind, request) = (&self.kind, call.encode(id, value));
-        Requests::new(&kind.services.dispatcher).check_size(&request).map_err(ActorError::invalid)?;
-        let claim = kind.claim(id)?.ok_or_else(|| ActorError::NoSuchActor { id: id.to_owned() })?;
+        Requests::new(&kind.services.dispatcher)
+            .check_size(&request)
+            .map_err(ActorError::invalid)?;
+        let claim = kind
+            .claim(id)?
+            .ok_or_else(|| ActorError::NoSuchActor { id: id.to_owned() })?;
         if claim.node == kind.services.me {
-            kind.services.dispatcher.send_to_self(&kind.request_name, request);
+            kind.services
+                .dispatcher
+                .send_to_self(&kind.request_name, request);
         } else {
             kind.services.dispatcher.send_one_way(
                 &Recipients::Nodes(vec![claim.node]),
@@ -84,33 +110,57 @@ impl ActorRouter {
         let (deadline, mut backoff) = (Instant::now() + self.timeout, RETRY_BACKOFF);
         loop {
             match self.lookup_claim(id, deadline).await {
-                Err(ActorError::NotReached { .. }) if Instant::now() < deadline => sleep(backoff.next_span()).await,
+                Err(ActorError::NotReached { .. }) if Instant::now() < deadline => {
+                    sleep(backoff.next_span()).await
+                }
                 outcome => return outcome,
             }
         }
     }
 
-    async fn lookup_claim(&self, id: &str, deadline: Instant) -> Result<PlacementClaim, ActorError> {
+    async fn lookup_claim(
+        &self,
+        id: &str,
+        deadline: Instant,
+    ) -> Result<PlacementClaim, ActorError> {
         if let Some(claim) = self.kind.claim(id)? {
             return Ok(claim);
         }
-        // The actor may just have been created, so ask the home node. Boxed to keep this rare path out of every call's
-        // future.
-        Err(match Box::pin(timeout_at(deadline, self.kind.swap_claim(id, None, None))).await {
-            Ok(Ok(true)) => ActorError::NoSuchActor { id: id.to_owned() },
-            Ok(Err(Error::Closed)) => Error::Closed.into(),
-            Ok(Err(error)) => not_reached(id, error),
-            Ok(Ok(false)) | Err(_) => not_reached(id, "this node does not know yet where it runs"),
-        })
+        // The actor may just have been created, so ask the home node. Boxed to keep this rare path
+        // out of every call's future.
+        Err(
+            match Box::pin(timeout_at(deadline, self.kind.swap_claim(id, None, None))).await {
+                Ok(Ok(true)) => ActorError::NoSuchActor { id: id.to_owned() },
+                Ok(Err(Error::Closed)) => Error::Closed.into(),
+                Ok(Err(error)) => not_reached(id, error),
+                Ok(Ok(false)) | Err(_) => {
+                    not_reached(id, "this node does not know yet where it runs")
+                }
+            },
+        )
     }
 
-    async fn target_host(&self, id: &str, call: ActorCall<'_>, deadline: Instant) -> Result<NodeId, ActorError> {
+    async fn target_host(
+        &self,
+        id: &str,
+        call: ActorCall<'_>,
+        deadline: Instant,
+    ) -> Result<NodeId, ActorError> {
         match call {
-            ActorCall::Create if self.kind.services.presence.shared().read(|state, _| state.is_closed()) => {
+            ActorCall::Create
+                if self
+                    .kind
+                    .services
+                    .presence
+                    .shared()
+                    .read(|state, _| state.is_closed()) =>
+            {
                 Err(Error::Closed.into())
             }
             ActorCall::Create => self.kind.preferred_host(id).ok_or_else(|| self.no_host(id)),
-            ActorCall::Message(_) | ActorCall::Seat(..) => Ok(self.lookup_claim(id, deadline).await?.node),
+            ActorCall::Message(_) | ActorCall::Seat(..) => {
+                Ok(self.lookup_claim(id, deadline).await?.node)
+            }
         }
     }
 
@@ -122,15 +172,20 @@ impl ActorRouter {
         deadline: Instant,
     ) -> Result<Bytes, ActorError> {
         let host = self.target_host(id, call, deadline).await?;
-        let requests = Requests::new(&self.kind.services.dispatcher).timeout(deadline - Instant::now());
-        let reply = requests.ask_bytes(host, &self.kind.request_name, request).await.map_err(|error| match error {
-            RequestError::Closed => Error::Closed.into(),
-            RequestError::TooLarge { .. } => ActorError::invalid(error),
-            _ if error.may_have_been_executed() => ActorError::unknown(id, error),
-            _ if self.kind.hosts().is_empty() => self.no_host(id),
-            _ => not_reached(id, error),
-        })?;
-        let (status, value) = envelope::decode::<CallStatus>(&reply).map_err(|error| ActorError::unknown(id, error))?;
+        let requests =
+            Requests::new(&self.kind.services.dispatcher).timeout(deadline - Instant::now());
+        let reply = requests
+            .ask_bytes(host, &self.kind.request_name, request)
+            .await
+            .map_err(|error| match error {
+                RequestError::Closed => Error::Closed.into(),
+                RequestError::TooLarge { .. } => ActorError::invalid(error),
+                _ if error.may_have_been_executed() => ActorError::unknown(id, error),
+                _ if self.kind.hosts().is_empty() => self.no_host(id),
+                _ => not_reached(id, error),
+            })?;
+        let (status, value) = envelope::decode::<CallStatus>(&reply)
+            .map_err(|error| ActorError::unknown(id, error))?;
         status.into_result(id).map(|()| value)
     }
 
@@ -138,11 +193,17 @@ impl ActorRouter {
         let kind = &self.kind.match_kind().name;
         not_reached(
             id,
-            format!("no reachable node hosts {kind:?}; call `host()` on a node, and keep the value that it returns"),
+            format!(
+                "no reachable node hosts {kind:?}; call `host()` on a node, and keep the value \
+                 that it returns"
+            ),
         )
     }
 }
 
 fn not_reached(id: &str, reason: impl std::fmt::Display) -> ActorError {
-    ActorError::NotReached { id: id.to_owned(), reason: reason.to_string() }
+    ActorError::NotReached {
+        id: id.to_owned(),
+        reason: reason.to_string(),
+    }
 }

@@ -12,15 +12,18 @@ use super::error::check_name;
 use super::wire::{ActorCall, SeatCall};
 use super::{ActorError, ActorRef, Hosted, Update, Updates};
 
-/// A player's seat in a match. Dropping it leaves the match. It dereferences to the match's [`ActorRef`].
+/// A player's seat in a match. Dropping it leaves the match. It dereferences to the match's
+/// [`ActorRef`].
 ///
-/// It is also a stream of the match's [`Update`]s, which ends when the match ends or the player loses the seat.
+/// It is also a stream of the match's [`Update`]s, which ends when the match ends or the player
+/// loses the seat.
 #[must_use = "the player leaves when this is dropped"]
 pub struct Seat<A: Hosted> {
     actor: ActorRef<A>,
     player: String,
     updates: Updates<A::Event>,
-    /// Owns the ephemeral entry that marks the player as connected. `None` if the seat is to stay reserved.
+    /// Owns the ephemeral entry that marks the player as connected. `None` if the seat is to stay
+    /// reserved.
     session: Option<ClusterPresence>,
 }
 
@@ -31,10 +34,20 @@ impl<A: Hosted> Seat<A> {
         // Subscribe first, so that the player receives the events that `joined` emits.
         let updates = Updates::open(&router, &actor.id, Some(player.clone())).await?;
         let session = router.kind.services.presence.session();
-        session.sadd(router.kind.key("seated", &actor.id), &player).await?;
-        // Cancelling here does not free the seat immediately, because it may be reserved for the player's next attempt.
-        router.call(&actor.id, ActorCall::Seat(SeatCall::Join, &player), &[]).await?;
-        Ok(Self { actor, player, updates, session: Some(session) })
+        session
+            .sadd(router.kind.key("seated", &actor.id), &player)
+            .await?;
+        // Cancelling here does not free the seat immediately, because it may be reserved for the
+        // player's next attempt.
+        router
+            .call(&actor.id, ActorCall::Seat(SeatCall::Join, &player), &[])
+            .await?;
+        Ok(Self {
+            actor,
+            player,
+            updates,
+            session: Some(session),
+        })
     }
 
     /// The player's name.
@@ -47,8 +60,9 @@ impl<A: Hosted> Seat<A> {
         self.next().await
     }
 
-    /// Marks the player as disconnected but keeps the seat reserved for [`COMEBACK`](Hosted::COMEBACK). The player can
-    /// reclaim it with [`join`](super::Actors::join) on any node. The same happens if this node crashes or leaves.
+    /// Marks the player as disconnected but keeps the seat reserved for
+    /// [`COMEBACK`](Hosted::COMEBACK). The player can reclaim it with [`join`](super::Actors::join)
+    /// on any node. The same happens if this node crashes or leaves.
     pub fn hold(mut self) {
         self.session = None;
     }
@@ -57,14 +71,20 @@ impl<A: Hosted> Seat<A> {
 impl<A: Hosted> Drop for Seat<A> {
     fn drop(&mut self) {
         let router = self.actor.actors.router.clone();
-        let (services, id, player) =
-            (&self.actor.actors.router.kind.services, self.actor.id.clone(), std::mem::take(&mut self.player));
+        let (services, id, player) = (
+            &self.actor.actors.router.kind.services,
+            self.actor.id.clone(),
+            std::mem::take(&mut self.player),
+        );
         if self.session.take().is_some() && !services.leaving.is_cancelled() {
             // If this fails, the seat is freed when its reservation expires.
-            services
-                .threads
-                .node
-                .spawn(async move || drop(router.call(&id, ActorCall::Seat(SeatCall::Leave, &player), &[]).await));
+            services.threads.node.spawn(async move || {
+                drop(
+                    router
+                        .call(&id, ActorCall::Seat(SeatCall::Leave, &player), &[])
+                        .await,
+                )
+            });
         }
     }
 }
@@ -87,6 +107,9 @@ impl<A: Hosted> Stream for Seat<A> {
 
 impl<A: Hosted> fmt::Debug for Seat<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Seat").field("id", &self.actor.id).field("player", &self.player).finish_non_exhaustive()
+        f.debug_struct("Seat")
+            .field("id", &self.actor.id)
+            .field("player", &self.player)
+            .finish_non_exhaustive()
     }
 }

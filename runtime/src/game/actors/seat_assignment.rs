@@ -1,7 +1,7 @@
 //! Seat assignment of a match. Only the match tracks its seats, and they are part of its snapshot.
 //!
-//! A connected player has an ephemeral entry in a set, owned by a session on the player's node. While that entry is
-//! missing, the seat stays reserved for up to `Hosted::COMEBACK`.
+//! A connected player has an ephemeral entry in a set, owned by a session on the player's node.
+//! While that entry is missing, the seat stays reserved for up to `Hosted::COMEBACK`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -46,7 +46,10 @@ struct Player {
 impl Seating {
     /// Creates the seating of a new match in a pool, with seats reserved for these players.
     pub(super) fn for_match(pool: &str, seats: usize, players: &[String], is_group: bool) -> Self {
-        let players = players.iter().map(|player| (player.clone(), Player::default())).collect();
+        let players = players
+            .iter()
+            .map(|player| (player.clone(), Player::default()))
+            .collect();
         Self {
             pool: Some(pool.to_owned()),
             seats: Some(seats),
@@ -57,11 +60,22 @@ impl Seating {
         }
     }
 
-    /// Splits a snapshot. Its first line holds the seats, and the actor's own JSON follows if the actor has run.
+    /// Splits a snapshot. Its first line holds the seats, and the actor's own JSON follows if the
+    /// actor has run.
     pub(super) fn parse(snapshot: &[u8]) -> serde_json::Result<(Self, Option<&[u8]>)> {
         let mut lines = snapshot.splitn(2, |byte| *byte == b'\n');
-        let seats = lines.next().filter(|line| !line.is_empty()).map(serde_json::from_slice).transpose()?;
-        Ok((Self { needs_expiry_check: true, ..seats.unwrap_or_default() }, lines.next()))
+        let seats = lines
+            .next()
+            .filter(|line| !line.is_empty())
+            .map(serde_json::from_slice)
+            .transpose()?;
+        Ok((
+            Self {
+                needs_expiry_check: true,
+                ..seats.unwrap_or_default()
+            },
+            lines.next(),
+        ))
     }
 
     /// Encodes the first line of a snapshot.
@@ -83,7 +97,13 @@ impl Seating {
     }
 
     pub(super) fn free_seats(&self) -> usize {
-        if self.is_closed { 0 } else { self.seats.unwrap_or(MAX_SEATS).saturating_sub(self.players.len()) }
+        if self.is_closed {
+            0
+        } else {
+            self.seats
+                .unwrap_or(MAX_SEATS)
+                .saturating_sub(self.players.len())
+        }
     }
 
     pub(super) fn set_open(&mut self, is_open: bool) {
@@ -95,12 +115,17 @@ impl Seating {
         if matches!(call, SeatCall::Reserve | SeatCall::Join) && self.free_seats() > 0 {
             self.players.entry(name.to_owned()).or_default();
         }
-        let Some(player) = self.players.get_mut(name) else { return false };
+        let Some(player) = self.players.get_mut(name) else {
+            return false;
+        };
         match call {
             SeatCall::Check => return true,
             SeatCall::Leave => player.reserved_until = Some(now),
             SeatCall::Reserve | SeatCall::Join => {
-                *player = Player { has_joined: player.has_joined || call == SeatCall::Join, reserved_until: None };
+                *player = Player {
+                    has_joined: player.has_joined || call == SeatCall::Join,
+                    reserved_until: None,
+                };
                 self.has_changed = true;
             }
         }
@@ -108,20 +133,31 @@ impl Seating {
         true
     }
 
-    /// Frees the seats whose reservations have expired. Returns each player and whether to notify the actor.
+    /// Frees the seats whose reservations have expired. Returns each player and whether to notify
+    /// the actor.
     pub(super) fn expire_reservations(
         &mut self,
         is_connected: impl Fn(&str) -> bool,
         now: Instant,
         grace: Duration,
     ) -> Vec<(String, bool)> {
-        let reports_no_shows = self.is_group && self.players.values().any(|player| player.has_joined);
+        let reports_no_shows =
+            self.is_group && self.players.values().any(|player| player.has_joined);
         let gone = self.players.extract_if(.., |name, player| {
-            player.reserved_until = player.reserved_until.or(now.checked_add(grace)).filter(|_| !is_connected(name));
+            player.reserved_until = player
+                .reserved_until
+                .or(now.checked_add(grace))
+                .filter(|_| !is_connected(name));
             player.reserved_until.is_some_and(|until| until <= now)
         });
-        let gone: Vec<_> = gone.map(|(name, player)| (name, player.has_joined || reports_no_shows)).collect();
-        self.next_expiry = self.players.values().filter_map(|player| player.reserved_until).min();
+        let gone: Vec<_> = gone
+            .map(|(name, player)| (name, player.has_joined || reports_no_shows))
+            .collect();
+        self.next_expiry = self
+            .players
+            .values()
+            .filter_map(|player| player.reserved_until)
+            .min();
         self.has_changed |= !gone.is_empty();
         self.needs_expiry_check = false;
         gone

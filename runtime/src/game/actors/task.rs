@@ -1,8 +1,8 @@
 //! Actor task: starts an actor from its snapshot, polls it and reports how it exited.
 //!
-//! Timers bypass the mailbox. The task therefore checks the lease before every poll of the actor's future, and the
-//! mailbox checks it before every job. Only a future inside the actor's context can access the actor, which is the
-//! purpose of the [`Driver`].
+//! Timers bypass the mailbox. The task therefore checks the lease before every poll of the actor's
+//! future, and the mailbox checks it before every job. Only a future inside the actor's context can
+//! access the actor, which is the purpose of the [`Driver`].
 
 use std::cell::Cell as Flag;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -27,7 +27,8 @@ use super::seat_assignment::Seating;
 use super::wire::EventHeader;
 use super::{Here, Hosted};
 
-/// A panic within this time after the start, and before any job has run, counts as a failure to restore the actor.
+/// A panic within this time after the start, and before any job has run, counts as a failure to
+/// restore the actor.
 const STARTUP_WINDOW: Duration = Duration::from_secs(5);
 
 /// Everything needed to start an actor. Dropping it notifies the host that the actor has exited.
@@ -49,22 +50,40 @@ struct RunningActor<A: Hosted> {
 impl<A: Hosted> ActorTask<A> {
     pub(super) fn start(self) {
         let cell = Arc::clone(&self.cell);
-        cell.kind.services.actor_count.fetch_add(1, Ordering::Relaxed);
-        cell.kind.services.threads.for_actor(&cell.id).spawn(move || self.into_task());
+        cell.kind
+            .services
+            .actor_count
+            .fetch_add(1, Ordering::Relaxed);
+        cell.kind
+            .services
+            .threads
+            .for_actor(&cell.id)
+            .spawn(move || self.into_task());
     }
 
     fn into_task(mut self) -> impl Future<Output = ()> {
         let (started, mut running) = (Instant::now(), None);
         std::future::poll_fn(move |context| {
-            let polled = catch_unwind(AssertUnwindSafe(|| self.poll(&mut running, context))).unwrap_or_else(|panic| {
-                let message =
-                    panic.downcast_ref::<&str>().copied().or(panic.downcast_ref::<String>().map(String::as_str));
-                Poll::Ready(Err(format!("it panicked: {}", message.unwrap_or("no message"))))
-            });
+            let polled = catch_unwind(AssertUnwindSafe(|| self.poll(&mut running, context)))
+                .unwrap_or_else(|panic| {
+                    let message = panic
+                        .downcast_ref::<&str>()
+                        .copied()
+                        .or(panic.downcast_ref::<String>().map(String::as_str));
+                    Poll::Ready(Err(format!(
+                        "it panicked: {}",
+                        message.unwrap_or("no message")
+                    )))
+                });
             let exit = std::task::ready!(polled).unwrap_or_else(|message| {
-                let has_run_message = running.as_ref().is_some_and(|running| running.state.has_run_job.get());
-                let failures =
-                    if has_run_message || started.elapsed() > STARTUP_WINDOW { 0 } else { self.failures + 1 };
+                let has_run_message = running
+                    .as_ref()
+                    .is_some_and(|running| running.state.has_run_job.get());
+                let failures = if has_run_message || started.elapsed() > STARTUP_WINDOW {
+                    0
+                } else {
+                    self.failures + 1
+                };
                 ExitReason::Failed(message.into(), failures)
             });
             running = None;
@@ -86,17 +105,32 @@ impl<A: Hosted> ActorTask<A> {
                 return Poll::Pending;
             }
         };
-        let RunningActor { future, here, state } = match running {
+        let RunningActor {
+            future,
+            here,
+            state,
+        } = match running {
             Some(running) => running,
-            None => running
-                .insert(self.restore(epoch).map_err(|error| format!("its snapshot cannot be deserialized: {error}"))?),
+            None => running.insert(
+                self.restore(epoch)
+                    .map_err(|error| format!("its snapshot cannot be deserialized: {error}"))?,
+            ),
         };
         state.desired.set(desired);
-        // A new epoch means that the other side of a partition has overwritten the snapshot and the pool's entry.
+        // A new epoch means that the other side of a partition has overwritten the snapshot and the
+        // pool's entry.
         here.0.seating.borrow_mut().has_changed |= state.epoch.replace(epoch) != epoch;
         if future.poll_unpin(context).is_pending() {
-            let exit = if here.0.wants_snapshot.get() { ExitReason::Aborted } else { ExitReason::Moved };
-            return if state.has_moved.get() { Poll::Ready(Ok(exit)) } else { Poll::Pending };
+            let exit = if here.0.wants_snapshot.get() {
+                ExitReason::Aborted
+            } else {
+                ExitReason::Moved
+            };
+            return if state.has_moved.get() {
+                Poll::Ready(Ok(exit))
+            } else {
+                Poll::Pending
+            };
         }
         let ActorCell { kind, id, .. } = &*self.cell;
         if !self.cell.can_act() {
@@ -104,7 +138,8 @@ impl<A: Hosted> ActorTask<A> {
         }
         // These may fail: the removal of the claim also signals the end.
         drop(kind.write_snapshot(&self.cell.claim(), ENDED_TOMBSTONE));
-        here.pool().inspect(|pool| kind.update_listing(pool, id, None));
+        here.pool()
+            .inspect(|pool| kind.update_listing(pool, id, None));
         drop(kind.publish(id, &EventHeader::Ended { failure: None }, &[]));
         Poll::Ready(Ok(ExitReason::Ended))
     }
@@ -123,21 +158,30 @@ impl<A: Hosted> ActorTask<A> {
         });
         let mut ctx = actix::Context::new();
         ctx.spawn(Driver::new(here.clone(), Rc::clone(&state)));
-        Ok(RunningActor { future: ctx.into_future(actor), here, state })
+        Ok(RunningActor {
+            future: ctx.into_future(actor),
+            here,
+            state,
+        })
     }
 }
 
 impl<A: Hosted> Drop for ActorTask<A> {
     fn drop(&mut self) {
         self.cell.record_exit(ExitReason::Aborted);
-        self.cell.kind.services.actor_count.fetch_sub(1, Ordering::Release);
+        self.cell
+            .kind
+            .services
+            .actor_count
+            .fetch_sub(1, Ordering::Release);
         drop(self.exits.send(Arc::clone(&self.cell.id)));
     }
 }
 
 impl<A: Hosted> Drop for RunningActor<A> {
     fn drop(&mut self) {
-        // Otherwise `actix` would poll once more and call `stopped` on an actor that is only moving.
+        // Otherwise `actix` would poll once more and call `stopped` on an actor that is only
+        // moving.
         self.future.ctx().terminate();
     }
 }

@@ -1,7 +1,7 @@
 //! Event streams of an actor's players and followers.
 //!
-//! Events are sent over pub/sub, so the notification that the actor has ended can be lost. A reader therefore checks
-//! the claim when idle, and a player verifies its seat after each gap.
+//! Events are sent over pub/sub, so the notification that the actor has ended can be lost. A reader
+//! therefore checks the claim when idle, and a player verifies its seat after each gap.
 
 use std::fmt;
 use std::pin::Pin;
@@ -30,18 +30,21 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub enum Update<E> {
     /// An event emitted by the actor.
     Event(E),
-    /// Events may have been lost, or the actor was restored from its last snapshot. Request its full state.
+    /// Events may have been lost, or the actor was restored from its last snapshot. Request its
+    /// full state.
     Gap,
     /// The actor failed permanently, for this reason. This is the last update.
     Failed(String),
-    /// This node has left the cluster. This is the last update, but the actor may still be running, and a player can
-    /// rejoin it through another node.
+    /// This node has left the cluster. This is the last update, but the actor may still be running,
+    /// and a player can rejoin it through another node.
     Closed,
 }
 
-/// A stream of [`Update`]s. It continues when the actor moves, and ends when the actor ends or this node stops.
+/// A stream of [`Update`]s. It continues when the actor moves, and ends when the actor ends or this
+/// node stops.
 pub struct Updates<E>(
-    /// The mutex is never locked. It makes the type `Sync`, so that a task can hold a `&Seat` across an `await`.
+    /// The mutex is never locked. It makes the type `Sync`, so that a task can hold a `&Seat`
+    /// across an `await`.
     Mutex<BoxStream<'static, Update<E>>>,
 );
 
@@ -58,9 +61,19 @@ struct UpdateReader {
 }
 
 impl<E: DeserializeOwned + Send + 'static> Updates<E> {
-    /// Subscribes to an actor's events. With a `player`, the stream also ends when that player loses the seat.
-    pub(super) async fn open(router: &ActorRouter, id: &Arc<str>, player: Option<String>) -> Result<Self, ActorError> {
-        let subscription = router.kind.services.presence.subscribe(router.kind.key("events", id)).await?;
+    /// Subscribes to an actor's events. With a `player`, the stream also ends when that player
+    /// loses the seat.
+    pub(super) async fn open(
+        router: &ActorRouter,
+        id: &Arc<str>,
+        player: Option<String>,
+    ) -> Result<Self, ActorError> {
+        let subscription = router
+            .kind
+            .services
+            .presence
+            .subscribe(router.kind.key("events", id))
+            .await?;
         let creation_id = router.wait_for_claim(id).await?.creation_id;
         let (router, id) = (router.timeout(IDLE_CHECK_INTERVAL), Arc::clone(id));
         let reader = UpdateReader {
@@ -73,7 +86,9 @@ impl<E: DeserializeOwned + Send + 'static> Updates<E> {
             needs_seat_check: false,
             has_ended: false,
         };
-        let updates = futures::stream::unfold(reader, |mut reader| async { Some((reader.next().await?, reader)) });
+        let updates = futures::stream::unfold(reader, |mut reader| async {
+            Some((reader.next().await?, reader))
+        });
         Ok(Self(Mutex::new(updates.fuse().boxed())))
     }
 
@@ -89,12 +104,15 @@ impl UpdateReader {
             self.needs_seat_check = true;
             return Some(Update::Gap);
         }
-        // The last events may arrive after the claim's removal, so end only after two checks in a row miss it.
+        // The last events may arrive after the claim's removal, so end only after two checks in a
+        // row miss it.
         let mut was_missing = false;
         while !self.has_ended && self.verify_seat().await {
             if let Ok(event) = timeout(IDLE_CHECK_INTERVAL, self.subscription.recv()).await {
                 self.has_ended = event.is_none();
-                if let Some(update) = event.map_or(Some(Update::Closed), |event| self.handle_event(event)) {
+                if let Some(update) =
+                    event.map_or(Some(Update::Closed), |event| self.handle_event(event))
+                {
                     return Some(update);
                 }
             } else if let Ok(claim) = self.router.kind.claim(&self.id) {
@@ -105,19 +123,23 @@ impl UpdateReader {
         None
     }
 
-    /// Discards events up to the player's `Seated` marker and returns whether it was found. The host sends the marker
-    /// before its reply, so by now it has either arrived or been lost.
+    /// Discards events up to the player's `Seated` marker and returns whether it was found. The
+    /// host sends the marker before its reply, so by now it has either arrived or been lost.
     fn skip_to_seat(&mut self) -> bool {
-        let mut queued = std::iter::from_fn(|| self.subscription.recv().now_or_never()?).filter_map(decode_event);
+        let mut queued = std::iter::from_fn(|| self.subscription.recv().now_or_never()?)
+            .filter_map(decode_event);
         queued.any(|(header, name)| {
-            matches!(header, EventHeader::Seated) && self.player.as_ref().is_some_and(|own| *own == name)
+            matches!(header, EventHeader::Seated)
+                && self.player.as_ref().is_some_and(|own| *own == name)
         })
     }
 
     fn handle_event<E: DeserializeOwned>(&mut self, event: Event) -> Option<Update<E>> {
         match decode_event(event) {
             Some((EventHeader::Seated, _)) => None,
-            Some((EventHeader::Event, json)) => Some(serde_json::from_slice(&json).map_or(Update::Gap, Update::Event)),
+            Some((EventHeader::Event, json)) => {
+                Some(serde_json::from_slice(&json).map_or(Update::Gap, Update::Event))
+            }
             Some((EventHeader::Ended { failure }, _)) => {
                 self.has_ended = true;
                 failure.map(Update::Failed)
@@ -130,9 +152,19 @@ impl UpdateReader {
     }
 
     async fn verify_seat(&mut self) -> bool {
-        let Some(player) = self.player.as_ref().filter(|_| self.needs_seat_check) else { return true };
-        let checked = Box::pin(self.router.call(&self.id, ActorCall::Seat(SeatCall::Check, player), &[])).await;
-        self.needs_seat_check = matches!(checked, Err(ActorError::NotReached { .. } | ActorError::Unknown { .. }));
+        let Some(player) = self.player.as_ref().filter(|_| self.needs_seat_check) else {
+            return true;
+        };
+        let checked = Box::pin(self.router.call(
+            &self.id,
+            ActorCall::Seat(SeatCall::Check, player),
+            &[],
+        ))
+        .await;
+        self.needs_seat_check = matches!(
+            checked,
+            Err(ActorError::NotReached { .. } | ActorError::Unknown { .. })
+        );
         !matches!(checked, Err(ActorError::NoSeat { .. }))
     }
 }
@@ -153,5 +185,9 @@ impl<E> fmt::Debug for Updates<E> {
 
 /// Decodes a message. Returns `None` for a gap or an undecodable header.
 fn decode_event(event: Event) -> Option<(EventHeader, Bytes)> {
-    if let Event::Message { payload, .. } = event { envelope::decode(&payload).ok() } else { None }
+    if let Event::Message { payload, .. } = event {
+        envelope::decode(&payload).ok()
+    } else {
+        None
+    }
 }

@@ -71,7 +71,10 @@ impl CallStatus {
     pub(super) fn into_result(self, id: &str) -> Result<(), ActorError> {
         Err(match self {
             Self::Done => return Ok(()),
-            Self::Retry(reason) => ActorError::NotReached { id: id.to_owned(), reason },
+            Self::Retry(reason) => ActorError::NotReached {
+                id: id.to_owned(),
+                reason,
+            },
             Self::Ended => ActorError::NoSuchActor { id: id.to_owned() },
             Self::NoSeat => ActorError::NoSeat { id: id.to_owned() },
             Self::Invalid(reason) => ActorError::Invalid { reason },

@@ -1,7 +1,7 @@
 //! Sorted index over the fields of a hash, maintained from a watch.
 //!
-//! A background task applies the watch's changes. Each reader first applies any pending changes, so it sees its own
-//! writes.
+//! A background task applies the watch's changes. Each reader first applies any pending changes, so
+//! it sees its own writes.
 
 use std::cmp::Reverse;
 use std::future::poll_fn;
@@ -19,7 +19,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::LeaderboardEntry;
 
-/// Capacity of the watch queue. It must hold all changes that arrive while a large index is being built.
+/// Capacity of the watch queue. It must hold all changes that arrive while a large index is being
+/// built.
 const MAX_QUEUED_CHANGES: usize = 1 << 20;
 
 /// How many changes the task applies before it yields.
@@ -43,7 +44,8 @@ struct IndexState {
     memory: IndexMemory,
     /// Whether changes were lost, so that the index must be rebuilt.
     has_gap: bool,
-    /// The background task's waker. Readers poll the watch with it so that they do not replace its registration.
+    /// The background task's waker. Readers poll the watch with it so that they do not replace its
+    /// registration.
     waker: Waker,
 }
 
@@ -73,7 +75,10 @@ impl LiveIndex {
             index.catch_up(MAX_CHANGES_PER_POLL);
             Poll::Pending
         }));
-        Ok(Self { index, _task: AbortOnDropHandle::new(task) })
+        Ok(Self {
+            index,
+            _task: AbortOnDropHandle::new(task),
+        })
     }
 
     pub(super) fn read<T>(&self, read: impl FnOnce(&SortedScores) -> T) -> T {
@@ -82,11 +87,13 @@ impl LiveIndex {
         read(&index.scores)
     }
 
-    /// Reads the index while the caller holds the state lock. Returns `None` if the index must be rebuilt, which needs
-    /// that lock, or if the index stays locked for 50 ms.
+    /// Reads the index while the caller holds the state lock. Returns `None` if the index must be
+    /// rebuilt, which needs that lock, or if the index stays locked for 50 ms.
     #[cfg(feature = "resp")]
     pub(crate) fn try_read<T>(&self, read: impl FnOnce(&SortedScores) -> T) -> Option<T> {
-        let mut index = self.index.try_lock_for(std::time::Duration::from_millis(50))?;
+        let mut index = self
+            .index
+            .try_lock_for(std::time::Duration::from_millis(50))?;
         index.apply_changes(usize::MAX);
         (!index.has_gap).then(|| read(&index.scores))
     }
@@ -107,7 +114,10 @@ impl IndexState {
             if self.has_gap {
                 break;
             }
-            match self.watch.poll_next_unpin(&mut Context::from_waker(&self.waker)) {
+            match self
+                .watch
+                .poll_next_unpin(&mut Context::from_waker(&self.waker))
+            {
                 Poll::Ready(Some(WatchEvent::Change(change))) => {
                     self.scores.apply(&change);
                     self.memory.set(self.scores.bytes());
@@ -125,7 +135,9 @@ impl SortedScores {
     fn from_watch(watch: &mut Watch, key: &[u8]) -> Self {
         let players = watch.current_with(|state, now| {
             let fields = state.hash(key, now).into_iter().flat_map(Table::iter);
-            fields.filter_map(|(player, value)| Some((parse_integer(&value).ok()?, player.into()))).collect::<Vec<_>>()
+            fields
+                .filter_map(|(player, value)| Some((parse_integer(&value).ok()?, player.into())))
+                .collect::<Vec<_>>()
         });
         players.unwrap_or_default().into_iter().collect()
     }
@@ -163,7 +175,9 @@ impl SortedScores {
     }
 
     pub(super) fn range(&self, from: usize, count: usize) -> Vec<LeaderboardEntry> {
-        let entries = (from..self.len()).take(count).filter_map(|at| self.0.get_index(at));
+        let entries = (from..self.len())
+            .take(count)
+            .filter_map(|at| self.0.get_index(at));
         let ranked = |(Reverse(points), player): &ScoreEntry| LeaderboardEntry {
             place: self.rank_of(*points),
             player: String::from_utf8_lossy(player).into_owned(),
@@ -173,7 +187,8 @@ impl SortedScores {
     }
 }
 
-/// Access in the order of a Redis sorted set: ascending by score, with ties still ascending by name.
+/// Access in the order of a Redis sorted set: ascending by score, with ties still ascending by
+/// name.
 #[cfg(feature = "resp")]
 impl SortedScores {
     pub(crate) fn count_below(&self, points: i128) -> usize {
@@ -186,7 +201,9 @@ impl SortedScores {
 
     pub(crate) fn get_ascending(&self, rank: usize) -> Option<(i64, Bytes)> {
         let (Reverse(points), _) = *self.0.get_index(self.len().checked_sub(rank + 1)?)?;
-        let (_, player) = self.0.get_index(self.rank_of(points) - 1 + rank - self.count_below(points.into()))?;
+        let (_, player) = self
+            .0
+            .get_index(self.rank_of(points) - 1 + rank - self.count_below(points.into()))?;
         Some((points, Bytes::copy_from_slice(player)))
     }
 
@@ -198,14 +215,22 @@ impl SortedScores {
 
 impl FromIterator<(i64, Blob)> for SortedScores {
     fn from_iter<I: IntoIterator<Item = (i64, Blob)>>(players: I) -> Self {
-        let mut entries: Vec<ScoreEntry> =
-            players.into_iter().map(|(points, player)| (Reverse(points), player)).collect();
+        let mut entries: Vec<ScoreEntry> = players
+            .into_iter()
+            .map(|(points, player)| (Reverse(points), player))
+            .collect();
         entries.sort_unstable();
-        let name_bytes = entries.iter().map(|(_, player)| Blob::heap_bytes(player.len())).sum();
+        let name_bytes = entries
+            .iter()
+            .map(|(_, player)| Blob::heap_bytes(player.len()))
+            .sum();
         Self(entries.into_iter().collect(), name_bytes)
     }
 }
 
 fn score_entry(change: &Change, value: Option<&Bytes>) -> Option<ScoreEntry> {
-    Some((Reverse(parse_integer(value?).ok()?), change.field.as_deref()?.into()))
+    Some((
+        Reverse(parse_integer(value?).ok()?),
+        change.field.as_deref()?.into(),
+    ))
 }

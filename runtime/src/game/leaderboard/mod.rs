@@ -16,10 +16,11 @@ use tokio::sync::OnceCell;
 pub(crate) use self::index::{LiveIndex, SortedScores};
 use crate::game::lease::{NodeServices, expect_ready};
 
-/// A leaderboard: the players in a hash, sorted by points in descending order. Reads use the local replica.
+/// A leaderboard: the players in a hash, sorted by points in descending order. Reads use the local
+/// replica.
 ///
-/// Fields whose values are not integers are ignored. Clones are cheap. The node maintains the sorted index until the
-/// last clone is dropped.
+/// Fields whose values are not integers are ignored. Clones are cheap. The node maintains the
+/// sorted index until the last clone is dropped.
 ///
 /// # Examples
 /// Award points once for each match, and read the ranks:
@@ -70,8 +71,14 @@ impl Leaderboard {
     pub(crate) async fn open(services: &Arc<NodeServices>, key: &str) -> Result<Self, Error> {
         expect_ready(services.presence.hlen(key))?;
         let index = services.shared_instance(key, OnceCell::new);
-        index.get_or_try_init(async || LiveIndex::start(&services.presence, key.as_bytes())).await?;
-        Ok(Self { services: Arc::clone(services), key: key.into(), index })
+        index
+            .get_or_try_init(async || LiveIndex::start(&services.presence, key.as_bytes()))
+            .await?;
+        Ok(Self {
+            services: Arc::clone(services),
+            key: key.into(),
+            index,
+        })
     }
 
     /// Returns up to `count` players with the most points, highest first.
@@ -79,22 +86,32 @@ impl Leaderboard {
         self.read(|scores| scores.range(0, count))
     }
 
-    /// Returns a player's rank and points, or `Disconnected` if the player is not on the leaderboard.
+    /// Returns a player's rank and points, or `Disconnected` if the player is not on the
+    /// leaderboard.
     #[doc(alias = "rank")]
     pub fn place(&self, player: &str) -> Option<LeaderboardEntry> {
         self.read(|scores| {
             let points = self.points(player)?;
-            Some(LeaderboardEntry { place: scores.rank_of(points), player: player.to_owned(), points })
+            Some(LeaderboardEntry {
+                place: scores.rank_of(points),
+                player: player.to_owned(),
+                points,
+            })
         })
     }
 
-    /// Returns a player and up to `count` neighbours on each side. Empty if the player is not on the leaderboard.
+    /// Returns a player and up to `count` neighbours on each side. Empty if the player is not on
+    /// the leaderboard.
     pub fn around(&self, player: &str, count: usize) -> Vec<LeaderboardEntry> {
         let around = |scores: &SortedScores| {
             let at = scores.position_of(self.points(player)?, player.as_bytes())?;
-            Some(scores.range(at.saturating_sub(count), count.saturating_add(at.min(count) + 1)))
+            Some(scores.range(
+                at.saturating_sub(count),
+                count.saturating_add(at.min(count) + 1),
+            ))
         };
-        // Retry, because the player's points may change between reading the index and reading the hash.
+        // Retry, because the player's points may change between reading the index and reading the
+        // hash.
         (0..16).find_map(|_| self.read(around)).unwrap_or_default()
     }
 
@@ -103,15 +120,24 @@ impl Leaderboard {
         self.read(SortedScores::len)
     }
 
-    /// Adds points for a match and returns the player's total. The call is idempotent: it adds nothing if `for_match`
-    /// is among the player's last 64 awarded matches.
+    /// Adds points for a match and returns the player's total. The call is idempotent: it adds
+    /// nothing if `for_match` is among the player's last 64 awarded matches.
     ///
-    /// After the first award, change a player's points only with this method and [`remove`](Self::remove).
+    /// After the first award, change a player's points only with this method and
+    /// [`remove`](Self::remove).
     ///
     /// # Errors
-    /// The errors of [`compare_and_set`](headcount_presence::Presence::compare_and_set). It is safe to retry.
+    /// The errors of [`compare_and_set`](headcount_presence::Presence::compare_and_set). It is safe
+    /// to retry.
     pub async fn award(&self, player: &str, for_match: &str, points: i64) -> Result<i64, Error> {
-        award::award(&self.services.presence, &self.key, player, for_match, points).await
+        award::award(
+            &self.services.presence,
+            &self.key,
+            player,
+            for_match,
+            points,
+        )
+        .await
     }
 
     /// Removes a player and the player's award history.
@@ -119,8 +145,15 @@ impl Leaderboard {
     /// # Errors
     /// [`Error::Closed`].
     pub async fn remove(&self, player: &str) -> Result<(), Error> {
-        self.services.presence.del(award::record_key(&self.key, player)).await?;
-        self.services.presence.hdel(&*self.key, player).await.map(drop)
+        self.services
+            .presence
+            .del(award::record_key(&self.key, player))
+            .await?;
+        self.services
+            .presence
+            .hdel(&*self.key, player)
+            .await
+            .map(drop)
     }
 
     fn points(&self, player: &str) -> Option<i64> {
@@ -128,12 +161,17 @@ impl Leaderboard {
     }
 
     fn read<T>(&self, read: impl FnOnce(&SortedScores) -> T) -> T {
-        self.index.get().expect("`open` initializes the follower").read(read)
+        self.index
+            .get()
+            .expect("`open` initializes the follower")
+            .read(read)
     }
 }
 
 impl fmt::Debug for Leaderboard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Leaderboard").field("key", &self.key).finish_non_exhaustive()
+        f.debug_struct("Leaderboard")
+            .field("key", &self.key)
+            .finish_non_exhaustive()
     }
 }

@@ -1,9 +1,11 @@
 //! Node services shared by hosted actors, locks and leaderboards.
 //!
-//! These features are built on presence commands, on requests, and on internals of the presence crate: its shared state
-//! (readiness, links, limits), waiting for replication, and watches with larger queues. This module adds:
+//! These features are built on presence commands, on requests, and on internals of the presence
+//! crate: its shared state (readiness, links, limits), waiting for replication, and watches with
+//! larger queues. This module adds:
 //!
-//! - `renewal`: the node's lease, which bounds how long it may hold actors and locks without renewal
+//! - `renewal`: the node's lease, which bounds how long it may hold actors and locks without
+//!   renewal
 //! - `threads`: the threads that run their tasks
 
 pub(crate) mod renewal;
@@ -30,12 +32,15 @@ pub(crate) use self::threads::Spawner;
 pub(crate) use self::threads::Threads;
 use crate::rpc::Dispatcher;
 
-/// How long a leaving node waits for its actors to move. `RELEASE_TIMEOUT` then bounds the lease release.
+/// How long a leaving node waits for its actors to move. `RELEASE_TIMEOUT` then bounds the lease
+/// release.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The delays between retries of a command. They start short, because most retries only wait for a write to replicate.
-pub(crate) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
+/// The delays between retries of a command. They start short, because most retries only wait for a
+/// write to replicate.
+pub(crate) const RETRY_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
 
 type SharedInstances = BTreeMap<(TypeId, String), Weak<dyn Any + Send + Sync>>;
 
@@ -82,35 +87,55 @@ impl NodeServices {
 
     /// Returns a token that is unique across all nodes and restarts.
     pub(crate) fn unique_token(&self) -> String {
-        format!("{:016x}{:x}", self.initial_origin.0, self.next_token.fetch_add(1, Ordering::Relaxed))
+        format!(
+            "{:016x}{:x}",
+            self.initial_origin.0,
+            self.next_token.fetch_add(1, Ordering::Relaxed)
+        )
     }
 
-    /// Returns this node's shared instance of `T` for `name`, creating it if needed. It lives while it is referenced.
-    pub(crate) fn shared_instance<T: Any + Send + Sync>(&self, name: &str, make: impl FnOnce() -> T) -> Arc<T> {
+    /// Returns this node's shared instance of `T` for `name`, creating it if needed. It lives while
+    /// it is referenced.
+    pub(crate) fn shared_instance<T: Any + Send + Sync>(
+        &self,
+        name: &str,
+        make: impl FnOnce() -> T,
+    ) -> Arc<T> {
         let (mut instances, key) = (self.instances.lock(), (TypeId::of::<T>(), name.to_owned()));
-        instances.get(&key).and_then(|instance| instance.upgrade()?.downcast().ok()).unwrap_or_else(|| {
-            let instance = Arc::new(make());
-            instances.retain(|_, instance| instance.strong_count() > 0);
-            instances.insert(key, Arc::downgrade(&instance) as _);
-            instance
-        })
+        instances
+            .get(&key)
+            .and_then(|instance| instance.upgrade()?.downcast().ok())
+            .unwrap_or_else(|| {
+                let instance = Arc::new(make());
+                instances.retain(|_, instance| instance.strong_count() > 0);
+                instances.insert(key, Arc::downgrade(&instance) as _);
+                instance
+            })
     }
 
-    /// Waits until the node has loaded the cluster's data. Returns false if it leaves or stops first.
+    /// Waits until the node has loaded the cluster's data. Returns false if it leaves or stops
+    /// first.
     pub(crate) async fn wait_until_ready(&self) -> bool {
         let mut backoff = RETRY_BACKOFF;
-        while !self.leaving.is_cancelled() && self.presence.shared().read(|state, _| state.ready().is_none()) {
+        while !self.leaving.is_cancelled()
+            && self
+                .presence
+                .shared()
+                .read(|state, _| state.ready().is_none())
+        {
             sleep(backoff.next_span()).await;
         }
         !self.leaving.is_cancelled()
     }
 
-    /// Hands over all actors, then releases the lease so that other nodes need not wait for it to expire.
+    /// Hands over all actors, then releases the lease so that other nodes need not wait for it to
+    /// expire.
     pub(crate) async fn leave(&self) {
         self.leaving.cancel();
         self.hosts.close();
         let _ = timeout(HANDOVER_TIMEOUT, self.hosts.wait()).await;
-        // Keep the lease while any actor remains: a handler that is blocking its thread may still act.
+        // Keep the lease while any actor remains: a handler that is blocking its thread may still
+        // act.
         if self.actor_count.load(Ordering::Acquire) == 0 {
             let _ = timeout(RELEASE_TIMEOUT, self.release_lease()).await;
         }
@@ -124,7 +149,10 @@ impl NodeServices {
     }
 }
 
-/// Returns the result of a command that completes synchronously on the local replica. Panics if it would wait.
+/// Returns the result of a command that completes synchronously on the local replica. Panics if it
+/// would wait.
 pub(crate) fn expect_ready<T>(command: impl Future<Output = T>) -> T {
-    command.now_or_never().expect("a local command without acknowledgement completes immediately")
+    command
+        .now_or_never()
+        .expect("a local command without acknowledgement completes immediately")
 }

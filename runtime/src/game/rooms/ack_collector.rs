@@ -1,8 +1,9 @@
 //! Acknowledgement collection. A *round* collects the sockets' replies to one packet.
 //!
-//! Each socket's reply is a separate message, prefixed with the round number. A node's response to the command itself
-//! is its *final response*: no more replies follow from that node. Replies use their own request name and are handled
-//! on arrival, because in the command queue the final response could overtake them.
+//! Each socket's reply is a separate message, prefixed with the round number. A node's response to
+//! the command itself is its *final response*: no more replies follow from that node. Replies use
+//! their own request name and are handled on arrival, because in the command queue the final
+//! response could overtake them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,10 +15,13 @@ use futures::StreamExt as _;
 use futures::channel::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use parking_lot::Mutex;
 
-use crate::rpc::{IncomingRequest, ReceiverEvent, Replies, RequestError, RequestReceiver, envelope};
+use crate::rpc::{
+    IncomingRequest, ReceiverEvent, Replies, RequestError, RequestReceiver, envelope,
+};
 
-/// Rounds numbered from here accept a node's last reply inside its final response, so that the reply and the end of the
-/// round arrive together. Nodes of version 0.1.1 count from zero and ignore the content of a final response.
+/// Rounds numbered from here accept a node's last reply inside its final response, so that the
+/// reply and the end of the round arrive together. Nodes of version 0.1.1 count from zero and
+/// ignore the content of a final response.
 pub(crate) const FIRST_INLINE_REPLY_ROUND: u64 = 1 << 63;
 
 /// The open rounds of a namespace on this node.
@@ -58,16 +62,21 @@ impl AckRounds {
     pub(crate) fn receiver(self: Arc<Self>) -> RequestReceiver {
         Arc::new(move |event| {
             // Gaps can be ignored: the sender of a lost reply still ends the round.
-            let ReceiverEvent::Request(IncomingRequest { from, value, .. }) = event else { return };
+            let ReceiverEvent::Request(IncomingRequest { from, value, .. }) = event else {
+                return;
+            };
             match envelope::decode(&value) {
                 Ok((number, reply)) => self.push_reply(number, reply),
-                Err(error) => tracing::warn!(peer = %from, "a socket's reply from {from} was ignored: {error}"),
+                Err(error) => {
+                    tracing::warn!(peer = %from, "a socket's reply from {from} was ignored: {error}")
+                }
             }
         })
     }
 }
 
-/// The encoded replies to one packet. Ends when every node has sent its final response, been lost or timed out.
+/// The encoded replies to one packet. Ends when every node has sent its final response, been lost
+/// or timed out.
 pub(crate) struct AckRound {
     rounds: Arc<AckRounds>,
     number: u64,
@@ -81,7 +90,8 @@ pub(crate) struct AckRound {
 impl AckRound {
     pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let (is_open, mut inline_replies) = (self.pending_nodes > 0, Vec::new());
-        while is_open && let Poll::Ready(Some((_, response))) = self.nodes.poll_next_unpin(context) {
+        while is_open && let Poll::Ready(Some((_, response))) = self.nodes.poll_next_unpin(context)
+        {
             self.pending_nodes -= 1;
             // A final response without a reply is empty, or contains only the codec's version byte.
             inline_replies.extend(response.ok().filter(|response| response.len() > 1));

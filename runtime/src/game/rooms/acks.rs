@@ -1,6 +1,8 @@
-//! Acknowledgements: the sockets' replies to a packet, collected in a [round](super::ack_collector).
+//! Acknowledgements: the sockets' replies to a packet, collected in a
+//! [round](super::ack_collector).
 //!
-//! A node sends its final response once each of its selected sockets has replied, dropped the packet or disconnected.
+//! A node sends its final response once each of its selected sockets has replied, dropped the
+//! packet or disconnected.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +15,8 @@ use super::namespace::Namespace;
 use crate::rpc::transport::Recipients;
 use crate::rpc::{Responder, envelope};
 
-/// Forwards the local sockets' replies to one packet. Dropping the last handle sends the final response.
+/// Forwards the local sockets' replies to one packet. Dropping the last handle sends the final
+/// response.
 #[derive(Debug)]
 pub(super) struct AckForwarder {
     pub(super) namespace: Arc<Namespace>,
@@ -29,10 +32,16 @@ impl AckForwarder {
     pub(super) fn reply(&self, socket: &str, payload: &Bytes) {
         let (namespace, socket) = (&self.namespace, envelope::encode(&socket));
         let Some(requester) = self.requester.clone() else {
-            return namespace.rounds.push_reply(self.number, [&socket[..], payload].concat().into());
+            return namespace
+                .rounds
+                .push_reply(self.number, [&socket[..], payload].concat().into());
         };
         let reply = [&envelope::encode(&self.number)[..], &socket, payload];
-        namespace.dispatcher.send_one_way(&Recipients::Nodes(vec![requester]), &request_name(&namespace.name), &reply);
+        namespace.dispatcher.send_one_way(
+            &Recipients::Nodes(vec![requester]),
+            &request_name(&namespace.name),
+            &reply,
+        );
     }
 }
 
@@ -49,8 +58,8 @@ pub(super) fn request_name(namespace: &str) -> String {
     format!("rooms-acks:{namespace}")
 }
 
-/// The replies to a packet, in order of arrival. The stream ends when every selected socket has replied or
-/// disconnected, or at the timeout.
+/// The replies to a packet, in order of arrival. The stream ends when every selected socket has
+/// replied or disconnected, or at the timeout.
 #[must_use = "the replies are dropped unless they are awaited"]
 pub struct Acks {
     /// Keeps the namespace open, which is required to receive replies.
@@ -65,16 +74,19 @@ impl Acks {
         self.expected
     }
 
-    /// Returns the nodes that have not finished replying. After the stream has ended, these are the nodes that failed
-    /// or timed out.
+    /// Returns the nodes that have not finished replying. After the stream has ended, these are the
+    /// nodes that failed or timed out.
     pub fn missing(&self) -> impl Iterator<Item = &NodeId> {
         self.round.nodes.missing()
     }
 
-    /// Returns the next reply with its socket's id, or `Disconnected` after the last. Cancel safe: no reply is lost.
+    /// Returns the next reply with its socket's id, or `Disconnected` after the last. Cancel safe:
+    /// no reply is lost.
     pub async fn recv(&mut self) -> Option<(String, Bytes)> {
         loop {
-            match envelope::decode(&std::future::poll_fn(|context| self.round.poll_next(context)).await?) {
+            match envelope::decode(
+                &std::future::poll_fn(|context| self.round.poll_next(context)).await?,
+            ) {
                 Ok(reply) => return Some(reply),
                 Err(error) => tracing::warn!("a socket's reply was ignored: {error}"),
             }
@@ -84,6 +96,8 @@ impl Acks {
 
 impl fmt::Debug for Acks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Acks").field("expected", &self.expected).finish_non_exhaustive()
+        f.debug_struct("Acks")
+            .field("expected", &self.expected)
+            .finish_non_exhaustive()
     }
 }

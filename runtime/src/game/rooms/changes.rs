@@ -1,7 +1,7 @@
 //! Room change stream: creation and deletion of rooms, and joins and leaves of sockets.
 //!
-//! The stream remembers the state that it has reported. If a slow reader overflows the underlying watch, it receives
-//! the difference from the current state instead of a gap.
+//! The stream remembers the state that it has reported. If a slow reader overflows the underlying
+//! watch, it receives the difference from the current state instead of a gap.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -40,7 +40,8 @@ pub enum RoomChange {
     },
 }
 
-/// A stream of room changes on all nodes. It starts with the existing rooms and ends when the node stops.
+/// A stream of room changes on all nodes. It starts with the existing rooms and ends when the node
+/// stops.
 pub struct RoomChanges {
     watch: Watch,
     prefix_len: usize,
@@ -56,12 +57,18 @@ impl RoomChanges {
             #[cfg(feature = "redis")]
             DirectoryStore::Redis(presence, _) => return Err(presence.watch_unsupported()),
         };
-        let mut changes = Self { watch, prefix_len: prefix.len(), rooms: BTreeMap::new(), pending: VecDeque::new() };
+        let mut changes = Self {
+            watch,
+            prefix_len: prefix.len(),
+            rooms: BTreeMap::new(),
+            pending: VecDeque::new(),
+        };
         changes.catch_up()?;
         Ok(changes)
     }
 
-    /// Returns the next change, or `Disconnected` once the node has stopped. Cancel safe: no change is lost.
+    /// Returns the next change, or `Disconnected` once the node has stopped. Cancel safe: no change
+    /// is lost.
     pub async fn recv(&mut self) -> Option<RoomChange> {
         loop {
             if let Some(change) = self.pending.pop_front() {
@@ -69,7 +76,9 @@ impl RoomChanges {
             }
             match self.watch.recv().await? {
                 WatchEvent::Change(change) => {
-                    let Some(socket) = change.field.as_deref().map(lossy_string) else { continue };
+                    let Some(socket) = change.field.as_deref().map(lossy_string) else {
+                        continue;
+                    };
                     let room = lossy_string(&change.key[self.prefix_len..]);
                     match change.kind {
                         ChangeKind::Added => self.joined(room, socket),
@@ -88,13 +97,19 @@ impl RoomChanges {
         let mut current: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for change in self.watch.current()? {
             if let Some(socket) = change.field.as_deref().map(lossy_string) {
-                current.entry(lossy_string(&change.key[self.prefix_len..])).or_default().insert(socket);
+                current
+                    .entry(lossy_string(&change.key[self.prefix_len..]))
+                    .or_default()
+                    .insert(socket);
             }
         }
         let reported = self.rooms.clone();
         for (room, sockets) in &reported {
             let now = current.get(room);
-            for socket in sockets.iter().filter(|socket| now.is_none_or(|now| !now.contains(*socket))) {
+            for socket in sockets
+                .iter()
+                .filter(|socket| now.is_none_or(|now| !now.contains(*socket)))
+            {
                 self.left(room, socket.clone());
             }
         }
@@ -109,7 +124,8 @@ impl RoomChanges {
     fn joined(&mut self, room: String, socket: String) {
         let sockets = self.rooms.entry(room.clone()).or_default();
         if sockets.is_empty() {
-            self.pending.push_back(RoomChange::Created { room: room.clone() });
+            self.pending
+                .push_back(RoomChange::Created { room: room.clone() });
         }
         if sockets.insert(socket.clone()) {
             self.pending.push_back(RoomChange::Joined { room, socket });
@@ -117,19 +133,28 @@ impl RoomChanges {
     }
 
     fn left(&mut self, room: &str, socket: String) {
-        let Some(sockets) = self.rooms.get_mut(room) else { return };
+        let Some(sockets) = self.rooms.get_mut(room) else {
+            return;
+        };
         if sockets.remove(&socket) {
-            self.pending.push_back(RoomChange::Left { room: room.to_owned(), socket });
+            self.pending.push_back(RoomChange::Left {
+                room: room.to_owned(),
+                socket,
+            });
         }
         if sockets.is_empty() {
             self.rooms.remove(room);
-            self.pending.push_back(RoomChange::Deleted { room: room.to_owned() });
+            self.pending.push_back(RoomChange::Deleted {
+                room: room.to_owned(),
+            });
         }
     }
 }
 
 impl fmt::Debug for RoomChanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RoomChanges").field("rooms", &self.rooms.len()).finish_non_exhaustive()
+        f.debug_struct("RoomChanges")
+            .field("rooms", &self.rooms.len())
+            .finish_non_exhaustive()
     }
 }

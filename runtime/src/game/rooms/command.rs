@@ -1,7 +1,8 @@
-//! Wire format of the commands that nodes send each other about a namespace's sockets, and of their results.
+//! Wire format of the commands that nodes send each other about a namespace's sockets, and of their
+//! results.
 //!
-//! A message is an encoded command, followed for packets by the payload, which is neither copied nor inspected.
-//! Variants are encoded by position: append, never reorder.
+//! A message is an encoded command, followed for packets by the payload, which is neither copied
+//! nor inspected. Variants are encoded by position: append, never reorder.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -21,13 +22,27 @@ pub(crate) struct SocketFilter {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum RoomCommand {
     /// Deliver the packet that follows.
-    Packet { filter: SocketFilter, from: Option<String>, volatile: bool },
+    Packet {
+        filter: SocketFilter,
+        from: Option<String>,
+        volatile: bool,
+    },
     /// Deliver the packet that follows, and forward each socket's reply tagged with `round`.
-    Ask { filter: SocketFilter, from: Option<String>, round: u64 },
+    Ask {
+        filter: SocketFilter,
+        from: Option<String>,
+        round: u64,
+    },
     /// Add the sockets to rooms.
-    Join { filter: SocketFilter, rooms: Vec<String> },
+    Join {
+        filter: SocketFilter,
+        rooms: Vec<String>,
+    },
     /// Remove the sockets from rooms.
-    Leave { filter: SocketFilter, rooms: Vec<String> },
+    Leave {
+        filter: SocketFilter,
+        rooms: Vec<String>,
+    },
     /// Disconnect the sockets.
     Disconnect { filter: SocketFilter },
 }
@@ -49,7 +64,12 @@ impl CommandResult {
     pub(crate) async fn merge_replies(mut self, mut replies: Replies<Bytes>) -> Self {
         while let Some((_, reply)) = replies.recv().await {
             match reply.map(|reply| envelope::decode::<Self>(&reply)) {
-                Ok(Ok((Self { sockets, failures, .. }, _))) => {
+                Ok(Ok((
+                    Self {
+                        sockets, failures, ..
+                    },
+                    _,
+                ))) => {
                     self.sockets += sockets;
                     self.failures.extend(failures);
                 }

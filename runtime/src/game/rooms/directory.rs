@@ -1,4 +1,5 @@
-//! Socket directory: reads and writes the entries that describe the sockets of all nodes. See `keys` for the layout.
+//! Socket directory: reads and writes the entries that describe the sockets of all nodes. See
+//! `keys` for the layout.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,7 +36,8 @@ pub(super) struct Directory {
     pub(super) me: NodeId,
     pub(super) store: DirectoryStore,
     pub(super) keys: Arc<NamespaceKeys>,
-    /// Records the rooms in which this node has sockets. `None` with Redis, where packets go to all nodes.
+    /// Records the rooms in which this node has sockets. `None` with Redis, where packets go to all
+    /// nodes.
     node_rooms: Option<ClusterPresence>,
 }
 
@@ -53,15 +55,23 @@ macro_rules! ask {
 impl Directory {
     pub(super) fn new(store: DirectoryStore, me: NodeId, namespace: &str) -> Self {
         let (keys, node_rooms) = match &store {
-            DirectoryStore::Cluster(presence) => (NamespaceKeys::for_cluster(namespace), Some(presence.owned())),
+            DirectoryStore::Cluster(presence) => (
+                NamespaceKeys::for_cluster(namespace),
+                Some(presence.owned()),
+            ),
             #[cfg(feature = "redis")]
             DirectoryStore::Redis(_, key) => (NamespaceKeys::for_redis(key, namespace), None),
         };
-        Self { me, store, keys: Arc::new(keys), node_rooms }
+        Self {
+            me,
+            store,
+            keys: Arc::new(keys),
+            node_rooms,
+        }
     }
 
-    /// Waits until all reachable nodes have this node's entries, and therefore route packets here. Not needed with
-    /// Redis, where packets go to all nodes.
+    /// Waits until all reachable nodes have this node's entries, and therefore route packets here.
+    /// Not needed with Redis, where packets go to all nodes.
     pub(super) async fn wait_for_replication(&self) {
         if let Some(presence) = &self.node_rooms {
             presence.shared().wait_for_replication().await;
@@ -83,18 +93,27 @@ impl Directory {
     }
 
     /// Writes a socket's node and data.
-    pub(super) fn write_socket(&self, session: &SocketSession, id: &str, data: &[u8]) -> Result<SocketWrite, Error> {
+    pub(super) fn write_socket(
+        &self,
+        session: &SocketSession,
+        id: &str,
+        data: &[u8],
+    ) -> Result<SocketWrite, Error> {
         let value = [self.me.as_str().as_bytes(), b"\0", data].concat();
         session.write(&self.keys, id, SocketChange::Entry(value))
     }
 
-    /// Rejects room names that are too long for a key, before any part of the join becomes visible. Not needed with
-    /// Redis, where nothing is visible until all checks have passed.
+    /// Rejects room names that are too long for a key, before any part of the join becomes visible.
+    /// Not needed with Redis, where nothing is visible until all checks have passed.
     #[cfg_attr(not(feature = "redis"), allow(irrefutable_let_patterns))]
     pub(super) fn check_rooms(&self, rooms: &[String]) -> Result<(), Error> {
-        let DirectoryStore::Cluster(presence) = &self.store else { return Ok(()) };
+        let DirectoryStore::Cluster(presence) = &self.store else {
+            return Ok(());
+        };
         let check = |room: &String| {
-            presence.shared().read(|state, _| state.limits().check_key(self.keys.room(room).as_bytes()))
+            presence
+                .shared()
+                .read(|state, _| state.limits().check_key(self.keys.room(room).as_bytes()))
         };
         rooms.iter().try_for_each(check)
     }
@@ -102,36 +121,58 @@ impl Directory {
     /// Records that this node has sockets in these rooms.
     pub(super) fn add_node_rooms(&self, rooms: &[Arc<str>]) -> Result<(), Error> {
         self.write_in_batches(rooms, |owned, node_rooms| {
-            owned.sadd(&self.keys.node_rooms, node_rooms).expect_ready().map(drop)
+            owned
+                .sadd(&self.keys.node_rooms, node_rooms)
+                .expect_ready()
+                .map(drop)
         })
     }
 
     /// Records that this node no longer has sockets in these rooms.
     pub(super) fn remove_node_rooms(&self, rooms: &[Arc<str>]) -> Result<(), Error> {
         self.write_in_batches(rooms, |owned, node_rooms| {
-            owned.srem(&self.keys.node_rooms, node_rooms).expect_ready().map(drop)
+            owned
+                .srem(&self.keys.node_rooms, node_rooms)
+                .expect_ready()
+                .map(drop)
         })
     }
 
-    /// Writes the node's room entries in batches, because a command's number of arguments is limited.
+    /// Writes the node's room entries in batches, because a command's number of arguments is
+    /// limited.
     fn write_in_batches(
         &self,
         rooms: &[Arc<str>],
         write: impl Fn(&ClusterPresence, Vec<String>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let Some(owned) = &self.node_rooms else { return Ok(()) };
-        rooms
-            .chunks(BATCH_SIZE)
-            .try_for_each(|rooms| write(owned, rooms.iter().map(|room| node_room_entry(&self.me, room)).collect()))
+        let Some(owned) = &self.node_rooms else {
+            return Ok(());
+        };
+        rooms.chunks(BATCH_SIZE).try_for_each(|rooms| {
+            write(
+                owned,
+                rooms
+                    .iter()
+                    .map(|room| node_room_entry(&self.me, room))
+                    .collect(),
+            )
+        })
     }
 
     // ---- queries
 
-    /// Returns the recipients of a command. In a cluster, these are the `servers` that have a selected socket. With
-    /// Redis they are all nodes, because the lookup would take as long as the broadcast.
-    pub(super) fn recipients(&self, filter: &SocketFilter, servers: Vec<NodeId>) -> Result<Recipients, Error> {
+    /// Returns the recipients of a command. In a cluster, these are the `servers` that have a
+    /// selected socket. With Redis they are all nodes, because the lookup would take as long as the
+    /// broadcast.
+    pub(super) fn recipients(
+        &self,
+        filter: &SocketFilter,
+        servers: Vec<NodeId>,
+    ) -> Result<Recipients, Error> {
         match &self.store {
-            DirectoryStore::Cluster(presence) => self.matching_nodes(presence, filter, servers).map(Recipients::Nodes),
+            DirectoryStore::Cluster(presence) => self
+                .matching_nodes(presence, filter, servers)
+                .map(Recipients::Nodes),
             #[cfg(feature = "redis")]
             DirectoryStore::Redis(presence, _) => presence.check_open().map(|()| Recipients::All),
         }
@@ -154,7 +195,9 @@ impl Directory {
             let mut has_match = named.contains(node.as_str());
             for room in rooms {
                 has_match = has_match
-                    || presence.sismember(&self.keys.node_rooms, node_room_entry(&node, room)).expect_ready()?;
+                    || presence
+                        .sismember(&self.keys.node_rooms, node_room_entry(&node, room))
+                        .expect_ready()?;
             }
             if has_match {
                 selected.push(node);
@@ -240,14 +283,28 @@ impl Directory {
             DirectoryStore::Cluster(presence) => {
                 let node_rooms = presence.smembers(&self.keys.node_rooms).await?;
                 all.extend(
-                    node_rooms.iter().map(|entry| lossy_string(&split_node(entry).1)).filter(|room| !room.is_empty()),
+                    node_rooms
+                        .iter()
+                        .map(|entry| lossy_string(&split_node(entry).1))
+                        .filter(|room| !room.is_empty()),
                 );
             }
             #[cfg(feature = "redis")]
             DirectoryStore::Redis(presence, _) => {
-                let sets: Vec<String> = self.all_ids().await?.iter().map(|id| self.keys.rooms_of(id)).collect();
+                let sets: Vec<String> = self
+                    .all_ids()
+                    .await?
+                    .iter()
+                    .map(|id| self.keys.rooms_of(id))
+                    .collect();
                 for sets in sets.chunks(BATCH_SIZE) {
-                    all.extend(presence.union(sets).await?.iter().map(|room| lossy_string(room)));
+                    all.extend(
+                        presence
+                            .union(sets)
+                            .await?
+                            .iter()
+                            .map(|room| lossy_string(room)),
+                    );
                 }
             }
         }
@@ -258,15 +315,27 @@ impl Directory {
     pub(super) async fn infos(&self, ids: &[String]) -> Result<Vec<SocketInfo>, Error> {
         let mut infos = Vec::new();
         for ids in ids.chunks(BATCH_SIZE) {
-            infos.extend(try_join_all(ids.iter().map(|id| self.info(id))).await?.into_iter().flatten());
+            infos.extend(
+                try_join_all(ids.iter().map(|id| self.info(id)))
+                    .await?
+                    .into_iter()
+                    .flatten(),
+            );
         }
         Ok(infos)
     }
 
     async fn info(&self, id: &str) -> Result<Option<SocketInfo>, Error> {
-        let Some(value) = ask!(self, presence => presence.hget(&self.keys.sockets, id))? else { return Ok(None) };
+        let Some(value) = ask!(self, presence => presence.hget(&self.keys.sockets, id))? else {
+            return Ok(None);
+        };
         let (node, data) = split_node(&value);
-        Ok(Some(SocketInfo { rooms: self.rooms_of(id).await?, id: id.to_owned(), node, data }))
+        Ok(Some(SocketInfo {
+            rooms: self.rooms_of(id).await?,
+            id: id.to_owned(),
+            node,
+            data,
+        }))
     }
 }
 
@@ -278,8 +347,14 @@ fn node_room_entry(node: &NodeId, room: &str) -> String {
 
 /// Splits a value at its first zero byte into a node name and the rest.
 fn split_node(value: &Bytes) -> (String, Bytes) {
-    let end = value.iter().position(|byte| *byte == 0).unwrap_or(value.len());
-    (lossy_string(&value[..end]), value.slice((end + 1).min(value.len())..))
+    let end = value
+        .iter()
+        .position(|byte| *byte == 0)
+        .unwrap_or(value.len());
+    (
+        lossy_string(&value[..end]),
+        value.slice((end + 1).min(value.len())..),
+    )
 }
 
 /// Decodes a stored name. This module writes only valid UTF-8.

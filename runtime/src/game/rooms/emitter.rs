@@ -17,8 +17,8 @@ use crate::rpc::envelope;
 /// The default timeout of a call. See [`Emitter::timeout`].
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends packets to sockets from a process that is not a node, such as a web backend, a job or a script. It has one
-/// connection to one node and holds no replica.
+/// Sends packets to sockets from a process that is not a node, such as a web backend, a job or a
+/// script. It has one connection to one node and holds no replica.
 ///
 /// ```
 /// use headcount::{Emitter, Node, SocketEvent};
@@ -39,13 +39,13 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// # }
 /// ```
 ///
-/// A call returns when every node with a selected socket has executed it. Calls from one emitter are executed in order.
-/// If a call's future is dropped, the call may or may not be executed. Clones share the connection, which closes when
-/// the last clone is dropped.
+/// A call returns when every node with a selected socket has executed it. Calls from one emitter
+/// are executed in order. If a call's future is dropped, the call may or may not be executed.
+/// Clones share the connection, which closes when the last clone is dropped.
 ///
-/// If the node fails, calls wait until the emitter has connected to another node or they time out. A call that the
-/// failed node may have received returns an error, because its outcome is unknown. Use
-/// [`ClientError::may_have_been_executed`] to distinguish it from a call that is safe to retry.
+/// If the node fails, calls wait until the emitter has connected to another node or they time out.
+/// A call that the failed node may have received returns an error, because its outcome is unknown.
+/// Use [`ClientError::may_have_been_executed`] to distinguish it from a call that is safe to retry.
 #[derive(Clone)]
 pub struct Emitter {
     client: Arc<RpcClient>,
@@ -54,13 +54,20 @@ pub struct Emitter {
 }
 
 impl Emitter {
-    /// Event names that Socket.IO reserves. Its clients treat such an event as a malformed packet and disconnect.
+    /// Event names that Socket.IO reserves. Its clients treat such an event as a malformed packet
+    /// and disconnect.
     #[doc(hidden)] // for the CLI and the npm package
-    pub const RESERVED_EVENTS: [&str; 6] =
-        ["connect", "connect_error", "disconnect", "disconnecting", "newListener", "removeListener"];
+    pub const RESERVED_EVENTS: [&str; 6] = [
+        "connect",
+        "connect_error",
+        "disconnect",
+        "disconnecting",
+        "newListener",
+        "removeListener",
+    ];
 
-    /// Connects to the first of these nodes that responds. Addresses are `host:port`. The cluster name is `headcount`
-    /// and the namespace is `"/"`.
+    /// Connects to the first of these nodes that responds. Addresses are `host:port`. The cluster
+    /// name is `headcount` and the namespace is `"/"`.
     ///
     /// # Errors
     /// [`ClientError::NoNode`], which lists the failure at each address.
@@ -89,26 +96,45 @@ impl Emitter {
     ///
     /// # Panics
     /// If called outside a tokio runtime.
-    pub async fn connect_with_key(cluster: &str, key: ClusterKey, nodes: impl Names) -> Result<Self, ClientError> {
+    pub async fn connect_with_key(
+        cluster: &str,
+        key: ClusterKey,
+        nodes: impl Names,
+    ) -> Result<Self, ClientError> {
         Self::connect_inner(cluster, Some(key), nodes).await
     }
 
-    async fn connect_inner(cluster: &str, key: Option<ClusterKey>, nodes: impl Names) -> Result<Self, ClientError> {
-        let client = RpcClient::connect(cluster, key, nodes.names(), FailoverPolicy::Always).await?;
-        Ok(Self { client: Arc::new(client), namespace: "/".into(), within: DEFAULT_TIMEOUT })
+    async fn connect_inner(
+        cluster: &str,
+        key: Option<ClusterKey>,
+        nodes: impl Names,
+    ) -> Result<Self, ClientError> {
+        let client =
+            RpcClient::connect(cluster, key, nodes.names(), FailoverPolicy::Always).await?;
+        Ok(Self {
+            client: Arc::new(client),
+            namespace: "/".into(),
+            within: DEFAULT_TIMEOUT,
+        })
     }
 
     /// Returns an emitter for another namespace that shares this connection.
     #[must_use]
     pub fn namespace(&self, name: impl AsRef<str>) -> Self {
-        Self { namespace: name.as_ref().into(), ..self.clone() }
+        Self {
+            namespace: name.as_ref().into(),
+            ..self.clone()
+        }
     }
 
     /// Returns an emitter with a different timeout for each call. The default is 5 seconds.
     #[must_use]
     #[doc(alias = "within")]
     pub fn timeout(&self, timeout: Duration) -> Self {
-        Self { within: timeout, ..self.clone() }
+        Self {
+            within: timeout,
+            ..self.clone()
+        }
     }
 
     /// The former name of [`timeout`](Self::timeout).
@@ -138,23 +164,34 @@ impl Emitter {
         self.client.status().node
     }
 
-    /// Returns the addresses that failed during the last connection attempt, each with an error message.
+    /// Returns the addresses that failed during the last connection attempt, each with an error
+    /// message.
     pub fn failed(&self) -> Vec<(String, String)> {
         self.client.status().failed
     }
 
-    /// Publishes a message to a pub/sub topic. Returns the number of subscribers that it was sent to.
+    /// Publishes a message to a pub/sub topic. Returns the number of subscribers that it was sent
+    /// to.
     #[doc(hidden)] // for the npm package, whose servers communicate over topics
     pub async fn publish(&self, topic: &str, message: &[u8]) -> Result<u64, ClientError> {
         let value = [&envelope::encode(&topic)[..], message].concat();
-        decode_reply(&self.client.call(Relay::PUBLISH, value.into(), self.within).await?)
+        decode_reply(
+            &self
+                .client
+                .call(Relay::PUBLISH, value.into(), self.within)
+                .await?,
+        )
     }
 
     /// Sends a request to one of the nodes that serve `name`. Returns whether such a node exists.
     #[doc(hidden)] // for the npm package, whose servers store emitted packets for clients that reconnect
     pub async fn ask(&self, name: &str, value: &[u8]) -> Result<bool, ClientError> {
         let value = [&envelope::encode(&name)[..], value].concat();
-        match self.client.call(Relay::ASK, value.into(), self.within).await {
+        match self
+            .client
+            .call(Relay::ASK, value.into(), self.within)
+            .await
+        {
             // A node older than 0.1.2 does not know this request.
             Err(ClientError::Refused { .. }) => Ok(false),
             reply => decode_reply(&reply?),
@@ -163,8 +200,18 @@ impl Emitter {
 
     /// Sends a command and returns the number of selected sockets.
     async fn send(&self, command: &RoomCommand, packet: &[u8]) -> Result<u64, ClientError> {
-        let value = [&envelope::encode(&self.namespace)[..], &envelope::encode(command), packet].concat();
-        decode_reply(&self.client.call(Relay::COMMAND, value.into(), self.within).await?)
+        let value = [
+            &envelope::encode(&self.namespace)[..],
+            &envelope::encode(command),
+            packet,
+        ]
+        .concat();
+        decode_reply(
+            &self
+                .client
+                .call(Relay::COMMAND, value.into(), self.within)
+                .await?,
+        )
     }
 }
 
@@ -180,52 +227,91 @@ impl fmt::Debug for Emitter {
 /// Operations on the sockets selected through an [`Emitter`].
 ///
 /// # Errors
-/// Each method returns a [`ClientError`] on failure, which indicates whether the call may have been executed.
+/// Each method returns a [`ClientError`] on failure, which indicates whether the call may have been
+/// executed.
 impl Selection<Emitter> {
     /// Sends a packet to the selected sockets and returns their number.
     pub async fn broadcast(self, packet: impl Into<Bytes>) -> Result<u64, ClientError> {
-        let command = RoomCommand::Packet { filter: self.filter, from: None, volatile: self.volatile };
+        let command = RoomCommand::Packet {
+            filter: self.filter,
+            from: None,
+            volatile: self.volatile,
+        };
         self.source.send(&command, &packet.into()).await
     }
 
     /// Adds the selected sockets to rooms.
     pub async fn join(self, rooms: impl Names) -> Result<(), ClientError> {
-        let command = RoomCommand::Join { filter: self.filter, rooms: rooms.names() };
+        let command = RoomCommand::Join {
+            filter: self.filter,
+            rooms: rooms.names(),
+        };
         self.source.send(&command, b"").await.map(drop)
     }
 
     /// Removes the selected sockets from rooms.
     pub async fn leave(self, rooms: impl Names) -> Result<(), ClientError> {
-        let command = RoomCommand::Leave { filter: self.filter, rooms: rooms.names() };
+        let command = RoomCommand::Leave {
+            filter: self.filter,
+            rooms: rooms.names(),
+        };
         self.source.send(&command, b"").await.map(drop)
     }
 
-    /// Disconnects the selected sockets. Their streams end after the events that are already queued.
+    /// Disconnects the selected sockets. Their streams end after the events that are already
+    /// queued.
     pub async fn disconnect(self) -> Result<(), ClientError> {
-        self.source.send(&RoomCommand::Disconnect { filter: self.filter }, b"").await.map(drop)
+        self.source
+            .send(
+                &RoomCommand::Disconnect {
+                    filter: self.filter,
+                },
+                b"",
+            )
+            .await
+            .map(drop)
     }
 
     /// Returns the number of selected sockets.
     #[doc(hidden)] // for the npm package
     pub async fn count(self) -> Result<u64, ClientError> {
-        let Emitter { client, namespace, within } = self.source;
+        let Emitter {
+            client,
+            namespace,
+            within,
+        } = self.source;
         let value = [envelope::encode(&namespace), envelope::encode(&self.filter)].concat();
         decode_reply(&client.call(Relay::COUNT, value.into(), within).await?)
     }
 
-    /// Returns the details of the selected sockets, sorted by id, from the connected node's replica.
+    /// Returns the details of the selected sockets, sorted by id, from the connected node's
+    /// replica.
     pub async fn fetch_sockets(self) -> Result<Vec<SocketInfo>, ClientError> {
-        let Emitter { client, namespace, within } = self.source;
+        let Emitter {
+            client,
+            namespace,
+            within,
+        } = self.source;
         let value = [envelope::encode(&namespace), envelope::encode(&self.filter)].concat();
         let reply = client.call(Relay::SOCKETS, value.into(), within).await?;
         let sockets: Vec<SocketRecord> = decode_reply(&reply)?;
-        Ok(sockets.into_iter().map(|(id, node, data, rooms)| SocketInfo { id, node, data, rooms }).collect())
+        Ok(sockets
+            .into_iter()
+            .map(|(id, node, data, rooms)| SocketInfo {
+                id,
+                node,
+                data,
+                rooms,
+            })
+            .collect())
     }
 }
 
 fn decode_reply<T: DeserializeOwned>(reply: &Bytes) -> Result<T, ClientError> {
     match envelope::decode(reply) {
         Ok((value, _)) => Ok(value),
-        Err(error) => Err(ClientError::NotUnderstood { reason: error.to_string() }),
+        Err(error) => Err(ClientError::NotUnderstood {
+            reason: error.to_string(),
+        }),
     }
 }

@@ -7,13 +7,13 @@
 //! | `s<socket>` | `<key>#<socket>` | the set of the rooms that it has joined |
 //! | `n` | none | a set: the (node, room) pairs that have sockets; an empty room name means any socket |
 //!
-//! With the Redis backend, the sets are those of socket.io-redis. `<key>` is its `key` option, followed by the
-//! namespace unless that is `/`. In that layout, room sets and socket sets share one key space, so a room named after a
-//! socket's id has no set of its own.
+//! With the Redis backend, the sets are those of socket.io-redis. `<key>` is its `key` option,
+//! followed by the namespace unless that is `/`. In that layout, room sets and socket sets share
+//! one key space, so a room named after a socket's id has no set of its own.
 //!
-//! Entries in the last key are owned by the node, and all others by the sockets' sessions. A disconnected socket's
-//! entries are therefore removed in one step, and a failed node's are hidden or swept. A socket is also implicitly in
-//! the room named after its id, which needs no entry.
+//! Entries in the last key are owned by the node, and all others by the sockets' sessions. A
+//! disconnected socket's entries are therefore removed in one step, and a failed node's are hidden
+//! or swept. A socket is also implicitly in the room named after its id, which needs no entry.
 
 use futures::future::{try_join, try_join_all};
 use headcount_presence::{Error, Presence};
@@ -21,12 +21,13 @@ use headcount_presence::{Error, Presence};
 /// The prefix of all namespaces' keys in a cluster.
 const PREFIX: &str = "headcount:rooms:";
 
-/// The prefix of the sockets hash, the only key that socket.io-redis does not have. The number is the version of its
-/// value format.
+/// The prefix of the sockets hash, the only key that socket.io-redis does not have. The number is
+/// the version of its value format.
 #[cfg(feature = "redis")]
 const SOCKETS_PREFIX: &str = "headcount:sockets:1:";
 
-/// How many rooms are written concurrently. Bounded because Redis serves no other client during a write.
+/// How many rooms are written concurrently. Bounded because Redis serves no other client during a
+/// write.
 const MAX_ROOMS_PER_WRITE: usize = 30;
 
 /// The names of a namespace's keys.
@@ -51,16 +52,30 @@ pub(super) enum SocketChange {
 impl NamespaceKeys {
     pub(super) fn for_cluster(namespace: &str) -> Self {
         let key = |kind| format!("{PREFIX}{namespace}\0{kind}");
-        Self { sockets: key("i"), rooms: key("r"), rooms_of: key("s"), node_rooms: key("n") }
+        Self {
+            sockets: key("i"),
+            rooms: key("r"),
+            rooms_of: key("s"),
+            node_rooms: key("n"),
+        }
     }
 
     #[cfg(feature = "redis")]
     pub(super) fn for_redis(key: &str, namespace: &str) -> Self {
         // Escape `#`, which terminates the namespace.
-        let namespace = if namespace == "/" { "" } else { &namespace.replace('%', "%25").replace('#', "%23") };
+        let namespace = if namespace == "/" {
+            ""
+        } else {
+            &namespace.replace('%', "%25").replace('#', "%23")
+        };
         let sets = format!("{key}{namespace}#");
         let sockets = format!("{SOCKETS_PREFIX}{key}{namespace}");
-        Self { sockets, rooms: sets.clone(), rooms_of: sets, node_rooms: String::new() }
+        Self {
+            sockets,
+            rooms: sets.clone(),
+            rooms_of: sets,
+            node_rooms: String::new(),
+        }
     }
 
     /// The key of the set of sockets in a room.
@@ -79,7 +94,12 @@ impl NamespaceKeys {
     }
 
     /// Writes a change through the socket's session.
-    pub(super) async fn write(&self, session: &impl Presence, id: &str, change: &SocketChange) -> Result<(), Error> {
+    pub(super) async fn write(
+        &self,
+        session: &impl Presence,
+        id: &str,
+        change: &SocketChange,
+    ) -> Result<(), Error> {
         match change {
             SocketChange::Entry(value) => session.hset(&self.sockets, id, value).await.map(drop),
             SocketChange::Joined(rooms) => {

@@ -26,7 +26,10 @@ impl LocalSocket {
     /// Notifies the socket that it was added to or removed from rooms.
     pub(super) fn notify_moved(&self, joined: bool, rooms: &[String]) {
         if self.wants_moves {
-            self.mailbox.push(SocketEvent::Moved { joined, rooms: rooms.to_vec() });
+            self.mailbox.push(SocketEvent::Moved {
+                joined,
+                rooms: rooms.to_vec(),
+            });
         }
     }
 }
@@ -54,12 +57,18 @@ impl LocalSockets {
         }
         self.last_number += 1;
         self.by_id.insert(Arc::clone(&socket.id), self.last_number);
-        self.entries.insert(self.last_number, SocketEntry { socket, rooms: BTreeSet::new() });
+        self.entries.insert(
+            self.last_number,
+            SocketEntry {
+                socket,
+                rooms: BTreeSet::new(),
+            },
+        );
         Some(self.entries.len() == 1)
     }
 
-    /// Removes a socket if it has this mailbox; another socket may have reused the id. Returns the socket and the rooms
-    /// that no longer have a local socket.
+    /// Removes a socket if it has this mailbox; another socket may have reused the id. Returns the
+    /// socket and the rooms that no longer have a local socket.
     pub(super) fn remove(
         &mut self,
         id: &str,
@@ -71,22 +80,30 @@ impl LocalSockets {
         }
         self.by_id.remove(id);
         let SocketEntry { socket, rooms } = self.entries.remove(&number)?;
-        Some((socket, rooms.into_iter().filter(|room| self.leave_room(number, room)).collect()))
+        Some((
+            socket,
+            rooms
+                .into_iter()
+                .filter(|room| self.leave_room(number, room))
+                .collect(),
+        ))
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Adds a socket to rooms. Returns the rooms that had no local socket before, or `None` if the socket does not
-    /// exist.
+    /// Adds a socket to rooms. Returns the rooms that had no local socket before, or `None` if the
+    /// socket does not exist.
     pub(super) fn join(&mut self, id: &str, rooms: &[String]) -> Option<Vec<Arc<str>>> {
         let number = *self.by_id.get(id)?;
         let entry = self.entries.get_mut(&number)?;
         let mut new = Vec::new();
         for room in rooms {
-            let room =
-                self.rooms.get_key_value(&**room).map_or_else(|| room.as_str().into(), |(room, _)| Arc::clone(room));
+            let room = self
+                .rooms
+                .get_key_value(&**room)
+                .map_or_else(|| room.as_str().into(), |(room, _)| Arc::clone(room));
             let sockets = self.rooms.entry(Arc::clone(&room)).or_default();
             if sockets.is_empty() {
                 new.push(Arc::clone(&room));
@@ -97,13 +114,20 @@ impl LocalSockets {
         Some(new)
     }
 
-    /// Removes a socket from rooms. Returns the rooms that no longer have a local socket, or `None` if the socket does
-    /// not exist.
+    /// Removes a socket from rooms. Returns the rooms that no longer have a local socket, or `None`
+    /// if the socket does not exist.
     pub(super) fn leave(&mut self, id: &str, rooms: &[String]) -> Option<Vec<Arc<str>>> {
         let number = *self.by_id.get(id)?;
         let entry = self.entries.get_mut(&number)?;
-        let left: Vec<Arc<str>> = rooms.iter().filter_map(|room| entry.rooms.take(&**room)).collect();
-        Some(left.into_iter().filter(|room| self.leave_room(number, room)).collect())
+        let left: Vec<Arc<str>> = rooms
+            .iter()
+            .filter_map(|room| entry.rooms.take(&**room))
+            .collect();
+        Some(
+            left.into_iter()
+                .filter(|room| self.leave_room(number, room))
+                .collect(),
+        )
     }
 
     pub(super) fn get(&self, id: &str) -> Option<&LocalSocket> {
@@ -113,18 +137,30 @@ impl LocalSockets {
 
     /// Whether a socket has joined a room.
     pub(super) fn is_in(&self, id: &str, room: &str) -> bool {
-        let entry = self.by_id.get(id).and_then(|number| self.entries.get(number));
+        let entry = self
+            .by_id
+            .get(id)
+            .and_then(|number| self.entries.get(number));
         entry.is_some_and(|entry| entry.rooms.contains(room))
     }
 
     /// The rooms that a socket has joined.
     pub(super) fn rooms_of(&self, id: &str) -> Vec<String> {
-        let entry = self.by_id.get(id).and_then(|number| self.entries.get(number));
-        entry.into_iter().flat_map(|entry| &entry.rooms).map(ToString::to_string).collect()
+        let entry = self
+            .by_id
+            .get(id)
+            .and_then(|number| self.entries.get(number));
+        entry
+            .into_iter()
+            .flat_map(|entry| &entry.rooms)
+            .map(ToString::to_string)
+            .collect()
     }
 
     fn leave_room(&mut self, number: u64, room: &str) -> bool {
-        let Some(sockets) = self.rooms.get_mut(room) else { return false };
+        let Some(sockets) = self.rooms.get_mut(room) else {
+            return false;
+        };
         sockets.remove(&number);
         let is_empty = sockets.is_empty();
         if is_empty {
@@ -134,8 +170,16 @@ impl LocalSockets {
     }
 
     /// Calls `visit` once for each selected socket.
-    pub(super) fn for_each<'a>(&'a self, filter: &SocketFilter, mut visit: impl FnMut(&'a LocalSocket)) {
-        let excepted: BTreeSet<u64> = filter.except.iter().flat_map(|room| self.in_room(room)).collect();
+    pub(super) fn for_each<'a>(
+        &'a self,
+        filter: &SocketFilter,
+        mut visit: impl FnMut(&'a LocalSocket),
+    ) {
+        let excepted: BTreeSet<u64> = filter
+            .except
+            .iter()
+            .flat_map(|room| self.in_room(room))
+            .collect();
         let mut visit = |number: u64| {
             if !excepted.contains(&number) {
                 visit(&self.entries[&number].socket);
@@ -157,6 +201,8 @@ impl LocalSockets {
     fn in_room(&self, room: &str) -> impl Iterator<Item = u64> {
         let named = self.by_id.get(room).copied();
         let joined = self.rooms.get(room).into_iter().flatten().copied();
-        named.into_iter().chain(joined.filter(move |number| Some(*number) != named))
+        named
+            .into_iter()
+            .chain(joined.filter(move |number| Some(*number) != named))
     }
 }

@@ -1,10 +1,11 @@
 //! Rooms: named groups of sockets across all nodes, and packet delivery to them.
 //!
-//! A socket is a connected client, such as a player's WebSocket. It is registered on one node, joins rooms, and
-//! receives the packets that any node sends to those rooms. Room membership is stored in ephemeral entries owned by the
-//! socket's session, so every node can answer queries from its own replica, and a failed node's sockets disappear
-//! everywhere. A packet is sent once to each node that has a selected socket, and to no other node. With the Redis
-//! backend, the same entries are stored in Redis and packets go to all nodes.
+//! A socket is a connected client, such as a player's WebSocket. It is registered on one node,
+//! joins rooms, and receives the packets that any node sends to those rooms. Room membership is
+//! stored in ephemeral entries owned by the socket's session, so every node can answer queries from
+//! its own replica, and a failed node's sockets disappear everywhere. A packet is sent once to each
+//! node that has a selected socket, and to no other node. With the Redis backend, the same entries
+//! are stored in Redis and packets go to all nodes.
 //!
 //! # Layout
 //! - `selection`: selecting sockets and operating on them; `socket`: a connected client's handle
@@ -15,7 +16,8 @@
 //! - `acks`: replies from sockets; `changes`: the stream of joins and leaves
 //! - `queue`, `ack_collector`: pending commands and replies, also used by `socketio`
 //!
-//! Invariant: the stored entries match the local sockets' room membership, because both change in the same order.
+//! Invariant: the stored entries match the local sockets' room membership, because both change in
+//! the same order.
 
 pub(crate) mod ack_collector;
 mod acks;
@@ -55,7 +57,8 @@ pub(crate) use self::relay::Relay;
 pub use self::selection::Selection;
 pub use self::socket::{Packet, Socket, SocketEvent};
 
-/// A handle to the sockets of one namespace on all nodes. Clones are cheap and can be used from any thread.
+/// A handle to the sockets of one namespace on all nodes. Clones are cheap and can be used from any
+/// thread.
 ///
 /// ```
 /// use headcount::{Node, SocketEvent};
@@ -96,13 +99,16 @@ pub struct SocketInfo {
     pub rooms: Vec<String>,
 }
 
-/// An error from a room operation. The state is unchanged, except after [`NotAll`](Self::NotAll) or when the Redis
-/// backend does not respond.
+/// An error from a room operation. The state is unchanged, except after [`NotAll`](Self::NotAll) or
+/// when the Redis backend does not respond.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RoomsError {
     /// A socket with this id is already connected.
-    #[error("a socket with the id {id:?} is already connected to {node}; give each connection a unique id")]
+    #[error(
+        "a socket with the id {id:?} is already connected to {node}; give each connection a \
+         unique id"
+    )]
     SocketExists {
         /// The id.
         id: String,
@@ -147,21 +153,30 @@ impl Rooms {
         Self { namespace }
     }
 
-    /// Registers a client on this node. `data`, such as a display name, is visible on all nodes. The socket starts in
-    /// only one room, the one named after its id.
+    /// Registers a client on this node. `data`, such as a display name, is visible on all nodes.
+    /// The socket starts in only one room, the one named after its id.
     ///
     /// # Errors
     /// [`RoomsError::SocketExists`], [`RoomsError::BadName`], [`RoomsError::Presence`].
-    pub async fn connect(&self, id: impl AsRef<str>, data: impl Into<Bytes>) -> Result<Socket, RoomsError> {
+    pub async fn connect(
+        &self,
+        id: impl AsRef<str>,
+        data: impl Into<Bytes>,
+    ) -> Result<Socket, RoomsError> {
         Socket::connect(&self.namespace, id.as_ref(), data.into(), false).await
     }
 
-    /// Registers a client that also receives `Moved` events, for servers that track room membership themselves.
+    /// Registers a client that also receives `Moved` events, for servers that track room membership
+    /// themselves.
     ///
     /// # Errors
     /// The same as for [`connect`](Self::connect).
     #[doc(hidden)] // for the npm package
-    pub async fn connect_with_moves(&self, id: &str, data: impl Into<Bytes>) -> Result<Socket, RoomsError> {
+    pub async fn connect_with_moves(
+        &self,
+        id: &str,
+        data: impl Into<Bytes>,
+    ) -> Result<Socket, RoomsError> {
         Socket::connect(&self.namespace, id, data.into(), true).await
     }
 
@@ -188,7 +203,8 @@ impl Rooms {
         self.to(rooms).ids().await
     }
 
-    /// Returns the rooms that a socket has joined, in byte order. Empty if the socket does not exist.
+    /// Returns the rooms that a socket has joined, in byte order. Empty if the socket does not
+    /// exist.
     ///
     /// # Errors
     /// [`Error::Closed`].
@@ -212,32 +228,44 @@ impl Rooms {
         self.namespace.directory.size(room.as_ref()).await
     }
 
-    /// Returns a stream of room creations, deletions, joins and leaves on all nodes. It starts with the current state.
+    /// Returns a stream of room creations, deletions, joins and leaves on all nodes. It starts with
+    /// the current state.
     ///
     /// # Errors
-    /// [`Error::TooMany`] at the watch limit, [`Error::Closed`], or [`Error::Backend`] with the Redis backend, which
-    /// does not support watches.
+    /// [`Error::TooMany`] at the watch limit, [`Error::Closed`], or [`Error::Backend`] with the
+    /// Redis backend, which does not support watches.
     pub async fn changes(&self) -> Result<RoomChanges, Error> {
         RoomChanges::open(&self.namespace.directory).await
     }
 
     /// Returns the number of nodes that have opened this namespace, including this one.
     pub fn server_count(&self) -> usize {
-        self.namespace.dispatcher.other_nodes(&self.namespace.request_name).len() + 1
+        self.namespace
+            .dispatcher
+            .other_nodes(&self.namespace.request_name)
+            .len()
+            + 1
     }
 
-    /// Sends a message to the other servers of this namespace instead of their clients. It is delivered to the handlers
-    /// registered with [`on_server_side`](Self::on_server_side). Drop the replies if you do not need them.
+    /// Sends a message to the other servers of this namespace instead of their clients. It is
+    /// delivered to the handlers registered with [`on_server_side`](Self::on_server_side). Drop the
+    /// replies if you do not need them.
     ///
     /// # Errors
     /// [`RequestError`] if the message was not sent to any node.
-    pub fn server_side_emit(&self, payload: impl Into<Bytes>) -> Result<Replies<Bytes>, RequestError> {
+    pub fn server_side_emit(
+        &self,
+        payload: impl Into<Bytes>,
+    ) -> Result<Replies<Bytes>, RequestError> {
         let name = self.namespace.server_side_name();
         let others = self.namespace.dispatcher.other_nodes(&name);
-        self.namespace.requests().ask_each_bytes(others, &name, payload)
+        self.namespace
+            .requests()
+            .ask_each_bytes(others, &name, payload)
     }
 
-    /// Handles messages sent with [`server_side_emit`](Self::server_side_emit) until the returned guard is dropped.
+    /// Handles messages sent with [`server_side_emit`](Self::server_side_emit) until the returned
+    /// guard is dropped.
     ///
     /// # Errors
     /// The same as for [`Requests::serve_bytes`](crate::Requests::serve_bytes).
@@ -249,12 +277,17 @@ impl Rooms {
         R: Into<Bytes>,
         F: Future<Output = R> + Send + 'static,
     {
-        self.namespace.requests().serve_bytes(&self.namespace.server_side_name(), handler).await
+        self.namespace
+            .requests()
+            .serve_bytes(&self.namespace.server_side_name(), handler)
+            .await
     }
 }
 
 impl fmt::Debug for Rooms {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Rooms").field("namespace", &self.namespace.name).finish_non_exhaustive()
+        f.debug_struct("Rooms")
+            .field("namespace", &self.namespace.name)
+            .finish_non_exhaustive()
     }
 }

@@ -1,7 +1,7 @@
 //! Per-node namespace state: the local sockets, and the execution of commands from other nodes.
 //!
-//! Each namespace has its own [queue](super::queue) for incoming commands. If it overflows, all local sockets of the
-//! namespace receive a gap event.
+//! Each namespace has its own [queue](super::queue) for incoming commands. If it overflows, all
+//! local sockets of the namespace receive a gap event.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -32,7 +32,8 @@ use crate::rpc::{Dispatcher, IncomingRequest, ReceiverEvent, Requests, Serving, 
 pub(crate) struct Namespaces(tokio::sync::Mutex<BTreeMap<String, Weak<Namespace>>>);
 
 impl Namespaces {
-    /// Returns a handle to a namespace, opening the namespace unless an earlier handle still exists.
+    /// Returns a handle to a namespace, opening the namespace unless an earlier handle still
+    /// exists.
     pub(crate) async fn open(
         &self,
         name: &str,
@@ -60,7 +61,8 @@ pub(crate) struct Namespace {
     pub(super) directory: Directory,
     pub(super) rounds: Arc<AckRounds>,
     sockets: Mutex<LocalSockets>,
-    /// Keeps the request handlers registered while the namespace exists. Set once both are registered.
+    /// Keeps the request handlers registered while the namespace exists. Set once both are
+    /// registered.
     serving: OnceLock<[Serving; 2]>,
 }
 
@@ -82,9 +84,20 @@ impl Namespace {
         });
         let (queue, enqueue) = CommandQueue::open(name.to_owned());
         tokio::spawn(run_commands(Arc::downgrade(&namespace), queue));
-        // Serve replies first, so that any node that can receive a command can also route its sockets' replies.
-        let acks = dispatcher.serve(&acks::request_name(name), Arc::clone(&namespace.rounds).receiver()).await?;
-        let serving = [acks, dispatcher.serve(&namespace.request_name, Arc::new(enqueue)).await?];
+        // Serve replies first, so that any node that can receive a command can also route its
+        // sockets' replies.
+        let acks = dispatcher
+            .serve(
+                &acks::request_name(name),
+                Arc::clone(&namespace.rounds).receiver(),
+            )
+            .await?;
+        let serving = [
+            acks,
+            dispatcher
+                .serve(&namespace.request_name, Arc::new(enqueue))
+                .await?,
+        ];
         // Cannot fail: the namespace was just created and nothing else sets this.
         let _ = namespace.serving.set(serving);
         Ok(namespace)
@@ -101,14 +114,21 @@ impl Namespace {
 
     // ---- local sockets
 
-    /// Connects a socket, whose id must be unused. After an error it may still be registered, so the caller must drop
-    /// its `Socket`.
+    /// Connects a socket, whose id must be unused. After an error it may still be registered, so
+    /// the caller must drop its `Socket`.
     pub(super) async fn connect(&self, socket: LocalSocket, data: &[u8]) -> Result<(), RoomsError> {
         check_name("socket", &socket.id)?;
         // An entry that names this node may be left over from a socket that has just disconnected.
-        if let Some(node) = self.directory.node_of(&socket.id).await?.filter(|node| node != self.directory.me.as_str())
+        if let Some(node) = self
+            .directory
+            .node_of(&socket.id)
+            .await?
+            .filter(|node| node != self.directory.me.as_str())
         {
-            return Err(RoomsError::SocketExists { id: socket.id.to_string(), node });
+            return Err(RoomsError::SocketExists {
+                id: socket.id.to_string(),
+                node,
+            });
         }
         Ok(self.register(socket, data)?.wait().await?)
     }
@@ -118,7 +138,10 @@ impl Namespace {
         let mut sockets = self.sockets.lock();
         let Some(is_first) = sockets.add(socket) else {
             let node = self.directory.me.to_string();
-            return Err(RoomsError::SocketExists { id: id.to_string(), node });
+            return Err(RoomsError::SocketExists {
+                id: id.to_string(),
+                node,
+            });
         };
         if is_first {
             self.directory.add_node_rooms(&["".into()])?;
@@ -134,9 +157,16 @@ impl Namespace {
         rooms.retain(|room| !sockets.is_in(id, room));
         let new = sockets.join(id, &rooms).unwrap_or_default();
         let opened = self.directory.add_node_rooms(&new);
-        let joined = opened.and_then(|()| session.write(&self.directory.keys, id, SocketChange::Joined(rooms.clone())));
+        let joined = opened.and_then(|()| {
+            session.write(
+                &self.directory.keys,
+                id,
+                SocketChange::Joined(rooms.clone()),
+            )
+        });
         if joined.is_err() {
-            // Roll back the whole join. Use one write for each room, because a rejected name would be rejected again.
+            // Roll back the whole join. Use one write for each room, because a rejected name would
+            // be rejected again.
             sockets.leave(id, &rooms);
             for room in rooms {
                 let _ = session.write(&self.directory.keys, id, SocketChange::Left(vec![room]));
@@ -157,7 +187,9 @@ impl Namespace {
 
     pub(super) fn set_data(&self, id: &str, data: &[u8]) -> Result<SocketWrite, RoomsError> {
         let sockets = self.sockets.lock();
-        Ok(self.directory.write_socket(&session_of(&sockets, id)?, id, data)?)
+        Ok(self
+            .directory
+            .write_socket(&session_of(&sockets, id)?, id, data)?)
     }
 
     pub(super) fn rooms_of(&self, id: &str) -> Vec<String> {
@@ -166,7 +198,9 @@ impl Namespace {
 
     pub(super) fn local_ids(&self, filter: &SocketFilter) -> Vec<String> {
         let mut ids = Vec::new();
-        self.sockets.lock().for_each(filter, |socket| ids.push(socket.id.to_string()));
+        self.sockets
+            .lock()
+            .for_each(filter, |socket| ids.push(socket.id.to_string()));
         ids.sort();
         ids
     }
@@ -174,11 +208,14 @@ impl Namespace {
     /// Disconnects a socket. This drops the last handle to its session, which removes its entries.
     pub(super) fn disconnect(&self, id: &str, mailbox: &Arc<Mailbox<SocketEvent>>) {
         let mut sockets = self.sockets.lock();
-        let Some((socket, mut empty)) = sockets.remove(id, mailbox) else { return };
+        let Some((socket, mut empty)) = sockets.remove(id, mailbox) else {
+            return;
+        };
         if sockets.is_empty() {
             empty.push("".into());
         }
-        // This fails if the node has left, in which case its peers already remove its ephemeral entries.
+        // This fails if the node has left, in which case its peers already remove its ephemeral
+        // entries.
         let _ = self.directory.remove_node_rooms(&empty);
         drop(sockets);
         socket.mailbox.close();
@@ -192,7 +229,11 @@ impl Namespace {
 
     /// Sends a command to other nodes without waiting for a reply.
     pub(super) fn send(&self, to: &Recipients, command: &RoomCommand, packet: &Bytes) {
-        self.dispatcher.send_one_way(to, &self.request_name, &[&envelope::encode(command), packet]);
+        self.dispatcher.send_one_way(
+            to,
+            &self.request_name,
+            &[&envelope::encode(command), packet],
+        );
     }
 
     /// Sends a packet that expects replies to the selected local and remote sockets.
@@ -211,17 +252,29 @@ impl Namespace {
             nodes.push(self.directory.me.clone());
         }
         let round = self.rounds.start(|round| {
-            let command = envelope::encode(&RoomCommand::Ask { filter: filter.clone(), from, round });
+            let command = envelope::encode(&RoomCommand::Ask {
+                filter: filter.clone(),
+                from,
+                round,
+            });
             self.requests().timeout(timeout).ask_unchecked(
                 to,
                 &self.request_name,
                 [&command[..], packet].concat().into(),
             )
         })?;
-        let mut acks = Acks { _namespace: Arc::clone(self), expected: self.local_ids(&filter).len(), round };
+        let mut acks = Acks {
+            _namespace: Arc::clone(self),
+            expected: self.local_ids(&filter).len(),
+            round,
+        };
         if !is_local {
             // If the lookup fails, count only the local sockets.
-            acks.expected = self.directory.ids(&filter).await.map_or(acks.expected, |ids| ids.len());
+            acks.expected = self
+                .directory
+                .ids(&filter)
+                .await
+                .map_or(acks.expected, |ids| ids.len());
         }
         Ok(acks)
     }
@@ -229,9 +282,19 @@ impl Namespace {
     /// Executes a command on the local sockets.
     pub(super) fn execute_local(&self, command: RoomCommand, packet: &Bytes) -> CommandResult {
         match command {
-            RoomCommand::Packet { filter, from, volatile } => {
+            RoomCommand::Packet {
+                filter,
+                from,
+                volatile,
+            } => {
                 let from: Option<Arc<str>> = from.map(Into::into);
-                let event = || SocketEvent::Packet(Packet { payload: packet.clone(), from: from.clone(), round: None });
+                let event = || {
+                    SocketEvent::Packet(Packet {
+                        payload: packet.clone(),
+                        from: from.clone(),
+                        round: None,
+                    })
+                };
                 let mut result = CommandResult::default();
                 self.sockets.lock().for_each(&filter, |socket| {
                     result.sockets += 1;
@@ -244,10 +307,12 @@ impl Namespace {
                 result
             }
             RoomCommand::Join { filter, rooms } => self.apply_to_each(&filter, |socket| {
-                self.join(&socket.id, rooms.clone()).map(|_| socket.notify_moved(true, &rooms))
+                self.join(&socket.id, rooms.clone())
+                    .map(|_| socket.notify_moved(true, &rooms))
             }),
             RoomCommand::Leave { filter, rooms } => self.apply_to_each(&filter, |socket| {
-                self.leave(&socket.id, rooms.clone()).map(|_| socket.notify_moved(false, &rooms))
+                self.leave(&socket.id, rooms.clone())
+                    .map(|_| socket.notify_moved(false, &rooms))
             }),
             RoomCommand::Disconnect { filter } => self.apply_to_each(&filter, |socket| {
                 self.disconnect(&socket.id, &socket.mailbox);
@@ -264,7 +329,9 @@ impl Namespace {
         change: impl Fn(&LocalSocket) -> Result<(), RoomsError>,
     ) -> CommandResult {
         let mut selected = Vec::new();
-        self.sockets.lock().for_each(filter, |socket| selected.push(socket.clone()));
+        self.sockets
+            .lock()
+            .for_each(filter, |socket| selected.push(socket.clone()));
         let mut result = CommandResult::default();
         for socket in selected {
             match change(&socket) {
@@ -272,7 +339,9 @@ impl Namespace {
                 // The socket disconnected after it was selected.
                 Err(RoomsError::Disconnected { .. }) => {}
                 // Report only the first failure: the others usually have the same cause.
-                Err(error) if result.failures.is_empty() => result.failures.push(format!("{}: {error}", socket.id)),
+                Err(error) if result.failures.is_empty() => {
+                    result.failures.push(format!("{}: {error}", socket.id))
+                }
                 Err(_) => {}
             }
         }
@@ -280,8 +349,15 @@ impl Namespace {
     }
 
     /// Executes a command on the selected sockets of all nodes and waits for completion.
-    pub(super) async fn execute(&self, to: Recipients, command: RoomCommand) -> Result<(), RoomsError> {
-        let (value, is_join) = (envelope::encode(&command), matches!(command, RoomCommand::Join { .. }));
+    pub(super) async fn execute(
+        &self,
+        to: Recipients,
+        command: RoomCommand,
+    ) -> Result<(), RoomsError> {
+        let (value, is_join) = (
+            envelope::encode(&command),
+            matches!(command, RoomCommand::Join { .. }),
+        );
         // Local sockets do not wait for the network.
         let local = self.execute_local(command, &Bytes::new());
         let is_local = matches!(&to, Recipients::Nodes(nodes) if nodes.is_empty());
@@ -289,7 +365,13 @@ impl Namespace {
         let result = if is_local {
             local
         } else {
-            local.merge_replies(self.requests().ask_unchecked(to, &self.request_name, value.into())?).await
+            local
+                .merge_replies(self.requests().ask_unchecked(
+                    to,
+                    &self.request_name,
+                    value.into(),
+                )?)
+                .await
         };
         if has_joined {
             self.directory.wait_for_replication().await;
@@ -297,12 +379,20 @@ impl Namespace {
         if result.failures.is_empty() {
             return Ok(());
         }
-        Err(RoomsError::NotAll { changed: result.sockets, reason: result.failures.join("; ") })
+        Err(RoomsError::NotAll {
+            changed: result.sockets,
+            reason: result.failures.join("; "),
+        })
     }
 
     /// Executes a command received from another node or from this one.
     fn receive(self: &Arc<Self>, incoming: IncomingRequest) {
-        let IncomingRequest { from: requester, value, responder, .. } = incoming;
+        let IncomingRequest {
+            from: requester,
+            value,
+            responder,
+            ..
+        } = incoming;
         let (command, packet) = match envelope::decode::<RoomCommand>(&value) {
             Ok(opened) => opened,
             Err(error) => {
@@ -311,7 +401,11 @@ impl Namespace {
             }
         };
         match command {
-            RoomCommand::Ask { filter, from, round } => {
+            RoomCommand::Ask {
+                filter,
+                from,
+                round,
+            } => {
                 let from: Option<Arc<str>> = from.map(Into::into);
                 let requester = Some(requester).filter(|requester| requester != &self.directory.me);
                 let round = Arc::new(AckForwarder {
@@ -322,7 +416,11 @@ impl Namespace {
                 });
                 self.sockets.lock().for_each(&filter, |socket| {
                     let round = Some((Arc::clone(&socket.id), Arc::clone(&round)));
-                    let packet = Packet { payload: packet.clone(), from: from.clone(), round };
+                    let packet = Packet {
+                        payload: packet.clone(),
+                        from: from.clone(),
+                        round,
+                    };
                     socket.mailbox.push(SocketEvent::Packet(packet));
                 });
             }
@@ -340,18 +438,23 @@ impl Namespace {
         }
     }
 
-    /// Notifies all local sockets that `missed` packets may have been lost. Zero means that the number is unknown.
+    /// Notifies all local sockets that `missed` packets may have been lost. Zero means that the
+    /// number is unknown.
     fn notify_gap(&self, missed: u64) {
-        self.sockets.lock().for_each(&SocketFilter::default(), |socket| {
-            socket.mailbox.push(SocketEvent::Gap { missed });
-        });
+        self.sockets
+            .lock()
+            .for_each(&SocketFilter::default(), |socket| {
+                socket.mailbox.push(SocketEvent::Gap { missed });
+            });
     }
 }
 
 /// Executes queued commands until the namespace is closed.
 async fn run_commands(namespace: Weak<Namespace>, mut queue: CommandQueue<ReceiverEvent>) {
     while let Some((event, missed)) = queue.next().await {
-        let Some(namespace) = namespace.upgrade() else { return };
+        let Some(namespace) = namespace.upgrade() else {
+            return;
+        };
         if missed > 0 {
             namespace.notify_gap(missed);
         }
@@ -362,12 +465,17 @@ async fn run_commands(namespace: Weak<Namespace>, mut queue: CommandQueue<Receiv
     }
     // The node has left or stopped, so end the sockets' streams.
     if let Some(namespace) = namespace.upgrade() {
-        namespace.sockets.lock().for_each(&SocketFilter::default(), |socket| socket.mailbox.close());
+        namespace
+            .sockets
+            .lock()
+            .for_each(&SocketFilter::default(), |socket| socket.mailbox.close());
     }
 }
 
 fn session_of(sockets: &LocalSockets, id: &str) -> Result<SocketSession, RoomsError> {
-    let socket = sockets.get(id).ok_or_else(|| RoomsError::Disconnected { id: id.to_owned() })?;
+    let socket = sockets
+        .get(id)
+        .ok_or_else(|| RoomsError::Disconnected { id: id.to_owned() })?;
     Ok(socket.session.clone())
 }
 
@@ -389,13 +497,18 @@ pub(super) fn check_names(what: &'static str, names: &[String]) -> Result<(), Ro
 /// Rejects empty names, and names with a zero byte, which is the separator in keys.
 pub(super) fn check_name(what: &'static str, name: &str) -> Result<(), RoomsError> {
     if name.is_empty() || name.contains('\0') {
-        return Err(RoomsError::BadName { what, name: name.chars().take(64).collect() });
+        return Err(RoomsError::BadName {
+            what,
+            name: name.chars().take(64).collect(),
+        });
     }
     Ok(())
 }
 
 impl fmt::Debug for Namespace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Namespace").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("Namespace")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
     }
 }

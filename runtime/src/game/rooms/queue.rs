@@ -1,7 +1,8 @@
 //! Bounded queue of a namespace's incoming commands.
 //!
-//! Commands arrive on the node's thread but run on the runtime that opened the namespace, so that a room with thousands
-//! of sockets does not stall the links. When the queue is full, new commands are dropped.
+//! Commands arrive on the node's thread but run on the runtime that opened the namespace, so that a
+//! room with thousands of sockets does not stall the links. When the queue is full, new commands
+//! are dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,14 +24,22 @@ impl<T> CommandQueue<T> {
     pub(crate) fn open(namespace: String) -> (Self, impl Fn(T) + Clone) {
         let (queue, queued) = mpsc::channel(MAX_QUEUED_COMMANDS);
         let dropped = Arc::new(AtomicU64::new(0));
-        (Self { namespace, queued, dropped: Arc::clone(&dropped) }, move |command| {
-            if queue.try_send(command).is_err() {
-                dropped.fetch_add(1, Ordering::Relaxed);
-            }
-        })
+        (
+            Self {
+                namespace,
+                queued,
+                dropped: Arc::clone(&dropped),
+            },
+            move |command| {
+                if queue.try_send(command).is_err() {
+                    dropped.fetch_add(1, Ordering::Relaxed);
+                }
+            },
+        )
     }
 
-    /// Returns the next command and the number dropped since the previous one, or `Disconnected` once the queue is closed.
+    /// Returns the next command and the number dropped since the previous one, or `Disconnected`
+    /// once the queue is closed.
     pub(crate) async fn next(&mut self) -> Option<(T, u64)> {
         let command = self.queued.recv().await?;
         let missed = self.dropped.swap(0, Ordering::Relaxed);

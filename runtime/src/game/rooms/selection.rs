@@ -15,8 +15,8 @@ use crate::rpc::transport::Recipients;
 /// A set of sockets on any nodes, selected through [`Rooms`], a [`Socket`](super::Socket) or an
 /// [`Emitter`](super::Emitter). A socket that is in several selected rooms is included once.
 ///
-/// A selection is resolved from the replica of this node, or of the emitter's node. It may not yet include a socket
-/// that has just joined on another node.
+/// A selection is resolved from the replica of this node, or of the emitter's node. It may not yet
+/// include a socket that has just joined on another node.
 #[derive(Clone)]
 #[must_use = "a selection does nothing until it is used to send or query"]
 pub struct Selection<By = Rooms> {
@@ -30,11 +30,17 @@ pub struct Selection<By = Rooms> {
 
 impl<By> Selection<By> {
     pub(super) fn new(source: By) -> Self {
-        Self { source, filter: SocketFilter::default(), from: None, local: false, volatile: false }
+        Self {
+            source,
+            filter: SocketFilter::default(),
+            from: None,
+            local: false,
+            volatile: false,
+        }
     }
 
-    /// Selects the sockets in any of these rooms, in addition to rooms given earlier. Use a socket's id to select that
-    /// socket.
+    /// Selects the sockets in any of these rooms, in addition to rooms given earlier. Use a
+    /// socket's id to select that socket.
     pub fn to(mut self, rooms: impl Names) -> Self {
         self.filter.to.get_or_insert_default().extend(rooms.names());
         self
@@ -46,15 +52,16 @@ impl<By> Selection<By> {
         self
     }
 
-    /// Marks the packet as useless when late, such as a position update. A socket that already has queued packets skips
-    /// it, without a gap event.
+    /// Marks the packet as useless when late, such as a position update. A socket that already has
+    /// queued packets skips it, without a gap event.
     pub fn volatile(mut self) -> Self {
         self.volatile = true;
         self
     }
 }
 
-// Every method that involves other nodes is async, so that it can wait in a later version without an API change.
+// Every method that involves other nodes is async, so that it can wait in a later version without
+// an API change.
 #[allow(clippy::unused_async)]
 impl Selection {
     /// Sets the sender and excludes it.
@@ -69,8 +76,8 @@ impl Selection {
         self
     }
 
-    /// Sends a packet to the selected sockets. It is delivered to local sockets immediately and sent once to each other
-    /// node that has any. Packets from one sender arrive in order.
+    /// Sends a packet to the selected sockets. It is delivered to local sockets immediately and
+    /// sent once to each other node that has any. Packets from one sender arrive in order.
     ///
     /// # Errors
     /// [`Error::TooLarge`] or [`Error::Closed`]. No socket receives the packet.
@@ -78,8 +85,18 @@ impl Selection {
         let packet = packet.into();
         self.source.namespace.check_packet(&packet)?;
         let to = self.recipients()?;
-        let Self { source: Rooms { namespace }, filter, from, volatile, .. } = self;
-        let command = RoomCommand::Packet { filter, from, volatile };
+        let Self {
+            source: Rooms { namespace },
+            filter,
+            from,
+            volatile,
+            ..
+        } = self;
+        let command = RoomCommand::Packet {
+            filter,
+            from,
+            volatile,
+        };
         // Local sockets do not wait for the network.
         namespace.execute_local(command.clone(), &packet);
         namespace.send(&to, &command, &packet);
@@ -94,7 +111,11 @@ impl Selection {
     pub fn nodes(&self) -> Result<Vec<NodeId>, Error> {
         match self.recipients()? {
             Recipients::Nodes(nodes) => Ok(nodes),
-            Recipients::All => Ok(self.source.namespace.dispatcher.other_nodes(&self.source.namespace.request_name)),
+            Recipients::All => Ok(self
+                .source
+                .namespace
+                .dispatcher
+                .other_nodes(&self.source.namespace.request_name)),
         }
     }
 
@@ -106,8 +127,14 @@ impl Selection {
     pub fn broadcast_at(self, nodes: Vec<NodeId>, packet: impl Into<Bytes>) -> Result<(), Error> {
         let packet = packet.into();
         self.source.namespace.check_packet(&packet)?;
-        let command = RoomCommand::Packet { filter: self.filter, from: self.from, volatile: self.volatile };
-        self.source.namespace.send(&Recipients::Nodes(nodes), &command, &packet);
+        let command = RoomCommand::Packet {
+            filter: self.filter,
+            from: self.from,
+            volatile: self.volatile,
+        };
+        self.source
+            .namespace
+            .send(&Recipients::Nodes(nodes), &command, &packet);
         Ok(())
     }
 
@@ -115,24 +142,34 @@ impl Selection {
     /// [`Packet::reply`](super::Packet::reply), for at most `timeout`.
     ///
     /// # Errors
-    /// [`RoomsError::Presence`] if the packet is too large, or [`RoomsError::Request`]. No socket receives the packet.
-    pub async fn ask(self, packet: impl Into<Bytes>, timeout: Duration) -> Result<Acks, RoomsError> {
+    /// [`RoomsError::Presence`] if the packet is too large, or [`RoomsError::Request`]. No socket
+    /// receives the packet.
+    pub async fn ask(
+        self,
+        packet: impl Into<Bytes>,
+        timeout: Duration,
+    ) -> Result<Acks, RoomsError> {
         let packet = packet.into();
         self.source.namespace.check_packet(&packet)?;
         let to = self.recipients()?;
-        self.source.namespace.ask(self.filter, self.from, to, &packet, timeout).await
+        self.source
+            .namespace
+            .ask(self.filter, self.from, to, &packet, timeout)
+            .await
     }
 
-    /// Adds the selected sockets to rooms. Returns once the change has replicated, so that a packet sent to these rooms
-    /// from any live node reaches them. This takes a round trip from their node to the slowest other node, and at most
-    /// `subscribe_wait`.
+    /// Adds the selected sockets to rooms. Returns once the change has replicated, so that a packet
+    /// sent to these rooms from any live node reaches them. This takes a round trip from their node
+    /// to the slowest other node, and at most `subscribe_wait`.
     ///
     /// # Errors
-    /// [`RoomsError::BadName`]; [`RoomsError::NotAll`], [`RoomsError::Request`], [`RoomsError::Presence`].
+    /// [`RoomsError::BadName`]; [`RoomsError::NotAll`], [`RoomsError::Request`],
+    /// [`RoomsError::Presence`].
     pub async fn join(self, rooms: impl Names) -> Result<(), RoomsError> {
         let rooms = rooms.names();
         super::namespace::check_names("room", &rooms)?;
-        self.execute(|filter| RoomCommand::Join { filter, rooms }).await
+        self.execute(|filter| RoomCommand::Join { filter, rooms })
+            .await
     }
 
     /// Removes the selected sockets from rooms. Returns when every affected node has done so.
@@ -140,21 +177,32 @@ impl Selection {
     /// # Errors
     /// [`RoomsError::NotAll`], [`RoomsError::Request`], [`RoomsError::Presence`].
     pub async fn leave(self, rooms: impl Names) -> Result<(), RoomsError> {
-        self.execute(|filter| RoomCommand::Leave { filter, rooms: rooms.names() }).await
+        self.execute(|filter| RoomCommand::Leave {
+            filter,
+            rooms: rooms.names(),
+        })
+        .await
     }
 
-    /// Disconnects the selected sockets. Their streams end after the events that are already queued. Returns when every
-    /// affected node has done so.
+    /// Disconnects the selected sockets. Their streams end after the events that are already
+    /// queued. Returns when every affected node has done so.
     ///
     /// # Errors
     /// [`RoomsError::NotAll`], [`RoomsError::Request`], [`RoomsError::Presence`].
     pub async fn disconnect(self) -> Result<(), RoomsError> {
-        self.execute(|filter| RoomCommand::Disconnect { filter }).await
+        self.execute(|filter| RoomCommand::Disconnect { filter })
+            .await
     }
 
-    async fn execute(self, command: impl FnOnce(SocketFilter) -> RoomCommand) -> Result<(), RoomsError> {
+    async fn execute(
+        self,
+        command: impl FnOnce(SocketFilter) -> RoomCommand,
+    ) -> Result<(), RoomsError> {
         let to = self.recipients()?;
-        self.source.namespace.execute(to, command(self.filter)).await
+        self.source
+            .namespace
+            .execute(to, command(self.filter))
+            .await
     }
 
     /// Returns the ids of the selected sockets, in byte order, from the local replica.
@@ -165,7 +213,14 @@ impl Selection {
         if self.local {
             return Ok(self.source.namespace.local_ids(&self.filter));
         }
-        Ok(self.source.namespace.directory.ids(&self.filter).await?.into_iter().collect())
+        Ok(self
+            .source
+            .namespace
+            .directory
+            .ids(&self.filter)
+            .await?
+            .into_iter()
+            .collect())
     }
 
     /// Returns the details of the selected sockets, sorted by id, from the local replica.
@@ -182,13 +237,23 @@ impl Selection {
         if self.local {
             return Ok(Recipients::Nodes(Vec::new()));
         }
-        let servers = self.source.namespace.dispatcher.other_nodes(&self.source.namespace.request_name);
-        self.source.namespace.directory.recipients(&self.filter, servers)
+        let servers = self
+            .source
+            .namespace
+            .dispatcher
+            .other_nodes(&self.source.namespace.request_name);
+        self.source
+            .namespace
+            .directory
+            .recipients(&self.filter, servers)
     }
 }
 
 impl<By> fmt::Debug for Selection<By> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Selection").field("choice", &self.filter).field("local", &self.local).finish_non_exhaustive()
+        f.debug_struct("Selection")
+            .field("choice", &self.filter)
+            .field("local", &self.local)
+            .finish_non_exhaustive()
     }
 }

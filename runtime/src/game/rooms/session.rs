@@ -1,9 +1,9 @@
 //! Socket sessions, which own and write a socket's entries.
 //!
-//! A socket's local room membership changes under a lock. In a cluster, its entries are written under the same lock.
-//! Redis writes need a network round trip, so one task for each socket performs them in order, and the caller waits
-//! without holding the lock. The entries are removed when the session is dropped, which that task does after its last
-//! write.
+//! A socket's local room membership changes under a lock. In a cluster, its entries are written
+//! under the same lock. Redis writes need a network round trip, so one task for each socket
+//! performs them in order, and the caller waits without holding the lock. The entries are removed
+//! when the session is dropped, which that task does after its last write.
 
 #[cfg(feature = "redis")]
 use std::sync::Arc;
@@ -48,7 +48,11 @@ impl SocketWrite {
 impl SocketSession {
     /// Creates a session on the Redis backend and spawns its writer task.
     #[cfg(feature = "redis")]
-    pub(super) fn for_redis(session: RedisPresence, keys: Arc<NamespaceKeys>, id: Arc<str>) -> Self {
+    pub(super) fn for_redis(
+        session: RedisPresence,
+        keys: Arc<NamespaceKeys>,
+        id: Arc<str>,
+    ) -> Self {
         let (changes, mut queued) = mpsc::unbounded_channel::<(SocketChange, ResultSender)>();
         tokio::spawn(async move {
             while let Some((change, outcome)) = queued.recv().await {
@@ -66,7 +70,12 @@ impl SocketSession {
     /// # Errors
     /// Errors from a cluster. Errors from Redis are reported through [`SocketWrite`].
     #[cfg_attr(not(feature = "redis"), allow(clippy::needless_pass_by_value))] // with Redis, the change is queued
-    pub(super) fn write(&self, keys: &NamespaceKeys, id: &str, change: SocketChange) -> Result<SocketWrite, Error> {
+    pub(super) fn write(
+        &self,
+        keys: &NamespaceKeys,
+        id: &str,
+        change: SocketChange,
+    ) -> Result<SocketWrite, Error> {
         match self {
             Self::Cluster(session) => {
                 keys.write(session, id, &change).expect_ready()?;
@@ -83,11 +92,12 @@ impl SocketSession {
     }
 }
 
-/// Completes a command on the local replica synchronously. This is valid unless the command requests an
-/// acknowledgement.
+/// Completes a command on the local replica synchronously. This is valid unless the command
+/// requests an acknowledgement.
 pub(super) trait ExpectReady: Future + Sized {
     fn expect_ready(self) -> Self::Output {
-        self.now_or_never().expect("a command on the local replica completes immediately")
+        self.now_or_never()
+            .expect("a command on the local replica completes immediately")
     }
 }
 

@@ -14,11 +14,12 @@ use super::local_sockets::LocalSocket;
 use super::namespace::Namespace;
 use super::{Names, Rooms, RoomsError, Selection};
 
-/// A connected client, and the stream of events sent to it. Dropping the socket disconnects it and removes it from all
-/// rooms on all nodes.
+/// A connected client, and the stream of events sent to it. Dropping the socket disconnects it and
+/// removes it from all rooms on all nodes.
 ///
-/// Up to [`subscriber_queue`](crate::Limits::subscriber_queue) packets are queued for a socket. A client that falls
-/// further behind loses the oldest, and [`SocketEvent::Gap`] reports how many. It never blocks other clients or nodes.
+/// Up to [`subscriber_queue`](crate::Limits::subscriber_queue) packets are queued for a socket. A
+/// client that falls further behind loses the oldest, and [`SocketEvent::Gap`] reports how many. It
+/// never blocks other clients or nodes.
 #[must_use = "a socket is disconnected when this is dropped"]
 pub struct Socket {
     namespace: Arc<Namespace>,
@@ -32,14 +33,14 @@ pub struct Socket {
 pub enum SocketEvent {
     /// A packet.
     Packet(Packet),
-    /// Packets were lost at this point in the stream, because the socket was too slow or a connection to another node
-    /// or to Redis was lost.
+    /// Packets were lost at this point in the stream, because the socket was too slow or a
+    /// connection to another node or to Redis was lost.
     Gap {
         /// The number of lost packets, or zero if it is unknown because a connection was lost.
         missed: u64,
     },
-    /// The socket was added to or removed from rooms through a selection. Sent only to sockets created with
-    /// `Rooms::connect_with_moves`.
+    /// The socket was added to or removed from rooms through a selection. Sent only to sockets
+    /// created with `Rooms::connect_with_moves`.
     #[doc(hidden)] // for the npm package
     Moved {
         /// True if the socket was added, false if it was removed.
@@ -94,12 +95,23 @@ impl Socket {
         data: Bytes,
         wants_moves: bool,
     ) -> Result<Self, RoomsError> {
-        let (id, mailbox): (Arc<str>, _) =
-            (id.into(), Arc::new(Mailbox::new(namespace.dispatcher.limits().subscriber_queue)));
+        let (id, mailbox): (Arc<str>, _) = (
+            id.into(),
+            Arc::new(Mailbox::new(namespace.dispatcher.limits().subscriber_queue)),
+        );
         let session = namespace.directory.session(&id);
-        let local = LocalSocket { id: Arc::clone(&id), mailbox: Arc::clone(&mailbox), session, wants_moves };
+        let local = LocalSocket {
+            id: Arc::clone(&id),
+            mailbox: Arc::clone(&mailbox),
+            session,
+            wants_moves,
+        };
         // Create the handle first, so that an error or a cancellation disconnects the socket.
-        let socket = Self { namespace: Arc::clone(namespace), id, mailbox };
+        let socket = Self {
+            namespace: Arc::clone(namespace),
+            id,
+            mailbox,
+        };
         namespace.connect(local, &data).await?;
         Ok(socket)
     }
@@ -109,8 +121,8 @@ impl Socket {
         &self.id
     }
 
-    /// Returns the next event, or `Disconnected` once the socket is disconnected or the node has stopped. Cancel safe: no event
-    /// is lost.
+    /// Returns the next event, or `Disconnected` once the socket is disconnected or the node has
+    /// stopped. Cancel safe: no event is lost.
     pub async fn recv(&mut self) -> Option<SocketEvent> {
         self.next().await
     }
@@ -128,7 +140,11 @@ impl Socket {
     /// # Errors
     /// [`RoomsError::Disconnected`], [`RoomsError::Presence`].
     pub async fn leave(&self, rooms: impl Names) -> Result<(), RoomsError> {
-        Ok(self.namespace.leave(&self.id, rooms.names())?.wait().await?)
+        Ok(self
+            .namespace
+            .leave(&self.id, rooms.names())?
+            .wait()
+            .await?)
     }
 
     /// Leaves all rooms that the socket has joined.
@@ -149,7 +165,11 @@ impl Socket {
     /// # Errors
     /// [`RoomsError::Disconnected`], [`RoomsError::Presence`].
     pub async fn set_data(&self, data: impl Into<Bytes>) -> Result<(), RoomsError> {
-        Ok(self.namespace.set_data(&self.id, &data.into())?.wait().await?)
+        Ok(self
+            .namespace
+            .set_data(&self.id, &data.into())?
+            .wait()
+            .await?)
     }
 
     /// Selects all other sockets in the namespace.
@@ -179,6 +199,8 @@ impl Drop for Socket {
 
 impl fmt::Debug for Socket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Socket").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("Socket")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
     }
 }

@@ -10,8 +10,8 @@ use socketioxide_core::adapter::{AckStreamItem, SocketEmitter};
 
 use crate::game::rooms::ack_collector::AckRound;
 
-/// A stream of acknowledgements from the clients of all servers. It ends when all clients have acknowledged or at the
-/// timeout, and does not wait for a server that has failed.
+/// A stream of acknowledgements from the clients of all servers. It ends when all clients have
+/// acknowledged or at the timeout, and does not wait for a server that has failed.
 pub struct Acknowledgements<E: SocketEmitter> {
     pub(super) local: Pin<Box<E::AckStream>>,
     /// The number of local clients that have not acknowledged.
@@ -23,14 +23,22 @@ impl<E: SocketEmitter> Stream for Acknowledgements<E> {
     type Item = AckStreamItem<E::AckError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        while let Some(Poll::Ready(Some(ack))) = self.remote.as_mut().map(|round| round.poll_next(context)) {
+        while let Some(Poll::Ready(Some(ack))) =
+            self.remote.as_mut().map(|round| round.poll_next(context))
+        {
             match codec::decode_user(&ack) {
                 Ok(ack) => return Poll::Ready(Some(ack)),
-                Err(error) => tracing::warn!("an acknowledgement from another server was ignored: {error}"),
+                Err(error) => {
+                    tracing::warn!("an acknowledgement from another server was ignored: {error}")
+                }
             }
         }
         if self.pending_local == 0 {
-            return if self.is_terminated() { Poll::Ready(None) } else { Poll::Pending };
+            return if self.is_terminated() {
+                Poll::Ready(None)
+            } else {
+                Poll::Pending
+            };
         }
         let ack = self.local.as_mut().poll_next(context);
         self.pending_local -= u32::from(ack.is_ready());

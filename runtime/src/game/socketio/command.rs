@@ -1,6 +1,7 @@
 //! Wire format of the commands between Socket.IO servers.
 //!
-//! Unlike the commands of [`rooms`](crate::game::rooms), these carry `socketioxide` packets and options.
+//! Unlike the commands of [`rooms`](crate::game::rooms), these carry `socketioxide` packets and
+//! options.
 
 use headcount_cluster::codec::{self, CodecError};
 use headcount_presence::Limits;
@@ -14,7 +15,8 @@ use crate::rpc::RequestError;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum AdapterCommand {
     Broadcast(BroadcastOptions, Packet),
-    /// A broadcast with acknowledgements. They are forwarded to the sender's round, and the response marks their end.
+    /// A broadcast with acknowledgements. They are forwarded to the sender's round, and the
+    /// response marks their end.
     BroadcastWithAck {
         options: BroadcastOptions,
         packet: Packet,
@@ -30,10 +32,16 @@ pub(super) enum AdapterCommand {
 
 /// Encodes a value for another server and enforces `max_message_bytes`.
 pub(super) fn encode(value: &impl Serialize, limits: &Limits) -> Result<Vec<u8>, RequestError> {
-    let unencodable = |error: CodecError| RequestError::Unencodable { reason: error.to_string() };
+    let unencodable = |error: CodecError| RequestError::Unencodable {
+        reason: error.to_string(),
+    };
     let value = codec::encode_user(value).map_err(unencodable)?;
     let (bytes, limit) = (value.len(), limits.max_message_bytes);
-    if bytes > limit { Err(RequestError::TooLarge { bytes, limit }) } else { Ok(value) }
+    if bytes > limit {
+        Err(RequestError::TooLarge { bytes, limit })
+    } else {
+        Ok(value)
+    }
 }
 
 #[cfg(test)]
@@ -46,7 +54,15 @@ mod tests {
         let packet = || Packet::disconnect("/");
         let cases = [
             (AdapterCommand::Broadcast(all(), packet()), 0),
-            (AdapterCommand::BroadcastWithAck { options: all(), packet: packet(), round: 1, timeout_ms: None }, 1),
+            (
+                AdapterCommand::BroadcastWithAck {
+                    options: all(),
+                    packet: packet(),
+                    round: 1,
+                    timeout_ms: None,
+                },
+                1,
+            ),
             (AdapterCommand::Join(all(), vec!["red".into()]), 2),
             (AdapterCommand::Leave(all(), vec!["red".into()]), 3),
             (AdapterCommand::Disconnect(all()), 4),
@@ -56,7 +72,8 @@ mod tests {
         for (command, number) in cases {
             let encoded = codec::encode_user(&command).expect("the command encodes");
             assert_eq!(encoded[1..5], u32::to_le_bytes(number), "{command:?}");
-            let decoded: AdapterCommand = codec::decode_user(&encoded).expect("the command decodes");
+            let decoded: AdapterCommand =
+                codec::decode_user(&encoded).expect("the command decodes");
             assert_eq!(format!("{decoded:?}"), format!("{command:?}"));
         }
     }

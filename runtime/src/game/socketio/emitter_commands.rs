@@ -1,5 +1,5 @@
-//! Execution of [`Emitter`](crate::Emitter) commands on Socket.IO clients. These are the same commands that
-//! [`Rooms`](crate::Rooms) nodes receive.
+//! Execution of [`Emitter`](crate::Emitter) commands on Socket.IO clients. These are the same
+//! commands that [`Rooms`](crate::Rooms) nodes receive.
 
 use std::sync::Arc;
 
@@ -17,20 +17,29 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
     /// Executes an emitter's command on the local clients.
     pub(super) fn handle_emitter_command(self: Arc<Self>, incoming: IncomingRequest) {
         let result = match self.execute_emitter_command(&incoming.value) {
-            Ok(clients) => CommandResult { sockets: clients as u64, ..CommandResult::default() },
-            Err(reason) => CommandResult { failures: vec![reason], ..CommandResult::default() },
+            Ok(clients) => CommandResult {
+                sockets: clients as u64,
+                ..CommandResult::default()
+            },
+            Err(reason) => CommandResult {
+                failures: vec![reason],
+                ..CommandResult::default()
+            },
         };
         incoming.responder.reply(envelope::encode(&result).into());
     }
 
     fn execute_emitter_command(&self, command: &Bytes) -> Result<usize, String> {
-        let (command, payload) = envelope::decode::<RoomCommand>(command).map_err(|error| error.to_string())?;
+        let (command, payload) =
+            envelope::decode::<RoomCommand>(command).map_err(|error| error.to_string())?;
         let (RoomCommand::Packet { filter, .. }
         | RoomCommand::Ask { filter, .. }
         | RoomCommand::Join { filter, .. }
         | RoomCommand::Leave { filter, .. }
         | RoomCommand::Disconnect { filter }) = &command;
-        let Some(mut options) = broadcast_options(filter) else { return Ok(0) };
+        let Some(mut options) = broadcast_options(filter) else {
+            return Ok(0);
+        };
         let clients = self.local.sockets(options.clone()).len();
         if clients == 0 {
             return Ok(0);
@@ -47,7 +56,9 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
             RoomCommand::Leave { rooms, .. } => self.local.del_sockets(options, to_rooms(rooms)),
             RoomCommand::Disconnect { .. } => drop(self.local.disconnect_socket(options)),
             RoomCommand::Ask { .. } => {
-                return Err("Socket.IO clients cannot send acknowledgements to an emitter".to_owned());
+                return Err(
+                    "Socket.IO clients cannot send acknowledgements to an emitter".to_owned(),
+                );
             }
         }
         Ok(clients)
@@ -56,11 +67,15 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
     fn event_packet(&self, payload: &Bytes) -> Result<Packet, String> {
         let EmitterEvent { name, arguments } = EmitterEvent::parse(payload)?;
         let value = self.local.parser().encode_value(&arguments, Some(&name));
-        Ok(Packet::event(self.local.path().clone(), value.map_err(|error| error.to_string())?))
+        Ok(Packet::event(
+            self.local.path().clone(),
+            value.map_err(|error| error.to_string())?,
+        ))
     }
 }
 
-/// Converts a selection for `socketioxide`. Returns `Disconnected` for an empty room list, which it would treat as all clients.
+/// Converts a selection for `socketioxide`. Returns `Disconnected` for an empty room list, which it
+/// would treat as all clients.
 fn broadcast_options(filter: &SocketFilter) -> Option<BroadcastOptions> {
     let mut options = BroadcastOptions::default();
     options.add_flag(BroadcastFlags::Broadcast);

@@ -15,7 +15,8 @@ use crate::game::rooms::ack_collector::FIRST_INLINE_REPLY_ROUND;
 use crate::game::rooms::queue::CommandQueue;
 use crate::rpc::transport::Recipients;
 use crate::rpc::{
-    Dispatcher, IncomingRequest, ReceiverEvent, RequestReceiver, Responder, ServeError, Serving, envelope,
+    Dispatcher, IncomingRequest, ReceiverEvent, RequestReceiver, Responder, ServeError, Serving,
+    envelope,
 };
 
 /// The retry interval while an earlier namespace with the same path is still closing.
@@ -29,11 +30,15 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
             let enqueue = enqueue.clone();
             Arc::new(move |event| enqueue((execute, event)))
         };
-        // Serve acknowledgements first, so that any server that can receive a command can also route them.
+        // Serve acknowledgements first, so that any server that can receive a command can also
+        // route them.
         let receivers = [
             (self.acks_name(), Arc::clone(&self.rounds).receiver()),
             (self.name.clone(), queued(Self::receive)),
-            (Relay::socketio_request_name(self.local.path()), queued(Self::handle_emitter_command)),
+            (
+                Relay::socketio_request_name(self.local.path()),
+                queued(Self::handle_emitter_command),
+            ),
         ];
         let (adapter, dispatcher) = (Arc::downgrade(self), Arc::clone(&self.dispatcher));
         async move {
@@ -43,7 +48,9 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
             }
             while let Some(((execute, event), _)) = queue.next().await {
                 // Socket.IO has no way to report a gap to clients.
-                if let (Some(adapter), ReceiverEvent::Request(incoming)) = (Weak::upgrade(&adapter), event) {
+                if let (Some(adapter), ReceiverEvent::Request(incoming)) =
+                    (Weak::upgrade(&adapter), event)
+                {
                     execute(adapter, incoming);
                 }
             }
@@ -56,7 +63,12 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
 
     /// Executes another server's command on the local clients.
     fn receive(self: Arc<Self>, incoming: IncomingRequest) {
-        let IncomingRequest { from, value, responder, .. } = incoming;
+        let IncomingRequest {
+            from,
+            value,
+            responder,
+            ..
+        } = incoming;
         let command = match codec::decode_user(&value) {
             Ok(command) => command,
             Err(error) => {
@@ -70,11 +82,29 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
             AdapterCommand::Disconnect(options) => self.local.disconnect_socket(options),
             AdapterCommand::Join(options, rooms) => return self.join_local(options, rooms),
             AdapterCommand::Leave(options, rooms) => return self.local.del_sockets(options, rooms),
-            AdapterCommand::Rooms(options) => return send_reply(responder, &self.local.rooms(options)),
-            AdapterCommand::Sockets(options) => return send_reply(responder, &self.local.fetch_sockets(options)),
-            AdapterCommand::BroadcastWithAck { options, packet, round, timeout_ms } => {
-                let acks = self.local.broadcast_with_ack(packet, options, timeout_ms.map(Duration::from_millis));
-                return drop(tokio::spawn(self.forward_acks(acks, Recipients::Nodes(vec![from]), round, responder)));
+            AdapterCommand::Rooms(options) => {
+                return send_reply(responder, &self.local.rooms(options));
+            }
+            AdapterCommand::Sockets(options) => {
+                return send_reply(responder, &self.local.fetch_sockets(options));
+            }
+            AdapterCommand::BroadcastWithAck {
+                options,
+                packet,
+                round,
+                timeout_ms,
+            } => {
+                let acks = self.local.broadcast_with_ack(
+                    packet,
+                    options,
+                    timeout_ms.map(Duration::from_millis),
+                );
+                return drop(tokio::spawn(self.forward_acks(
+                    acks,
+                    Recipients::Nodes(vec![from]),
+                    round,
+                    responder,
+                )));
             }
         };
         if let Err(errors) = sent {
@@ -83,8 +113,8 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         }
     }
 
-    /// Adds local sockets to rooms. `socketioxide` would add any socket that is selected by id, even a remote one, so
-    /// this first checks that a selected socket is local.
+    /// Adds local sockets to rooms. `socketioxide` would add any socket that is selected by id,
+    /// even a remote one, so this first checks that a selected socket is local.
     pub(super) fn join_local(&self, options: BroadcastOptions, rooms: Vec<Room>) {
         if !self.local.fetch_sockets(options.clone()).is_empty() {
             self.local.add_sockets(options, rooms);
@@ -103,8 +133,13 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         while let Some(ack) = acks.next().await {
             clients -= 1;
             match encode(&ack, self.dispatcher.limits()) {
-                Ok(ack) if clients == 0 && round >= FIRST_INLINE_REPLY_ROUND => return responder.reply(ack.into()),
-                Ok(ack) => self.dispatcher.send_one_way(&to, &name, &[&envelope::encode(&round), &ack]),
+                Ok(ack) if clients == 0 && round >= FIRST_INLINE_REPLY_ROUND => {
+                    return responder.reply(ack.into());
+                }
+                Ok(ack) => {
+                    self.dispatcher
+                        .send_one_way(&to, &name, &[&envelope::encode(&round), &ack])
+                }
                 Err(error) => tracing::warn!(name, "an acknowledgement was dropped: {error}"),
             }
         }
@@ -112,14 +147,22 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
     }
 }
 
-/// Serves a name for other servers, retrying while an earlier namespace with the same path still holds it.
-async fn serve_with_retry(dispatcher: &Arc<Dispatcher>, name: &str, receiver: RequestReceiver) -> Option<Serving> {
+/// Serves a name for other servers, retrying while an earlier namespace with the same path still
+/// holds it.
+async fn serve_with_retry(
+    dispatcher: &Arc<Dispatcher>,
+    name: &str,
+    receiver: RequestReceiver,
+) -> Option<Serving> {
     loop {
         match dispatcher.serve(name, Arc::clone(&receiver)).await {
             Ok(serving) => return Some(serving),
             Err(ServeError::AlreadyServed { .. }) => tokio::time::sleep(REOPEN_INTERVAL).await,
             Err(error) => {
-                tracing::error!(name, "clients cannot be reached from other servers: {error}");
+                tracing::error!(
+                    name,
+                    "clients cannot be reached from other servers: {error}"
+                );
                 return None;
             }
         }

@@ -1,13 +1,15 @@
 //! Socket.IO adapter for the `socketioxide` crate (feature `socketioxide`).
 //!
-//! `socketioxide` tracks the local sockets and their rooms itself, and does not report joins and leaves to an adapter.
-//! The adapter therefore sends each command to every server that has the namespace, and queries them for rooms and
-//! sockets. Cluster membership identifies those servers, so a failed server is not waited for. Each namespace uses its
-//! own request names, so an overloaded or closed namespace does not affect others.
+//! `socketioxide` tracks the local sockets and their rooms itself, and does not report joins and
+//! leaves to an adapter. The adapter therefore sends each command to every server that has the
+//! namespace, and queries them for rooms and sockets. Cluster membership identifies those servers,
+//! so a failed server is not waited for. Each namespace uses its own request names, so an
+//! overloaded or closed namespace does not affect others.
 //!
 //! Only this module depends on `socketioxide-core`, whose traits may change with any release.
 //!
-//! - `command`: commands between servers; `handler`: their execution; `acks`: client acknowledgements
+//! - `command`: commands between servers; `handler`: their execution; `acks`: client
+//!   acknowledgements
 //! - `emitter_commands`: commands from emitters; `event`: their packet format
 
 mod acks;
@@ -26,7 +28,8 @@ use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use socketioxide_core::adapter::errors::{AdapterError, BroadcastError};
 use socketioxide_core::adapter::{
-    BroadcastOptions, CoreAdapter, CoreLocalAdapter, DefinedAdapter, RemoteSocketData, Room, RoomParam, SocketEmitter,
+    BroadcastOptions, CoreAdapter, CoreLocalAdapter, DefinedAdapter, RemoteSocketData, Room,
+    RoomParam, SocketEmitter,
 };
 use socketioxide_core::packet::Packet;
 use tokio::sync::oneshot;
@@ -40,7 +43,8 @@ use crate::rpc::{Dispatcher, Replies, RequestError, Requests};
 /// The extra time, beyond the clients' timeout, that a server has to send its final response.
 const FINAL_RESPONSE_MARGIN: Duration = Duration::from_secs(1);
 
-/// The state shared by the adapters of all of a server's namespaces. See [`Node::socketio`](crate::Node::socketio).
+/// The state shared by the adapters of all of a server's namespaces. See
+/// [`Node::socketio`](crate::Node::socketio).
 #[derive(Debug, Clone)]
 pub struct SocketIoState {
     dispatcher: Arc<Dispatcher>,
@@ -48,12 +52,14 @@ pub struct SocketIoState {
 
 impl SocketIoState {
     pub(crate) fn new(dispatcher: &Arc<Dispatcher>) -> Self {
-        Self { dispatcher: Arc::clone(dispatcher) }
+        Self {
+            dispatcher: Arc::clone(dispatcher),
+        }
     }
 }
 
-/// A `socketioxide` adapter that lets a Socket.IO server reach the clients of all servers in the cluster. Namespaces
-/// must be added within a tokio runtime.
+/// A `socketioxide` adapter that lets a Socket.IO server reach the clients of all servers in the
+/// cluster. Namespaces must be added within a tokio runtime.
 ///
 /// ```no_run
 /// use headcount::{HeadcountAdapter, Node};
@@ -94,12 +100,13 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
     /// Sends a command to all other servers of the namespace, without waiting for the network.
     fn send_to_others(&self, command: &AdapterCommand) -> Result<(), SocketIoError> {
         let command = encode(command, self.dispatcher.limits())?;
-        self.dispatcher.send_one_way(&Recipients::All, &self.name, &[&command]);
+        self.dispatcher
+            .send_one_way(&Recipients::All, &self.name, &[&command]);
         Ok(())
     }
 
-    /// Queries all other servers of the namespace and appends their lists to `results`. Servers that do not reply are
-    /// omitted.
+    /// Queries all other servers of the namespace and appends their lists to `results`. Servers
+    /// that do not reply are omitted.
     async fn query_others<T: DeserializeOwned>(
         &self,
         command: &AdapterCommand,
@@ -120,7 +127,8 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         Ok(())
     }
 
-    /// Sends a packet to the clients of all other servers and returns the round that collects their acknowledgements.
+    /// Sends a packet to the clients of all other servers and returns the round that collects their
+    /// acknowledgements.
     fn broadcast_remote_with_ack(
         &self,
         packet: Packet,
@@ -128,15 +136,25 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         timeout: Option<Duration>,
     ) -> Result<AckRound, RequestError> {
         let timeout_ms = timeout.map(|timeout| timeout.as_millis() as u64);
-        // Each server applies the timeout to its own clients and then reports those that did not acknowledge.
-        let total_timeout = timeout.unwrap_or_else(|| self.local.ack_timeout()).saturating_add(FINAL_RESPONSE_MARGIN);
+        // Each server applies the timeout to its own clients and then reports those that did not
+        // acknowledge.
+        let total_timeout = timeout
+            .unwrap_or_else(|| self.local.ack_timeout())
+            .saturating_add(FINAL_RESPONSE_MARGIN);
         self.rounds.start(|round| {
             let command = encode(
-                &AdapterCommand::BroadcastWithAck { options, packet, round, timeout_ms },
+                &AdapterCommand::BroadcastWithAck {
+                    options,
+                    packet,
+                    round,
+                    timeout_ms,
+                },
                 self.dispatcher.limits(),
             )?;
             let servers = self.dispatcher.other_nodes(&self.name);
-            Requests::new(&self.dispatcher).timeout(total_timeout).ask_each_bytes(servers, &self.name, command)
+            Requests::new(&self.dispatcher)
+                .timeout(total_timeout)
+                .ask_each_bytes(servers, &self.name, command)
         })
     }
 }
@@ -149,10 +167,17 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
 
     fn new(state: &SocketIoState, local: CoreLocalAdapter<E>) -> Self {
         let name = format!("socketio:{}", local.path());
-        Self { local, dispatcher: Arc::clone(&state.dispatcher), name, rounds: Arc::default(), open: Mutex::default() }
+        Self {
+            local,
+            dispatcher: Arc::clone(&state.dispatcher),
+            name,
+            rounds: Arc::default(),
+            open: Mutex::default(),
+        }
     }
 
-    /// Local clients are served immediately. Other servers reach them once they have learned of the namespace.
+    /// Local clients are served immediately. Other servers reach them once they have learned of the
+    /// namespace.
     fn init(self: Arc<Self>, on_success: impl FnOnce() + Send + 'static) {
         let (open, closed) = oneshot::channel();
         *self.open.lock() = Some(open);
@@ -177,7 +202,11 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         Ok(u16::try_from(self.dispatcher.other_nodes(&self.name).len() + 1).unwrap_or(u16::MAX))
     }
 
-    async fn broadcast(&self, packet: Packet, options: BroadcastOptions) -> Result<(), BroadcastError> {
+    async fn broadcast(
+        &self,
+        packet: Packet,
+        options: BroadcastOptions,
+    ) -> Result<(), BroadcastError> {
         let sent = if options.is_local(self.local.server_id()) {
             Ok(())
         } else {
@@ -199,10 +228,18 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
             Some(self.broadcast_remote_with_ack(packet.clone(), options.clone(), timeout)?)
         };
         let (local, pending_local) = self.local.broadcast_with_ack(packet, options, timeout);
-        Ok(Acknowledgements { local: Box::pin(local), pending_local, remote })
+        Ok(Acknowledgements {
+            local: Box::pin(local),
+            pending_local,
+            remote,
+        })
     }
 
-    async fn add_sockets(&self, options: BroadcastOptions, rooms: impl RoomParam) -> Result<(), SocketIoError> {
+    async fn add_sockets(
+        &self,
+        options: BroadcastOptions,
+        rooms: impl RoomParam,
+    ) -> Result<(), SocketIoError> {
         let rooms: Vec<Room> = rooms.into_room_iter().collect();
         if !options.is_local(self.local.server_id()) {
             self.send_to_others(&AdapterCommand::Join(options.clone(), rooms.clone()))?;
@@ -211,7 +248,11 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         Ok(())
     }
 
-    async fn del_sockets(&self, options: BroadcastOptions, rooms: impl RoomParam) -> Result<(), SocketIoError> {
+    async fn del_sockets(
+        &self,
+        options: BroadcastOptions,
+        rooms: impl RoomParam,
+    ) -> Result<(), SocketIoError> {
         let rooms: Vec<Room> = rooms.into_room_iter().collect();
         if !options.is_local(self.local.server_id()) {
             self.send_to_others(&AdapterCommand::Leave(options.clone(), rooms.clone()))?;
@@ -222,7 +263,8 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
 
     async fn disconnect_socket(&self, options: BroadcastOptions) -> Result<(), BroadcastError> {
         if !options.is_local(self.local.server_id()) {
-            self.send_to_others(&AdapterCommand::Disconnect(options.clone())).map_err(AdapterError::from)?;
+            self.send_to_others(&AdapterCommand::Disconnect(options.clone()))
+                .map_err(AdapterError::from)?;
         }
         Ok(self.local.disconnect_socket(options)?)
     }
@@ -230,15 +272,20 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
     async fn rooms(&self, options: BroadcastOptions) -> Result<Vec<Room>, SocketIoError> {
         let mut rooms: BTreeSet<Room> = self.local.rooms(options.clone()).into_iter().collect();
         if !options.is_local(self.local.server_id()) {
-            self.query_others(&AdapterCommand::Rooms(options), &mut rooms).await?;
+            self.query_others(&AdapterCommand::Rooms(options), &mut rooms)
+                .await?;
         }
         Ok(rooms.into_iter().collect())
     }
 
-    async fn fetch_sockets(&self, options: BroadcastOptions) -> Result<Vec<RemoteSocketData>, SocketIoError> {
+    async fn fetch_sockets(
+        &self,
+        options: BroadcastOptions,
+    ) -> Result<Vec<RemoteSocketData>, SocketIoError> {
         let mut sockets = self.local.fetch_sockets(options.clone());
         if !options.is_local(self.local.server_id()) {
-            self.query_others(&AdapterCommand::Sockets(options), &mut sockets).await?;
+            self.query_others(&AdapterCommand::Sockets(options), &mut sockets)
+                .await?;
         }
         Ok(sockets)
     }
@@ -250,6 +297,8 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
 
 impl<E: SocketEmitter> fmt::Debug for HeadcountAdapter<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HeadcountAdapter").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("HeadcountAdapter")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
     }
 }

@@ -1,11 +1,13 @@
 //! Redis import: an idempotent, one-time copy of a Redis database into a presence.
 //!
-//! Each key is read in full and compared with the target. The target's content must be a subset of the source's: some
-//! of a set's members, some of a hash's fields with the same values, or a prefix of a list. The missing part is then
-//! added. An interrupted import can therefore be rerun without creating duplicates, and existing data is overwritten
-//! only on request. No checkpoint is needed, so a crash cannot leave a stale one.
+//! Each key is read in full and compared with the target. The target's content must be a subset of
+//! the source's: some of a set's members, some of a hash's fields with the same values, or a prefix
+//! of a list. The missing part is then added. An interrupted import can therefore be rerun without
+//! creating duplicates, and existing data is overwritten only on request. No checkpoint is needed,
+//! so a crash cannot leave a stale one.
 //!
-//! Connection failures are not retried: Redis may come back empty, and the import would then wrongly report success.
+//! Connection failures are not retried: Redis may come back empty, and the import would then
+//! wrongly report success.
 //!
 //! - `source`: reads keys; `target`: writes what is missing; `report`: the results
 
@@ -30,12 +32,14 @@ use super::options::RedisBuilder;
 /// The number of keys that are copied concurrently.
 const MAX_CONCURRENT_KEYS: usize = 32;
 
-/// The minimum command timeout, because a large key is read in one command. The [`RedisBuilder`] can set a longer one.
+/// The minimum command timeout, because a large key is read in one command. The [`RedisBuilder`]
+/// can set a longer one.
 const MIN_COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Copies the strings, sets, hashes and lists in Redis, with their TTLs, into a presence.
 ///
-/// Data that already exists in the target is not written again, so an interrupted import can safely be rerun.
+/// Data that already exists in the target is not written again, so an interrupted import can safely
+/// be rerun.
 ///
 /// ```no_run
 /// use headcount::{Import, LocalPresence};
@@ -59,7 +63,9 @@ pub struct Import {
 
 /// The reason why an import stopped early.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("{cause}; after fixing that, run the same import again: it skips keys that are already copied")]
+#[error(
+    "{cause}; after fixing that, run the same import again: it skips keys that are already copied"
+)]
 #[non_exhaustive]
 pub struct ImportError {
     /// The underlying error.
@@ -101,25 +107,27 @@ impl Import {
         self
     }
 
-    /// Sets whether to replace conflicting keys in the target. By default they are [refused](ImportRefusal::Occupied).
+    /// Sets whether to replace conflicting keys in the target. By default they are
+    /// [refused](ImportRefusal::Occupied).
     pub fn replace(mut self, replace: bool) -> Self {
         self.replace = replace;
         self
     }
 
     /// Sets whether to import sorted sets with integer scores. They are stored as hashes, which
-    /// [`Leaderboard`](crate::Leaderboard) and the Redis protocol's sorted set commands read. By default they are
-    /// [refused](ImportRefusal::ForeignType).
+    /// [`Leaderboard`](crate::Leaderboard) and the Redis protocol's sorted set commands read. By
+    /// default they are [refused](ImportRefusal::ForeignType).
     pub fn sorted_sets(mut self, copy: bool) -> Self {
         self.sorted_sets = copy;
         self
     }
 
-    /// Runs the import, calling `progress` every few hundred keys. A key is counted once its writes have returned. With
-    /// an [`acknowledged`](Presence::acknowledged) handle, that means once peers have received it.
+    /// Runs the import, calling `progress` every few hundred keys. A key is counted once its writes
+    /// have returned. With an [`acknowledged`](Presence::acknowledged) handle, that means once
+    /// peers have received it.
     ///
-    /// Changes made in Redis during the import may be missed. TTLs are rounded up to whole seconds, so no key expires
-    /// early.
+    /// Changes made in Redis during the import may be missed. TTLs are rounded up to whole seconds,
+    /// so no key expires early.
     ///
     /// # Errors
     /// [`ImportError`]. Keys that were already copied remain in the target.
@@ -128,7 +136,11 @@ impl Import {
         into: &impl Presence,
         progress: impl FnMut(&ImportReport),
     ) -> Result<ImportReport, ImportError> {
-        let target = ImportTarget { presence: into, limits: &self.limits, replace: self.replace };
+        let target = ImportTarget {
+            presence: into,
+            limits: &self.limits,
+            replace: self.replace,
+        };
         self.for_each_key(progress, async |key, found| match found {
             SourceKey::Data(data) => target.copy(key, data).await,
             SourceKey::Gone => Ok(KeyOutcome::Gone),
@@ -137,11 +149,15 @@ impl Import {
         .await
     }
 
-    /// Counts the keys that would be copied into an empty presence and those that would be refused, without writing.
+    /// Counts the keys that would be copied into an empty presence and those that would be refused,
+    /// without writing.
     ///
     /// # Errors
     /// [`ImportError`].
-    pub async fn dry_run(&self, progress: impl FnMut(&ImportReport)) -> Result<ImportReport, ImportError> {
+    pub async fn dry_run(
+        &self,
+        progress: impl FnMut(&ImportReport),
+    ) -> Result<ImportReport, ImportError> {
         self.for_each_key(progress, async |_, found| {
             Ok(match found {
                 SourceKey::Data(data) => KeyOutcome::Copied(data.content.key_type()),
@@ -170,14 +186,16 @@ impl Import {
         progress: &mut impl FnMut(&ImportReport),
         process: impl AsyncFn(&[u8], SourceKey) -> Result<KeyOutcome, Error>,
     ) -> Result<(), Error> {
-        let mut source = ImportSource::connect(&self.redis, self.pattern.as_deref(), &self.limits).await?;
+        let mut source =
+            ImportSource::connect(&self.redis, self.pattern.as_deref(), &self.limits).await?;
         source.imports_sorted_sets = self.sorted_sets;
         report.total = source.total().await?;
         progress(report);
         let mut cursor = Bytes::from_static(b"0");
         loop {
             let (next, keys) = source.scan(&cursor).await?;
-            // `SCAN` may return a key twice, and two concurrent copies of a list would both append it.
+            // `SCAN` may return a key twice, and two concurrent copies of a list would both append
+            // it.
             let keys: BTreeSet<Bytes> = keys.into_iter().collect();
             let copies = keys.into_iter().map(|key| async {
                 let outcome = match source.read(&key).await? {

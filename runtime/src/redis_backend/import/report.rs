@@ -12,7 +12,8 @@ const MAX_EXAMPLES: usize = 10;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ImportReport {
-    /// The number of keys in Redis at the start. `Disconnected` with a pattern or key prefix, for which Redis has no count.
+    /// The number of keys in Redis at the start. `Disconnected` with a pattern or key prefix, for
+    /// which Redis has no count.
     pub total: Option<u64>,
     /// Keys that were copied, by type.
     pub copied: BTreeMap<Type, u64>,
@@ -20,7 +21,8 @@ pub struct ImportReport {
     pub present: u64,
     /// Keys that were deleted or expired in Redis before they were read.
     pub gone: u64,
-    /// Ownership records of a `RedisPresence`, which are skipped because they have no meaning elsewhere.
+    /// Ownership records of a `RedisPresence`, which are skipped because they have no meaning
+    /// elsewhere.
     pub skipped: u64,
     /// Keys that could not be imported, by reason.
     pub refused: BTreeMap<ImportRefusal, ImportRefusedKeys>,
@@ -51,7 +53,8 @@ pub enum ImportRefusal {
     /// The target has conflicting data under this key.
     #[error("the key has a different value in the cluster")]
     Occupied,
-    /// The key is a hash with TTLs on individual fields. In headcount, a hash can only expire as a whole.
+    /// The key is a hash with TTLs on individual fields. In headcount, a hash can only expire as a
+    /// whole.
     #[error("a hash with per-field expiry; in headcount only whole keys expire")]
     ExpiringFields,
     /// The key is a sorted set with a score that is not a 64-bit integer.

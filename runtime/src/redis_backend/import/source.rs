@@ -1,7 +1,7 @@
 //! Import source: reads keys from Redis.
 //!
-//! For each key, it reads the type, and then the TTL and the content concurrently. A string's length is checked first,
-//! so that an oversized string is not transferred.
+//! For each key, it reads the type, and then the TTL and the content concurrently. A string's
+//! length is checked first, so that an oversized string is not transferred.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +27,15 @@ const SCAN_COUNT: &str = "500";
 const HTTL_BATCH: usize = 5_000;
 
 /// The names of the ownership records of a `RedisPresence`, after the key prefix and `headcount:`.
-const RECORD_NAMES: [&str; 7] = ["leases", "names", "nodes", "dead", "deadlines", "run", "seq"];
+const RECORD_NAMES: [&str; 7] = [
+    "leases",
+    "names",
+    "nodes",
+    "dead",
+    "deadlines",
+    "run",
+    "seq",
+];
 const RECORD_PREFIXES: [&str; 4] = ["owners:", "owned:", "rows:", "lost:"];
 
 /// A key's content.
@@ -69,9 +77,9 @@ impl KeyContent {
         };
         values.try_for_each(|value| limits.check_values("import", &[value]))?;
         match self {
-            Self::Hash(fields) => {
-                fields.iter().try_for_each(|(field, value)| limits.check_values("import", &[field, value]))
-            }
+            Self::Hash(fields) => fields
+                .iter()
+                .try_for_each(|(field, value)| limits.check_values("import", &[field, value])),
             Self::String(_) | Self::Set(_) | Self::List(_) => Ok(()),
         }
     }
@@ -119,8 +127,14 @@ impl<'a> ImportSource<'a> {
         let opened = connection::first_connection(&dialer, options.timeouts.startup).await;
         let connection = opened.map_err(|error| connect_error(&description, &error))?;
         let prefix = &options.key_prefix[..];
-        let all = if prefix.is_empty() { None } else { Some(&b"*"[..]) };
-        let pattern = pattern.or(all).map(|pattern| [&escape_glob(prefix), pattern].concat());
+        let all = if prefix.is_empty() {
+            None
+        } else {
+            Some(&b"*"[..])
+        };
+        let pattern = pattern
+            .or(all)
+            .map(|pattern| [&escape_glob(prefix), pattern].concat());
         let command_timeout = options.timeouts.command;
         let lacks_field_ttl = AtomicBool::new(false);
         let source = Self {
@@ -137,10 +151,14 @@ impl<'a> ImportSource<'a> {
         Ok(source)
     }
 
-    /// Rejects a Redis Cluster node, which would report its share of the keys as if it were all of them.
+    /// Rejects a Redis Cluster node, which would report its share of the keys as if it were all of
+    /// them.
     async fn reject_redis_cluster(&self) -> Result<(), Error> {
         // The import also works for a user who may not run `INFO`.
-        let response = self.query(redis::cmd("INFO").arg("cluster")).await.and_then(reply::bulk);
+        let response = self
+            .query(redis::cmd("INFO").arg("cluster"))
+            .await
+            .and_then(reply::bulk);
         let info = response.ok().flatten().unwrap_or_default();
         reject_redis_cluster(&String::from_utf8_lossy(&info)).map_err(|fault| self.error(fault))
     }
@@ -150,7 +168,10 @@ impl<'a> ImportSource<'a> {
         if self.pattern.is_some() {
             return Ok(None);
         }
-        let count = self.query(&redis::cmd("DBSIZE")).await.and_then(reply::count);
+        let count = self
+            .query(&redis::cmd("DBSIZE"))
+            .await
+            .and_then(reply::count);
         Ok(Some(count.map_err(|fault| self.error(fault))? as u64))
     }
 
@@ -161,10 +182,17 @@ impl<'a> ImportSource<'a> {
         if let Some(pattern) = &self.pattern {
             scan.arg("MATCH").arg(pattern);
         }
-        let page = self.query(&scan).await.and_then(reply::array).and_then(|page| match <[Value; 2]>::try_from(page) {
-            Ok([cursor, keys]) => Ok((reply::bulk(cursor)?.unwrap_or_default(), reply::bulks(keys)?)),
-            Err(_) => Err(RedisFault::UnexpectedReply("in response to SCAN".into())),
-        });
+        let page = self
+            .query(&scan)
+            .await
+            .and_then(reply::array)
+            .and_then(|page| match <[Value; 2]>::try_from(page) {
+                Ok([cursor, keys]) => Ok((
+                    reply::bulk(cursor)?.unwrap_or_default(),
+                    reply::bulks(keys)?,
+                )),
+                Err(_) => Err(RedisFault::UnexpectedReply("in response to SCAN".into())),
+            });
         let (cursor, keys) = page.map_err(|fault| self.error(fault))?;
         let unprefixed = |key: Bytes| key.slice(self.prefix.len().min(key.len())..);
         Ok((cursor, keys.into_iter().map(unprefixed).collect()))
@@ -195,7 +223,9 @@ impl<'a> ImportSource<'a> {
                 b"string" => {
                     let bytes = reply::count(self.query_key("STRLEN", key, &[]).await?)?;
                     if bytes > self.limits.max_value_bytes {
-                        return Ok(Err(SourceKey::Refused(ImportRefusal::Limit("max_value_bytes"))));
+                        return Ok(Err(SourceKey::Refused(ImportRefusal::Limit(
+                            "max_value_bytes",
+                        ))));
                     }
                     match reply::bulk(self.query_key("GET", key, &[]).await?)? {
                         Some(value) => Ok(KeyContent::String(value)),
@@ -203,26 +233,37 @@ impl<'a> ImportSource<'a> {
                     }
                 }
                 b"set" => Ok(KeyContent::Set(
-                    reply::bulks(self.query_key("SMEMBERS", key, &[]).await?)?.into_iter().collect(),
+                    reply::bulks(self.query_key("SMEMBERS", key, &[]).await?)?
+                        .into_iter()
+                        .collect(),
                 )),
                 b"hash" => {
-                    let fields = reply::pairs(self.query_key("HGETALL", key, &[]).await?)?.into_iter().collect();
+                    let fields = reply::pairs(self.query_key("HGETALL", key, &[]).await?)?
+                        .into_iter()
+                        .collect();
                     if self.has_expiring_fields(key, &fields).await? {
                         return Ok(Err(SourceKey::Refused(ImportRefusal::ExpiringFields)));
                     }
                     Ok(KeyContent::Hash(fields))
                 }
-                b"list" => Ok(KeyContent::List(reply::bulks(self.query_key("LRANGE", key, &["0", "-1"]).await?)?)),
+                b"list" => Ok(KeyContent::List(reply::bulks(
+                    self.query_key("LRANGE", key, &["0", "-1"]).await?,
+                )?)),
                 b"zset" if self.imports_sorted_sets => {
-                    let scores =
-                        redis::from_redis_value(self.query_key("ZRANGE", key, &["0", "-1", "WITHSCORES"]).await?);
-                    let scores = scores.map_err(|_| RedisFault::UnexpectedReply("in response to ZRANGE".into()))?;
-                    scores_to_hash(scores).map(KeyContent::Hash).ok_or(SourceKey::Refused(ImportRefusal::Fractions))
+                    let scores = redis::from_redis_value(
+                        self.query_key("ZRANGE", key, &["0", "-1", "WITHSCORES"])
+                            .await?,
+                    );
+                    let scores = scores
+                        .map_err(|_| RedisFault::UnexpectedReply("in response to ZRANGE".into()))?;
+                    scores_to_hash(scores)
+                        .map(KeyContent::Hash)
+                        .ok_or(SourceKey::Refused(ImportRefusal::Fractions))
                 }
                 b"none" => Err(SourceKey::Gone),
-                other => {
-                    Err(SourceKey::Refused(ImportRefusal::ForeignType(String::from_utf8_lossy(other).into_owned())))
-                }
+                other => Err(SourceKey::Refused(ImportRefusal::ForeignType(
+                    String::from_utf8_lossy(other).into_owned(),
+                ))),
             })
         };
         let (ttl, content) = tokio::join!(self.query_key("PTTL", key, &[]), content);
@@ -245,16 +286,26 @@ impl<'a> ImportSource<'a> {
     }
 
     /// Whether any field has its own TTL, which Redis supports from version 7.4.
-    async fn has_expiring_fields(&self, key: &[u8], fields: &BTreeMap<Bytes, Bytes>) -> Result<bool, RedisFault> {
+    async fn has_expiring_fields(
+        &self,
+        key: &[u8],
+        fields: &BTreeMap<Bytes, Bytes>,
+    ) -> Result<bool, RedisFault> {
         let names: Vec<&[u8]> = fields.keys().map(AsRef::as_ref).collect();
         for names in names.chunks(HTTL_BATCH) {
             if self.lacks_field_ttl.load(Ordering::Relaxed) {
                 return Ok(false);
             }
             let mut command = redis::cmd("HTTL");
-            command.arg([self.prefix, key].concat()).arg("FIELDS").arg(names.len()).arg(names);
+            command
+                .arg([self.prefix, key].concat())
+                .arg("FIELDS")
+                .arg(names.len())
+                .arg(names);
             match self.query(&command).await.and_then(reply::array) {
-                Ok(ttls) if ttls.iter().any(|ttl| matches!(ttl, Value::Int(0..))) => return Ok(true),
+                Ok(ttls) if ttls.iter().any(|ttl| matches!(ttl, Value::Int(0..))) => {
+                    return Ok(true);
+                }
                 Ok(_) => {}
                 Err(RedisFault::Rejected { detail, .. }) if detail.contains("unknown command") => {
                     self.lacks_field_ttl.store(true, Ordering::Relaxed);
@@ -275,7 +326,9 @@ impl<'a> ImportSource<'a> {
         let mut connection = self.connection.clone();
         match timeout(self.command_timeout, command.query_async(&mut connection)).await {
             Ok(response) => response.map_err(|error| RedisFault::classify(&error)),
-            Err(_) => Err(RedisFault::TimedOut { waited: self.command_timeout }),
+            Err(_) => Err(RedisFault::TimedOut {
+                waited: self.command_timeout,
+            }),
         }
     }
 
@@ -286,14 +339,22 @@ impl<'a> ImportSource<'a> {
 
 /// Converts a sorted set to a hash, if all its scores are integers.
 fn scores_to_hash(scores: Vec<(Vec<u8>, f64)>) -> Option<BTreeMap<Bytes, Bytes>> {
-    let to_integer = |score: f64| (score.fract() == 0.0 && score.abs() < i64::MAX as f64).then_some(score as i64);
-    scores.into_iter().map(|(member, score)| Some((member.into(), to_integer(score)?.to_string().into()))).collect()
+    let to_integer = |score: f64| {
+        (score.fract() == 0.0 && score.abs() < i64::MAX as f64).then_some(score as i64)
+    };
+    scores
+        .into_iter()
+        .map(|(member, score)| Some((member.into(), to_integer(score)?.to_string().into())))
+        .collect()
 }
 
-/// Converts an error that concerns only one key into a `ImportRefusal`. Other errors are returned unchanged.
+/// Converts an error that concerns only one key into a `ImportRefusal`. Other errors are returned
+/// unchanged.
 pub(super) fn classify_error(error: Error) -> Result<ImportRefusal, Error> {
     match error {
-        Error::TooLarge { name, .. } | Error::TooMany { name, .. } => Ok(ImportRefusal::Limit(name)),
+        Error::TooLarge { name, .. } | Error::TooMany { name, .. } => {
+            Ok(ImportRefusal::Limit(name))
+        }
         Error::WrongType { .. } | Error::ForeignType { .. } => Ok(ImportRefusal::Occupied),
         other => Err(other),
     }
@@ -301,7 +362,11 @@ pub(super) fn classify_error(error: Error) -> Result<ImportRefusal, Error> {
 
 /// Whether a key is an ownership record of a `RedisPresence`.
 fn is_ownership_record(key: &[u8]) -> bool {
-    let Some(record) = key.strip_prefix(b"headcount:") else { return false };
+    let Some(record) = key.strip_prefix(b"headcount:") else {
+        return false;
+    };
     RECORD_NAMES.iter().any(|name| record == name.as_bytes())
-        || RECORD_PREFIXES.iter().any(|name| record.starts_with(name.as_bytes()))
+        || RECORD_PREFIXES
+            .iter()
+            .any(|name| record.starts_with(name.as_bytes()))
 }

@@ -33,7 +33,10 @@ impl<P: Presence> ImportTarget<'_, P> {
         let missing = match self.missing(key, &content).await {
             Ok(Some(missing)) => missing,
             Ok(None) if !self.replace => return Ok(KeyOutcome::Refused(ImportRefusal::Occupied)),
-            Err(error) if !self.replace || classify_error(error.clone()) != Ok(ImportRefusal::Occupied) => {
+            Err(error)
+                if !self.replace
+                    || classify_error(error.clone()) != Ok(ImportRefusal::Occupied) =>
+            {
                 return Err(error);
             }
             Ok(None) | Err(_) => {
@@ -43,7 +46,8 @@ impl<P: Presence> ImportTarget<'_, P> {
         };
         let is_present = missing.is_none();
         match missing {
-            // Set the value and the TTL in one command, so that the string is never visible without its TTL.
+            // Set the value and the TTL in one command, so that the string is never visible without
+            // its TTL.
             Some(KeyContent::String(value)) => match ttl {
                 Some(ttl) => self.presence.setex(key, value, ceil_seconds(ttl)).await?,
                 None => self.presence.set(key, value).await?,
@@ -56,37 +60,55 @@ impl<P: Presence> ImportTarget<'_, P> {
         if let (Some(ttl), Ttl::Never) = (ttl, self.presence.ttl(key).await?) {
             self.presence.expire(key, ceil_seconds(ttl)).await?;
         }
-        Ok(if is_present { KeyOutcome::Present } else { KeyOutcome::Copied(kind) })
+        Ok(if is_present {
+            KeyOutcome::Present
+        } else {
+            KeyOutcome::Copied(kind)
+        })
     }
 
-    /// Returns the missing part of a key: `Some(None)` if nothing is missing, or `None` if the target has conflicting
-    /// data.
-    async fn missing(&self, key: &[u8], content: &KeyContent) -> Result<Option<Option<KeyContent>>> {
+    /// Returns the missing part of a key: `Some(None)` if nothing is missing, or `None` if the
+    /// target has conflicting data.
+    async fn missing(
+        &self,
+        key: &[u8],
+        content: &KeyContent,
+    ) -> Result<Option<Option<KeyContent>>> {
         Ok(match content {
             KeyContent::String(value) => match self.presence.get(key).await? {
                 None => Some(Some(content.clone())),
                 Some(present) => (present == *value).then_some(None),
             },
             KeyContent::Set(members) => {
-                let present: BTreeSet<Bytes> = self.presence.smembers(key).await?.to_vec().into_iter().collect();
+                let present: BTreeSet<Bytes> = self
+                    .presence
+                    .smembers(key)
+                    .await?
+                    .to_vec()
+                    .into_iter()
+                    .collect();
                 present.is_subset(members).then(|| {
                     let missing: BTreeSet<Bytes> = members.difference(&present).cloned().collect();
                     (!missing.is_empty()).then_some(KeyContent::Set(missing))
                 })
             }
             KeyContent::Hash(fields) => {
-                let present: BTreeMap<Bytes, Bytes> = self.presence.hgetall(key).await?.into_iter().collect();
-                present.iter().all(|(field, value)| fields.get(field) == Some(value)).then(|| {
-                    let mut missing = fields.clone();
-                    missing.retain(|field, _| !present.contains_key(field));
-                    (!missing.is_empty()).then_some(KeyContent::Hash(missing))
-                })
+                let present: BTreeMap<Bytes, Bytes> =
+                    self.presence.hgetall(key).await?.into_iter().collect();
+                present
+                    .iter()
+                    .all(|(field, value)| fields.get(field) == Some(value))
+                    .then(|| {
+                        let mut missing = fields.clone();
+                        missing.retain(|field, _| !present.contains_key(field));
+                        (!missing.is_empty()).then_some(KeyContent::Hash(missing))
+                    })
             }
             KeyContent::List(elements) => {
                 let present = self.presence.lrange(key, 0, -1).await?;
-                elements
-                    .strip_prefix(&present[..])
-                    .map(|missing| (!missing.is_empty()).then(|| KeyContent::List(missing.to_vec())))
+                elements.strip_prefix(&present[..]).map(|missing| {
+                    (!missing.is_empty()).then(|| KeyContent::List(missing.to_vec()))
+                })
             }
         })
     }
@@ -114,7 +136,8 @@ impl<P: Presence> ImportTarget<'_, P> {
         Ok(())
     }
 
-    /// Splits values into batches that fit into one command. `size` returns an item's number of arguments and bytes.
+    /// Splits values into batches that fit into one command. `size` returns an item's number of
+    /// arguments and bytes.
     fn batches<'v, T>(
         &self,
         mut values: &'v [T],
@@ -128,8 +151,14 @@ impl<P: Presence> ImportTarget<'_, P> {
                 (count, bytes) = (count + more, bytes + more_bytes);
                 count <= max_values && bytes <= max_bytes
             };
-            // Always take at least one: an item that exceeds the limits on its own was refused when it was read.
-            let batch_len = values.iter().take_while(fits).count().max(1).min(values.len());
+            // Always take at least one: an item that exceeds the limits on its own was refused when
+            // it was read.
+            let batch_len = values
+                .iter()
+                .take_while(fits)
+                .count()
+                .max(1)
+                .min(values.len());
             let (batch, rest) = values.split_at(batch_len);
             values = rest;
             (!batch.is_empty()).then_some(batch)

@@ -1,8 +1,9 @@
 //! Client side of the protocol: sends requests to one node and fails over to another.
 //!
-//! One task owns the connection. Until that task takes a call, the caller can still withdraw it at its deadline. Calls
-//! are written in order. When the connection is lost, calls that were not completely written are resent to the next
-//! node, ahead of later calls. All other pending calls fail with an unknown outcome.
+//! One task owns the connection. Until that task takes a call, the caller can still withdraw it at
+//! its deadline. Calls are written in order. When the connection is lost, calls that were not
+//! completely written are resent to the next node, ahead of later calls. All other pending calls
+//! fail with an unknown outcome.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -29,7 +30,8 @@ const MAX_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 /// Sends requests to a cluster. The connection ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct RpcClient {
-    /// Unbounded, because each queued call has a waiting caller. A full bounded channel could reorder calls.
+    /// Unbounded, because each queued call has a waiting caller. A full bounded channel could
+    /// reorder calls.
     calls: mpsc::UnboundedSender<ClientCall>,
     status: Arc<Mutex<ClientStatus>>,
     failover: Arc<Mutex<FailoverPolicy>>,
@@ -42,7 +44,8 @@ pub(crate) struct RpcClient {
 pub(crate) enum FailoverPolicy {
     /// Fail over to the next node.
     Always,
-    /// If the node left gracefully, try once to connect to another node. Otherwise, or if that fails, stop.
+    /// If the node left gracefully, try once to connect to another node. Otherwise, or if that
+    /// fails, stop.
     OnLeave,
     /// Stop, because the client has state on that node.
     Never,
@@ -62,7 +65,8 @@ struct ClientCall {
     name: &'static str,
     value: Bytes,
     deadline: Instant,
-    /// Set by the task when it takes the call, or by the caller at its deadline. The first to set it wins.
+    /// Set by the task when it takes the call, or by the caller at its deadline. The first to set
+    /// it wins.
     is_taken: Arc<AtomicBool>,
     reply: oneshot::Sender<Result<Bytes, ClientError>>,
 }
@@ -80,12 +84,18 @@ impl RpcClient {
         let world = World::real().encrypted(keyring.as_ref(), cluster);
         let mut dialer = ClientDialer::new(world, cluster.to_owned(), nodes);
         let (mut connected, failed) = dialer.connect_any().await;
-        // A node that is still waiting for its cluster is useless to an emitter, but a console can ask it why it waits.
+        // A node that is still waiting for its cluster is useless to an emitter, but a console can
+        // ask it why it waits.
         if connected.is_none() && failover != FailoverPolicy::Always {
             connected = dialer.connect_as_operator().await;
         }
-        let Some(connected) = connected else { return Err(ClientError::NoNode { tried: failed }) };
-        let status = Arc::new(Mutex::new(ClientStatus { node: Some(connected.node.to_string()), failed }));
+        let Some(connected) = connected else {
+            return Err(ClientError::NoNode { tried: failed });
+        };
+        let status = Arc::new(Mutex::new(ClientStatus {
+            node: Some(connected.node.to_string()),
+            failed,
+        }));
         let (calls, queued) = mpsc::unbounded_channel();
         let (end, ended) = watch::channel(None);
         let failover = Arc::new(Mutex::new(failover));
@@ -98,7 +108,12 @@ impl RpcClient {
             end,
         };
         tokio::spawn(task.run(connected));
-        Ok(Self { calls, status, failover, ended })
+        Ok(Self {
+            calls,
+            status,
+            failover,
+            ended,
+        })
     }
 
     /// Waits until the connection has ended and the client will not reconnect.
@@ -122,18 +137,34 @@ impl RpcClient {
     }
 
     /// Sends a request and waits for its reply.
-    pub(crate) async fn call(&self, name: &'static str, value: Bytes, timeout: Duration) -> Result<Bytes, ClientError> {
+    pub(crate) async fn call(
+        &self,
+        name: &'static str,
+        value: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, ClientError> {
         let deadline = Instant::now() + timeout.min(MAX_TIMEOUT);
         let is_taken = Arc::new(AtomicBool::new(false));
         let (reply, replied) = oneshot::channel();
-        let call = ClientCall { name, value, deadline, is_taken: Arc::clone(&is_taken), reply };
+        let call = ClientCall {
+            name,
+            value,
+            deadline,
+            is_taken: Arc::clone(&is_taken),
+            reply,
+        };
         // If the task has ended, the call is dropped and the receiver below reports it.
         let _ = self.calls.send(call);
         match timeout_at(deadline, replied).await {
             Ok(Ok(reply)) => reply,
             Ok(Err(_)) => Err(self.end_error()),
-            Err(_) if is_taken.swap(true, Ordering::AcqRel) => Err(ClientError::DeadlineOver { within: timeout }),
-            Err(_) => Err(ClientError::NotSent { within: timeout, tried: self.status().failed }),
+            Err(_) if is_taken.swap(true, Ordering::AcqRel) => {
+                Err(ClientError::DeadlineOver { within: timeout })
+            }
+            Err(_) => Err(ClientError::NotSent {
+                within: timeout,
+                tried: self.status().failed,
+            }),
         }
     }
 }
@@ -153,7 +184,8 @@ impl ClientTask {
     async fn run(mut self, mut connected: NodeConnection) {
         loop {
             let node = connected.node.to_string();
-            let connection = ClientConnection::new(connected.stream, connected.max_frame_bytes, usize::MAX);
+            let connection =
+                ClientConnection::new(connected.stream, connected.max_frame_bytes, usize::MAX);
             let mut active = ActiveConnection {
                 node,
                 connection,
@@ -162,18 +194,29 @@ impl ClientTask {
                 last_number: 0,
                 is_draining: false,
             };
-            let Err(end) = active.run(&mut self.waiting, &mut self.queued).await else { return };
-            tracing::debug!(node = active.node, "the connection to {} ended: {end}", active.node);
+            let Err(end) = active.run(&mut self.waiting, &mut self.queued).await else {
+                return;
+            };
+            tracing::debug!(
+                node = active.node,
+                "the connection to {} ended: {end}",
+                active.node
+            );
             self.status.lock().node = None;
             let (failover, is_leave) = (*self.failover.lock(), active.is_draining);
-            let ended = ClientError::Ended { node: active.node.clone(), reason: end.to_string() };
+            let ended = ClientError::Ended {
+                node: active.node.clone(),
+                reason: end.to_string(),
+            };
             active.requeue_unsent(&end, &mut self.waiting);
             let next = match failover {
                 FailoverPolicy::Always => self.reconnect().await,
                 FailoverPolicy::OnLeave if is_leave => self.dialer.connect_any().await.0,
                 FailoverPolicy::OnLeave | FailoverPolicy::Never => None,
             };
-            let Some(next) = next else { return drop(self.end.send_replace(Some(ended))) };
+            let Some(next) = next else {
+                return drop(self.end.send_replace(Some(ended)));
+            };
             connected = next;
         }
     }
@@ -182,7 +225,9 @@ impl ClientTask {
     async fn reconnect(&mut self) -> Option<NodeConnection> {
         loop {
             let (connected, failed) = self.dialer.connect_any().await;
-            let node = connected.as_ref().map(|connected| connected.node.to_string());
+            let node = connected
+                .as_ref()
+                .map(|connected| connected.node.to_string());
             *self.status.lock() = ClientStatus { node, failed };
             if connected.is_some() {
                 return connected;
@@ -206,7 +251,8 @@ struct ActiveConnection {
     max_frame_bytes: usize,
     pending: BTreeMap<u64, (ClientCall, StreamOffset)>,
     last_number: u64,
-    /// Whether the node is leaving. It answers the requests that it has received, and no more are sent.
+    /// Whether the node is leaving. It answers the requests that it has received, and no more are
+    /// sent.
     is_draining: bool,
 }
 
@@ -249,12 +295,18 @@ impl ActiveConnection {
         self.last_number += 1;
         let timeout = call.deadline.saturating_duration_since(Instant::now());
         let timeout_ms = timeout.as_micros().div_ceil(1000) as u64;
-        let header = encode(&ClientRequestHeader { number: self.last_number, timeout_ms, name: call.name.to_owned() });
+        let header = encode(&ClientRequestHeader {
+            number: self.last_number,
+            timeout_ms,
+            name: call.name.to_owned(),
+        });
         // The class byte counts too.
         let bytes = 1 + header.len() + call.value.len();
         if bytes > self.max_frame_bytes {
             let (node, limit) = (self.node.clone(), self.max_frame_bytes);
-            let _ = call.reply.send(Err(ClientError::TooLarge { node, bytes, limit }));
+            let _ = call
+                .reply
+                .send(Err(ClientError::TooLarge { node, bytes, limit }));
             return;
         }
         let offset = self.connection.send(&[&header, &call.value]);
@@ -262,14 +314,17 @@ impl ActiveConnection {
     }
 
     fn handle_reply(&mut self, message: &Bytes) -> Result<(), CloseReason> {
-        let (ClientReplyHeader { number, outcome }, value) = decode(message)
-            .map_err(|error| CloseReason::Protocol(format!("its reply could not be decoded: {error}")))?;
+        let (ClientReplyHeader { number, outcome }, value) = decode(message).map_err(|error| {
+            CloseReason::Protocol(format!("its reply could not be decoded: {error}"))
+        })?;
         if let Some((call, _)) = self.pending.remove(&number) {
             let node = self.node.clone();
             // The caller may have stopped waiting.
             let _ = call.reply.send(match outcome {
                 ClientOutcome::Value => Ok(value),
-                ClientOutcome::Failed(ClientFailure::Refused { reason }) => Err(ClientError::Refused { node, reason }),
+                ClientOutcome::Failed(ClientFailure::Refused { reason }) => {
+                    Err(ClientError::Refused { node, reason })
+                }
                 ClientOutcome::Failed(ClientFailure::Unconfirmed { reason }) => {
                     Err(ClientError::Unconfirmed { node, reason })
                 }
@@ -278,7 +333,8 @@ impl ActiveConnection {
         Ok(())
     }
 
-    /// After a disconnect, requeues the calls that the node cannot have received and fails the others.
+    /// After a disconnect, requeues the calls that the node cannot have received and fails the
+    /// others.
     fn requeue_unsent(self, end: &CloseReason, waiting: &mut VecDeque<ClientCall>) {
         let mut unsent = Vec::new();
         for (call, offset) in self.pending.into_values() {

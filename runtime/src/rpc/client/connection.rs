@@ -1,8 +1,10 @@
-//! Client connection: a bidirectional message stream that uses the same framing as links. Both ends use this type.
+//! Client connection: a bidirectional message stream that uses the same framing as links. Both ends
+//! use this type.
 //!
-//! Each message is a frame of the stream class. An idle end sends heartbeats, and the connection fails if nothing
-//! arrives for [`IDLE_TIMEOUT`]. Partial reads and writes are buffered here, so [`ClientConnection::recv`] is cancel safe.
-//! Invariant (backpressure): reading pauses while [`ClientConnection::max_unsent`] bytes are waiting to be sent.
+//! Each message is a frame of the stream class. An idle end sends heartbeats, and the connection
+//! fails if nothing arrives for [`IDLE_TIMEOUT`]. Partial reads and writes are buffered here, so
+//! [`ClientConnection::recv`] is cancel safe. Invariant (backpressure): reading pauses while
+//! [`ClientConnection::max_unsent`] bytes are waiting to be sent.
 
 use std::io;
 use std::pin::Pin;
@@ -84,7 +86,8 @@ impl ClientConnection {
         StreamOffset(self.sent + self.unsent.len() as u64)
     }
 
-    /// Whether all bytes up to `offset` have been written. Until then, the other end cannot have received the message.
+    /// Whether all bytes up to `offset` have been written. Until then, the other end cannot have
+    /// received the message.
     pub(crate) fn has_sent(&self, offset: StreamOffset) -> bool {
         self.sent >= offset.0
     }
@@ -94,13 +97,14 @@ impl ClientConnection {
         self.unsent.len()
     }
 
-    /// Announces a graceful close. This end still answers requests in flight, and the other should send no more.
+    /// Announces a graceful close. This end still answers requests in flight, and the other should
+    /// send no more.
     pub(crate) fn send_leave(&mut self) {
         self.queue_frame(Class::Control, &[&ControlFrame::Leave.payload()]);
     }
 
-    /// Returns the next message, or `None` if the other end announced a graceful close. Writes queued messages while it
-    /// waits. Cancel safe.
+    /// Returns the next message, or `None` if the other end announced a graceful close. Writes
+    /// queued messages while it waits. Cancel safe.
     pub(crate) async fn recv(&mut self) -> Result<Option<Bytes>, CloseReason> {
         loop {
             let can_read = self.unsent.len() < self.max_unsent;
@@ -151,14 +155,16 @@ impl ClientConnection {
     }
 
     fn queue_frame(&mut self, class: Class, parts: &[&[u8]]) {
-        self.unsent.extend(header(class, parts.iter().map(|part| part.len()).sum()));
+        self.unsent
+            .extend(header(class, parts.iter().map(|part| part.len()).sum()));
         for part in parts {
             self.unsent.extend_from_slice(part);
         }
     }
 }
 
-/// Writes some of the queued bytes, or flushes if there are none. Returns the number of bytes written.
+/// Writes some of the queued bytes, or flushes if there are none. Returns the number of bytes
+/// written.
 async fn write(writer: &mut WriteHalf<Box<dyn Stream>>, unsent: &[u8]) -> io::Result<usize> {
     if unsent.is_empty() {
         return writer.flush().await.map(|()| 0);
@@ -216,7 +222,10 @@ mod tests {
             end = other.recv() => panic!("{end:?}"),
             () = sleep(IDLE_TIMEOUT * 10) => {}
         }
-        assert!(matches!(one.recv().await, Err(CloseReason::TimedOut)), "the other end is no longer polled");
+        assert!(
+            matches!(one.recv().await, Err(CloseReason::TimedOut)),
+            "the other end is no longer polled"
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -225,7 +234,11 @@ mod tests {
         client.send(&[b"one more"]);
         node.send(&[&[0; 2_000]]);
         // The client writes but never reads.
-        client.writer.write_all(&client.unsent.split()).await.unwrap();
+        client
+            .writer
+            .write_all(&client.unsent.split())
+            .await
+            .unwrap();
         assert!(matches!(node.recv().await, Err(CloseReason::TimedOut)));
         assert!(node.unsent() > 1_000);
     }
@@ -241,7 +254,10 @@ mod tests {
         ] {
             let [mut node, mut client] = connected_pair(100, 1_000);
             client.writer.write_all(garbage).await.unwrap();
-            assert!(matches!(node.recv().await, Err(CloseReason::Protocol(_))), "{garbage:?}");
+            assert!(
+                matches!(node.recv().await, Err(CloseReason::Protocol(_))),
+                "{garbage:?}"
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Wire format of the client protocol's request and reply headers.
 //!
-//! Variants are encoded by position: append, never reorder. The value follows the header without a length prefix and is
-//! neither copied nor inspected.
+//! Variants are encoded by position: append, never reorder. The value follows the header without a
+//! length prefix and is neither copied nor inspected.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -45,7 +45,9 @@ impl ClientFailure {
     /// Creates a failure for a request of which nothing was executed.
     #[allow(clippy::needless_pass_by_value)] // so that it can be passed to `map_err`
     pub(crate) fn refused(reason: impl ToString) -> Self {
-        Self::Refused { reason: reason.to_string() }
+        Self::Refused {
+            reason: reason.to_string(),
+        }
     }
 }
 
@@ -63,13 +65,28 @@ mod tests {
         let outcomes: [(ClientOutcome, &[u8]); 3] = [
             (ClientOutcome::Value, &[7, 0]),
             (failed(ClientFailure::refused("")), &[7, 1, 0, 0]),
-            (failed(ClientFailure::Unconfirmed { reason: String::new() }), &[7, 1, 1, 0]),
+            (
+                failed(ClientFailure::Unconfirmed {
+                    reason: String::new(),
+                }),
+                &[7, 1, 1, 0],
+            ),
         ];
         for (outcome, bytes) in outcomes {
             let header = ClientReplyHeader { number: 7, outcome };
             assert_eq!(encode(&header), bytes, "{header:?}");
-            assert_eq!(decode(&Bytes::from([bytes, b"value"].concat())), Ok((header, Bytes::from("value"))));
+            assert_eq!(
+                decode(&Bytes::from([bytes, b"value"].concat())),
+                Ok((header, Bytes::from("value")))
+            );
         }
-        assert_eq!(encode(&ClientRequestHeader { number: 7, timeout_ms: 250, name: "a".into() }), [7, 250, 1, b'a']);
+        assert_eq!(
+            encode(&ClientRequestHeader {
+                number: 7,
+                timeout_ms: 250,
+                name: "a".into()
+            }),
+            [7, 250, 1, b'a']
+        );
     }
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// The reason why a client's request failed. Use [`may_have_been_executed`](Self::may_have_been_executed) to
-/// decide whether it is safe to retry.
+/// The reason why a client's request failed. Use
+/// [`may_have_been_executed`](Self::may_have_been_executed) to decide whether it is safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
@@ -13,12 +13,14 @@ pub enum ClientError {
         /// Each address that was tried, with its error message.
         tried: Vec<(String, String)>,
     },
-    /// The request timed out before it was sent, because no node was connected or the node was overloaded.
+    /// The request timed out before it was sent, because no node was connected or the node was
+    /// overloaded.
     #[error("the request was not sent within {within:?}{}", format_failures(tried))]
     NotSent {
         /// The timeout.
         within: Duration,
-        /// The addresses that failed during the last connection attempt, each with its error message.
+        /// The addresses that failed during the last connection attempt, each with its error
+        /// message.
         tried: Vec<(String, String)>,
     },
     /// The request exceeds the node's `max_frame_bytes`.
@@ -49,8 +51,8 @@ pub enum ClientError {
     },
     /// The connection was lost before the reply came.
     #[error(
-        "the connection to {node} was lost before it replied, so the request may or may not have been executed: \
-         {reason}"
+        "the connection to {node} was lost before it replied, so the request may or may not have \
+         been executed: {reason}"
     )]
     Lost {
         /// The node.
@@ -74,7 +76,9 @@ pub enum ClientError {
         within: Duration,
     },
     /// The node's reply could not be decoded.
-    #[error("the reply could not be decoded, so the node probably runs a different version: {reason}")]
+    #[error(
+        "the reply could not be decoded, so the node probably runs a different version: {reason}"
+    )]
     NotUnderstood {
         /// The decoding error.
         reason: String,
@@ -85,8 +89,8 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Whether a node may have executed all or part of the request, or may still do so. If false, a retry cannot
-    /// execute it twice.
+    /// Whether a node may have executed all or part of the request, or may still do so. If false, a
+    /// retry cannot execute it twice.
     #[doc(alias = "may_have_been_carried_out")]
     pub fn may_have_been_executed(&self) -> bool {
         match self {
@@ -112,5 +116,8 @@ impl ClientError {
 
 /// Formats the failures with one address on each line.
 fn format_failures(tried: &[(String, String)]) -> String {
-    tried.iter().flat_map(|(node, reason)| ["\n  ", node, ": ", reason]).collect()
+    tried
+        .iter()
+        .flat_map(|(node, reason)| ["\n  ", node, ": ", reason])
+        .collect()
 }

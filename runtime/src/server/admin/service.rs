@@ -1,9 +1,9 @@
 //! The request server for [clients](crate::rpc::client).
 //!
-//! Each client has a task on the node's thread. A request starts as soon as it is read, so one client's requests start
-//! in order, and replies are sent as they complete. A client that exceeds its limits gets an error, one that does not
-//! read its replies is no longer read from, and one that sends malformed data is disconnected. A client can therefore
-//! delay only itself.
+//! Each client has a task on the node's thread. A request starts as soon as it is read, so one
+//! client's requests start in order, and replies are sent as they complete. A client that exceeds
+//! its limits gets an error, one that does not read its replies is no longer read from, and one
+//! that sends malformed data is disconnected. A client can therefore delay only itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,9 @@ use crate::Node;
 use crate::game::rooms::Relay;
 use crate::rpc::client::MAX_OPEN_REQUESTS;
 use crate::rpc::client::connection::{ClientConnection, CloseReason};
-use crate::rpc::client::envelope::{ClientFailure, ClientOutcome, ClientReply, ClientReplyHeader, ClientRequestHeader};
+use crate::rpc::client::envelope::{
+    ClientFailure, ClientOutcome, ClientReply, ClientReplyHeader, ClientRequestHeader,
+};
 use crate::rpc::envelope::{decode, encode};
 use crate::server::admin::console::AdminSession;
 use crate::server::admin::console::remote::{CONSOLE_REQUEST, MESSAGES_REQUEST};
@@ -50,14 +52,19 @@ impl AdminService {
         Self { task, running }
     }
 
-    /// Stops accepting clients, and waits until the connected ones have received their replies and failed over.
+    /// Stops accepting clients, and waits until the connected ones have received their replies and
+    /// failed over.
     pub(crate) async fn shutdown(mut self) {
         drop(self.running);
         let _ = timeout(LEAVE_TIMEOUT, self.task.join_next()).await;
     }
 }
 
-async fn serve(mut clients: mpsc::UnboundedReceiver<Client>, node: Node, mut running: watch::Receiver<()>) {
+async fn serve(
+    mut clients: mpsc::UnboundedReceiver<Client>,
+    node: Node,
+    mut running: watch::Receiver<()>,
+) {
     let mut tasks = JoinSet::new();
     loop {
         tokio::select! {
@@ -73,7 +80,13 @@ async fn serve(mut clients: mpsc::UnboundedReceiver<Client>, node: Node, mut run
 }
 
 async fn serve_client(client: Client, node: Node, running: watch::Receiver<()>) {
-    let Client { stream, addr, max_frame_bytes, slot, .. } = client;
+    let Client {
+        stream,
+        addr,
+        max_frame_bytes,
+        slot,
+        ..
+    } = client;
     let mut connection = ClientConnection::new(stream, max_frame_bytes, MAX_UNSENT_BYTES);
     match serve_requests(&mut connection, max_frame_bytes, &node, running).await {
         CloseReason::Protocol(reason) => {
@@ -112,16 +125,37 @@ async fn serve_requests(
                 Err(end) => return end,
             },
         };
-        let (ClientRequestHeader { number, timeout_ms, name }, value) = match decode(&message) {
+        let (
+            ClientRequestHeader {
+                number,
+                timeout_ms,
+                name,
+            },
+            value,
+        ) = match decode(&message) {
             Ok(request) => request,
-            Err(error) => return CloseReason::Protocol(format!("it sent an invalid request: {error}")),
+            Err(error) => {
+                return CloseReason::Protocol(format!("it sent an invalid request: {error}"));
+            }
         };
         if pending.len() < MAX_OPEN_REQUESTS {
-            let response = dispatch(&relay, &console, &name, &value, Duration::from_millis(timeout_ms));
+            let response = dispatch(
+                &relay,
+                &console,
+                &name,
+                &value,
+                Duration::from_millis(timeout_ms),
+            );
             pending.push(response.map(move |reply| (number, reply)));
         } else {
-            let reason = format!("this client has reached the limit of {MAX_OPEN_REQUESTS} open requests");
-            send_reply(connection, max_frame_bytes, number, Err(ClientFailure::refused(reason)));
+            let reason =
+                format!("this client has reached the limit of {MAX_OPEN_REQUESTS} open requests");
+            send_reply(
+                connection,
+                max_frame_bytes,
+                number,
+                Err(ClientFailure::refused(reason)),
+            );
         }
         // Yield, because one read can contain many requests and the node's links share this thread.
         tokio::task::coop::consume_budget().await;
@@ -144,9 +178,13 @@ fn dispatch(
         Relay::ASK => relay.forward_request(value, time_limit),
         Relay::COUNT => relay.count(value),
         CONSOLE_REQUEST => async move { Ok(console.execute_line(&line).await.into()) }.boxed(),
-        MESSAGES_REQUEST => {
-            async move { console.messages().await.ok_or_else(|| ClientFailure::refused(NOT_SUBSCRIBED)) }.boxed()
+        MESSAGES_REQUEST => async move {
+            console
+                .messages()
+                .await
+                .ok_or_else(|| ClientFailure::refused(NOT_SUBSCRIBED))
         }
+        .boxed(),
         _ => {
             let name: String = name.chars().take(64).collect();
             ready(Err(ClientFailure::refused(format!(
@@ -157,7 +195,12 @@ fn dispatch(
     }
 }
 
-fn send_reply(connection: &mut ClientConnection, max_frame_bytes: usize, number: u64, reply: ClientReply) {
+fn send_reply(
+    connection: &mut ClientConnection,
+    max_frame_bytes: usize,
+    number: u64,
+    reply: ClientReply,
+) {
     let (outcome, value) = match reply {
         Ok(value) => (ClientOutcome::Value, value),
         Err(failure) => (ClientOutcome::Failed(failure), Bytes::new()),
@@ -168,7 +211,9 @@ fn send_reply(connection: &mut ClientConnection, max_frame_bytes: usize, number:
     if bytes <= max_frame_bytes {
         connection.send(&[&header, &value]);
     } else {
-        let reason = format!("the reply has {bytes} bytes, over the limit of {max_frame_bytes} (max_frame_bytes)");
+        let reason = format!(
+            "the reply has {bytes} bytes, over the limit of {max_frame_bytes} (max_frame_bytes)"
+        );
         let outcome = ClientOutcome::Failed(ClientFailure::Unconfirmed { reason });
         connection.send(&[&encode(&ClientReplyHeader { number, outcome })]);
     }

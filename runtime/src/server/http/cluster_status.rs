@@ -1,7 +1,7 @@
 //! Cluster-wide status queries.
 //!
-//! Every node serves its status reports to its peers over the cluster links, even if it has no HTTP address. The
-//! request payload is the HTTP path and query.
+//! Every node serves its status reports to its peers over the cluster links, even if it has no HTTP
+//! address. The request payload is the HTTP path and query.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,16 +30,22 @@ pub(super) enum NodeResult {
     Error(String),
 }
 
-/// Serves status queries from other nodes until the returned set is dropped. They run on this thread, because answering
-/// is cheaper than a thread switch.
+/// Serves status queries from other nodes until the returned set is dropped. They run on this
+/// thread, because answering is cheaper than a thread switch.
 pub(crate) fn serve_peers(node: Node) -> JoinSet<()> {
     let (mut task, exchange) = (JoinSet::new(), Arc::clone(&node.exchange));
     task.spawn_local(async move {
         let receiver = move |event| {
-            let ReceiverEvent::Request(request) = event else { return };
+            let ReceiverEvent::Request(request) = event else {
+                return;
+            };
             // An unknown query, as from a newer node, gets an empty reply.
-            let query = std::str::from_utf8(&request.value).ok().and_then(|target| StatusQuery::parse(target).ok()?);
-            request.responder.reply(query.map(|query| query.execute(&node)).unwrap_or_default());
+            let query = std::str::from_utf8(&request.value)
+                .ok()
+                .and_then(|target| StatusQuery::parse(target).ok()?);
+            request
+                .responder
+                .reply(query.map(|query| query.execute(&node)).unwrap_or_default());
         };
         // This fails only if the node is stopping.
         if let Ok(_serving) = exchange.serve(STATUS_REQUEST, Arc::new(receiver)).await {
@@ -49,13 +55,20 @@ pub(crate) fn serve_peers(node: Node) -> JoinSet<()> {
     task
 }
 
-/// Queries all nodes that are Up, and returns the results by node name. `target` is a path and query that this node can
-/// parse.
+/// Queries all nodes that are Up, and returns the results by node name. `target` is a path and
+/// query that this node can parse.
 ///
 /// # Errors
 /// If the request could not be sent to any node.
-pub(super) async fn query_all(node: &Node, target: &str) -> Result<BTreeMap<String, NodeResult>, RequestError> {
-    let up = node.members().current().into_iter().filter(|(_, state)| *state == MemberState::Up);
+pub(super) async fn query_all(
+    node: &Node,
+    target: &str,
+) -> Result<BTreeMap<String, NodeResult>, RequestError> {
+    let up = node
+        .members()
+        .current()
+        .into_iter()
+        .filter(|(_, state)| *state == MemberState::Up);
     let nodes = up.map(|(member, _)| member.node);
     let mut replies = node.requests().timeout(REPLY_TIMEOUT).ask_each_bytes(
         nodes,
@@ -73,7 +86,10 @@ pub(super) async fn query_all(node: &Node, target: &str) -> Result<BTreeMap<Stri
             }
             Err(error) => Err(error.to_string()),
         };
-        results.insert(node.whole().to_owned(), reply.unwrap_or_else(NodeResult::Error));
+        results.insert(
+            node.whole().to_owned(),
+            reply.unwrap_or_else(NodeResult::Error),
+        );
     }
     Ok(results)
 }

@@ -5,8 +5,12 @@ use serde::Serialize;
 
 use crate::server::admin::console::reply::quote;
 
-/// Preview limits. They are small because the replies of all nodes are transferred and displayed together.
-pub(super) const PREVIEW_LIMITS: InspectLimits = InspectLimits { items: 100, bytes: 1024 };
+/// Preview limits. They are small because the replies of all nodes are transferred and displayed
+/// together.
+pub(super) const PREVIEW_LIMITS: InspectLimits = InspectLimits {
+    items: 100,
+    bytes: 1024,
+};
 
 #[derive(Debug, Serialize)]
 pub(super) struct KeyPreview {
@@ -43,18 +47,28 @@ impl From<KeyInfo> for KeyPreview {
 impl From<KeyItem> for EntryPreview {
     fn from(item: KeyItem) -> Self {
         Self {
-            field: item.field.as_deref().map(|field| preview_text(field, field.len() == PREVIEW_LIMITS.bytes)),
+            field: item
+                .field
+                .as_deref()
+                .map(|field| preview_text(field, field.len() == PREVIEW_LIMITS.bytes)),
             value: preview_text(&item.value, item.value.len() < item.value_bytes),
-            owners: item.owners.iter().map(|node| node.whole().to_owned()).collect(),
+            owners: item
+                .owners
+                .iter()
+                .map(|node| node.whole().to_owned())
+                .collect(),
         }
     }
 }
 
-/// Returns UTF-8 unchanged, and quotes other bytes as the console does. Truncation is marked with three dots.
+/// Returns UTF-8 unchanged, and quotes other bytes as the console does. Truncation is marked with
+/// three dots.
 pub(super) fn preview_text(bytes: &[u8], is_truncated: bool) -> String {
     let text = match std::str::from_utf8(bytes) {
         // The truncation split a character.
-        Err(error) if is_truncated && error.error_len().is_none() => std::str::from_utf8(&bytes[..error.valid_up_to()]),
+        Err(error) if is_truncated && error.error_len().is_none() => {
+            std::str::from_utf8(&bytes[..error.valid_up_to()])
+        }
         decoded => decoded,
     };
     text.map_or_else(|_| quote(bytes), ToOwned::to_owned) + if is_truncated { "..." } else { "" }

@@ -48,12 +48,17 @@ pub(super) fn list(node: &Node) -> Vec<MemberSummary> {
         version: Some(VERSION.to_owned()),
         ..MemberSummary::new(&node.me(), MemberState::Up, "this node")
     };
-    let others = node.member_details().into_iter().map(|other| MemberSummary {
-        round_trip_seconds: other.round_trip.map(|time| time.as_secs_f64()),
-        clock_ahead_seconds: other.clock_ahead_ms.map(|ahead_ms| ahead_ms as f64 / 1000.0),
-        state_for_seconds: Some(other.state_for.as_secs()),
-        version: other.version.clone(),
-        ..MemberSummary::new(&other.member, other.state, link_state(&other))
-    });
+    let others = node
+        .member_details()
+        .into_iter()
+        .map(|other| MemberSummary {
+            round_trip_seconds: other.round_trip.map(|time| time.as_secs_f64()),
+            clock_ahead_seconds: other
+                .clock_ahead_ms
+                .map(|ahead_ms| ahead_ms as f64 / 1000.0),
+            state_for_seconds: Some(other.state_for.as_secs()),
+            version: other.version.clone(),
+            ..MemberSummary::new(&other.member, other.state, link_state(&other))
+        });
     std::iter::once(this).chain(others).collect()
 }

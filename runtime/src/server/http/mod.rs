@@ -1,6 +1,7 @@
 //! The HTTP server: health probes, Prometheus metrics, JSON status and the dashboard.
 //!
-//! It runs on the node's own thread, so a response from `/health` shows that this thread is making progress.
+//! It runs on the node's own thread, so a response from `/health` shows that this thread is making
+//! progress.
 //!
 //! - `connections`: connection limits and timeouts
 //! - `status`: one node's status as JSON; `cluster_status`: the same for all nodes
@@ -21,8 +22,8 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{
-    ALLOW, AUTHORIZATION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue,
-    WWW_AUTHENTICATE,
+    ALLOW, AUTHORIZATION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderMap, HeaderName,
+    HeaderValue, WWW_AUTHENTICATE,
 };
 use hyper::http::uri::{Authority, PathAndQuery};
 use hyper::{Method, Request, Response, StatusCode};
@@ -34,20 +35,30 @@ pub use self::warnings::LastWarnings;
 use crate::metrics::prometheus;
 use crate::{Config, Node, NodeError};
 
-/// Serves HTTP on the first free address of the `http` setting until this thread exits. If a token is set, every route
-/// that exposes node data requires it, except `/health` and `/ready`.
+/// Serves HTTP on the first free address of the `http` setting until this thread exits. If a token
+/// is set, every route that exposes node data requires it, except `/health` and `/ready`.
 pub(crate) fn start(node: &Node, config: &Config) -> Result<(), NodeError> {
     let addrs = config.http_addrs()?;
-    let Some((&addr, spare)) = addrs.split_first() else { return Ok(()) };
-    let others = spare.last().map(|last| format!(", and the ports up to {} failed too", last.port()));
-    let to_error = |reason| NodeError::Http { addr, reason: format!("{reason}{}", others.as_deref().unwrap_or("")) };
+    let Some((&addr, spare)) = addrs.split_first() else {
+        return Ok(());
+    };
+    let others = spare
+        .last()
+        .map(|last| format!(", and the ports up to {} failed too", last.port()));
+    let to_error = |reason| NodeError::Http {
+        addr,
+        reason: format!("{reason}{}", others.as_deref().unwrap_or("")),
+    };
     let listener = crate::server::tcp::bind_first_free(&addrs).map_err(to_error)?;
     let local_addr = listener.local_addr().map_err(to_error)?;
     tracing::info!(node = %node.me().node, "serving the dashboard, /health, /ready, /metrics, /members and /stats at \
         http://{local_addr}");
     tokio::task::spawn_local(serve(
         listener,
-        Rc::new(HttpHandler { node: node.clone(), token: config.http_token.clone() }),
+        Rc::new(HttpHandler {
+            node: node.clone(),
+            token: config.http_token.clone(),
+        }),
     ));
     Ok(())
 }
@@ -63,7 +74,10 @@ impl HttpHandler {
             return with_header(
                 ALLOW,
                 "GET, HEAD",
-                text_response(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are supported\n"),
+                text_response(
+                    StatusCode::METHOD_NOT_ALLOWED,
+                    "only GET and HEAD are supported\n",
+                ),
             );
         }
         let path = request.uri().path();
@@ -79,10 +93,18 @@ impl HttpHandler {
                     .quorum_shortfall()
                     .map(|shortfall| format!(": this node {shortfall}"))
                     .unwrap_or_default();
-                return text_response(StatusCode::SERVICE_UNAVAILABLE, format!("joining{reason}\n"));
+                return text_response(
+                    StatusCode::SERVICE_UNAVAILABLE,
+                    format!("joining{reason}\n"),
+                );
             }
             // The static files contain no node data, so they need no token.
-            "/" => return static_file("text/html; charset=utf-8", include_str!("dashboard/index.html")),
+            "/" => {
+                return static_file(
+                    "text/html; charset=utf-8",
+                    include_str!("dashboard/index.html"),
+                );
+            }
             "/page.css" => return static_file("text/css", include_str!("dashboard/page.css")),
             "/page.js" => return static_file(JAVASCRIPT, include_str!("dashboard/page.js")),
             "/nodes.js" => return static_file(JAVASCRIPT, include_str!("dashboard/nodes.js")),
@@ -98,14 +120,20 @@ impl HttpHandler {
         if path == "/metrics" {
             return typed_response("text/plain; version=0.0.4", prometheus::render(&self.node));
         }
-        let target = request.uri().path_and_query().map_or(path, PathAndQuery::as_str);
-        let cluster_target = target.strip_prefix("/all").filter(|rest| rest.starts_with('/'));
+        let target = request
+            .uri()
+            .path_and_query()
+            .map_or(path, PathAndQuery::as_str);
+        let cluster_target = target
+            .strip_prefix("/all")
+            .filter(|rest| rest.starts_with('/'));
         match StatusQuery::parse(cluster_target.unwrap_or(target)) {
             Err(reason) => text_response(StatusCode::BAD_REQUEST, reason),
             Ok(None) => text_response(
                 StatusCode::NOT_FOUND,
-                "not found; the routes are /, /health, /ready, /metrics, /members, /stats, /overview and \
-                 /key?name=KEY. Prefix the last four with /all to query all nodes, as in /all/stats\n",
+                "not found; the routes are /, /health, /ready, /metrics, /members, /stats, \
+                 /overview and /key?name=KEY. Prefix the last four with /all to query all nodes, \
+                 as in /all/stats\n",
             ),
             Ok(Some(query)) => match cluster_target {
                 None => typed_response(JSON, query.execute(&self.node)),
@@ -136,7 +164,8 @@ impl HttpHandler {
         if has_valid_token(token, headers.get(AUTHORIZATION)) {
             return Ok(());
         }
-        let message = "this route requires the header `Authorization: Bearer` with the node's `http_token`\n";
+        let message =
+            "this route requires the header `Authorization: Bearer` with the node's `http_token`\n";
         Err(with_header(
             WWW_AUTHENTICATE,
             "Bearer realm=\"headcount\"",
@@ -145,10 +174,12 @@ impl HttpHandler {
     }
 }
 
-/// Guards against DNS rebinding. A foreign site can point its own host name at this machine and read responses through
-/// a local browser, but it cannot change the name in the `Host` header.
+/// Guards against DNS rebinding. A foreign site can point its own host name at this machine and
+/// read responses through a local browser, but it cannot change the name in the `Host` header.
 fn is_allowed_host(host: &HeaderValue) -> bool {
-    let Ok(authority) = Authority::try_from(host.as_bytes()) else { return false };
+    let Ok(authority) = Authority::try_from(host.as_bytes()) else {
+        return false;
+    };
     let name = authority.host().trim_matches(['[', ']']);
     name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok()
 }
@@ -157,9 +188,14 @@ fn has_valid_token(token: &str, given: Option<&HeaderValue>) -> bool {
     // A secret read from a file may end with a newline, which a header cannot contain.
     let token = token.trim_end();
     let given = given.and_then(|given| given.as_bytes().split_at_checked(BEARER.len()));
-    let given = given.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(BEARER)).map_or(&[][..], |(_, token)| token);
+    let given = given
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case(BEARER))
+        .map_or(&[][..], |(_, token)| token);
     // Compare all bytes, so that timing does not reveal the first mismatch.
-    let differences = given.iter().zip(token.as_bytes()).fold(0, |all, (a, b)| all | (a ^ b));
+    let differences = given
+        .iter()
+        .zip(token.as_bytes())
+        .fold(0, |all, (a, b)| all | (a ^ b));
     !token.is_empty() && given.len() == token.len() && differences == 0
 }
 
@@ -175,18 +211,33 @@ fn text_response(status: StatusCode, message: impl Into<Bytes>) -> Response<Full
     response
 }
 
-/// Serves a dashboard file, with a content security policy that forbids external resources and scripts.
+/// Serves a dashboard file, with a content security policy that forbids external resources and
+/// scripts.
 fn static_file(content_type: &'static str, content: &'static str) -> Response<Full<Bytes>> {
-    let policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
-                 frame-ancestors 'none'";
-    with_header(CONTENT_SECURITY_POLICY, policy, typed_response(content_type, content))
+    let policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+                  img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+    with_header(
+        CONTENT_SECURITY_POLICY,
+        policy,
+        typed_response(content_type, content),
+    )
 }
 
 fn typed_response(content_type: &'static str, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
-    with_header(CONTENT_TYPE, content_type, Response::new(Full::new(body.into())))
+    with_header(
+        CONTENT_TYPE,
+        content_type,
+        Response::new(Full::new(body.into())),
+    )
 }
 
-fn with_header(header: HeaderName, value: &'static str, mut response: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
-    response.headers_mut().insert(header, HeaderValue::from_static(value));
+fn with_header(
+    header: HeaderName,
+    value: &'static str,
+    mut response: Response<Full<Bytes>>,
+) -> Response<Full<Bytes>> {
+    response
+        .headers_mut()
+        .insert(header, HeaderValue::from_static(value));
     response
 }

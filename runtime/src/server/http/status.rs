@@ -1,6 +1,7 @@
 //! The JSON status reports of a node.
 //!
-//! The same reports are served over HTTP and to other nodes, so that any node can show the whole cluster.
+//! The same reports are served over HTTP and to other nodes, so that any node can show the whole
+//! cluster.
 
 use std::collections::BTreeMap;
 
@@ -67,7 +68,9 @@ impl StatusQuery {
             "/key" => {
                 let name = query.split('&').find_map(|part| part.strip_prefix("name="));
                 // Form encoding: a plus sign is a space. A key may contain any bytes.
-                let name = name.ok_or("the key name is missing; use /key?name=KEY\n")?.replace('+', " ");
+                let name = name
+                    .ok_or("the key name is missing; use /key?name=KEY\n")?
+                    .replace('+', " ");
                 Self::Key(percent_decode_str(&name).collect())
             }
             _ => return Ok(None),
@@ -80,18 +83,30 @@ impl StatusQuery {
             Self::Stats => to_json(&node.stats()),
             Self::Overview => overview(node),
             Self::Key(name) => to_json(
-                &node.shared.read(|state, now| state.inspect(name, key::PREVIEW_LIMITS, now)).map(KeyPreview::from),
+                &node
+                    .shared
+                    .read(|state, now| state.inspect(name, key::PREVIEW_LIMITS, now))
+                    .map(KeyPreview::from),
             ),
         }
     }
 }
 
 fn overview(node: &Node) -> Bytes {
-    let troubles = node.member_details().into_iter().filter_map(|other| members::link_problem(&other));
-    let [busiest_keys, busiest_topics] = node.shared.read(|state, _| state.hottest(MAX_HOT_NAMES)).map(|names| {
-        let busy = |(name, per_second): (Bytes, f64)| HotName { name: key::preview_text(&name, false), per_second };
-        names.into_iter().map(busy).collect()
-    });
+    let troubles = node
+        .member_details()
+        .into_iter()
+        .filter_map(|other| members::link_problem(&other));
+    let [busiest_keys, busiest_topics] = node
+        .shared
+        .read(|state, _| state.hottest(MAX_HOT_NAMES))
+        .map(|names| {
+            let busy = |(name, per_second): (Bytes, f64)| HotName {
+                name: key::preview_text(&name, false),
+                per_second,
+            };
+            names.into_iter().map(busy).collect()
+        });
     let me = node.me();
     to_json(&Overview {
         address: me.addr.to_string(),
@@ -99,7 +114,11 @@ fn overview(node: &Node) -> Bytes {
         fleet_size: node.exchange.limits().fleet_size,
         waits_for_fleet: node.quorum_shortfall().is_some(),
         lacks_majority: node.shared.read(|state, _| state.lacks_majority()),
-        refused_seconds_ago: node.member_cache.refused_at.lock().map(|at| at.elapsed().as_secs()),
+        refused_seconds_ago: node
+            .member_cache
+            .refused_at
+            .lock()
+            .map(|at| at.elapsed().as_secs()),
         stats: node.stats(),
         troubles: troubles.collect(),
         busiest_keys,

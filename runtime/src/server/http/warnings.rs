@@ -17,8 +17,8 @@ const MAX_RECORDS: usize = 200;
 /// Process-wide, like the log itself.
 static RECORDS: Mutex<VecDeque<WarningRecord>> = Mutex::new(VecDeque::new());
 
-/// A tracing layer that keeps headcount's recent warnings for the dashboards of the nodes in this process. The
-/// `headcount` CLI installs it. A game server adds it to its own subscriber:
+/// A tracing layer that keeps headcount's recent warnings for the dashboards of the nodes in this
+/// process. The `headcount` CLI installs it. A game server adds it to its own subscriber:
 ///
 /// ```
 /// use tracing_subscriber::layer::SubscriberExt as _;
@@ -64,7 +64,11 @@ impl<S: Subscriber> Layer<S> for LastWarnings {
         if records.len() == MAX_RECORDS {
             records.pop_front();
         }
-        records.push_back(WarningRecord { at: Instant::now(), is_error: *metadata.level() == Level::ERROR, fields });
+        records.push_back(WarningRecord {
+            at: Instant::now(),
+            is_error: *metadata.level() == Level::ERROR,
+            fields,
+        });
     }
 }
 
@@ -83,8 +87,13 @@ impl Visit for EventFields {
 /// A node's last `limit` warnings, newest first, including those that name no node.
 pub(super) fn recent(node: &str, limit: usize) -> Vec<Warning> {
     let stored = RECORDS.lock();
-    let matching =
-        stored.iter().rev().filter(|stored| stored.fields.node.as_deref().is_none_or(|logged_by| logged_by == node));
+    let matching = stored.iter().rev().filter(|stored| {
+        stored
+            .fields
+            .node
+            .as_deref()
+            .is_none_or(|logged_by| logged_by == node)
+    });
     let warnings = matching.take(limit).map(|stored| Warning {
         seconds_ago: stored.at.elapsed().as_secs(),
         is_error: stored.is_error,
@@ -100,7 +109,10 @@ mod tests {
     use super::*;
 
     fn texts(node: &str) -> Vec<String> {
-        recent(node, 10).into_iter().map(|warning| warning.text).collect()
+        recent(node, 10)
+            .into_iter()
+            .map(|warning| warning.text)
+            .collect()
     }
 
     #[test]

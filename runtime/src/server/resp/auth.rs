@@ -11,7 +11,12 @@ pub(super) struct Users(Vec<(String, String)>);
 
 impl Users {
     pub(super) fn new(settings: &RespConfig) -> Self {
-        Self(settings.logins(DEFAULT_USER).map(|(user, password)| (user.to_owned(), password.to_owned())).collect())
+        Self(
+            settings
+                .logins(DEFAULT_USER)
+                .map(|(user, password)| (user.to_owned(), password.to_owned()))
+                .collect(),
+        )
     }
 
     /// Whether clients need no password.
@@ -19,10 +24,13 @@ impl Users {
         self.0.is_empty()
     }
 
-    /// Checks a login. A user may have several passwords, so that they can be rotated without downtime.
+    /// Checks a login. A user may have several passwords, so that they can be rotated without
+    /// downtime.
     pub(super) fn authenticate(&self, user: &[u8], password: &[u8]) -> bool {
-        let is_match =
-            |(name, secret): &(String, String)| name.as_bytes().ct_eq(user) & secret.as_bytes().ct_eq(password);
-        self.0.iter().any(|login| is_match(login).into()) || self.allows_anonymous() && user == DEFAULT_USER.as_bytes()
+        let is_match = |(name, secret): &(String, String)| {
+            name.as_bytes().ct_eq(user) & secret.as_bytes().ct_eq(password)
+        };
+        self.0.iter().any(|login| is_match(login).into())
+            || self.allows_anonymous() && user == DEFAULT_USER.as_bytes()
     }
 }

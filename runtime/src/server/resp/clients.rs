@@ -1,7 +1,7 @@
 //! The registry of connected clients, with each one's metadata and pending pub/sub messages.
 //!
-//! A publisher adds the encoded message to a client's inbox while it holds the state lock. The lock order is therefore
-//! the state first, then an inbox.
+//! A publisher adds the encoded message to a client's inbox while it holds the state lock. The lock
+//! order is therefore the state first, then an inbox.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -102,11 +102,21 @@ impl Client {
         max_unread_bytes: usize,
     ) -> Self {
         let (is_blocked, info, inbox) = Default::default();
-        Self { id, peer_addr, local_addr, connected_at: Instant::now(), is_blocked, info, inbox, max_unread_bytes }
+        Self {
+            id,
+            peer_addr,
+            local_addr,
+            connected_at: Instant::now(),
+            is_blocked,
+            info,
+            inbox,
+            max_unread_bytes,
+        }
     }
 
     pub(super) fn peer_addr(&self) -> String {
-        self.peer_addr.map_or_else(|| "unix:0".to_owned(), |peer_addr| peer_addr.to_string())
+        self.peer_addr
+            .map_or_else(|| "unix:0".to_owned(), |peer_addr| peer_addr.to_string())
     }
 
     /// Its address and self-reported labels, in the format of `CLIENT LIST`.
@@ -114,7 +124,9 @@ impl Client {
         let info = self.info.lock();
         let labels = [("name", &info.name), ("lib-name", &info.library)];
         let given = labels.into_iter().filter(|(_, value)| !value.is_empty());
-        given.fold(self.peer_addr(), |text, (label, value)| format!("{text} {label}={value}"))
+        given.fold(self.peer_addr(), |text, (label, value)| {
+            format!("{text} {label}={value}")
+        })
     }
 
     pub(super) fn is_blocked(&self) -> bool {
@@ -131,15 +143,16 @@ impl Client {
         inbox.wake();
     }
 
-    /// Appends pending messages to the replies, and encodes future messages in the same protocol version.
+    /// Appends pending messages to the replies, and encodes future messages in the same protocol
+    /// version.
     pub(super) fn drain_messages(&self, out: &mut ReplyWriter) {
         let mut inbox = self.inbox.lock();
         out.output.append(&mut inbox.output);
         inbox.protocol = out.protocol;
     }
 
-    /// Like [`collect`](Self::collect), and registers `waker` for the next message or a request to close the
-    /// connection.
+    /// Like [`collect`](Self::collect), and registers `waker` for the next message or a request to
+    /// close the connection.
     pub(super) fn poll(&self, out: &mut OutputBuffer, waker: &Waker) -> Option<DisconnectReason> {
         let mut inbox = self.inbox.lock();
         if !inbox.output.is_empty() {
@@ -159,10 +172,16 @@ impl Listener for Client {
         if inbox.output.len() > self.max_unread_bytes {
             inbox.close_reason = inbox.close_reason.max(Some(DisconnectReason::SlowReader));
         } else {
-            let ListenerMessage { topic, pattern, payload, ref mut encoded } = *message;
+            let ListenerMessage {
+                topic,
+                pattern,
+                payload,
+                ref mut encoded,
+            } = *message;
             let protocol = inbox.protocol;
             inbox.output.push_shared(
-                encoded[protocol as usize].get_or_insert_with(|| encode_message(protocol, topic, pattern, payload)),
+                encoded[protocol as usize]
+                    .get_or_insert_with(|| encode_message(protocol, topic, pattern, payload)),
             );
         }
         inbox.wake();
@@ -181,9 +200,16 @@ impl Inbox {
     }
 }
 
-fn encode_message(protocol: Protocol, topic: &[u8], pattern: Option<&[u8]>, payload: &[u8]) -> Bytes {
+fn encode_message(
+    protocol: Protocol,
+    topic: &[u8],
+    pattern: Option<&[u8]>,
+    payload: &[u8],
+) -> Bytes {
     let mut out = ReplyWriter::new(protocol);
-    out.output.tail.reserve(96 + topic.len() + pattern.map_or(0, <[u8]>::len) + payload.len());
+    out.output
+        .tail
+        .reserve(96 + topic.len() + pattern.map_or(0, <[u8]>::len) + payload.len());
     let written = match (pattern, topic.strip_prefix(SHARD_PREFIX)) {
         (Some(pattern), _) => out.push(4).put_all([b"pmessage", pattern, topic, payload]),
         (None, Some(channel)) => out.push(3).put_all([b"smessage", channel, payload]),
@@ -196,16 +222,29 @@ fn encode_message(protocol: Protocol, topic: &[u8], pattern: Option<&[u8]>, payl
 impl Default for ClientInfo {
     fn default() -> Self {
         let (name, library, library_version, subscriptions) = Default::default();
-        Self { name, user: DEFAULT_USER.to_owned(), library, library_version, subscriptions }
+        Self {
+            name,
+            user: DEFAULT_USER.to_owned(),
+            library,
+            library_version,
+            subscriptions,
+        }
     }
 }
 
 impl ClientGuard {
     pub(super) fn new(server: &Arc<ServerState>, client: Client) -> Self {
         let client = Arc::new(client);
-        server.clients.all.lock().insert(client.id, Arc::clone(&client));
+        server
+            .clients
+            .all
+            .lock()
+            .insert(client.id, Arc::clone(&client));
         server.node.resp.connections.fetch_add(1, Ordering::Relaxed);
-        Self { server: Arc::clone(server), client }
+        Self {
+            server: Arc::clone(server),
+            client,
+        }
     }
 }
 
@@ -220,6 +259,10 @@ impl Deref for ClientGuard {
 impl Drop for ClientGuard {
     fn drop(&mut self) {
         self.server.clients.all.lock().remove(&self.client.id);
-        self.server.node.resp.connections.fetch_sub(1, Ordering::Relaxed);
+        self.server
+            .node
+            .resp
+            .connections
+            .fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -1,10 +1,12 @@
-//! The I/O loop of one client connection: read all available input, run the session, and write once.
+//! The I/O loop of one client connection: read all available input, run the session, and write
+//! once.
 //!
-//! Many clients send a whole pipeline before they read, so the connection keeps reading while replies are pending.
-//! Beyond `resp.max_unread_bytes`, it stops executing commands until the client reads.
+//! Many clients send a whole pipeline before they read, so the connection keeps reading while
+//! replies are pending. Beyond `resp.max_unread_bytes`, it stops executing commands until the
+//! client reads.
 //!
-//! Other clients close the connection without reading at all. As in Redis, the commands already received are still
-//! executed, so a failed read or write does not end the connection before that.
+//! Other clients close the connection without reading at all. As in Redis, the commands already
+//! received are still executed, so a failed read or write does not end the connection before that.
 
 use std::future::poll_fn;
 use std::io;
@@ -76,7 +78,9 @@ pub(super) async fn serve(mut stream: Box<dyn Stream>, guard: ClientGuard) {
     match result {
         Ok(()) => drop(guard),
         Err(AbortReason::Silent) => return,
-        Err(AbortReason::Logged(reason)) => return guard.server.record_dropped(&guard.peer_addr(), reason),
+        Err(AbortReason::Logged(reason)) => {
+            return guard.server.record_dropped(&guard.peer_addr(), reason);
+        }
     }
     // Closing a socket with unread bytes resets it, and the client might lose the last replies.
     let linger = async {
@@ -108,12 +112,18 @@ impl Connection<'_> {
     }
 
     fn poll_inbox(&mut self, context: &Context<'_>) -> Result<(), AbortReason> {
-        match self.session.client.poll(&mut self.session.out.output, context.waker()) {
+        match self
+            .session
+            .client
+            .poll(&mut self.session.out.output, context.waker())
+        {
             None => {}
             Some(DisconnectReason::Leaving) => self.is_reading = false,
             Some(DisconnectReason::Killed) => return Err(AbortReason::Silent),
             Some(DisconnectReason::SlowReader) => {
-                return Err(AbortReason::Logged("read its messages too slowly (resp.max_unread_bytes)"));
+                return Err(AbortReason::Logged(
+                    "read its messages too slowly (resp.max_unread_bytes)",
+                ));
             }
             Some(DisconnectReason::MissedMessages) => {
                 return Err(AbortReason::Logged(
@@ -126,11 +136,22 @@ impl Connection<'_> {
 
     fn read(&mut self, context: &mut Context<'_>) -> bool {
         let is_stalled = self.session.is_output_full() || self.session.client.is_blocked();
-        let max_backlog = if is_stalled { self.session.parse_limits().bytes } else { LARGE_BYTES };
-        if !self.is_reading || self.session.is_closed || !self.needs_input && self.parser.backlog() >= max_backlog {
+        let max_backlog = if is_stalled {
+            self.session.parse_limits().bytes
+        } else {
+            LARGE_BYTES
+        };
+        if !self.is_reading
+            || self.session.is_closed
+            || !self.needs_input && self.parser.backlog() >= max_backlog
+        {
             return false;
         }
-        let Poll::Ready(read) = poll_read_buf(Pin::new(&mut *self.stream), context, self.parser.read_buffer()) else {
+        let Poll::Ready(read) = poll_read_buf(
+            Pin::new(&mut *self.stream),
+            context,
+            self.parser.read_buffer(),
+        ) else {
             return false;
         };
         self.is_reading = read.is_ok_and(|bytes| bytes > 0);
@@ -138,12 +159,16 @@ impl Connection<'_> {
         true
     }
 
-    /// Ends a blocked command, and with it the session. As in Redis, the commands behind it are not executed.
+    /// Ends a blocked command, and with it the session. As in Redis, the commands behind it are not
+    /// executed.
     fn abandon_blocked(&mut self) {
         let session = &mut self.session;
         if session.abandon_blocked() && (self.parser.has_request() || self.parser.backlog() > 0) {
-            let reason = "was blocked when its connection ended, so the commands that it sent later were not executed";
-            session.server.record_dropped(&session.client.peer_addr(), reason);
+            let reason = "was blocked when its connection ended, so the commands that it sent \
+                          later were not executed";
+            session
+                .server
+                .record_dropped(&session.client.peer_addr(), reason);
         }
     }
 
@@ -152,14 +177,17 @@ impl Connection<'_> {
             return false;
         }
         let has_executed = self.session.execute(&mut self.parser);
-        self.needs_input = !has_executed || !self.parser.has_request() && self.parser.backlog() == 0;
+        self.needs_input =
+            !has_executed || !self.parser.has_request() && self.parser.backlog() == 0;
         has_executed
     }
 
-    /// Writes once the session has no more output to add. Output that was held back is written immediately, because the
-    /// next `SUBSCRIBE` would hold it back again.
+    /// Writes once the session has no more output to add. Output that was held back is written
+    /// immediately, because the next `SUBSCRIBE` would hold it back again.
     fn write(&mut self, context: &mut Context<'_>, was_held: bool) -> bool {
-        let has_more = !self.needs_input && self.session.can_execute() && self.session.out.output.len() < LARGE_BYTES;
+        let has_more = !self.needs_input
+            && self.session.can_execute()
+            && self.session.out.output.len() < LARGE_BYTES;
         if has_more && !was_held || self.session.is_subscribe_pending() {
             return false;
         }
@@ -176,7 +204,8 @@ impl Connection<'_> {
     fn send(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let (output, mut has_written) = (&mut self.session.out.output, false);
         while !output.is_empty()
-            && let Poll::Ready(sent) = Pin::new(&mut *self.stream).poll_write(context, output.front())?
+            && let Poll::Ready(sent) =
+                Pin::new(&mut *self.stream).poll_write(context, output.front())?
         {
             if sent == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
@@ -185,13 +214,16 @@ impl Connection<'_> {
             has_written = true;
         }
         if has_written || self.needs_flush {
-            self.needs_flush = Pin::new(&mut *self.stream).poll_flush(context)?.is_pending();
+            self.needs_flush = Pin::new(&mut *self.stream)
+                .poll_flush(context)?
+                .is_pending();
         }
         Ok(has_written)
     }
 
     fn is_closing(&self) -> bool {
-        (self.session.is_closed || !self.is_reading && self.needs_input) && !self.session.is_waiting()
+        (self.session.is_closed || !self.is_reading && self.needs_input)
+            && !self.session.is_waiting()
     }
 
     fn is_done(&self) -> bool {
@@ -202,7 +234,10 @@ impl Connection<'_> {
     fn deadline(&self) -> Option<(Instant, AbortReason)> {
         let (session, idle) = (&self.session, self.session.server.settings.idle_timeout);
         if let Some(since) = session.unauthenticated_since {
-            return Some((since + CLIENT_TIMEOUT, AbortReason::Logged("did not log in within 10 s")));
+            return Some((
+                since + CLIENT_TIMEOUT,
+                AbortReason::Logged("did not log in within 10 s"),
+            ));
         }
         if session.is_output_full() || self.is_closing() {
             return Some((
@@ -216,8 +251,12 @@ impl Connection<'_> {
 
     /// Polls the timeout. The timer is reset when it fires too early, rather than on every command.
     fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<Result<(), AbortReason>> {
-        let Some((deadline, reason)) = self.deadline() else { return Poll::Pending };
-        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        let Some((deadline, reason)) = self.deadline() else {
+            return Poll::Pending;
+        };
+        let timer = self
+            .timer
+            .get_or_insert_with(|| Box::pin(sleep_until(deadline)));
         if timer.deadline() > deadline || timer.is_elapsed() && timer.deadline() < deadline {
             timer.as_mut().reset(deadline);
         }

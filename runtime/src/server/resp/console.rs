@@ -1,8 +1,9 @@
 //! Console access to the command table, whether or not the Redis port is open.
 //!
-//! Each command runs in a session of its own, on a worker thread that starts with the first command. The session needs
-//! no password, because whoever reaches the console already has full access to the data. It is not a Redis client, so
-//! it appears neither in `CLIENT LIST` nor in the port's metrics.
+//! Each command runs in a session of its own, on a worker thread that starts with the first
+//! command. The session needs no password, because whoever reaches the console already has full
+//! access to the data. It is not a Redis client, so it appears neither in `CLIENT LIST` nor in the
+//! port's metrics.
 
 use std::sync::Arc;
 
@@ -33,15 +34,22 @@ pub(crate) fn lookup(words: &[Bytes]) -> Option<Entry> {
     let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
     Some(Entry {
         takes_arguments: command.accepts_arity(&args),
-        needs_ready: !command.has_flag(CommandFlags::WHILE_LOADING) && !command.has_flag(CommandFlags::CONNECTION),
+        needs_ready: !command.has_flag(CommandFlags::WHILE_LOADING)
+            && !command.has_flag(CommandFlags::CONNECTION),
     })
 }
 
-/// Executes a command and returns its reply in RESP2. Dropping the future cancels the command, as closing a connection
-/// does. Returns `None` for a simulated node, which has no command table.
+/// Executes a command and returns its reply in RESP2. Dropping the future cancels the command, as
+/// closing a connection does. Returns `None` for a simulated node, which has no command table.
 pub(crate) async fn execute(node: &Node, words: Vec<Bytes>) -> Option<Result<Vec<u8>, Error>> {
     let (reply, replied) = oneshot::channel();
-    if node.resp.console.get()?.send(TableCommand { words, reply }).is_err() {
+    if node
+        .resp
+        .console
+        .get()?
+        .send(TableCommand { words, reply })
+        .is_err()
+    {
         return Some(Err(Error::Closed));
     }
     // The node has stopped if the sender is dropped, and the command may have run by then.
@@ -56,7 +64,10 @@ pub(super) async fn serve(
 ) {
     let mut thread = None;
     while let Some(command) = queue.recv().await {
-        match thread.take().map_or_else(|| Spawner::on_new_thread("headcount-console", ended.clone()), Ok) {
+        match thread.take().map_or_else(
+            || Spawner::on_new_thread("headcount-console", ended.clone()),
+            Ok,
+        ) {
             Ok(spawner) => {
                 let door = Arc::clone(&door);
                 thread.insert(spawner).spawn(move || run(door, command));
@@ -64,7 +75,11 @@ pub(super) async fn serve(
             Err(error) => {
                 let mut out = ReplyWriter::default();
                 out.error(
-                    &format!("ERR the command was not executed, because no thread can be started: {error}").into(),
+                    &format!(
+                        "ERR the command was not executed, because no thread can be started: \
+                         {error}"
+                    )
+                    .into(),
                 );
                 drop(command.reply.send(out.output.into_bytes()));
             }
@@ -74,7 +89,9 @@ pub(super) async fn serve(
 
 async fn run(door: Arc<ServerState>, TableCommand { words, mut reply }: TableCommand) {
     let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
-    let Some((name, args)) = words.split_first() else { return };
+    let Some((name, args)) = words.split_first() else {
+        return;
+    };
     let mut session = Session::for_console(&door);
     tokio::select! {
         biased;

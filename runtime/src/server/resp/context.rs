@@ -1,4 +1,5 @@
-//! The context of a data command while the state lock is held, and its continuation if it has to wait.
+//! The context of a data command while the state lock is held, and its continuation if it has to
+//! wait.
 
 use std::sync::Arc;
 
@@ -30,7 +31,8 @@ pub(super) struct CommandContext<'a, S> {
     pub(super) deferred: &'a mut Option<Deferred>,
 }
 
-/// The deferred part of a command. It runs without the lock, and the client's next command waits for it.
+/// The deferred part of a command. It runs without the lock, and the client's next command waits
+/// for it.
 pub(super) struct Deferred {
     pub(super) reply: LocalBoxFuture<'static, RespResult<ReplyWriter>>,
     /// Whether it is the only command of a transaction.
@@ -50,7 +52,11 @@ impl Deferred {
             let mut out = ReplyWriter::new(protocol);
             continuation(&server, &mut out).await.map(|()| out)
         };
-        Self { reply: Box::pin(reply), is_in_array: false, is_muted: false }
+        Self {
+            reply: Box::pin(reply),
+            is_in_array: false,
+            is_muted: false,
+        }
     }
 }
 
@@ -73,12 +79,20 @@ impl WriteContext<'_> {
     ) -> RespResult {
         match self.state.try_reply_locally(&command, self.now)? {
             Some(result) => reply(self.out, result),
-            None => self.deferred(async move |server, out| reply(out, server.presence.execute_atomic(command).await?)),
+            None => self.deferred(async move |server, out| {
+                reply(out, server.presence.execute_atomic(command).await?)
+            }),
         }
     }
 
     /// Executes an edit on the home node, and replies with its result.
     pub(super) fn edit(self, key: &[u8], edit: Edit) -> RespResult {
-        self.execute_atomic(AtomicCommand::Edit { key: key.into(), edit }, ReplyWriter::put)
+        self.execute_atomic(
+            AtomicCommand::Edit {
+                key: key.into(),
+                edit,
+            },
+            ReplyWriter::put,
+        )
     }
 }

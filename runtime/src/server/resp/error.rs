@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use headcount_presence::Error;
 
-/// The result of a command. A successful reply is written to the [`Replies`](super::replies::Replies).
+/// The result of a command. A successful reply is written to the
+/// [`Replies`](super::replies::Replies).
 pub(super) type RespResult<T = ()> = Result<T, ErrorReply>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,18 +15,25 @@ impl ErrorReply {
     pub(super) const SYNTAX: Self = Self(Cow::Borrowed("ERR syntax error"));
 
     pub(super) fn wrong_arity(command: &str) -> Self {
-        Error::WrongArity { command: command.to_owned() }.into()
+        Error::WrongArity {
+            command: command.to_owned(),
+        }
+        .into()
     }
 
     pub(super) fn needs_connection(command: &str) -> Self {
-        format!("ERR '{command}' needs a connection of its own, which the console does not have; use the Redis port")
-            .into()
+        format!(
+            "ERR '{command}' needs a connection of its own, which the console does not have; use \
+             the Redis port"
+        )
+        .into()
     }
 
     pub(super) fn unknown_subcommand(command: &str, given: &[u8], known: &str) -> Self {
         let given = excerpt(given);
         format!(
-            "ERR unknown subcommand or wrong number of arguments for '{given}'. headcount supports {command} {known}"
+            "ERR unknown subcommand or wrong number of arguments for '{given}'. headcount \
+             supports {command} {known}"
         )
         .into()
     }

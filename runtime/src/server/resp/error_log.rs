@@ -1,7 +1,8 @@
 //! The log of refused commands.
 //!
-//! Libraries often swallow an error reply, so the operator must learn of it from the node. Each kind of error is logged
-//! once. Clients choose parts of the text, so the number of kinds is bounded.
+//! Libraries often swallow an error reply, so the operator must learn of it from the node. Each
+//! kind of error is logged once. Clients choose parts of the text, so the number of kinds is
+//! bounded.
 
 use std::collections::BTreeSet;
 
@@ -26,16 +27,24 @@ pub(super) struct ErrorLog {
 
 impl ErrorLog {
     pub(super) fn new(node: NodeId) -> Self {
-        Self { node, kinds: Mutex::default() }
+        Self {
+            node,
+            kinds: Mutex::default(),
+        }
     }
 
     /// Logs an error reply if it is the first of its kind.
     pub(super) fn record(&self, client: &Client, command: &[u8], ErrorReply(error): &ErrorReply) {
         let error = error.split(ARGS_SEPARATOR).next().unwrap_or_default();
-        let Some(kinds) = self.insert(error) else { return };
+        let Some(kinds) = self.insert(error) else {
+            return;
+        };
         let (node, client) = (&self.node, client.describe());
         let printable = |text: &str| text.replace(char::is_control, " ");
-        let (command, error) = (printable(&excerpt(command).to_uppercase()), printable(error));
+        let (command, error) = (
+            printable(&excerpt(command).to_uppercase()),
+            printable(error),
+        );
         tracing::warn!(%node, "a Redis command was refused: {command} from the client {client} got \"{error}\". \
             Further errors of this kind are only counted, in `resp_refused`");
         if kinds == MAX_KINDS {
@@ -43,10 +52,14 @@ impl ErrorLog {
         }
     }
 
-    /// Records an error kind. If it is new and within the limit, returns the number of kinds. Errors that differ only
-    /// in non-letter characters or in case are of the same kind.
+    /// Records an error kind. If it is new and within the limit, returns the number of kinds.
+    /// Errors that differ only in non-letter characters or in case are of the same kind.
     fn insert(&self, error: &str) -> Option<usize> {
-        let letters: Vec<u8> = error.bytes().filter(u8::is_ascii_alphabetic).map(|c| c.to_ascii_lowercase()).collect();
+        let letters: Vec<u8> = error
+            .bytes()
+            .filter(u8::is_ascii_alphabetic)
+            .map(|c| c.to_ascii_lowercase())
+            .collect();
         let mut kinds = self.kinds.lock();
         (kinds.len() < MAX_KINDS && kinds.insert(xxh3_64(&letters))).then(|| kinds.len())
     }

@@ -1,14 +1,16 @@
 //! The Redis protocol (RESP) server.
 //!
-//! The node's thread accepts connections and hands each to a worker thread. The worker reads all available input,
-//! executes the commands in batches with one acquisition of the state lock per batch, and writes once.
+//! The node's thread accepts connections and hands each to a worker thread. The worker reads all
+//! available input, executes the commands in batches with one acquisition of the state lock per
+//! batch, and writes once.
 //!
 //! - `listener`: listeners and TLS; `auth`: authentication
 //! - `connection`: one client's I/O loop; `clients`: the client registry and pending messages
 //! - `parser`: request parsing; `replies`, `error`, `output`: reply encoding and buffering
 //! - `error_log`: logging of error replies
 //! - `session`: per-client state and dispatch; `transaction`: `MULTI`; `subscriptions`: pub/sub
-//! - `commands/`: the command table, and one file per command family; `context`: the command context
+//! - `commands/`: the command table, and one file per command family; `context`: the command
+//!   context
 //! - `sorted_index`: indexes of sorted sets
 //! - `console`: execution of table commands for the console
 
@@ -52,7 +54,8 @@ use crate::node::{FINISH_DEADLINE, FLUSH_INTERVAL, Node, NodeError};
 /// The Redis version whose replies the node matches.
 const REDIS_VERSION: &str = "7.2.0";
 
-/// The timeout for authentication, and for a client that reads nothing while its output buffer is full.
+/// The timeout for authentication, and for a client that reads nothing while its output buffer is
+/// full.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The server state shared by all connections of a node.
@@ -87,7 +90,8 @@ impl ServerState {
         }
     }
 
-    /// Counts a connection that the node rejected or closed, and logs it if the count is a power of two.
+    /// Counts a connection that the node rejected or closed, and logs it if the count is a power of
+    /// two.
     fn record_dropped(&self, client: &str, reason: &str) {
         let count = self.node.resp.dropped.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_power_of_two() {
@@ -114,22 +118,35 @@ pub(crate) struct RespServer {
 }
 
 impl RespServer {
-    /// Starts serving the console, and Redis clients if the settings enable that. Must be called on the node's thread.
+    /// Starts serving the console, and Redis clients if the settings enable that. Must be called on
+    /// the node's thread.
     pub(crate) fn start(node: &Node, config: &Config) -> Result<Self, NodeError> {
-        let (state, shutdown) = (Arc::new(ServerState::new(node, config)), CancellationToken::new());
+        let (state, shutdown) = (
+            Arc::new(ServerState::new(node, config)),
+            CancellationToken::new(),
+        );
         let (mut tasks, for_eviction) = (JoinSet::new(), Arc::clone(&state));
         if config.resp.is_enabled() {
-            tasks.spawn_local(RespListener::bind(Arc::clone(&state), &config.resp_addrs()?, shutdown.clone())?.run());
+            tasks.spawn_local(
+                RespListener::bind(Arc::clone(&state), &config.resp_addrs()?, shutdown.clone())?
+                    .run(),
+            );
         }
         tasks.spawn_local(async move { for_eviction.indexes.evict_idle().await });
         let (commands, queue) = mpsc::unbounded_channel();
         node.resp.console.get_or_init(|| commands);
         let mut console = JoinSet::new();
         console.spawn_local(console::serve(Arc::clone(&state), queue, shutdown.clone()));
-        Ok(Self { state, tasks, _console: console, _workers: shutdown.drop_guard() })
+        Ok(Self {
+            state,
+            tasks,
+            _console: console,
+            _workers: shutdown.drop_guard(),
+        })
     }
 
-    /// Stops accepting clients, and closes each connection once it has answered the requests already received.
+    /// Stops accepting clients, and closes each connection once it has answered the requests
+    /// already received.
     pub(crate) async fn shutdown(&mut self) {
         self.state.is_leaving.store(true, Ordering::Relaxed);
         self.tasks.shutdown().await;

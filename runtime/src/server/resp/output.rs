@@ -1,10 +1,12 @@
-//! A client's output buffer. Small pieces are copied into one buffer, and large ones are shared without copying.
+//! A client's output buffer. Small pieces are copied into one buffer, and large ones are shared
+//! without copying.
 
 use std::collections::VecDeque;
 
 use bytes::{Buf as _, Bytes};
 
-/// The size from which a piece is shared rather than copied, and an empty buffer is freed rather than reused.
+/// The size from which a piece is shared rather than copied, and an empty buffer is freed rather
+/// than reused.
 pub(super) const LARGE_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Default)]
@@ -38,7 +40,10 @@ impl OutputBuffer {
         if self.is_empty() {
             return std::mem::swap(self, other);
         }
-        other.chunks.drain(..).for_each(|chunk| self.push_shared(&chunk));
+        other
+            .chunks
+            .drain(..)
+            .for_each(|chunk| self.push_shared(&chunk));
         other.chunk_bytes = 0;
         self.tail.extend_from_slice(&other.tail);
         other.clear_tail();
@@ -54,7 +59,9 @@ impl OutputBuffer {
         if self.chunks.is_empty() && sent < self.tail.len() {
             self.freeze_tail();
         }
-        let Some(chunk) = self.chunks.front_mut() else { return self.clear_tail() };
+        let Some(chunk) = self.chunks.front_mut() else {
+            return self.clear_tail();
+        };
         chunk.advance(sent);
         self.chunk_bytes -= sent;
         self.chunks.pop_front_if(|chunk| chunk.is_empty());
@@ -65,7 +72,12 @@ impl OutputBuffer {
         if self.chunks.is_empty() {
             return self.tail;
         }
-        let pieces: Vec<&[u8]> = self.chunks.iter().map(AsRef::as_ref).chain([&self.tail[..]]).collect();
+        let pieces: Vec<&[u8]> = self
+            .chunks
+            .iter()
+            .map(AsRef::as_ref)
+            .chain([&self.tail[..]])
+            .collect();
         pieces.concat()
     }
 

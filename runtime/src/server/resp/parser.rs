@@ -1,7 +1,8 @@
 //! The request parser, for arrays of bulk strings and for inline commands.
 //!
-//! Arguments are ranges of the input buffer, so nothing is copied. The parser is incremental, and allocates nothing for
-//! a declared length until the bytes arrive. Time and memory are therefore proportional to what the client really sent.
+//! Arguments are ranges of the input buffer, so nothing is copied. The parser is incremental, and
+//! allocates nothing for a declared length until the bytes arrive. Time and memory are therefore
+//! proportional to what the client really sent.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -62,8 +63,11 @@ impl RequestParser {
         if self.complete.is_empty() {
             self.compact();
         }
-        let additional =
-            if was_full { (2 * self.buffer.capacity()).clamp(MIN_READ_BYTES, LARGE_BYTES) } else { MIN_READ_BYTES };
+        let additional = if was_full {
+            (2 * self.buffer.capacity()).clamp(MIN_READ_BYTES, LARGE_BYTES)
+        } else {
+            MIN_READ_BYTES
+        };
         self.buffer.reserve(additional);
         &mut self.buffer
     }
@@ -80,7 +84,12 @@ impl RequestParser {
     /// The next complete request.
     #[inline]
     pub(super) fn front(&self) -> Option<Argv<'_>> {
-        Some(self.args[self.complete.front()?.clone()].iter().map(|arg| &self.buffer[arg.clone()]).collect())
+        Some(
+            self.args[self.complete.front()?.clone()]
+                .iter()
+                .map(|arg| &self.buffer[arg.clone()])
+                .collect(),
+        )
     }
 
     #[inline]
@@ -101,10 +110,15 @@ impl RequestParser {
             match self.parse_one(limits) {
                 Ok(true) => self.end_request(),
                 Ok(false) => break,
-                Err(reason) => self.malformed = Some(format!("ERR Protocol error: {reason}").into()),
+                Err(reason) => {
+                    self.malformed = Some(format!("ERR Protocol error: {reason}").into())
+                }
             }
         }
-        self.malformed.clone().filter(|_| !self.has_request()).map_or(Ok(()), Err)
+        self.malformed
+            .clone()
+            .filter(|_| !self.has_request())
+            .map_or(Ok(()), Err)
     }
 
     fn end_request(&mut self) {
@@ -122,7 +136,10 @@ impl RequestParser {
                 Some(b'*') => {}
                 Some(_) => return self.parse_inline(),
             }
-            let Some((count, after)) = self.parse_length().map_err(|()| "invalid multibulk length")? else {
+            let Some((count, after)) = self
+                .parse_length()
+                .map_err(|()| "invalid multibulk length")?
+            else {
                 return Ok(false);
             };
             // Redis ignores an array with a zero or negative length.
@@ -141,15 +158,22 @@ impl RequestParser {
                 Some(b'$') => {}
                 Some(other) => return Err(format!("expected '$', got '{}'", other.escape_ascii())),
             }
-            let Some((len, from)) = self.parse_length().map_err(|()| "invalid bulk length")? else { return Ok(false) };
+            let Some((len, from)) = self.parse_length().map_err(|()| "invalid bulk length")? else {
+                return Ok(false);
+            };
             let to = from.saturating_add(usize::try_from(len).map_err(|_| "invalid bulk length")?);
             if to - self.request_start > limits.bytes {
-                return Err(format!("invalid bulk length: at most {} bytes {}", limits.bytes, limits.description));
+                return Err(format!(
+                    "invalid bulk length: at most {} bytes {}",
+                    limits.bytes, limits.description
+                ));
             }
             match self.buffer.get(to..to + 2) {
                 None => return Ok(false),
                 Some(b"\r\n") => self.args.push(from..to),
-                Some(_) => return Err("a bulk string is longer than its declared length".to_owned()),
+                Some(_) => {
+                    return Err("a bulk string is longer than its declared length".to_owned());
+                }
             }
             self.cursor = to + 2;
             self.missing_args -= 1;
@@ -164,10 +188,15 @@ impl RequestParser {
         let (first, mut number) = (self.cursor + 1 + usize::from(is_negative), 0);
         for (digits, byte) in self.buffer[first..].iter().enumerate() {
             match (byte, self.buffer.get(first + digits + 1)) {
-                (b'0'..=b'9', _) if digits < MAX_DIGITS => number = number * 10 + i64::from(byte - b'0'),
+                (b'0'..=b'9', _) if digits < MAX_DIGITS => {
+                    number = number * 10 + i64::from(byte - b'0')
+                }
                 (b'\r', None) => break,
                 (b'\r', Some(b'\n')) if digits > 0 => {
-                    return Ok(Some((if is_negative { -number } else { number }, first + digits + 2)));
+                    return Ok(Some((
+                        if is_negative { -number } else { number },
+                        first + digits + 2,
+                    )));
                 }
                 _ => return Err(()),
             }
@@ -175,7 +204,8 @@ impl RequestParser {
         Ok(None)
     }
 
-    /// Parses an inline command. Unquoting never lengthens the arguments, so they overwrite the line in place.
+    /// Parses an inline command. Unquoting never lengthens the arguments, so they overwrite the
+    /// line in place.
     fn parse_inline(&mut self) -> Result<bool, String> {
         let rest = &self.buffer[self.cursor..];
         let found = rest[self.searched..].iter().position(|byte| *byte == b'\n');
@@ -206,7 +236,9 @@ impl RequestParser {
         let consumed = std::mem::take(&mut self.request_start);
         self.buffer.drain(..consumed);
         self.cursor -= consumed;
-        self.args.iter_mut().for_each(|arg| *arg = arg.start - consumed..arg.end - consumed);
+        self.args
+            .iter_mut()
+            .for_each(|arg| *arg = arg.start - consumed..arg.end - consumed);
         if self.buffer.is_empty() && self.buffer.capacity() > 2 * LARGE_BYTES {
             (self.buffer, self.args) = Default::default();
         }

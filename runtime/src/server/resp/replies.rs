@@ -8,8 +8,8 @@ use headcount_presence::internal::{AtomicReply, Blob};
 use super::error::{ErrorReply, RespResult};
 use super::output::OutputBuffer;
 
-/// The maximum size to which a reply may grow the output. A short command can request one large value ten thousand
-/// times.
+/// The maximum size to which a reply may grow the output. A short command can request one large
+/// value ten thousand times.
 const MAX_REPLY_BYTES: usize = 512 * 1024 * 1024;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -33,7 +33,10 @@ pub(super) struct ReplyWriter {
 
 impl ReplyWriter {
     pub(super) fn new(protocol: Protocol) -> Self {
-        Self { protocol, output: OutputBuffer::default() }
+        Self {
+            protocol,
+            output: OutputBuffer::default(),
+        }
     }
 
     pub(super) fn is_resp3(&self) -> bool {
@@ -59,7 +62,11 @@ impl ReplyWriter {
     }
 
     pub(super) fn map(&mut self, len: usize) -> &mut Self {
-        if self.is_resp3() { self.line(b'%', len) } else { self.array(2 * len) }
+        if self.is_resp3() {
+            self.line(b'%', len)
+        } else {
+            self.array(2 * len)
+        }
     }
 
     pub(super) fn push(&mut self, len: usize) -> &mut Self {
@@ -67,12 +74,20 @@ impl ReplyWriter {
     }
 
     /// Writes alternating names and values, without a header.
-    pub(super) fn put_flat(&mut self, pairs: impl IntoIterator<Item = (impl ToResp, impl ToResp)>) -> RespResult {
-        pairs.into_iter().try_for_each(|(name, value)| self.put(name).and_then(|()| self.put(value)))
+    pub(super) fn put_flat(
+        &mut self,
+        pairs: impl IntoIterator<Item = (impl ToResp, impl ToResp)>,
+    ) -> RespResult {
+        pairs
+            .into_iter()
+            .try_for_each(|(name, value)| self.put(name).and_then(|()| self.put(value)))
     }
 
     /// Writes an array of pairs, which is flattened in RESP2.
-    pub(super) fn put_pairs(&mut self, pairs: impl ExactSizeIterator<Item = (impl ToResp, impl ToResp)>) -> RespResult {
+    pub(super) fn put_pairs(
+        &mut self,
+        pairs: impl ExactSizeIterator<Item = (impl ToResp, impl ToResp)>,
+    ) -> RespResult {
         if self.is_resp3() {
             self.array(pairs.len()).put_all(pairs)
         } else {
@@ -94,17 +109,26 @@ impl ReplyWriter {
         }
     }
 
-    /// Writes an error. The message may quote client input, so line breaks are replaced with spaces.
+    /// Writes an error. The message may quote client input, so line breaks are replaced with
+    /// spaces.
     pub(super) fn error(&mut self, ErrorReply(message): &ErrorReply) {
         self.output.tail.push(b'-');
-        self.output.tail.extend(message.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
+        self.output.tail.extend(message.bytes().map(|byte| {
+            if matches!(byte, b'\r' | b'\n') {
+                b' '
+            } else {
+                byte
+            }
+        }));
         self.raw(b"\r\n");
     }
 
     #[inline]
     fn check_size(&self, bytes: usize) -> RespResult {
         if self.output.len() + bytes > MAX_REPLY_BYTES {
-            return Err("ERR the reply is over the limit of 512 MiB; request less at a time".into());
+            return Err(
+                "ERR the reply is over the limit of 512 MiB; request less at a time".into(),
+            );
         }
         Ok(())
     }
@@ -112,7 +136,8 @@ impl ReplyWriter {
     #[inline]
     fn line(&mut self, kind: u8, number: impl itoa::Integer) -> &mut Self {
         self.output.tail.push(kind);
-        self.raw(itoa::Buffer::new().format(number).as_bytes()).raw(b"\r\n")
+        self.raw(itoa::Buffer::new().format(number).as_bytes())
+            .raw(b"\r\n")
     }
 
     #[inline]
@@ -201,7 +226,10 @@ impl ToResp for VerbatimText {
         if !out.is_resp3() {
             return out.put(self.0);
         }
-        out.line(b'=', self.0.len() + 4).raw(b"txt:").raw(self.0.as_bytes()).raw(b"\r\n");
+        out.line(b'=', self.0.len() + 4)
+            .raw(b"txt:")
+            .raw(self.0.as_bytes())
+            .raw(b"\r\n");
         Ok(())
     }
 }

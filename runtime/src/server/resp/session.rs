@@ -1,7 +1,7 @@
 //! Per-client session state and in-order command execution.
 //!
-//! A session does no I/O. Consecutive data commands run in a batch under one acquisition of the state lock, up to the
-//! first that has to wait for another node.
+//! A session does no I/O. Consecutive data commands run in a batch under one acquisition of the
+//! state lock, up to the first that has to wait for another node.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -32,10 +32,14 @@ const MAX_BATCH: usize = 256;
 /// The time after which a client yields to the others on its thread.
 const TIME_SLICE: Duration = Duration::from_millis(1);
 
-/// Input limits before authentication. Only one request is parsed at a time, so the one after `AUTH` gets the new
-/// limits.
-const PRE_AUTH_LIMITS: ParseLimits =
-    ParseLimits { requests: 1, args: 10, bytes: 16 * 1024, description: "before AUTH" };
+/// Input limits before authentication. Only one request is parsed at a time, so the one after
+/// `AUTH` gets the new limits.
+const PRE_AUTH_LIMITS: ParseLimits = ParseLimits {
+    requests: 1,
+    args: 10,
+    bytes: 16 * 1024,
+    description: "before AUTH",
+};
 
 /// The client id of the console. Those of Redis clients begin at 1.
 const CONSOLE_ID: u64 = 0;
@@ -46,11 +50,13 @@ pub(super) struct Session {
     pub(super) client: Arc<Client>,
     pub(super) out: ReplyWriter,
     pub(super) reply_mode: ReplyMode,
-    /// When the authentication timeout started. `None` if the client is authenticated or does not need to be.
+    /// When the authentication timeout started. `None` if the client is authenticated or does not
+    /// need to be.
     pub(super) unauthenticated_since: Option<Instant>,
     /// Whether the session accepts no more requests.
     pub(super) is_closed: bool,
-    /// Whether the client may believe that it uses another database. It gets no access to keys until `SELECT 0`.
+    /// Whether the client may believe that it uses another database. It gets no access to keys
+    /// until `SELECT 0`.
     pub(super) is_select_refused: bool,
     /// Whether the client may believe that it watches keys. Its next `EXEC` executes nothing.
     pub(super) is_watch_refused: bool,
@@ -82,8 +88,16 @@ impl Session {
 
     /// Creates an authenticated session that is not registered as a client.
     pub(super) fn for_console(server: &Arc<ServerState>) -> Self {
-        let client = Arc::new(Client::new(CONSOLE_ID, None, None, server.settings.max_unread_bytes));
-        Self { unauthenticated_since: None, ..Self::for_client(server, &client) }
+        let client = Arc::new(Client::new(
+            CONSOLE_ID,
+            None,
+            None,
+            server.settings.max_unread_bytes,
+        ));
+        Self {
+            unauthenticated_since: None,
+            ..Self::for_client(server, &client)
+        }
     }
 
     fn for_client(server: &Arc<ServerState>, client: &Arc<Client>) -> Self {
@@ -92,7 +106,8 @@ impl Session {
             client: Arc::clone(client),
             out: ReplyWriter::default(),
             reply_mode: ReplyMode::On,
-            unauthenticated_since: (!server.users.allows_anonymous()).then_some(client.connected_at),
+            unauthenticated_since: (!server.users.allows_anonymous())
+                .then_some(client.connected_at),
             is_closed: false,
             is_select_refused: false,
             is_watch_refused: false,
@@ -112,16 +127,30 @@ impl Session {
 
     pub(super) fn parse_limits(&self) -> ParseLimits {
         let limits = &self.server.limits;
-        // Allow for names and length prefixes, so that a command just beyond a limit gets that limit's error.
+        // Allow for names and length prefixes, so that a command just beyond a limit gets that
+        // limit's error.
         let bytes = limits.max_message_bytes.max(limits.max_command_bytes) + 16 * 1024 * 1024;
-        let after_auth = ParseLimits { requests: MAX_BATCH, args: 1 << 20, bytes, description: "in one command" };
-        if self.is_authenticated() { after_auth } else { PRE_AUTH_LIMITS }
+        let after_auth = ParseLimits {
+            requests: MAX_BATCH,
+            args: 1 << 20,
+            bytes,
+            description: "in one command",
+        };
+        if self.is_authenticated() {
+            after_auth
+        } else {
+            PRE_AUTH_LIMITS
+        }
     }
 
     /// Whether the output buffer is full, so that the client must read before more commands run.
     pub(super) fn is_output_full(&self) -> bool {
         self.out.output.len()
-            > if self.is_authenticated() { self.server.settings.max_unread_bytes } else { LARGE_BYTES }
+            > if self.is_authenticated() {
+                self.server.settings.max_unread_bytes
+            } else {
+                LARGE_BYTES
+            }
     }
 
     pub(super) fn is_subscribe_pending(&self) -> bool {
@@ -140,19 +169,34 @@ impl Session {
         !self.is_closed && self.deferred.is_none() && !self.is_output_full()
     }
 
-    /// Ends the session if it is blocked, and returns whether it was. An element in flight is returned to its list.
+    /// Ends the session if it is blocked, and returns whether it was. An element in flight is
+    /// returned to its list.
     pub(super) fn abandon_blocked(&mut self) -> bool {
-        let was_blocked = self.deferred.take_if(|_| self.client.is_blocked()).is_some();
+        let was_blocked = self
+            .deferred
+            .take_if(|_| self.client.is_blocked())
+            .is_some();
         self.is_closed |= was_blocked;
         was_blocked
     }
 
     /// Polls the operations that are waiting for other nodes. Returns whether any completed.
     pub(super) fn poll_pending(&mut self, context: &mut Context<'_>) -> bool {
-        let is_confirmed = self.pending_subscribe.take_if(|wait| wait.as_mut().poll(context).is_ready()).is_some();
-        let Some(deferred) = &mut self.deferred else { return is_confirmed };
-        let Poll::Ready(result) = deferred.reply.as_mut().poll(context) else { return is_confirmed };
-        let Deferred { is_in_array, is_muted, .. } = *deferred;
+        let is_confirmed = self
+            .pending_subscribe
+            .take_if(|wait| wait.as_mut().poll(context).is_ready())
+            .is_some();
+        let Some(deferred) = &mut self.deferred else {
+            return is_confirmed;
+        };
+        let Poll::Ready(result) = deferred.reply.as_mut().poll(context) else {
+            return is_confirmed;
+        };
+        let Deferred {
+            is_in_array,
+            is_muted,
+            ..
+        } = *deferred;
         self.deferred = None;
         let mut reply = result.unwrap_or_else(|error| {
             let mut reply = ReplyWriter::new(self.out.protocol);
@@ -172,7 +216,8 @@ impl Session {
     /// Executes up to one batch of requests. Returns whether there were any.
     pub(super) fn execute(&mut self, parser: &mut RequestParser) -> bool {
         if let Err(malformed) = parser.parse(self.parse_limits()) {
-            self.server.record_dropped(&self.client.peer_addr(), &format!("got {}", malformed.0));
+            self.server
+                .record_dropped(&self.client.peer_addr(), &format!("got {}", malformed.0));
             self.out.error(&malformed);
             self.is_closed = true;
             return true;
@@ -184,7 +229,11 @@ impl Session {
             }
             done += self.execute_next(parser);
         }
-        self.server.node.resp.commands.fetch_add(done, Ordering::Relaxed);
+        self.server
+            .node
+            .resp
+            .commands
+            .fetch_add(done, Ordering::Relaxed);
         done > 0
     }
 
@@ -202,7 +251,9 @@ impl Session {
             Ok(command) => {
                 self.prepare(command, args);
                 match command.handler {
-                    CommandHandler::Read(_) => shared.read(|state, now| self.run_read(command, args, state, now)),
+                    CommandHandler::Read(_) => {
+                        shared.read(|state, now| self.run_read(command, args, state, now))
+                    }
                     CommandHandler::Write(_) => shared.write_and_send(|state, now| {
                         self.run(command, args, state, now);
                         state.drive_atomic(now);
@@ -216,27 +267,40 @@ impl Session {
         }
         poll_fn(|context| {
             self.poll_pending(context);
-            if self.is_waiting() { Poll::Pending } else { Poll::Ready(()) }
+            if self.is_waiting() {
+                Poll::Pending
+            } else {
+                Poll::Ready(())
+            }
         })
         .await;
     }
 
-    /// Executes the next request, and any that can share its lock acquisition. Returns how many ran.
+    /// Executes the next request, and any that can share its lock acquisition. Returns how many
+    /// ran.
     fn execute_next(&mut self, parser: &mut RequestParser) -> u64 {
-        let Some(request) = parser.front() else { return 0 };
+        let Some(request) = parser.front() else {
+            return 0;
+        };
         let (args, mark) = (&request[1..], self.out.mark());
         let resolved = self.resolve_command(request[0], args);
-        let is_unmuted = resolved.as_ref().is_ok_and(|command| command.has_flag(CommandFlags::UNMUTED));
+        let is_unmuted = resolved
+            .as_ref()
+            .is_ok_and(|command| command.has_flag(CommandFlags::UNMUTED));
         let result = match resolved {
             Err(error) => {
                 self.transaction.iter_mut().for_each(Transaction::abort);
                 Err(error)
             }
-            Ok(command) if self.transaction.is_some() && !command.has_flag(CommandFlags::UNQUEUED) => {
+            Ok(command)
+                if self.transaction.is_some() && !command.has_flag(CommandFlags::UNQUEUED) =>
+            {
                 transaction::queue(self, command, args)
             }
             Ok(CommandSpec {
-                name, handler: CommandHandler::Unlocked(run) | CommandHandler::Standalone(run), ..
+                name,
+                handler: CommandHandler::Unlocked(run) | CommandHandler::Standalone(run),
+                ..
             }) => {
                 self.command = name;
                 run(self, args)
@@ -275,7 +339,8 @@ impl Session {
     fn resolve_command(&mut self, name: &[u8], args: Args<'_>) -> RespResult<&'static CommandSpec> {
         let Some(command) = commands::find(name) else {
             // A web page can make a browser send HTTP here, with commands in its body.
-            self.is_closed = name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:");
+            self.is_closed =
+                name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:");
             self.is_watch_refused |= name.eq_ignore_ascii_case(b"watch");
             return Err(commands::unknown_command(name, args));
         };
@@ -286,13 +351,16 @@ impl Session {
             return Err("NOAUTH Authentication required.".into());
         }
         if self.is_subscriber_mode() && !command.has_flag(CommandFlags::WHILE_SUBSCRIBED) {
-            let allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
+            let allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are \
+                           allowed in this context";
             return Err(format!("ERR Can't execute '{}': {allowed}", command.name).into());
         }
         if self.is_select_refused && command.uses_database() {
-            return Err("ERR this connection has no database, because its SELECT was refused. headcount has one \
-                        database: configure the client for database 0, and give the keys a prefix"
-                .into());
+            return Err(
+                "ERR this connection has no database, because its SELECT was refused. headcount \
+                 has one database: configure the client for database 0, and give the keys a prefix"
+                    .into(),
+            );
         }
         self.is_node_ready = self.is_node_ready || self.server.node.is_ready();
         if !self.is_node_ready && !command.has_flag(CommandFlags::WHILE_LOADING) {
@@ -301,13 +369,19 @@ impl Session {
                 .server
                 .node
                 .quorum_shortfall()
-                .map_or("has not joined its cluster yet".to_owned(), |reason| reason.to_string());
-            return Err(format!("LOADING Redis is loading the dataset in memory: this node {reason}").into());
+                .map_or("has not joined its cluster yet".to_owned(), |reason| {
+                    reason.to_string()
+                });
+            return Err(format!(
+                "LOADING Redis is loading the dataset in memory: this node {reason}"
+            )
+            .into());
         }
         Ok(command)
     }
 
-    /// Whether the client is in RESP2 subscriber mode, where it cannot distinguish a reply from a message.
+    /// Whether the client is in RESP2 subscriber mode, where it cannot distinguish a reply from a
+    /// message.
     pub(super) fn is_subscriber_mode(&self) -> bool {
         !self.out.is_resp3() && !self.subscriptions.is_empty()
     }
@@ -315,23 +389,31 @@ impl Session {
     /// Does the work that a command needs before the lock is taken.
     pub(super) fn prepare(&self, command: &CommandSpec, args: Args<'_>) {
         if command.has_flag(CommandFlags::USES_INDEX) {
-            self.server.indexes.ensure_indexed(&self.server.presence, args[0]);
+            self.server
+                .indexes
+                .ensure_indexed(&self.server.presence, args[0]);
         }
     }
 
-    /// Executes a batch. Readers share the lock, so a batch that begins with a read ends before the first write.
+    /// Executes a batch. Readers share the lock, so a batch that begins with a read ends before the
+    /// first write.
     fn execute_batch(&mut self, first: &'static CommandSpec, parser: &mut RequestParser) -> u64 {
         let shared = Arc::clone(&self.server.node.shared);
         if let CommandHandler::Read(_) = first.handler {
-            let is_read = |command: &CommandSpec| matches!(command.handler, CommandHandler::Read(_));
+            let is_read =
+                |command: &CommandSpec| matches!(command.handler, CommandHandler::Read(_));
             return shared.read(|state, now| {
                 self.run_batch(first, parser, is_read, |session, command, args| {
                     session.run_read(command, args, state, now)
                 })
             });
         }
-        let is_data_command =
-            |command: &CommandSpec| matches!(command.handler, CommandHandler::Read(_) | CommandHandler::Write(_));
+        let is_data_command = |command: &CommandSpec| {
+            matches!(
+                command.handler,
+                CommandHandler::Read(_) | CommandHandler::Write(_)
+            )
+        };
         shared.write_and_send(|state, now| {
             self.run_batch(first, parser, is_data_command, |session, command, args| {
                 session.run(command, args, state, now);
@@ -354,10 +436,18 @@ impl Session {
             let Some(request) = parser.front() else { break };
             if done > 0 {
                 let is_batchable = |next: &&CommandSpec| {
-                    is_eligible(next) && next.accepts_arity(&request[1..]) && !next.has_flag(CommandFlags::SLOW)
+                    is_eligible(next)
+                        && next.accepts_arity(&request[1..])
+                        && !next.has_flag(CommandFlags::SLOW)
                 };
-                let next = if command.is_named(request[0]) { Some(command) } else { commands::find(request[0]) };
-                let Some(next) = next.filter(is_batchable).filter(|_| self.can_continue()) else { break };
+                let next = if command.is_named(request[0]) {
+                    Some(command)
+                } else {
+                    commands::find(request[0])
+                };
+                let Some(next) = next.filter(is_batchable).filter(|_| self.can_continue()) else {
+                    break;
+                };
                 command = next;
             }
             run(self, command, &request[1..]);
@@ -371,7 +461,8 @@ impl Session {
         done
     }
 
-    /// Whether the next command may join the current batch, and so skip [`resolve_command`](Self::resolve_command).
+    /// Whether the next command may join the current batch, and so skip
+    /// [`resolve_command`](Self::resolve_command).
     #[inline]
     fn can_batch(&self) -> bool {
         !self.is_select_refused && self.reply_mode == ReplyMode::On
@@ -379,7 +470,13 @@ impl Session {
 
     /// Runs a command while the lock is held.
     #[inline]
-    pub(super) fn run(&mut self, command: &CommandSpec, args: Args<'_>, state: &mut State, now: WallMs) {
+    pub(super) fn run(
+        &mut self,
+        command: &CommandSpec,
+        args: Args<'_>,
+        state: &mut State,
+        now: WallMs,
+    ) {
         let mark = self.out.mark();
         let result = match command.handler {
             CommandHandler::Read(_) => return self.run_read(command, args, state, now),
@@ -411,24 +508,47 @@ impl Session {
         self.out.finish(mark, result);
     }
 
-    /// Counts and logs an error reply. Errors of unauthenticated clients are not logged, so that they cannot fill the
-    /// log. Nor is `LOADING`, which is normal at startup.
+    /// Counts and logs an error reply. Errors of unauthenticated clients are not logged, so that
+    /// they cannot fill the log. Nor is `LOADING`, which is normal at startup.
     #[cold]
     fn record_error(&self, command: &[u8], error: &ErrorReply) {
         if self.client.id == CONSOLE_ID {
             return;
         }
-        self.server.node.resp.refused.fetch_add(1, Ordering::Relaxed);
+        self.server
+            .node
+            .resp
+            .refused
+            .fetch_add(1, Ordering::Relaxed);
         if self.is_authenticated() && !error.0.starts_with("LOADING") {
             self.server.error_log.record(&self.client, command, error);
         }
     }
 
     #[inline]
-    fn command_context<S>(&mut self, command: &CommandSpec, state: S, now: WallMs) -> CommandContext<'_, S> {
+    fn command_context<S>(
+        &mut self,
+        command: &CommandSpec,
+        state: S,
+        now: WallMs,
+    ) -> CommandContext<'_, S> {
         self.command = command.name;
-        let Self { server, out, rng, deferred, .. } = self;
-        CommandContext { name: command.name, state, now, out, rng, server, deferred }
+        let Self {
+            server,
+            out,
+            rng,
+            deferred,
+            ..
+        } = self;
+        CommandContext {
+            name: command.name,
+            state,
+            now,
+            out,
+            rng,
+            server,
+            deferred,
+        }
     }
 
     /// Defers the rest of a command.

@@ -35,21 +35,31 @@ impl ChannelKind {
 
     /// The internal topic name for a client's channel name.
     pub(super) fn topic(self, name: &[u8]) -> Cow<'_, [u8]> {
-        if self == Self::Shard { [SHARD_PREFIX, name].concat().into() } else { name.into() }
+        if self == Self::Shard {
+            [SHARD_PREFIX, name].concat().into()
+        } else {
+            name.into()
+        }
     }
 
     /// Rejects a channel name that would collide with a shard channel.
     pub(super) fn check(self, name: &[u8]) -> RespResult {
         if self == Self::Channel && name.starts_with(SHARD_PREFIX) {
             return Err(
-                "ERR channels that begin with a zero byte and \"shard:\" are reserved; choose another name".into()
+                "ERR channels that begin with a zero byte and \"shard:\" are reserved; choose \
+                 another name"
+                    .into(),
             );
         }
         Ok(())
     }
 
     fn subscription_kind(self) -> SubscriptionKind {
-        if self == Self::Pattern { SubscriptionKind::Pattern } else { SubscriptionKind::Topic }
+        if self == Self::Pattern {
+            SubscriptionKind::Pattern
+        } else {
+            SubscriptionKind::Topic
+        }
     }
 
     /// The names of the subscribe and unsubscribe confirmations.
@@ -64,24 +74,36 @@ impl ChannelKind {
 
 impl Subscriptions {
     pub(super) fn new(server: &Arc<ServerState>, client: &Arc<Client>) -> Self {
-        Self { server: Arc::clone(server), client: Arc::clone(client), by_kind: Default::default() }
+        Self {
+            server: Arc::clone(server),
+            client: Arc::clone(client),
+            by_kind: Default::default(),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.by_kind.iter().all(BTreeMap::is_empty)
     }
 
-    /// Subscribes to all names or to none, and confirms each. Returns the version of the node's subscription set that
-    /// peers must have received before the confirmations are sent.
-    pub(super) fn add(&mut self, kind: ChannelKind, names: Args<'_>, out: &mut ReplyWriter) -> RespResult<u64> {
+    /// Subscribes to all names or to none, and confirms each. Returns the version of the node's
+    /// subscription set that peers must have received before the confirmations are sent.
+    pub(super) fn add(
+        &mut self,
+        kind: ChannelKind,
+        names: Args<'_>,
+        out: &mut ReplyWriter,
+    ) -> RespResult<u64> {
         names.iter().try_for_each(|name| kind.check(name))?;
         let is_new = |name: &&[u8]| !self.by_kind[kind as usize].contains_key(*name);
         let new: BTreeSet<&[u8]> = names.iter().copied().filter(is_new).collect();
         let topics: Vec<Cow<'_, [u8]>> = new.iter().map(|name| kind.topic(name)).collect();
         let topics: Vec<&[u8]> = topics.iter().map(|topic| &**topic).collect();
         let listener: Arc<dyn Listener> = self.client.clone();
-        let (ids, version) =
-            self.server.node.shared.write_topics(|state| state.listen(kind.subscription_kind(), &topics, &listener))?;
+        let (ids, version) = self
+            .server
+            .node
+            .shared
+            .write_topics(|state| state.listen(kind.subscription_kind(), &topics, &listener))?;
         let mut ids: BTreeMap<&[u8], SubscriptionId> = new.into_iter().zip(ids).collect();
         for name in names {
             self.by_kind[kind as usize].extend(ids.remove(name).map(|id| ((*name).into(), id)));
@@ -91,16 +113,28 @@ impl Subscriptions {
         Ok(version)
     }
 
-    /// Unsubscribes from `names`, or from everything of this sort if it is empty. Each confirmation follows that
-    /// subscription's last message.
+    /// Unsubscribes from `names`, or from everything of this sort if it is empty. Each confirmation
+    /// follows that subscription's last message.
     pub(super) fn remove(&mut self, kind: ChannelKind, names: Args<'_>, out: &mut ReplyWriter) {
         let (mut count, of_kind) = (self.count(kind), &mut self.by_kind[kind as usize]);
         let removed: Vec<(Box<[u8]>, Option<SubscriptionId>)> = if names.is_empty() {
-            std::mem::take(of_kind).into_iter().map(|(name, id)| (name, Some(id))).collect()
+            std::mem::take(of_kind)
+                .into_iter()
+                .map(|(name, id)| (name, Some(id)))
+                .collect()
         } else {
-            names.iter().map(|name| ((*name).into(), of_kind.remove(*name))).collect()
+            names
+                .iter()
+                .map(|name| ((*name).into(), of_kind.remove(*name)))
+                .collect()
         };
-        self.unregister(kind, &removed.iter().filter_map(|(name, id)| Some((&**name, (*id)?))).collect::<Vec<_>>());
+        self.unregister(
+            kind,
+            &removed
+                .iter()
+                .filter_map(|(name, id)| Some((&**name, (*id)?)))
+                .collect::<Vec<_>>(),
+        );
         self.client.drain_messages(out);
         for (name, id) in &removed {
             count -= usize::from(id.is_some());
@@ -114,8 +148,16 @@ impl Subscriptions {
 
     /// Ends all subscriptions without confirmations.
     pub(super) fn clear(&mut self) {
-        for (kind, all) in ChannelKind::ALL.into_iter().zip(std::mem::take(&mut self.by_kind)) {
-            self.unregister(kind, &all.iter().map(|(name, id)| (&**name, *id)).collect::<Vec<_>>());
+        for (kind, all) in ChannelKind::ALL
+            .into_iter()
+            .zip(std::mem::take(&mut self.by_kind))
+        {
+            self.unregister(
+                kind,
+                &all.iter()
+                    .map(|(name, id)| (&**name, *id))
+                    .collect::<Vec<_>>(),
+            );
         }
         self.update_client_info();
     }
@@ -133,7 +175,11 @@ impl Subscriptions {
     /// As in Redis, shard channels are counted separately.
     fn count(&self, kind: ChannelKind) -> usize {
         let [channels, patterns, shards] = &self.by_kind;
-        if kind == ChannelKind::Shard { shards.len() } else { channels.len() + patterns.len() }
+        if kind == ChannelKind::Shard {
+            shards.len()
+        } else {
+            channels.len() + patterns.len()
+        }
     }
 
     fn update_client_info(&self) {
@@ -149,6 +195,9 @@ impl Drop for Subscriptions {
 
 fn confirm(out: &mut ReplyWriter, action: &str, name: Option<&[u8]>, count: usize) {
     let mark = out.mark();
-    let result = out.push(3).put(action).and_then(|()| out.put_flat([(name, count)]));
+    let result = out
+        .push(3)
+        .put(action)
+        .and_then(|()| out.put_flat([(name, count)]));
     out.finish(mark, result);
 }

@@ -22,7 +22,9 @@ use crate::sequence::{Step, sequences};
 /// A node, and another that is the home of about half of the keys.
 fn two_nodes() -> [Node; 2] {
     let start = |name: &str, seed: Option<&Node>| {
-        let builder = Node::builder(name).listen("127.0.0.1:0").seeds(seed.map(|seed| seed.me().addr.to_string()));
+        let builder = Node::builder(name)
+            .listen("127.0.0.1:0")
+            .seeds(seed.map(|seed| seed.me().addr.to_string()));
         let node = block_on(builder.resp("127.0.0.1:0").start()).unwrap();
         block_on(node.ready()).unwrap();
         node
@@ -35,8 +37,16 @@ fn two_nodes() -> [Node; 2] {
 fn execute(client: &RefCell<Client>, commands: &[Vec<&[u8]>]) -> Vec<Frame> {
     let mut client = client.borrow_mut();
     assert_eq!(client.call("FLUSHALL"), "+OK");
-    client.send(commands.iter().flat_map(|args| encode_command(args)).collect::<Vec<_>>());
-    commands.iter().map(|args| normalise(args[0], client.read_frame().unwrap())).collect()
+    client.send(
+        commands
+            .iter()
+            .flat_map(|args| encode_command(args))
+            .collect::<Vec<_>>(),
+    );
+    commands
+        .iter()
+        .map(|args| normalise(args[0], client.read_frame().unwrap()))
+        .collect()
 }
 
 /// Normalises what may differ in a reply: member order, elapsed seconds and explanatory error text.
@@ -50,21 +60,23 @@ fn normalise(command: &[u8], reply: Frame) -> Frame {
         (_, Frame::Line(error)) if error.starts_with('-') => {
             Frame::Line(NormalisedReply::from_error(&error[1..]).to_string())
         }
-        ("TTL", Frame::Line(left)) if left.len() > 3 => {
-            Frame::Line(format!("about {}", left[1..].parse::<i64>().unwrap().saturating_add(50).ilog2()))
-        }
+        ("TTL", Frame::Line(left)) if left.len() > 3 => Frame::Line(format!(
+            "about {}",
+            left[1..].parse::<i64>().unwrap().saturating_add(50).ilog2()
+        )),
         ("HGETALL", Frame::Aggregate(kind, items)) => sorted(kind, items, 2),
-        ("EXEC", Frame::Aggregate(kind, items)) => {
-            Frame::Aggregate(kind, items.into_iter().map(|it| normalise(b"", it)).collect())
-        }
+        ("EXEC", Frame::Aggregate(kind, items)) => Frame::Aggregate(
+            kind,
+            items.into_iter().map(|it| normalise(b"", it)).collect(),
+        ),
         (scan @ ("SCAN" | "SSCAN" | "HSCAN"), Frame::Aggregate(kind, mut items)) => {
             let found = items.pop().unwrap().items();
             items.push(sorted('*', found, if scan == "HSCAN" { 2 } else { 1 }));
             Frame::Aggregate(kind, items)
         }
         (
-            "KEYS" | "HKEYS" | "HVALS" | "HRANDFIELD" | "SMEMBERS" | "SRANDMEMBER" | "SINTER" | "SUNION" | "SDIFF"
-            | "SPOP" | "ZRANDMEMBER",
+            "KEYS" | "HKEYS" | "HVALS" | "HRANDFIELD" | "SMEMBERS" | "SRANDMEMBER" | "SINTER"
+            | "SUNION" | "SDIFF" | "SPOP" | "ZRANDMEMBER",
             Frame::Aggregate(kind, items),
         ) => sorted(kind, items, 1),
         (_, reply) => reply,
@@ -72,7 +84,11 @@ fn normalise(command: &[u8], reply: Frame) -> Frame {
 }
 
 fn clients(node: &Node, redis: &Redis, protocol: &str) -> [RefCell<Client>; 2] {
-    [node.resp_address().unwrap(), SocketAddr::from((Ipv4Addr::LOCALHOST, redis.port()))].map(|address| {
+    [
+        node.resp_address().unwrap(),
+        SocketAddr::from((Ipv4Addr::LOCALHOST, redis.port())),
+    ]
+    .map(|address| {
         let mut client = Client::connect(address);
         client.call(&format!("HELLO {protocol}"));
         RefCell::new(client)
@@ -83,16 +99,25 @@ fn clients(node: &Node, redis: &Redis, protocol: &str) -> [RefCell<Client>; 2] {
 fn a_node_replies_like_redis_in_resp2_and_resp3() {
     let (redis, nodes) = (Redis::start(), two_nodes());
     let pairs = ["2", "3"].map(|protocol| clients(&nodes[0], &redis, protocol));
-    let outcome = runner(1_000).run(&(0..2_usize, templates::sequences()), |(protocol, lines)| {
-        let commands: Vec<Vec<&[u8]>> = lines.iter().map(|line| line.split(' ').map(str::as_bytes).collect()).collect();
-        let [ours, theirs] = pairs[protocol].each_ref().map(|client| execute(client, &commands));
-        match (0..lines.len()).find(|n| ours[*n] != theirs[*n]) {
-            Some(n) => {
-                Err(TestCaseError::fail(format!("{}\nhere:     {}\nin Redis: {}", lines[n], ours[n], theirs[n])))
+    let outcome = runner(1_000).run(
+        &(0..2_usize, templates::sequences()),
+        |(protocol, lines)| {
+            let commands: Vec<Vec<&[u8]>> = lines
+                .iter()
+                .map(|line| line.split(' ').map(str::as_bytes).collect())
+                .collect();
+            let [ours, theirs] = pairs[protocol]
+                .each_ref()
+                .map(|client| execute(client, &commands));
+            match (0..lines.len()).find(|n| ours[*n] != theirs[*n]) {
+                Some(n) => Err(TestCaseError::fail(format!(
+                    "{}\nhere:     {}\nin Redis: {}",
+                    lines[n], ours[n], theirs[n]
+                ))),
+                None => Ok(()),
             }
-            None => Ok(()),
-        }
-    });
+        },
+    );
     outcome.unwrap_or_else(|failure| panic!("{failure}"));
 }
 
@@ -102,12 +127,19 @@ fn the_local_presence_sequences_get_the_same_replies_at_the_redis_port() {
     let (redis, nodes) = (Redis::start(), two_nodes());
     let pair = clients(&nodes[0], &redis, "2");
     let outcome = runner(300).run(&sequences(), |sequence| {
-        let steps: Vec<&Step> =
-            sequence.steps().filter(|step| !matches!(&*step.name(), "" | "BLPOP" | "BRPOP")).collect();
+        let steps: Vec<&Step> = sequence
+            .steps()
+            .filter(|step| !matches!(&*step.name(), "" | "BLPOP" | "BRPOP"))
+            .collect();
         let commands: Vec<Vec<&[u8]>> = steps.iter().map(|step| with_long_ttl(step)).collect();
         let [ours, theirs] = pair.each_ref().map(|client| execute(client, &commands));
-        let Some(n) = (0..steps.len()).find(|n| ours[*n] != theirs[*n]) else { return Ok(()) };
-        let number = theirs[n].to_string().strip_prefix(':').and_then(|number| number.parse().ok());
+        let Some(n) = (0..steps.len()).find(|n| ours[*n] != theirs[*n]) else {
+            return Ok(());
+        };
+        let number = theirs[n]
+            .to_string()
+            .strip_prefix(':')
+            .and_then(|number| number.parse().ok());
         if is_documented(
             &steps[..=n],
             &NormalisedReply::Error(ours[n].to_string()),
@@ -115,14 +147,23 @@ fn the_local_presence_sequences_get_the_same_replies_at_the_redis_port() {
         ) {
             return Ok(());
         }
-        Err(TestCaseError::fail(format!("{}\nhere:     {}\nin Redis: {}", steps[n], ours[n], theirs[n])))
+        Err(TestCaseError::fail(format!(
+            "{}\nhere:     {}\nin Redis: {}",
+            steps[n], ours[n], theirs[n]
+        )))
     });
     outcome.unwrap_or_else(|failure| panic!("{failure}"));
 }
 
 fn with_long_ttl(step: &Step) -> Vec<&[u8]> {
-    let Step::Command(args) = step else { unreachable!("it was left out") };
-    let is_ttl = |at: usize| at == 2 && matches!(&*step.name(), "SETEX" | "EXPIRE") || at > 0 && args[at - 1] == "EX";
+    let Step::Command(args) = step else {
+        unreachable!("it was left out")
+    };
+    let is_ttl = |at: usize| {
+        at == 2 && matches!(&*step.name(), "SETEX" | "EXPIRE") || at > 0 && args[at - 1] == "EX"
+    };
     let is_short = |at: usize| is_ttl(at) && matches!(&*args[at], b"1" | b"2" | b"3" | b"100");
-    (0..args.len()).map(|at| if is_short(at) { b"1000" } else { &*args[at] }).collect()
+    (0..args.len())
+        .map(|at| if is_short(at) { b"1000" } else { &*args[at] })
+        .collect()
 }

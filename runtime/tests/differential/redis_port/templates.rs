@@ -1,36 +1,58 @@
 //! Random Redis commands, generated from templates.
 //!
-//! headcount stores sorted sets as hashes, so they use separate keys. Commands with random or time-dependent replies
-//! are only used in forms whose reply is deterministic.
+//! headcount stores sorted sets as hashes, so they use separate keys. Commands with random or
+//! time-dependent replies are only used in forms whose reply is deterministic.
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 /// A lowercase word in a template is a placeholder for one of its [`choices`].
 const TEMPLATES: &str = "
-    GET k | MGET k k k | STRLEN k | GETRANGE k i i | SET k v | SET k n | SET k v set | SET k n set set
-    SET k v set life | SET k v life | SETEX k s v | PSETEX k ms v | MSET k v k n | MSET k v k | GETEX k
-    GETEX k PERSIST | GETEX k EX 1000 | GETEX k PXAT 1 | SETNX k v | GETSET k v | GETDEL k | APPEND k v
-    SETRANGE k i v | INCR k | DECR k | INCRBY k n | DECRBY k n | EXISTS k k | TOUCH k z | TYPE k | KEYS glob
-    SCAN 0 MATCH glob COUNT 1000 | DBSIZE | DEL k k | UNLINK k | DEL z | EXPIRETIME none | EXPIRE k s | PEXPIRE k ms
-    EXPIREAT k at if | PEXPIREAT k atms if if | PERSIST k | TTL k | EXPIRE z s | TTL z | HGET k v | HMGET k v v
-    HGETALL k | HKEYS k | HVALS k | HLEN k | HEXISTS k v | HSTRLEN k v | HRANDFIELD k 1000 | HSCAN k 0 COUNT 1000
-    HSET k v v | HSET k v n v n | HSET k v v v | HMSET k v v | HDEL k v v | HSETNX k v v | HINCRBY k v n | SMEMBERS k
-    SISMEMBER k v | SMISMEMBER k v v | SCARD k | SRANDMEMBER k 1000 | SSCAN k 0 MATCH glob COUNT 1000 | SINTER k k
-    SUNION k k | SDIFF k k | SINTERCARD 2 k k LIMIT i | SADD k v v v | SADD k v | SREM k v v | SINTERSTORE k k k
-    SUNIONSTORE k k k | SDIFFSTORE k k k | SPOP k 1000 | SPOP k 0 | LLEN k | LRANGE k i i | LRANGE k 0 -1 | LINDEX k i
-    LPOS k v | LPOS k v RANK i COUNT i | LPOS k v MAXLEN i | LPUSH k v v | RPUSH k v v v | RPUSH k v v | LPUSHX k v
+    GET k | MGET k k k | STRLEN k | GETRANGE k i i | SET k v | SET k n | SET k v set | SET k n set \
+                         set
+    SET k v set life | SET k v life | SETEX k s v | PSETEX k ms v | MSET k v k n | MSET k v k | \
+                         GETEX k
+    GETEX k PERSIST | GETEX k EX 1000 | GETEX k PXAT 1 | SETNX k v | GETSET k v | GETDEL k | \
+                         APPEND k v
+    SETRANGE k i v | INCR k | DECR k | INCRBY k n | DECRBY k n | EXISTS k k | TOUCH k z | TYPE k | \
+                         KEYS glob
+    SCAN 0 MATCH glob COUNT 1000 | DBSIZE | DEL k k | UNLINK k | DEL z | EXPIRETIME none | EXPIRE \
+                         k s | PEXPIRE k ms
+    EXPIREAT k at if | PEXPIREAT k atms if if | PERSIST k | TTL k | EXPIRE z s | TTL z | HGET k v \
+                         | HMGET k v v
+    HGETALL k | HKEYS k | HVALS k | HLEN k | HEXISTS k v | HSTRLEN k v | HRANDFIELD k 1000 | HSCAN \
+                         k 0 COUNT 1000
+    HSET k v v | HSET k v n v n | HSET k v v v | HMSET k v v | HDEL k v v | HSETNX k v v | HINCRBY \
+                         k v n | SMEMBERS k
+    SISMEMBER k v | SMISMEMBER k v v | SCARD k | SRANDMEMBER k 1000 | SSCAN k 0 MATCH glob COUNT \
+                         1000 | SINTER k k
+    SUNION k k | SDIFF k k | SINTERCARD 2 k k LIMIT i | SADD k v v v | SADD k v | SREM k v v | \
+                         SINTERSTORE k k k
+    SUNIONSTORE k k k | SDIFFSTORE k k k | SPOP k 1000 | SPOP k 0 | LLEN k | LRANGE k i i | LRANGE \
+                         k 0 -1 | LINDEX k i
+    LPOS k v | LPOS k v RANK i COUNT i | LPOS k v MAXLEN i | LPUSH k v v | RPUSH k v v v | RPUSH k \
+                         v v | LPUSHX k v
     RPUSHX k v | LTRIM k i i | LREM k i v | LPOP k | RPOP k | LPOP k i | RPOP k i | LMPOP 2 k k end
-    LMPOP 1 k end COUNT i | ZSCORE z v | ZMSCORE z v v | ZCARD z | ZRANDMEMBER z 1000 | ZCOUNT z b b | ZRANK z v
-    ZREVRANK z v | ZRANGE z i i | ZRANGE z 0 -1 WITHSCORES | ZRANGE z i i REV | ZRANGE z b b BYSCORE LIMIT i i
-    ZRANGE z b b BYSCORE REV WITHSCORES | ZRANGE z i i LIMIT i i | ZREVRANGE z i i WITHSCORES | ZRANGEBYSCORE z b b
-    ZREVRANGEBYSCORE z b b LIMIT i i | ZADD z i v i v i v | ZADD z i v i v | ZADD z CH i v i v | ZADD z add i v
-    ZADD z add add CH i v i v | ZADD z INCR i v | ZADD z 2.0 v | ZADD z x v | ZADD z crowd | ZREM z v v
-    ZREMRANGEBYRANK z i i | ZREMRANGEBYSCORE z b b | ZINCRBY z i v | ZPOPMIN z | ZPOPMAX z | ZPOPMIN z i | ZPOPMAX z i
-    PUBLISH v v | SPUBLISH v v | PUBSUB NUMSUB v v | PUBSUB CHANNELS glob | PUBSUB NUMPAT | PING | PING v | ECHO v
-    SELECT 0 | UNSUBSCRIBE v | PUNSUBSCRIBE | UNWATCH | EXEC | DISCARD | GET | HSET k v | CLIENT GETNAME
-    MULTI ; SET k v ; SADD k v ; GET k ; EXPIRE k s ; EXEC | MULTI ; LPUSH k v ; LTRIM k 0 2 ; LRANGE k 0 -1 ; EXEC
-    MULTI ; HINCRBY a v i ; EXPIRE a s ; EXEC | MULTI ; INCR c ; EXPIRE c s ; EXEC | MULTI ; LPOP k i ; EXEC
+    LMPOP 1 k end COUNT i | ZSCORE z v | ZMSCORE z v v | ZCARD z | ZRANDMEMBER z 1000 | ZCOUNT z b \
+                         b | ZRANK z v
+    ZREVRANK z v | ZRANGE z i i | ZRANGE z 0 -1 WITHSCORES | ZRANGE z i i REV | ZRANGE z b b \
+                         BYSCORE LIMIT i i
+    ZRANGE z b b BYSCORE REV WITHSCORES | ZRANGE z i i LIMIT i i | ZREVRANGE z i i WITHSCORES | \
+                         ZRANGEBYSCORE z b b
+    ZREVRANGEBYSCORE z b b LIMIT i i | ZADD z i v i v i v | ZADD z i v i v | ZADD z CH i v i v | \
+                         ZADD z add i v
+    ZADD z add add CH i v i v | ZADD z INCR i v | ZADD z 2.0 v | ZADD z x v | ZADD z crowd | ZREM \
+                         z v v
+    ZREMRANGEBYRANK z i i | ZREMRANGEBYSCORE z b b | ZINCRBY z i v | ZPOPMIN z | ZPOPMAX z | \
+                         ZPOPMIN z i | ZPOPMAX z i
+    PUBLISH v v | SPUBLISH v v | PUBSUB NUMSUB v v | PUBSUB CHANNELS glob | PUBSUB NUMPAT | PING | \
+                         PING v | ECHO v
+    SELECT 0 | UNSUBSCRIBE v | PUNSUBSCRIBE | UNWATCH | EXEC | DISCARD | GET | HSET k v | CLIENT \
+                         GETNAME
+    MULTI ; SET k v ; SADD k v ; GET k ; EXPIRE k s ; EXEC | MULTI ; LPUSH k v ; LTRIM k 0 2 ; \
+                         LRANGE k 0 -1 ; EXEC
+    MULTI ; HINCRBY a v i ; EXPIRE a s ; EXEC | MULTI ; INCR c ; EXPIRE c s ; EXEC | MULTI ; LPOP \
+                         k i ; EXEC
     MULTI ; EXEC | MULTI ; SET k v ; GET ; EXEC | MULTI ; SET k v ; MULTI ; PING ; DISCARD
     MULTI ; ZADD z i v ; ZREVRANK z v ; EXEC";
 
@@ -53,7 +75,12 @@ fn choices(word: &str) -> String {
         "add" => "NX|XX|GT|LT",
         "end" => "LEFT|RIGHT|UP",
         "glob" => "*|[ab]|?|a*",
-        "crowd" => return (0..80).map(|n| format!("{} m{n}", n % 7 - 2)).collect::<Vec<_>>().join(" "),
+        "crowd" => {
+            return (0..80)
+                .map(|n| format!("{} m{n}", n % 7 - 2))
+                .collect::<Vec<_>>()
+                .join(" ");
+        }
         literal => literal,
     }
     .to_owned()
@@ -61,12 +88,26 @@ fn choices(word: &str) -> String {
 
 /// Sequences of commands, each with space-separated arguments.
 pub(super) fn sequences() -> impl Strategy<Value = Vec<String>> {
-    let templates: Vec<&str> = TEMPLATES.split(['|', '\n']).map(str::trim).filter(|it| !it.is_empty()).collect();
+    let templates: Vec<&str> = TEMPLATES
+        .split(['|', '\n'])
+        .map(str::trim)
+        .filter(|it| !it.is_empty())
+        .collect();
     let filled = (select(templates), any::<[Index; 16]>()).prop_map(|(template, random)| {
-        let fill =
-            |(word, random): (&str, &Index)| (*random.get(&choices(word).split('|').collect::<Vec<_>>())).to_owned();
-        template.split(' ').zip(random.iter().cycle()).map(fill).collect::<Vec<_>>().join(" ")
+        let fill = |(word, random): (&str, &Index)| {
+            (*random.get(&choices(word).split('|').collect::<Vec<_>>())).to_owned()
+        };
+        template
+            .split(' ')
+            .zip(random.iter().cycle())
+            .map(fill)
+            .collect::<Vec<_>>()
+            .join(" ")
     });
-    prop::collection::vec(filled, 0..80)
-        .prop_map(|all| all.iter().flat_map(|it| it.split(" ; ")).map(str::to_owned).collect())
+    prop::collection::vec(filled, 0..80).prop_map(|all| {
+        all.iter()
+            .flat_map(|it| it.split(" ; "))
+            .map(str::to_owned)
+            .collect()
+    })
 }

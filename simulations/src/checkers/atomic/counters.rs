@@ -1,5 +1,5 @@
-//! Atomic counters with only positive increments: no result is returned twice, and results grow by the requested
-//! amounts.
+//! Atomic counters with only positive increments: no result is returned twice, and results grow by
+//! the requested amounts.
 
 use headcount::{Command, Error, Reply};
 
@@ -15,12 +15,21 @@ const CANCEL_DELAY_MS: u64 = 2_000;
 
 pub(super) fn check(anomalies: &Anomalies, key: &KeyRequests, verdict: &mut Verdict) {
     let amount = |request: &RequestRecord, command: &Command| match (command, &request.ask) {
-        (Command::Incrby { by, .. }, ClientRequest::Command { via: HandleKind::Homed, .. }) => Some(*by),
+        (
+            Command::Incrby { by, .. },
+            ClientRequest::Command {
+                via: HandleKind::Homed,
+                ..
+            },
+        ) => Some(*by),
         _ => None,
     };
-    let Some(requests) = key.commands() else { return };
-    let only_increments =
-        requests.iter().all(|(request, command)| is_read(command) || amount(request, command).is_some_and(|by| by > 0));
+    let Some(requests) = key.commands() else {
+        return;
+    };
+    let only_increments = requests.iter().all(|(request, command)| {
+        is_read(command) || amount(request, command).is_some_and(|by| by > 0)
+    });
     if !only_increments {
         return;
     }
@@ -29,36 +38,78 @@ pub(super) fn check(anomalies: &Anomalies, key: &KeyRequests, verdict: &mut Verd
         .filter(|(request, command)| amount(request, command).is_some())
         .map(|(request, _)| *request)
         .collect();
-    let replied = increments.iter().filter_map(|request| Some((sum(request)?, *request)));
-    check_distinct(|one, other| anomalies.must_differ(one, other), key.name, replied, "the same sum", verdict);
+    let replied = increments
+        .iter()
+        .filter_map(|request| Some((sum(request)?, *request)));
+    check_distinct(
+        |one, other| anomalies.must_differ(one, other),
+        key.name,
+        replied,
+        "the same sum",
+        verdict,
+    );
     check_growth(anomalies, key, &increments, verdict);
-    let reads = requests.iter().filter(|(_, command)| matches!(command, Command::Get { .. }));
+    let reads = requests
+        .iter()
+        .filter(|(_, command)| matches!(command, Command::Get { .. }));
     for (read, _) in reads {
         check_read(anomalies, &increments, read, verdict);
     }
 }
 
 fn sum(request: &RequestRecord) -> Option<i64> {
-    if let Some((_, Ok(Reply::Integer(sum)))) = request.answer { Some(sum) } else { None }
+    if let Some((_, Ok(Reply::Integer(sum)))) = request.answer {
+        Some(sum)
+    } else {
+        None
+    }
 }
 
 /// The increment with the highest result among those that completed before `by`.
 fn highest_before<'a>(increments: &[&'a RequestRecord], by: u64) -> Option<&'a RequestRecord> {
-    increments.iter().filter(|increment| span(increment).1 < by).max_by_key(|increment| sum(increment)).copied()
+    increments
+        .iter()
+        .filter(|increment| span(increment).1 < by)
+        .max_by_key(|increment| sum(increment))
+        .copied()
 }
 
-/// Checks that a later read sees at least a returned sum: on the same process, or on any once all nodes have it.
-fn check_read(anomalies: &Anomalies, increments: &[&RequestRecord], read: &RequestRecord, verdict: &mut Verdict) {
-    let Some((at, Ok(reply))) = &read.answer else { return };
-    let visible =
-        if let Reply::Bulk(value) = reply { headcount_presence::integer::parse_integer(value).ok() } else { None };
-    let mine: Vec<&RequestRecord> =
-        increments.iter().filter(|increment| increment.process == read.process).copied().collect();
-    let own = highest_before(&mine, *at)
-        .filter(|_| increments.iter().take(1).all(|first| anomalies.must_differ(first, read)));
-    let any = anomalies.converged_before(read.at).and_then(|settled| highest_before(increments, settled));
+/// Checks that a later read sees at least a returned sum: on the same process, or on any once all
+/// nodes have it.
+fn check_read(
+    anomalies: &Anomalies,
+    increments: &[&RequestRecord],
+    read: &RequestRecord,
+    verdict: &mut Verdict,
+) {
+    let Some((at, Ok(reply))) = &read.answer else {
+        return;
+    };
+    let visible = if let Reply::Bulk(value) = reply {
+        headcount_presence::integer::parse_integer(value).ok()
+    } else {
+        None
+    };
+    let mine: Vec<&RequestRecord> = increments
+        .iter()
+        .filter(|increment| increment.process == read.process)
+        .copied()
+        .collect();
+    let own = highest_before(&mine, *at).filter(|_| {
+        increments
+            .iter()
+            .take(1)
+            .all(|first| anomalies.must_differ(first, read))
+    });
+    let any = anomalies
+        .converged_before(read.at)
+        .and_then(|settled| highest_before(increments, settled));
     let any = any.filter(|increment| anomalies.was_replicated_to(read, increment));
-    for increment in [own, any].into_iter().flatten().filter(|increment| sum(increment).is_some()) {
+    for increment in [own, any]
+        .into_iter()
+        .flatten()
+        .filter(|increment| sum(increment).is_some())
+    {
         let expected = sum(increment);
         verdict.check(visible >= expected, *at, || {
             format!(
@@ -70,16 +121,27 @@ fn check_read(anomalies: &Anomalies, increments: &[&RequestRecord], read: &Reque
     }
 }
 
-/// Checks that two results differ by the increments between them, so that none was lost or applied twice. Duplicates
-/// are checked only if all nodes have stayed connected since they last converged, because an increment that a
-/// partitioned home node applied can surface later, after another node has applied it too.
-fn check_growth(anomalies: &Anomalies, key: &KeyRequests, increments: &[&RequestRecord], verdict: &mut Verdict) {
+/// Checks that two results differ by the increments between them, so that none was lost or applied
+/// twice. Duplicates are checked only if all nodes have stayed connected since they last converged,
+/// because an increment that a partitioned home node applied can surface later, after another node
+/// has applied it too.
+fn check_growth(
+    anomalies: &Anomalies,
+    key: &KeyRequests,
+    increments: &[&RequestRecord],
+    verdict: &mut Verdict,
+) {
     for later in increments {
         let Some(after) = sum(later) else { continue };
         // Compare with the highest result overall, and with the highest that all nodes had.
         let settled = anomalies.converged_before(later.at).unwrap_or_default();
-        let highest = [later.at, settled].into_iter().filter_map(|by| highest_before(increments, by));
-        if let Some(previous) = highest.into_iter().find(|previous| anomalies.must_differ(previous, later)) {
+        let highest = [later.at, settled]
+            .into_iter()
+            .filter_map(|by| highest_before(increments, by));
+        if let Some(previous) = highest
+            .into_iter()
+            .find(|previous| anomalies.must_differ(previous, later))
+        {
             let least = sum(previous).unwrap_or_default() + increment_of(later);
             verdict.check(after >= least, span(later).1, || {
                 format!(
@@ -90,10 +152,17 @@ fn check_growth(anomalies: &Anomalies, key: &KeyRequests, increments: &[&Request
                 )
             });
         }
-        let earlier = increments.iter().filter(|previous| sum(previous).is_some() && span(previous).1 < later.at);
-        let Some(previous) = earlier.max_by_key(|previous| span(previous).1) else { continue };
+        let earlier = increments
+            .iter()
+            .filter(|previous| sum(previous).is_some() && span(previous).1 < later.at);
+        let Some(previous) = earlier.max_by_key(|previous| span(previous).1) else {
+            continue;
+        };
         let (from, to) = (previous.at, span(later).1);
-        let Some(since) = anomalies.steady_since(from, to).filter(|_| anomalies.must_differ(previous, later)) else {
+        let Some(since) = anomalies
+            .steady_since(from, to)
+            .filter(|_| anomalies.must_differ(previous, later))
+        else {
             continue;
         };
         let may_count = |request: &&&RequestRecord| {
@@ -104,7 +173,11 @@ fn check_growth(anomalies: &Anomalies, key: &KeyRequests, increments: &[&Request
             };
             request.at <= to && !is_over && !std::ptr::eq(**request, *previous)
         };
-        let max_growth: i64 = increments.iter().filter(may_count).map(|request| increment_of(request)).sum();
+        let max_growth: i64 = increments
+            .iter()
+            .filter(may_count)
+            .map(|request| increment_of(request))
+            .sum();
         let before = sum(previous).unwrap_or_default();
         verdict.check(after - before <= max_growth, to, || {
             format!(
@@ -119,5 +192,9 @@ fn check_growth(anomalies: &Anomalies, key: &KeyRequests, increments: &[&Request
 
 /// What a command adds to a counter.
 fn increment_of(request: &RequestRecord) -> i64 {
-    if let Some(Command::Incrby { by, .. }) = commands::parse(&request.ask) { by } else { 0 }
+    if let Some(Command::Incrby { by, .. }) = commands::parse(&request.ask) {
+        by
+    } else {
+        0
+    }
 }

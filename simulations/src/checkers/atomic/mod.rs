@@ -1,17 +1,20 @@
 //! G6, atomic commands: a home node returns each result once.
 //!
 //! - Atomic increments of one sign return distinct results.
-//! - A counter grows by at least the completed increments and, without partitions, by at most the requested ones.
-//! - An element that was pushed once is popped at most once, and only pushed elements are popped or remain. No more
-//!   elements are lost than there are pops with an unknown outcome.
-//! - An element goes to the longest waiter, and in a stable cluster no pop blocks while one is available.
-//! - Only one of two `SET NX` commands on a key succeeds, unless another command may have removed the first value. The
-//!   key holds the winner's value until it expires.
+//! - A counter grows by at least the completed increments and, without partitions, by at most the
+//!   requested ones.
+//! - An element that was pushed once is popped at most once, and only pushed elements are popped or
+//!   remain. No more elements are lost than there are pops with an unknown outcome.
+//! - An element goes to the longest waiter, and in a stable cluster no pop blocks while one is
+//!   available.
+//! - Only one of two `SET NX` commands on a key succeeds, unless another command may have removed
+//!   the first value. The key holds the winner's value until it expires.
 //! - No two `GETSET` or compare-and-set commands replace the same value, if it was written once.
 //! - After an atomic command completes, reads on the same process see its effect.
 //!
-//! [`anomalies`] defines when these guarantees apply. A request with an unknown outcome or no reply may or may not have
-//! taken effect. One that failed with `TRYAGAIN`, or another error that means it was not executed, had no effect.
+//! [`anomalies`] defines when these guarantees apply. A request with an unknown outcome or no reply
+//! may or may not have taken effect. One that failed with `TRYAGAIN`, or another error that means
+//! it was not executed, had no effect.
 
 mod anomalies;
 mod counters;
@@ -43,7 +46,8 @@ struct KeyRequests<'a> {
 #[derive(Debug, Clone)]
 enum ParsedRequest<'a> {
     Command(Command),
-    /// Replaces `expected`, where `None` means the value that the node reads. If `new` is `None`, the key is deleted.
+    /// Replaces `expected`, where `None` means the value that the node reads. If `new` is `None`,
+    /// the key is deleted.
     CompareAndSet {
         expected: Option<&'a str>,
         new: Option<&'a str>,
@@ -53,10 +57,16 @@ enum ParsedRequest<'a> {
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::new("G6", "the result of an atomic command is returned only once");
+    let mut verdict = Verdict::new(
+        "G6",
+        "the result of an atomic command is returned only once",
+    );
     let anomalies = Anomalies::new(history);
     for (name, requests) in &by_key(history) {
-        let key = KeyRequests { name, requests: requests.clone() };
+        let key = KeyRequests {
+            name,
+            requests: requests.clone(),
+        };
         counters::check(&anomalies, &key, &mut verdict);
         queues::check(&anomalies, &key, &mut verdict);
         locks::check(&anomalies, &key, &mut verdict);
@@ -68,7 +78,11 @@ pub(super) fn check(history: &History) -> Verdict {
 /// The requests that reached a process, by key.
 fn by_key(history: &History) -> BTreeMap<Bytes, Vec<(&RequestRecord, ParsedRequest<'_>)>> {
     let mut keys: BTreeMap<Bytes, Vec<(&RequestRecord, ParsedRequest)>> = BTreeMap::new();
-    for request in history.asked.iter().filter(|request| request.process.is_some()) {
+    for request in history
+        .asked
+        .iter()
+        .filter(|request| request.process.is_some())
+    {
         for (key, parsed) in parse_request(request) {
             keys.entry(key).or_default().push((request, parsed));
         }
@@ -78,13 +92,29 @@ fn by_key(history: &History) -> BTreeMap<Bytes, Vec<(&RequestRecord, ParsedReque
 
 /// Parses a request, once for each key that it names.
 fn parse_request(request: &RequestRecord) -> Vec<(Bytes, ParsedRequest<'_>)> {
-    if let ClientRequest::CompareAndSet { key, expected, new, seconds } = &request.ask {
+    if let ClientRequest::CompareAndSet {
+        key,
+        expected,
+        new,
+        seconds,
+    } = &request.ask
+    {
         let (expected, new, seconds) = (expected.as_deref(), new.as_deref(), *seconds);
-        return vec![(Bytes::from(key.clone()), ParsedRequest::CompareAndSet { expected, new, seconds })];
+        return vec![(
+            Bytes::from(key.clone()),
+            ParsedRequest::CompareAndSet {
+                expected,
+                new,
+                seconds,
+            },
+        )];
     }
-    let Some(command) = commands::parse(&request.ask) else { return Vec::new() };
+    let Some(command) = commands::parse(&request.ask) else {
+        return Vec::new();
+    };
     let keys = commands::keys(&command).into_iter();
-    keys.map(|key| (key, ParsedRequest::Command(command.clone()))).collect()
+    keys.map(|key| (key, ParsedRequest::Command(command.clone())))
+        .collect()
 }
 
 impl<'a> KeyRequests<'a> {
@@ -136,7 +166,9 @@ enum Executed {
 fn executed(request: &RequestRecord) -> Executed {
     match &request.answer {
         Some((_, Ok(_))) => Executed::Yes,
-        Some((_, Err(Error::OutcomeUnknown | Error::NotConfirmed { .. }))) | None => Executed::Unknown,
+        Some((_, Err(Error::OutcomeUnknown | Error::NotConfirmed { .. }))) | None => {
+            Executed::Unknown
+        }
         Some((_, Err(_))) => Executed::No,
     }
 }

@@ -10,7 +10,8 @@ use super::{Executed, KeyRequests, ParsedRequest, check_distinct, executed};
 use crate::checkers::Verdict;
 use crate::history::RequestRecord;
 
-/// `GETSET` returns the value that it replaced. A plan's client reports the same for a successful compare-and-set.
+/// `GETSET` returns the value that it replaced. A plan's client reports the same for a successful
+/// compare-and-set.
 pub(super) fn check(anomalies: &Anomalies, key: &KeyRequests, verdict: &mut Verdict) {
     let mut written: BTreeMap<Bytes, Vec<&RequestRecord>> = BTreeMap::new();
     let mut is_removed = false;
@@ -19,8 +20,15 @@ pub(super) fn check(anomalies: &Anomalies, key: &KeyRequests, verdict: &mut Verd
             ParsedRequest::Command(Command::Getset { value, .. }) => {
                 written.entry(value.clone()).or_default().push(request)
             }
-            ParsedRequest::CompareAndSet { new: Some(new), seconds: None, .. } => {
-                written.entry(Bytes::copy_from_slice(new.as_bytes())).or_default().push(request);
+            ParsedRequest::CompareAndSet {
+                new: Some(new),
+                seconds: None,
+                ..
+            } => {
+                written
+                    .entry(Bytes::copy_from_slice(new.as_bytes()))
+                    .or_default()
+                    .push(request);
             }
             ParsedRequest::CompareAndSet { new: None, .. } => is_removed = true,
             parsed if parsed.is_read() => {}
@@ -28,8 +36,14 @@ pub(super) fn check(anomalies: &Anomalies, key: &KeyRequests, verdict: &mut Verd
         }
     }
     // If there may have been two home nodes during the request, both may have written the value.
-    let is_once = |request: &RequestRecord| executed(request) == Executed::Yes && anomalies.is_executed_once(request);
-    let is_unique = |value: &Bytes| written.get(value).is_some_and(|by| by.len() == 1 && is_once(by[0]));
+    let is_once = |request: &RequestRecord| {
+        executed(request) == Executed::Yes && anomalies.is_executed_once(request)
+    };
+    let is_unique = |value: &Bytes| {
+        written
+            .get(value)
+            .is_some_and(|by| by.len() == 1 && is_once(by[0]))
+    };
     let replaced = |request: &RequestRecord| match &request.answer {
         Some((_, Ok(Reply::Bulk(value)))) if is_unique(value) => Some(Some(value.clone())),
         Some((_, Ok(Reply::Nil))) if !is_removed => Some(None),

@@ -2,12 +2,14 @@
 //!
 //! A *handoff* leads from one request to a reply or message that depends on it:
 //! - from a push to the pop that returns its element, and from a publication to its delivery;
-//! - from the release of a lock to its next acquisition, and from a `GETSET` to the one that returns its value. These
-//!   count only where G6 requires a single home node ([`anomalies`](super::anomalies)). Locks with a TTL are skipped,
-//!   because an expiry is not a release.
+//! - from the release of a lock to its next acquisition, and from a `GETSET` to the one that
+//!   returns its value. These count only where G6 requires a single home node
+//!   ([`anomalies`](super::anomalies)). Locks with a TTL are skipped, because an expiry is not a
+//!   release.
 //!
-//! Two things are checked on the receiver's process. Its version vector must cover the sender's own operations. Reads
-//! must find every key whose only write the sender's process had completed, which includes what home nodes wrote for it.
+//! Two things are checked on the receiver's process. Its version vector must cover the sender's own
+//! operations. Reads must find every key whose only write the sender's process had completed, which
+//! includes what home nodes wrote for it.
 
 use std::collections::BTreeMap;
 
@@ -36,16 +38,25 @@ struct Handoff<'a> {
 
 /// Checks a history.
 pub(in crate::checkers) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::new("G12", "the receiver of a lock, job or message sees what its sender wrote before");
+    let mut verdict = Verdict::new(
+        "G12",
+        "the receiver of a lock, job or message sees what its sender wrote before",
+    );
     let excuses = Anomalies::new(history);
     let keys = by_key(history);
     let mut handoffs = Vec::new();
     for requests in keys.values() {
         let guarded = released_locks(requests).into_iter().chain(swaps(requests));
         let guarded = guarded.filter(|(first, _, receiver)| excuses.must_differ(first, receiver));
-        let pairs = guarded.map(|(_, sender, receiver)| (sender, receiver)).chain(jobs(requests));
+        let pairs = guarded
+            .map(|(_, sender, receiver)| (sender, receiver))
+            .chain(jobs(requests));
         handoffs.extend(pairs.filter_map(|(sender, receiver)| {
-            Some(Handoff { sender, receiver: receiver.process?, at: span(receiver).1 })
+            Some(Handoff {
+                sender,
+                receiver: receiver.process?,
+                at: span(receiver).1,
+            })
         }));
     }
     // The `found` checker compares the vectors of messages.
@@ -57,9 +68,15 @@ pub(in crate::checkers) fn check(history: &History) -> Verdict {
     verdict
 }
 
-/// Each acquisition that only one release can have allowed, as the previous acquisition, the release and the next one.
-fn released_locks<'a>(requests: &Requests<'a>) -> Vec<(&'a RequestRecord, &'a RequestRecord, &'a RequestRecord)> {
-    if requests.iter().any(|(_, question)| locks::ttl_seconds(question).is_some()) {
+/// Each acquisition that only one release can have allowed, as the previous acquisition, the
+/// release and the next one.
+fn released_locks<'a>(
+    requests: &Requests<'a>,
+) -> Vec<(&'a RequestRecord, &'a RequestRecord, &'a RequestRecord)> {
+    if requests
+        .iter()
+        .any(|(_, question)| locks::ttl_seconds(question).is_some())
+    {
         return Vec::new();
     }
     let acquires = |(asked, question): &&(&RequestRecord, ParsedRequest)| {
@@ -67,30 +84,45 @@ fn released_locks<'a>(requests: &Requests<'a>) -> Vec<(&'a RequestRecord, &'a Re
             && locks::lock_value(question).is_some()
             && locks::has_succeeded(asked)
     };
-    let holders: Vec<&RequestRecord> = requests.iter().filter(acquires).map(|(asked, _)| *asked).collect();
+    let holders: Vec<&RequestRecord> = requests
+        .iter()
+        .filter(acquires)
+        .map(|(asked, _)| *asked)
+        .collect();
     let ends: Vec<_> = requests
         .iter()
         .filter_map(|(asked, question)| Some((*asked, locks::release_window(asked, question)?)))
         .collect();
     let handoff = |pair: &[&'a RequestRecord]| {
         let &[first, next] = pair else { return None };
-        let mut between = ends.iter().filter(|(_, (from, until))| *from <= span(next).1 && *until >= first.at);
+        let mut between = ends
+            .iter()
+            .filter(|(_, (from, until))| *from <= span(next).1 && *until >= first.at);
         let (release, _) = between.next().filter(|_| between.next().is_none())?;
-        let is_by_holder = release.process == first.process && span(first).1 < release.at.min(next.at);
+        let is_by_holder =
+            release.process == first.process && span(first).1 < release.at.min(next.at);
         is_by_holder.then_some((first, *release, next))
     };
     holders.windows(2).filter_map(handoff).collect()
 }
 
 /// Each `GETSET` that returned another's value, in the form of [`released_locks`].
-fn swaps<'a>(requests: &Requests<'a>) -> Vec<(&'a RequestRecord, &'a RequestRecord, &'a RequestRecord)> {
+fn swaps<'a>(
+    requests: &Requests<'a>,
+) -> Vec<(&'a RequestRecord, &'a RequestRecord, &'a RequestRecord)> {
     let written = |command: &Command| match command {
         Command::Getset { value, .. } => vec![value.clone()],
         _ => Vec::new(),
     };
-    let pairs = transfers(requests, written, |command| matches!(command, Command::Getset { .. }));
-    let confirmed = pairs.into_iter().filter(|(sender, _)| executed(sender) == Executed::Yes);
-    confirmed.map(|(sender, receiver)| (sender, sender, receiver)).collect()
+    let pairs = transfers(requests, written, |command| {
+        matches!(command, Command::Getset { .. })
+    });
+    let confirmed = pairs
+        .into_iter()
+        .filter(|(sender, _)| executed(sender) == Executed::Yes);
+    confirmed
+        .map(|(sender, receiver)| (sender, sender, receiver))
+        .collect()
 }
 
 /// Each push, with the pops that returned its elements.
@@ -109,10 +141,12 @@ fn transfers<'a>(
     returns_value: impl Fn(&Command) -> bool,
 ) -> Vec<(&'a RequestRecord, &'a RequestRecord)> {
     let commands = || {
-        requests.iter().filter_map(|(asked, question)| match question {
-            ParsedRequest::Command(command) => Some((*asked, command)),
-            ParsedRequest::CompareAndSet { .. } => None,
-        })
+        requests
+            .iter()
+            .filter_map(|(asked, question)| match question {
+                ParsedRequest::Command(command) => Some((*asked, command)),
+                ParsedRequest::CompareAndSet { .. } => None,
+            })
     };
     let mut writers: BTreeMap<Bytes, Vec<&RequestRecord>> = BTreeMap::new();
     for (asked, command) in commands() {
@@ -121,10 +155,15 @@ fn transfers<'a>(
         }
     }
     let pair = |(receiver, _): (&'a RequestRecord, &Command)| {
-        let &[sender] = writers.get(returned(receiver)?)?.as_slice() else { return None };
+        let &[sender] = writers.get(returned(receiver)?)?.as_slice() else {
+            return None;
+        };
         Some((sender, receiver))
     };
-    commands().filter(|(_, command)| returns_value(command)).filter_map(pair).collect()
+    commands()
+        .filter(|(_, command)| returns_value(command))
+        .filter_map(pair)
+        .collect()
 }
 
 /// The value in a reply. A blocking pop returns it after the key.
@@ -140,12 +179,26 @@ fn returned(asked: &RequestRecord) -> Option<&Bytes> {
 fn messages(history: &History) -> Vec<Handoff<'_>> {
     let mut publishers: BTreeMap<(Bytes, Bytes), Vec<&RequestRecord>> = BTreeMap::new();
     for one in history.asked.iter().filter_map(publication) {
-        publishers.entry((one.topic, one.message)).or_default().push(one.request);
+        publishers
+            .entry((one.topic, one.message))
+            .or_default()
+            .push(one.request);
     }
     let deliveries = history.heard.iter().filter_map(|heard| {
-        let Event::Message { topic, payload, .. } = &heard.event else { return None };
-        let &[sender] = publishers.get(&(topic.clone(), payload.clone()))?.as_slice() else { return None };
-        Some(Handoff { sender, receiver: heard.process, at: heard.at })
+        let Event::Message { topic, payload, .. } = &heard.event else {
+            return None;
+        };
+        let &[sender] = publishers
+            .get(&(topic.clone(), payload.clone()))?
+            .as_slice()
+        else {
+            return None;
+        };
+        Some(Handoff {
+            sender,
+            receiver: heard.process,
+            at: heard.at,
+        })
     });
     deliveries.collect()
 }
@@ -153,16 +206,29 @@ fn messages(history: &History) -> Vec<Handoff<'_>> {
 /// Checks the version vector at the receiver's first request after each handoff.
 fn judge_vectors(history: &History, handoffs: &[Handoff], verdict: &mut Verdict) {
     let ahead = SnapshotLoads::new(history);
-    for Handoff { sender, receiver, at } in handoffs {
+    for Handoff {
+        sender,
+        receiver,
+        at,
+    } in handoffs
+    {
         let later = &history.asked[history.asked.partition_point(|asked| asked.at <= *at)..];
-        let next = later.iter().find(|asked| asked.process == Some(*receiver) && asked.begun.is_some());
-        let (Some(next), Some(author)) = (next.filter(|next| !ahead.may_see_more(next)), sender.process) else {
+        let next = later
+            .iter()
+            .find(|asked| asked.process == Some(*receiver) && asked.begun.is_some());
+        let (Some(next), Some(author)) = (
+            next.filter(|next| !ahead.may_see_more(next)),
+            sender.process,
+        ) else {
             continue;
         };
         let known = next.saw.get(&author).copied();
         // A dead origin may have been forgotten before the receiver joined.
         if known.is_none()
-            && history.processes.iter().any(|it| it.origin == author && it.until.is_some_and(|(end, _)| end < *at))
+            && history
+                .processes
+                .iter()
+                .any(|it| it.origin == author && it.until.is_some_and(|(end, _)| end < *at))
         {
             continue;
         }
@@ -170,7 +236,8 @@ fn judge_vectors(history: &History, handoffs: &[Handoff], verdict: &mut Verdict)
         let written = sender.saw.get(&author).copied().unwrap_or(0);
         verdict.check(known >= written, next.at, || {
             format!(
-                "n{} has {known} of the {written} operations that {author} wrote before {}, which reached it at {at} ms",
+                "n{} has {known} of the {written} operations that {author} wrote before {}, which \
+                 reached it at {at} ms",
                 next.node,
                 describe(sender)
             )
@@ -181,28 +248,54 @@ fn judge_vectors(history: &History, handoffs: &[Handoff], verdict: &mut Verdict)
 /// Checks the reads of a key that has a single write, which nothing can remove.
 fn judge_reads(requests: &Requests, handoffs: &[Handoff], verdict: &mut Verdict) {
     let mut writes = requests.iter().filter(|(_, question)| !question.is_read());
-    let (Some((write, ParsedRequest::Command(command))), None) = (writes.next(), writes.next()) else { return };
+    let (Some((write, ParsedRequest::Command(command))), None) = (writes.next(), writes.next())
+    else {
+        return;
+    };
     let creates_value = matches!(
         command,
-        Command::Set { seconds: None, nx: false, .. } | Command::Getset { .. } | Command::Incrby { .. }
+        Command::Set {
+            seconds: None,
+            nx: false,
+            ..
+        } | Command::Getset { .. }
+            | Command::Incrby { .. }
     );
-    let is_shared = matches!(write.ask, ClientRequest::Command { via: HandleKind::Shared | HandleKind::Homed, .. });
+    let is_shared = matches!(
+        write.ask,
+        ClientRequest::Command {
+            via: HandleKind::Shared | HandleKind::Homed,
+            ..
+        }
+    );
     if !creates_value || !is_shared || executed(write) != Executed::Yes {
         return;
     }
     let follows_write = |handoff: &&Handoff| {
-        handoff.sender.process == write.process && handoff.sender.begun.is_some_and(|begun| span(write).1 < begun)
+        handoff.sender.process == write.process
+            && handoff
+                .sender
+                .begun
+                .is_some_and(|begun| span(write).1 < begun)
     };
     let handoffs: Vec<&Handoff> = handoffs.iter().filter(follows_write).collect();
-    for (read, _) in
-        requests.iter().filter(|(_, question)| matches!(question, ParsedRequest::Command(Command::Get { .. })))
+    for (read, _) in requests
+        .iter()
+        .filter(|(_, question)| matches!(question, ParsedRequest::Command(Command::Get { .. })))
     {
-        let Some((at, Ok(reply))) = &read.answer else { continue };
-        let precedes = |handoff: &&&Handoff| Some(handoff.receiver) == read.process && handoff.at < read.done_at();
-        let Some(handoff) = handoffs.iter().find(precedes) else { continue };
+        let Some((at, Ok(reply))) = &read.answer else {
+            continue;
+        };
+        let precedes = |handoff: &&&Handoff| {
+            Some(handoff.receiver) == read.process && handoff.at < read.done_at()
+        };
+        let Some(handoff) = handoffs.iter().find(precedes) else {
+            continue;
+        };
         verdict.check(*reply != Reply::Nil, *at, || {
             format!(
-                "{} does not see {}, which came before {}, which reached the reader's node at {} ms",
+                "{} does not see {}, which came before {}, which reached the reader's node at {} \
+                 ms",
                 describe(read),
                 describe(write),
                 describe(handoff.sender),

@@ -16,11 +16,17 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
             check,
             "the same sum",
             with(|history| {
-                let counts = history
-                    .asked
-                    .iter_mut()
-                    .filter(|request| matches!(&request.ask, ClientRequest::Command { via: HandleKind::Homed, .. }));
-                counts.for_each(|request| request.answer.as_mut().unwrap().1 = Ok(Reply::Integer(1)));
+                let counts = history.asked.iter_mut().filter(|request| {
+                    matches!(
+                        &request.ask,
+                        ClientRequest::Command {
+                            via: HandleKind::Homed,
+                            ..
+                        }
+                    )
+                });
+                counts
+                    .for_each(|request| request.answer.as_mut().unwrap().1 = Ok(Reply::Integer(1)));
             }),
         );
         assert_rejects(
@@ -43,14 +49,24 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
             check,
             "the same element",
             with(|history| {
-                set_reply(history, "BLPOP queue more 1", Reply::Array(vec!["queue".into(), "e0".into()].into()));
+                set_reply(
+                    history,
+                    "BLPOP queue more 1",
+                    Reply::Array(vec!["queue".into(), "e0".into()].into()),
+                );
             }),
         );
     }
-    assert_rejects(check, "was never pushed", |history| set_reply(history, "LPOP queue", Reply::Bulk("e9".into())));
-    assert_rejects(check, "sees less than", |history| set_reply(history, "GET tickets", Reply::Bulk("1".into())));
+    assert_rejects(check, "was never pushed", |history| {
+        set_reply(history, "LPOP queue", Reply::Bulk("e9".into()))
+    });
+    assert_rejects(check, "sees less than", |history| {
+        set_reply(history, "GET tickets", Reply::Bulk("1".into()))
+    });
     assert_rejects(check, "neither popped nor left", |history| {
-        set_final_value(history, "queue", |visible| *visible = KeyContents::List(vec!["e3".into()]));
+        set_final_value(history, "queue", |visible| {
+            *visible = KeyContents::List(vec!["e3".into()])
+        });
     });
     assert_rejects(check, "is still in", |history| {
         history.plan.settings.home_requires = HomeRequires::Majority;
@@ -68,15 +84,30 @@ fn results_stay_unique_across_failover_while_the_first_caller_lives() {
         |history| history.processes[0].until = Some((26_200, ProcessEnd::Died)),
         |history| {
             let (at_ms, pause) = (26_000, Fault::Pause { node: 1 });
-            let index = history.plan.steps.partition_point(|step| step.at_ms <= at_ms);
-            history.plan.steps.insert(index, Step { at_ms, event: plan::Event::Fault(pause) });
+            let index = history
+                .plan
+                .steps
+                .partition_point(|step| step.at_ms <= at_ms);
+            history.plan.steps.insert(
+                index,
+                Step {
+                    at_ms,
+                    event: plan::Event::Fault(pause),
+                },
+            );
         },
         |history| {
-            let before = history.samples.iter_mut().filter(|sample| (24_000..=25_500).contains(&sample.at));
+            let before = history
+                .samples
+                .iter_mut()
+                .filter(|sample| (24_000..=25_500).contains(&sample.at));
             before.for_each(|sample| node_mut(sample, 1).linked.clear());
         },
         |history| {
-            let later = history.samples.iter_mut().filter(|sample| (28_000..30_000).contains(&sample.at));
+            let later = history
+                .samples
+                .iter_mut()
+                .filter(|sample| (28_000..30_000).contains(&sample.at));
             later.for_each(|sample| node_mut(sample, 1).members.clear());
         },
     ];
@@ -95,15 +126,28 @@ fn a_cancelled_pop_has_an_unknown_outcome_if_its_process_dies_soon_after() {
         if is_disturbed {
             add_partition(&mut history, 14_100);
         }
-        set_final_value(&mut history, "queue", |visible| *visible = KeyContents::List(vec!["e2".into(), "e3".into()]));
+        set_final_value(&mut history, "queue", |visible| {
+            *visible = KeyContents::List(vec!["e2".into(), "e3".into()])
+        });
         let pop = find_request(&mut history, "BLPOP queue more 1");
         (pop.answer, pop.given_up) = (None, Some(14_000));
         let process = pop.process;
-        let matching = history.processes.iter_mut().filter(|one| Some(one.origin) == process);
+        let matching = history
+            .processes
+            .iter_mut()
+            .filter(|one| Some(one.origin) == process);
         matching.for_each(|one| one.until = died.map(|at| (at, ProcessEnd::Died)));
-        atomic::check(&history).broken.iter().any(|violation| violation.words.contains("neither popped nor left"))
+        atomic::check(&history)
+            .broken
+            .iter()
+            .any(|violation| violation.words.contains("neither popped nor left"))
     };
-    let deaths = [(None, false), (None, true), (Some(14_500), false), (Some(19_000), false)];
+    let deaths = [
+        (None, false),
+        (None, true),
+        (Some(14_500), false),
+        (Some(19_000), false),
+    ];
     assert_eq!(deaths.map(lost), [true, true, false, true]);
     // The caller died before it learned which element was popped for it.
     assert!(!lost((Some(19_000), true)));
@@ -116,37 +160,70 @@ fn a_result_may_repeat_only_if_all_its_replicas_may_have_ended() {
         let mut history = real_history();
         history.plan.settings.home_requires = HomeRequires::Majority;
         set_reply(&mut history, "GETSET swap s3", Reply::Bulk("s0".into()));
-        let between = history.samples.iter_mut().filter(|sample| (12_100..13_100).contains(&sample.at));
-        between.filter(|_| !has_converged).for_each(|sample| node_mut(sample, 1).digest ^= 1);
+        let between = history
+            .samples
+            .iter_mut()
+            .filter(|sample| (12_100..13_100).contains(&sample.at));
+        between
+            .filter(|_| !has_converged)
+            .for_each(|sample| node_mut(sample, 1).digest ^= 1);
         for (process, passes) in passes.into_iter().enumerate() {
             history.processes[process].until = Some((12_900, ProcessEnd::Died));
-            assert_eq!(atomic::check(&history).is_kept(), passes, "{process} {has_converged}");
+            assert_eq!(
+                atomic::check(&history).is_kept(),
+                passes,
+                "{process} {has_converged}"
+            );
         }
     }
 }
 
 /// Whether the increment after a home node's death had to reflect the one before it.
 fn is_handed_over(history: &mut History) -> bool {
-    let (one, other) =
-        (find_request(history, "INCRBY spanning 2").clone(), find_request(history, "INCRBY spanning 3").clone());
-    handover::must_reflect_first(&Stability::new(history), &one, &other, (one.at, other.answer.as_ref().unwrap().0))
+    let (one, other) = (
+        find_request(history, "INCRBY spanning 2").clone(),
+        find_request(history, "INCRBY spanning 3").clone(),
+    );
+    handover::must_reflect_first(
+        &Stability::new(history),
+        &one,
+        &other,
+        (one.at, other.answer.as_ref().unwrap().0),
+    )
 }
 
-/// All seed nodes died. Two of them restarted and found each other, but none of the surviving nodes.
+/// All seed nodes died. Two of them restarted and found each other, but none of the surviving
+/// nodes.
 #[test]
 fn handover_is_not_required_in_a_separately_formed_cluster() {
     for (finds_others, holds) in [(true, true), (false, false)] {
         let mut history = real_history();
-        for sample in history.samples.iter_mut().filter(|sample| (28_000..30_000).contains(&sample.at)) {
+        for sample in history
+            .samples
+            .iter_mut()
+            .filter(|sample| (28_000..30_000).contains(&sample.at))
+        {
             let old = node_mut(sample, 0).clone();
             let new = [Origin(1), Origin(2)].map(|origin| {
-                let members = [Origin(1), Origin(2)].map(|member| (member, MemberState::Up)).into();
-                Some(NodeSample { origin, members, ..old.clone() })
+                let members = [Origin(1), Origin(2)]
+                    .map(|member| (member, MemberState::Up))
+                    .into();
+                Some(NodeSample {
+                    origin,
+                    members,
+                    ..old.clone()
+                })
             });
             sample.nodes.extend(new);
             if finds_others {
-                sample.nodes[3].as_mut().unwrap().members.insert(old.origin, MemberState::Up);
-                node_mut(sample, 0).members.insert(Origin(1), MemberState::Up);
+                sample.nodes[3]
+                    .as_mut()
+                    .unwrap()
+                    .members
+                    .insert(old.origin, MemberState::Up);
+                node_mut(sample, 0)
+                    .members
+                    .insert(Origin(1), MemberState::Up);
             }
         }
         assert_eq!(is_handed_over(&mut history), holds, "{finds_others}");
@@ -154,8 +231,14 @@ fn handover_is_not_required_in_a_separately_formed_cluster() {
 }
 
 fn add_partition(history: &mut History, at_ms: u64) {
-    let faults = [(at_ms, Fault::Cut { from: 0, to: 1 }), (at_ms + 1, Fault::Mend { from: 0, to: 1 })];
-    history.plan.steps.extend(faults.map(|(at_ms, fault)| Step { at_ms, event: plan::Event::Fault(fault) }));
+    let faults = [
+        (at_ms, Fault::Cut { from: 0, to: 1 }),
+        (at_ms + 1, Fault::Mend { from: 0, to: 1 }),
+    ];
+    history.plan.steps.extend(faults.map(|(at_ms, fault)| Step {
+        at_ms,
+        event: plan::Event::Fault(fault),
+    }));
     history.plan.steps.sort_by_key(|step| step.at_ms);
 }
 
@@ -169,7 +252,11 @@ fn a_fully_replicated_result_must_not_repeat_after_a_later_partition() {
     // The partition began before all nodes had the result.
     let mut history = real_history();
     again(&mut history);
-    for sample in history.samples.iter_mut().filter(|sample| (12_100..13_100).contains(&sample.at)) {
+    for sample in history
+        .samples
+        .iter_mut()
+        .filter(|sample| (12_100..13_100).contains(&sample.at))
+    {
         node_mut(sample, 1).digest ^= 1;
     }
     assert!(atomic::check(&history).is_kept());
@@ -177,15 +264,27 @@ fn a_fully_replicated_result_must_not_repeat_after_a_later_partition() {
     for knows in [true, false] {
         let mut history = real_history();
         again(&mut history);
-        let at = find_request(&mut history, "GETSET swap s3").answer.as_ref().unwrap().0;
+        let at = find_request(&mut history, "GETSET swap s3")
+            .answer
+            .as_ref()
+            .unwrap()
+            .0;
         let before = history.samples_until(at).last().unwrap();
         let all = before.nodes[0].as_ref().unwrap().vector.clone();
         let knew = if knows { all } else { Vector::new() };
-        history.readied.push(ReadyRecord { origin: Origin(77), at, knew });
+        history.readied.push(ReadyRecord {
+            origin: Origin(77),
+            at,
+            knew,
+        });
         assert_eq!(atomic::check(&history).is_kept(), !knows);
         // The node that had it left before the next sample.
         for sample in history.samples.iter_mut().filter(|sample| sample.at > at) {
-            sample.nodes.iter_mut().flatten().for_each(|observed| observed.vector.clear());
+            sample
+                .nodes
+                .iter_mut()
+                .flatten()
+                .for_each(|observed| observed.vector.clear());
         }
         assert_eq!(atomic::check(&history).is_kept(), !knows);
     }
@@ -220,19 +319,30 @@ fn a_lock_has_one_holder_until_it_is_released() {
     // The deletion completed before any client requested the lock.
     let all_win = |history: &mut History| {
         let is_lock = |request: &&mut RequestRecord| matches!(&request.ask, ClientRequest::Command { words, .. } if words.starts_with("SET lock"));
-        history.asked.iter_mut().filter(is_lock).for_each(|request| request.answer.as_mut().unwrap().1 = Ok(Reply::Ok));
+        history
+            .asked
+            .iter_mut()
+            .filter(is_lock)
+            .for_each(|request| request.answer.as_mut().unwrap().1 = Ok(Reply::Ok));
     };
     assert_rejects(check, "two clients acquired", all_win);
     let mut history = real_history();
     all_win(&mut history);
     find_request(&mut history, "DEL lock").at = 12_250;
     (find_request(&mut history, "DEL lock")).answer = Some((13_500, Ok(Reply::Integer(1))));
-    assert!(check(&history).is_kept(), "the lock may have been released in between");
+    assert!(
+        check(&history).is_kept(),
+        "the lock may have been released in between"
+    );
     for other in [Reply::Nil, Reply::Bulk("other".into())] {
-        assert_rejects(check, "does not see the lock", |history| set_reply(history, "GET lock", other));
+        assert_rejects(check, "does not see the lock", |history| {
+            set_reply(history, "GET lock", other)
+        });
     }
     assert_rejects(check, "at the end n0 shows", |history| {
-        set_final_value(history, "lock", |visible| *visible = KeyContents::Value("other".into()));
+        set_final_value(history, "lock", |visible| {
+            *visible = KeyContents::Value("other".into())
+        });
     });
 }
 
@@ -241,7 +351,10 @@ fn two_compare_and_sets_must_not_replace_the_same_value() {
     let succeed = |n: usize| {
         move |history: &mut History| {
             let is_cas = |request: &&mut RequestRecord| {
-                matches!(&request.ask, ClientRequest::CompareAndSet { seconds: None, .. })
+                matches!(
+                    &request.ask,
+                    ClientRequest::CompareAndSet { seconds: None, .. }
+                )
             };
             let cas = history.asked.iter_mut().filter(is_cas).nth(n).unwrap();
             cas.answer.as_mut().unwrap().1 = Ok(Reply::Bulk("x0".into()));
@@ -260,16 +373,29 @@ fn elements_pushed_by_a_session_may_disappear_when_it_ends() {
         (HandleKind::Shared, Some(1), true),
     ] {
         let mut history = real_history();
-        set_final_value(&mut history, "queue", |visible| *visible = KeyContents::List(vec!["e3".into()]));
+        set_final_value(&mut history, "queue", |visible| {
+            *visible = KeyContents::List(vec!["e3".into()])
+        });
         let push = find_request(&mut history, "RPUSH queue e2");
-        push.ask = ClientRequest::Command { via, words: "RPUSH queue e2".to_owned() };
+        push.ask = ClientRequest::Command {
+            via,
+            words: "RPUSH queue e2".to_owned(),
+        };
         let (client, node, at) = (push.client, push.node, push.at);
         let end = ends.map(|later: i64| {
-            RequestRecord::of_nobody(client, node, &ClientRequest::EndSession, at.saturating_add_signed(later))
+            RequestRecord::of_nobody(
+                client,
+                node,
+                &ClientRequest::EndSession,
+                at.saturating_add_signed(later),
+            )
         });
         history.asked.extend(end);
         let verdict = atomic::check(&history);
-        let words = verdict.broken.iter().any(|violation| violation.words.contains("neither popped nor left"));
+        let words = verdict
+            .broken
+            .iter()
+            .any(|violation| violation.words.contains("neither popped nor left"));
         assert_eq!(words, is_lost, "{via:?} {ends:?}: {verdict:?}");
     }
 }
@@ -278,36 +404,75 @@ fn elements_pushed_by_a_session_may_disappear_when_it_ends() {
 fn lost_elements_must_not_outnumber_pops_with_unknown_outcomes() {
     let lost = |errors: [headcount::Error; 2]| {
         let mut history = real_history();
-        set_final_value(&mut history, "queue", |visible| *visible = KeyContents::List(vec!["e3".into()]));
+        set_final_value(&mut history, "queue", |visible| {
+            *visible = KeyContents::List(vec!["e3".into()])
+        });
         for (words, error) in ["BLPOP queue more 1", "LPOP queue"].into_iter().zip(errors) {
             find_request(&mut history, words).answer.as_mut().unwrap().1 = Err(error);
         }
-        atomic::check(&history).broken.iter().any(|violation| violation.words.contains("neither popped nor left"))
+        atomic::check(&history)
+            .broken
+            .iter()
+            .any(|violation| violation.words.contains("neither popped nor left"))
     };
-    assert!(lost([OutcomeUnknown, OutcomeUnknown]), "three elements are missing");
+    assert!(
+        lost([OutcomeUnknown, OutcomeUnknown]),
+        "three elements are missing"
+    );
     assert!(lost([OutcomeUnknown, Closed]));
     let mut history = real_history();
-    find_request(&mut history, "LPOP queue").answer.as_mut().unwrap().1 = Err(OutcomeUnknown);
+    find_request(&mut history, "LPOP queue")
+        .answer
+        .as_mut()
+        .unwrap()
+        .1 = Err(OutcomeUnknown);
     assert!(atomic::check(&history).is_kept(), "one element is missing");
-    find_request(&mut history, "LPOP queue").answer.as_mut().unwrap().1 = Err(Closed);
-    assert!(!atomic::check(&history).is_kept(), "the pop was not executed");
-    // A leaving node first waits for the replies to its pops, unless the home node stops responding.
-    let (process, at) =
-        (find_request(&mut history, "LPOP queue").process.unwrap(), find_request(&mut history, "LPOP queue").at);
-    history.processes.iter_mut().find(|of| of.origin == process).unwrap().until = Some((at + 10, ProcessEnd::Left));
-    assert!(!atomic::check(&history).is_kept(), "a leaving node waits for the home node's reply");
-    let fault = Step { at_ms: at + 5, event: plan::Event::Fault(Fault::Crash { node: 2 }) };
+    find_request(&mut history, "LPOP queue")
+        .answer
+        .as_mut()
+        .unwrap()
+        .1 = Err(Closed);
+    assert!(
+        !atomic::check(&history).is_kept(),
+        "the pop was not executed"
+    );
+    // A leaving node first waits for the replies to its pops, unless the home node stops
+    // responding.
+    let (process, at) = (
+        find_request(&mut history, "LPOP queue").process.unwrap(),
+        find_request(&mut history, "LPOP queue").at,
+    );
+    history
+        .processes
+        .iter_mut()
+        .find(|of| of.origin == process)
+        .unwrap()
+        .until = Some((at + 10, ProcessEnd::Left));
+    assert!(
+        !atomic::check(&history).is_kept(),
+        "a leaving node waits for the home node's reply"
+    );
+    let fault = Step {
+        at_ms: at + 5,
+        event: plan::Event::Fault(Fault::Crash { node: 2 }),
+    };
     history.plan.steps.push(fault);
     history.plan.steps.sort_by_key(|step| step.at_ms);
-    assert!(atomic::check(&history).is_kept(), "the home node may be dead");
+    assert!(
+        atomic::check(&history).is_kept(),
+        "the home node may be dead"
+    );
 }
 
 #[test]
 fn a_result_may_repeat_on_a_node_that_started_alone_but_not_on_a_joiner() {
     // Try a long-running node, and one that started between the two replies.
-    for (from, knows_others, passes) in
-        [(1_000, true, false), (1_000, false, true), (12_600, true, false), (12_600, false, true)]
-    {
+    for (from, knows_others, passes) in [
+        (1_000, true, false),
+        (1_000, false, true),
+        (12_600, true, false),
+        (12_600, false, true),
+    ] {
         let mut history = real_history();
         history.plan.settings.home_requires = HomeRequires::Majority;
         set_reply(&mut history, "GETSET swap s3", Reply::Bulk("s0".into()));
@@ -321,10 +486,16 @@ fn a_result_may_repeat_on_a_node_that_started_alone_but_not_on_a_joiner() {
                 for observed in sample.nodes.iter_mut().flatten() {
                     observed.members.remove(&third);
                 }
-                sample.nodes[2].iter_mut().for_each(|observed| observed.members.clear());
+                sample.nodes[2]
+                    .iter_mut()
+                    .for_each(|observed| observed.members.clear());
             }
         }
-        assert_eq!(atomic::check(&history).is_kept(), passes, "{from} {knows_others}");
+        assert_eq!(
+            atomic::check(&history).is_kept(),
+            passes,
+            "{from} {knows_others}"
+        );
     }
 }
 
@@ -346,13 +517,20 @@ fn a_pop_may_block_despite_an_available_element_without_a_majority() {
         let mut history = real_history();
         history.plan.settings.home_requires = requires;
         find_request(&mut history, "BLPOP beside 9").answer = Some((22_000, Ok(Reply::Nil)));
-        for sample in history.samples.iter_mut().filter(|sample| (13_500..20_000).contains(&sample.at)) {
+        for sample in history
+            .samples
+            .iter_mut()
+            .filter(|sample| (13_500..20_000).contains(&sample.at))
+        {
             for node in &dead {
                 sample.nodes[*node] = None;
             }
         }
         let verdict = atomic::check(&history);
-        let waits = verdict.broken.iter().any(|violation| violation.words.contains("is still waiting"));
+        let waits = verdict
+            .broken
+            .iter()
+            .any(|violation| violation.words.contains("is still waiting"));
         assert_eq!(!waits, passes, "{requires:?} {dead:?}: {verdict:?}");
     }
 }
@@ -363,16 +541,25 @@ fn overcount(history: &mut History) {
     counts.last().unwrap().answer.as_mut().unwrap().1 = Ok(Reply::Integer(5));
 }
 
-/// A home node may be partitioned and Down between two samples, and its unreplicated increments surface later.
+/// A home node may be partitioned and Down between two samples, and its unreplicated increments
+/// surface later.
 #[test]
 fn double_counting_is_allowed_if_a_node_went_down_between_samples() {
     for (down_at, passes) in [(11_500, false), (12_500, true), (13_500, false)] {
         let mut history = real_history();
         overcount(&mut history);
-        let later = history.samples.iter_mut().filter(|sample| sample.at > down_at);
-        later.flat_map(|sample| &mut sample.nodes[1]).for_each(|observed| observed.suspicions += 1);
+        let later = history
+            .samples
+            .iter_mut()
+            .filter(|sample| sample.at > down_at);
+        later
+            .flat_map(|sample| &mut sample.nodes[1])
+            .for_each(|observed| observed.suspicions += 1);
         let verdict = atomic::check(&history);
-        let grew = verdict.broken.iter().any(|violation| violation.words.contains("grew by more than"));
+        let grew = verdict
+            .broken
+            .iter()
+            .any(|violation| violation.words.contains("grew by more than"));
         assert_eq!(!grew, passes, "{down_at}: {verdict:?}");
     }
 }
@@ -385,12 +572,17 @@ fn increments_apply_once_and_waiters_are_served_in_order() {
     });
     assert_rejects(atomic::check, "sees less than", |history| {
         // This also holds on a node that received no reply, once all nodes have the sum.
-        let reads = history.asked.iter_mut().filter(|request| request.ask.to_string() == "GET tickets");
+        let reads = history
+            .asked
+            .iter_mut()
+            .filter(|request| request.ask.to_string() == "GET tickets");
         reads.last().unwrap().answer.as_mut().unwrap().1 = Ok(Reply::Bulk("3".into()));
         add_partition(history, 12_150);
     });
     assert_rejects(atomic::check, "instead of client 7", |history| {
-        let served = find_request(history, "BLPOP line 9").answer.replace((26_200, Ok(Reply::Nil)));
+        let served = find_request(history, "BLPOP line 9")
+            .answer
+            .replace((26_200, Ok(Reply::Nil)));
         find_request(history, "BLPOP line 8").answer = served;
     });
 }
@@ -401,7 +593,11 @@ fn an_element_is_requeued_only_if_a_caller_did_not_receive_it() {
         add_partition(history, 11_500);
         find_request(history, "LPOP queue").at = 11_450;
         find_request(history, "LPOP queue").answer = Some((11_600, Ok(Reply::Bulk("e0".into()))));
-        set_reply(history, "BLPOP queue more 1", Reply::Array(vec!["queue".into(), "e0".into()].into()));
+        set_reply(
+            history,
+            "BLPOP queue more 1",
+            Reply::Array(vec!["queue".into(), "e0".into()].into()),
+        );
     };
     assert_rejects(atomic::check, "the same element", again);
     // A third client popped it on the other side of the partition, and cancelled.
@@ -411,12 +607,19 @@ fn an_element_is_requeued_only_if_a_caller_did_not_receive_it() {
     (third.client, third.answer, third.given_up) = (12, None, Some(11_700));
     history.asked.push(third);
     let verdict = atomic::check(&history);
-    assert!(!verdict.broken.iter().any(|violation| violation.words.contains("the same element")), "{verdict:?}");
+    assert!(
+        !verdict
+            .broken
+            .iter()
+            .any(|violation| violation.words.contains("the same element")),
+        "{verdict:?}"
+    );
 }
 
 #[test]
 fn a_value_that_two_home_nodes_may_have_written_may_be_replaced_twice() {
-    let twice = |history: &mut History| set_reply(history, "GETSET swap s3", Reply::Bulk("s0".into()));
+    let twice =
+        |history: &mut History| set_reply(history, "GETSET swap s3", Reply::Bulk("s0".into()));
     assert_rejects(atomic::check, "the same previous value", twice);
     let mut history = real_history();
     twice(&mut history);

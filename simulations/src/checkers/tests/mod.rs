@@ -25,7 +25,8 @@ use super::stability::Stability;
 use super::*;
 use crate::core::CoreWorld;
 use crate::history::{
-    FINAL_SAMPLE_LEAD_MS, KeyContents, Keys, NodeSample, ProcessEnd, ReadyRecord, RequestRecord, Sample, Vector,
+    FINAL_SAMPLE_LEAD_MS, KeyContents, Keys, NodeSample, ProcessEnd, ReadyRecord, RequestRecord,
+    Sample, Vector,
 };
 use crate::plan::{self, ClientRequest, Fault, HandleKind, HomeRequires, Plan, Step};
 use crate::play::play;
@@ -33,28 +34,56 @@ use crate::play::play;
 /// The real history.
 fn real_history() -> History {
     static HISTORY: OnceLock<History> = OnceLock::new();
-    HISTORY.get_or_init(|| play(&plan(), &mut CoreWorld::of(&plan()))).clone()
+    HISTORY
+        .get_or_init(|| play(&plan(), &mut CoreWorld::of(&plan())))
+        .clone()
 }
 
-/// Asserts that a checker accepts the real history, and rejects it after `falsify` with a message that contains `expected`.
-fn assert_rejects(check: fn(&History) -> Verdict, expected: &str, falsify: impl FnOnce(&mut History)) {
+/// Asserts that a checker accepts the real history, and rejects it after `falsify` with a message
+/// that contains `expected`.
+fn assert_rejects(
+    check: fn(&History) -> Verdict,
+    expected: &str,
+    falsify: impl FnOnce(&mut History),
+) {
     let mut history = real_history();
     let verdict = check(&history);
-    assert!(verdict.is_kept() && verdict.judged > 0, "the real history must pass: {verdict:?}");
+    assert!(
+        verdict.is_kept() && verdict.judged > 0,
+        "the real history must pass: {verdict:?}"
+    );
     falsify(&mut history);
-    assert!(history != real_history(), "the falsified history must differ from the real one");
+    assert!(
+        history != real_history(),
+        "the falsified history must differ from the real one"
+    );
     let verdict = check(&history);
     assert!(
-        verdict.broken.iter().any(|violation| violation.words.contains(expected)),
+        verdict
+            .broken
+            .iter()
+            .any(|violation| violation.words.contains(expected)),
         "{expected:?} is not reported: {verdict:?}"
     );
 }
 
 impl PartialEq for History {
     fn eq(&self, other: &Self) -> bool {
-        (&self.asked, &self.heard, &self.copied, &self.processes, &self.readied, &self.samples)
-            == (&other.asked, &other.heard, &other.copied, &other.processes, &other.readied, &other.samples)
-            && self.plan == other.plan
+        (
+            &self.asked,
+            &self.heard,
+            &self.copied,
+            &self.processes,
+            &self.readied,
+            &self.samples,
+        ) == (
+            &other.asked,
+            &other.heard,
+            &other.copied,
+            &other.processes,
+            &other.readied,
+            &other.samples,
+        ) && self.plan == other.plan
     }
 }
 
@@ -67,7 +96,11 @@ fn final_node_mut(history: &mut History, node: usize) -> &mut NodeSample {
 }
 
 /// A node's samples, starting `from_ms` after faults stop.
-fn recovery_samples(history: &mut History, node: usize, from_ms: u64) -> impl Iterator<Item = &mut NodeSample> {
+fn recovery_samples(
+    history: &mut History,
+    node: usize,
+    from_ms: u64,
+) -> impl Iterator<Item = &mut NodeSample> {
     let begin = history.calm_at + from_ms;
     history
         .samples
@@ -90,7 +123,11 @@ fn members_mut<'a>(observed: &'a mut NodeSample, key: &str) -> &'a mut Vec<Bytes
     if *visible == KeyContents::Missing {
         *visible = KeyContents::Set(Vec::new());
     }
-    if let KeyContents::Set(members) = visible { members } else { panic!("{key} is not a set: {visible:?}") }
+    if let KeyContents::Set(members) = visible {
+        members
+    } else {
+        panic!("{key} is not a set: {visible:?}")
+    }
 }
 
 fn add_member(observed: &mut NodeSample, key: &str, member: &'static str) {
@@ -110,6 +147,9 @@ fn set_final_value(history: &mut History, key: &str, change: impl Fn(&mut KeyCon
 fn the_real_history_satisfies_and_exercises_every_guarantee() {
     for verdict in check(&real_history()) {
         let has_own_scenario = ["leaves", "reach"].contains(&verdict.promise);
-        assert!(verdict.is_kept() && (verdict.judged > 0 || has_own_scenario), "{verdict:#?}");
+        assert!(
+            verdict.is_kept() && (verdict.judged > 0 || has_own_scenario),
+            "{verdict:#?}"
+        );
     }
 }

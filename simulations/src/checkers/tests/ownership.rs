@@ -1,16 +1,27 @@
-//! G2 and G3: the ephemeral entries of dead owners are hidden, and those of live owners are visible.
+//! G2 and G3: the ephemeral entries of dead owners are hidden, and those of live owners are
+//! visible.
 
 use super::*;
 
 #[test]
 fn entries_of_dead_owners_must_be_hidden() {
-    assert_rejects(orphans::check, "has considered none of its owners", |history| {
-        let late = history.samples.iter_mut().filter(|sample| sample.at > 31_000 && sample.at < 34_000);
-        late.for_each(|sample| add_member(node_mut(sample, 0), "own", "mortal"));
-    });
+    assert_rejects(
+        orphans::check,
+        "has considered none of its owners",
+        |history| {
+            let late = history
+                .samples
+                .iter_mut()
+                .filter(|sample| sample.at > 31_000 && sample.at < 34_000);
+            late.for_each(|sample| add_member(node_mut(sample, 0), "own", "mortal"));
+        },
+    );
     assert_rejects(orphans::check, "Up, although it ended at", |history| {
         let dead = history.processes[2].origin;
-        let late = history.samples.iter_mut().filter(|sample| sample.at > 26_000 && sample.at < 38_000);
+        let late = history
+            .samples
+            .iter_mut()
+            .filter(|sample| sample.at > 26_000 && sample.at < 38_000);
         late.for_each(|sample| {
             node_mut(sample, 0).members.insert(dead, MemberState::Up);
         });
@@ -22,32 +33,48 @@ fn entries_of_dead_owners_must_be_hidden() {
         add_member(final_node_mut(history, 2), "own", "brief")
     });
     assert_rejects(orphans::check, "whose owner has ended", |history| {
-        *final_node_mut(history, 0).keys.get_mut("fields").unwrap() =
-            KeyContents::Hash(vec![("f".into(), "mortal".into()), ("g".into(), "alive".into())]);
+        *final_node_mut(history, 0).keys.get_mut("fields").unwrap() = KeyContents::Hash(vec![
+            ("f".into(), "mortal".into()),
+            ("g".into(), "alive".into()),
+        ]);
     });
 }
 
 #[test]
 fn entries_of_live_owners_must_be_visible() {
-    let forget = |observed: &mut NodeSample| members_mut(observed, "own").retain(|member| member != "alive");
-    assert_rejects(false_death::check, "alive", |history| forget(final_node_mut(history, 0)));
-    assert_rejects(false_death::check, "considers the owner Up", |history| {
-        // This also holds for an owner that dies later.
-        let before = history.samples.iter_mut().filter(|sample| sample.at > 12_000 && sample.at < 20_000);
-        before.for_each(|sample| members_mut(node_mut(sample, 0), "own").retain(|member| member != "mortal"));
+    let forget =
+        |observed: &mut NodeSample| members_mut(observed, "own").retain(|member| member != "alive");
+    assert_rejects(false_death::check, "alive", |history| {
+        forget(final_node_mut(history, 0))
     });
     assert_rejects(false_death::check, "considers the owner Up", |history| {
-        let while_another_was_dead =
-            history.samples.iter_mut().filter(|sample| sample.at > 29_000 && sample.at < 33_500);
+        // This also holds for an owner that dies later.
+        let before = history
+            .samples
+            .iter_mut()
+            .filter(|sample| sample.at > 12_000 && sample.at < 20_000);
+        before.for_each(|sample| {
+            members_mut(node_mut(sample, 0), "own").retain(|member| member != "mortal")
+        });
+    });
+    assert_rejects(false_death::check, "considers the owner Up", |history| {
+        let while_another_was_dead = history
+            .samples
+            .iter_mut()
+            .filter(|sample| sample.at > 29_000 && sample.at < 33_500);
         while_another_was_dead.for_each(|sample| {
             node_mut(sample, 0).ready = false;
             forget(node_mut(sample, 0));
         });
     });
     assert_rejects(false_death::check, "alive", |history| {
-        history.samples.iter_mut().filter(|sample| sample.at > 19_500 && sample.at < 20_500).for_each(|sample| {
-            *node_mut(sample, 2).keys.get_mut("fields").unwrap() = KeyContents::Missing;
-        });
+        history
+            .samples
+            .iter_mut()
+            .filter(|sample| sample.at > 19_500 && sample.at < 20_500)
+            .for_each(|sample| {
+                *node_mut(sample, 2).keys.get_mut("fields").unwrap() = KeyContents::Missing;
+            });
     });
 }
 
@@ -55,12 +82,18 @@ fn entries_of_live_owners_must_be_visible() {
 fn an_earlier_removal_does_not_excuse_a_missing_entry() {
     let removed_at = |history: &mut History, begun: u64| {
         let mut removal = find_request(history, "DEL gone").clone();
-        removal.ask = ClientRequest::Command { via: HandleKind::Shared, words: "DEL own".to_owned() };
-        (removal.at, removal.begun, removal.answer) = (begun, Some(begun), Some((begun, Ok(Reply::Integer(1)))));
+        removal.ask = ClientRequest::Command {
+            via: HandleKind::Shared,
+            words: "DEL own".to_owned(),
+        };
+        (removal.at, removal.begun, removal.answer) =
+            (begun, Some(begun), Some((begun, Ok(Reply::Integer(1)))));
         history.asked.push(removal);
         members_mut(final_node_mut(history, 0), "own").retain(|member| member != "alive");
     };
-    assert_rejects(false_death::check, "alive", |history| removed_at(history, 8_150));
+    assert_rejects(false_death::check, "alive", |history| {
+        removed_at(history, 8_150)
+    });
     let mut history = real_history();
     removed_at(&mut history, 8_300);
     assert!(false_death::check(&history).is_kept());
@@ -68,8 +101,9 @@ fn an_earlier_removal_does_not_excuse_a_missing_entry() {
 
 #[test]
 fn a_member_with_two_owners_must_be_visible_while_either_lives() {
-    let forget =
-        |history: &mut History| members_mut(final_node_mut(history, 0), "own").retain(|member| member != "both");
+    let forget = |history: &mut History| {
+        members_mut(final_node_mut(history, 0), "own").retain(|member| member != "both")
+    };
     assert_rejects(false_death::check, "both", forget);
     // If the ended session was the only owner, the member may be gone.
     let mut history = real_history();

@@ -4,54 +4,90 @@ use super::*;
 
 #[test]
 fn an_idle_cluster_must_not_leak_resources() {
-    assert_rejects(leaks::check, "open_calls is 1", |history| final_node_mut(history, 0).stats.open_calls = 1);
+    assert_rejects(leaks::check, "open_calls is 1", |history| {
+        final_node_mut(history, 0).stats.open_calls = 1
+    });
     assert_rejects(leaks::check, "unconfirmed_ops is 2", |history| {
         final_node_mut(history, 1).stats.unconfirmed_ops = 2
     });
-    assert_rejects(leaks::check, "oplog_bytes is 9", |history| final_node_mut(history, 2).stats.oplog_bytes = 9);
+    assert_rejects(leaks::check, "oplog_bytes is 9", |history| {
+        final_node_mut(history, 2).stats.oplog_bytes = 9
+    });
     assert_rejects(leaks::check, "subscriptions is 0, not 3", |history| {
         final_node_mut(history, 1).stats.subscriptions = 0
     });
-    assert_rejects(leaks::check, "topics is {}", |history| final_node_mut(history, 2).topics.clear());
-    assert_rejects(leaks::check, "ghost", |history| final_node_mut(history, 2).topics.push("ghost".into()));
-    assert_rejects(leaks::check, "watches is 1", |history| final_node_mut(history, 2).stats.watches = 1);
+    assert_rejects(leaks::check, "topics is {}", |history| {
+        final_node_mut(history, 2).topics.clear()
+    });
+    assert_rejects(leaks::check, "ghost", |history| {
+        final_node_mut(history, 2).topics.push("ghost".into())
+    });
+    assert_rejects(leaks::check, "watches is 1", |history| {
+        final_node_mut(history, 2).stats.watches = 1
+    });
 }
 
 #[test]
 fn an_unsubscribe_cancelled_before_it_starts_keeps_the_subscription() {
     let begun_at = |begun: Option<u64>| {
         move |history: &mut History| {
-            let is_subscribe = |request: &&RequestRecord| matches!(request.ask, ClientRequest::Subscribe { .. });
+            let is_subscribe =
+                |request: &&RequestRecord| matches!(request.ask, ClientRequest::Subscribe { .. });
             let mut later = history.asked.iter().rfind(is_subscribe).unwrap().clone();
-            let ClientRequest::Subscribe { topic } = later.ask else { unreachable!() };
+            let ClientRequest::Subscribe { topic } = later.ask else {
+                unreachable!()
+            };
             let now = later.answer.take().unwrap().0 + 1;
-            (later.ask, later.at, later.begun, later.given_up) =
-                (ClientRequest::Unsubscribe { topic }, now, begun, Some(now + 1));
+            (later.ask, later.at, later.begun, later.given_up) = (
+                ClientRequest::Unsubscribe { topic },
+                now,
+                begun,
+                Some(now + 1),
+            );
             history.asked.push(later);
         }
     };
     let mut history = real_history();
     begun_at(None)(&mut history);
-    assert!(leaks::check(&history).is_kept(), "{:?}", leaks::check(&history));
+    assert!(
+        leaks::check(&history).is_kept(),
+        "{:?}",
+        leaks::check(&history)
+    );
     assert_rejects(leaks::check, "subscriptions is", begun_at(Some(0)));
 }
 
 #[test]
 fn exceeding_a_gauge_or_backlog_limit_is_a_violation() {
-    assert_rejects(limits::check, "memory_bytes", |history| final_node_mut(history, 0).stats.memory_bytes = usize::MAX);
+    assert_rejects(limits::check, "memory_bytes", |history| {
+        final_node_mut(history, 0).stats.memory_bytes = usize::MAX
+    });
     assert_rejects(limits::check, "oplog_bytes", |history| {
-        recovery_samples(history, 0, 10_000).for_each(|observed| observed.stats.oplog_bytes = 1 << 30);
+        recovery_samples(history, 0, 10_000)
+            .for_each(|observed| observed.stats.oplog_bytes = 1 << 30);
     });
     // There are many samples, but no gossip round since the last write.
     let mut history = real_history();
-    let begin = history.samples.iter().position(|sample| sample.at >= history.calm_at + 10_000).unwrap();
+    let begin = history
+        .samples
+        .iter()
+        .position(|sample| sample.at >= history.calm_at + 10_000)
+        .unwrap();
     let writer = node_mut(&mut history.samples[begin], 0);
     writer.stats.oplog_bytes = 1 << 30;
     *writer.vector.get_mut(&writer.origin).unwrap() += 1;
     let repeated = history.samples[begin].clone();
-    history.samples.splice(begin..begin, std::iter::repeat_n(repeated, 5));
-    assert!(limits::check(&history).is_kept(), "{:?}", limits::check(&history));
-    assert_rejects(limits::check, "garbage_frames", |history| final_node_mut(history, 1).stats.garbage_frames = 1);
+    history
+        .samples
+        .splice(begin..begin, std::iter::repeat_n(repeated, 5));
+    assert!(
+        limits::check(&history).is_kept(),
+        "{:?}",
+        limits::check(&history)
+    );
+    assert_rejects(limits::check, "garbage_frames", |history| {
+        final_node_mut(history, 1).stats.garbage_frames = 1
+    });
     assert_rejects(limits::check, "over the limit of 1", |history| {
         history.plan.settings.subscriber_queue = 1;
         let again = history.heard.last().unwrap().clone();
@@ -64,25 +100,46 @@ fn exceeding_a_gauge_or_backlog_limit_is_a_violation() {
 
 #[test]
 fn exceeding_a_limit_on_pending_work_or_memory_is_a_violation() {
-    assert_rejects(limits::check, "queued_bytes", |history| final_node_mut(history, 0).stats.queued_bytes = usize::MAX);
-    assert_rejects(limits::check, "was allowed to run `SADD set c`", |history| {
-        find_request(history, "SADD set c").memory_bytes = usize::MAX;
+    assert_rejects(limits::check, "queued_bytes", |history| {
+        final_node_mut(history, 0).stats.queued_bytes = usize::MAX
     });
-    assert_rejects(limits::check, "origins", |history| final_node_mut(history, 1).stats.origins += 10);
-    assert_rejects(limits::check, "has 2 blocked pops pending, over the limit of 1", |history| {
-        history.plan.settings.max_blocked_pops = 1;
-        find_request(history, "BLPOP line 8").process = find_request(history, "BLPOP line 9").process;
+    assert_rejects(
+        limits::check,
+        "was allowed to run `SADD set c`",
+        |history| {
+            find_request(history, "SADD set c").memory_bytes = usize::MAX;
+        },
+    );
+    assert_rejects(limits::check, "origins", |history| {
+        final_node_mut(history, 1).stats.origins += 10
     });
-    assert_rejects(limits::check, "atomic commands pending, over the limit of 0", |history| {
-        history.plan.settings.max_homed_calls = 0
-    });
+    assert_rejects(
+        limits::check,
+        "has 2 blocked pops pending, over the limit of 1",
+        |history| {
+            history.plan.settings.max_blocked_pops = 1;
+            find_request(history, "BLPOP line 8").process =
+                find_request(history, "BLPOP line 9").process;
+        },
+    );
+    assert_rejects(
+        limits::check,
+        "atomic commands pending, over the limit of 0",
+        |history| history.plan.settings.max_homed_calls = 0,
+    );
 }
 
 #[test]
 fn an_idle_cluster_must_forget_dead_origins_without_entries() {
     let check = leaks::check;
-    let dead = real_history().processes.iter().find(|process| process.until.is_some()).unwrap().origin;
-    let release = |history: &mut History| (0..3).for_each(|node| final_node_mut(history, node).held = false);
+    let dead = real_history()
+        .processes
+        .iter()
+        .find(|process| process.until.is_some())
+        .unwrap()
+        .origin;
+    let release =
+        |history: &mut History| (0..3).for_each(|node| final_node_mut(history, node).held = false);
     assert_rejects(check, "which is dead and has had no entries", |history| {
         release(history);
         (0..3).for_each(|node| final_node_mut(history, node).authors.clear());
@@ -90,21 +147,38 @@ fn an_idle_cluster_must_forget_dead_origins_without_entries() {
     let mut history = real_history();
     release(&mut history);
     final_node_mut(&mut history, 1).authors.insert(dead);
-    assert!(check(&history).is_kept(), "an origin with entries is kept: {:?}", check(&history));
-    // A node keeps records of removals for the nodes that were absent when it joined, and keeps their authors.
+    assert!(
+        check(&history).is_kept(),
+        "an origin with entries is kept: {:?}",
+        check(&history)
+    );
+    // A node keeps records of removals for the nodes that were absent when it joined, and keeps
+    // their authors.
     (0..3).for_each(|node| final_node_mut(&mut history, node).authors.clear());
     assert!(!check(&history).is_kept());
     final_node_mut(&mut history, 0).expects_strangers = true;
-    assert!(check(&history).is_kept(), "origins are kept for nodes not met yet: {:?}", check(&history));
-    assert_rejects(check, "for a node that timed out, but no node timed out", |history| {
-        history.plan.settings.grace_ms = 600_000;
-    });
-    // A node timed out a member that it had never met, while a live peer still considered that member Up.
+    assert!(
+        check(&history).is_kept(),
+        "origins are kept for nodes not met yet: {:?}",
+        check(&history)
+    );
+    assert_rejects(
+        check,
+        "for a node that timed out, but no node timed out",
+        |history| {
+            history.plan.settings.grace_ms = 600_000;
+        },
+    );
+    // A node timed out a member that it had never met, while a live peer still considered that
+    // member Up.
     for has_met in [false, true] {
         let mut history = real_history();
         for sample in &mut history.samples {
             for (node, observed) in sample.nodes.iter_mut().take(2).enumerate() {
-                let Some(observed) = observed.as_mut().filter(|observed| observed.members.contains_key(&dead)) else {
+                let Some(observed) = observed
+                    .as_mut()
+                    .filter(|observed| observed.members.contains_key(&dead))
+                else {
                     continue;
                 };
                 if node == 1 || has_met && sample.at < 27_000 {
@@ -120,7 +194,9 @@ fn an_idle_cluster_must_forget_dead_origins_without_entries() {
 
 #[test]
 fn an_idle_cluster_must_not_store_invisible_keys() {
-    assert_rejects(leaks::check, "of which readers saw", |history| final_node_mut(history, 0).stats.keys += 1);
+    assert_rejects(leaks::check, "of which readers saw", |history| {
+        final_node_mut(history, 0).stats.keys += 1
+    });
     // A node with a data file is absent.
     let mut history = real_history();
     final_node_mut(&mut history, 0).stats.keys += 1;
@@ -128,7 +204,9 @@ fn an_idle_cluster_must_not_store_invisible_keys() {
     assert!(leaks::check(&history).is_kept());
     // The key expires at the very end.
     let mut history = real_history();
-    set_final_value(&mut history, "set", |visible| *visible = KeyContents::Missing);
+    set_final_value(&mut history, "set", |visible| {
+        *visible = KeyContents::Missing
+    });
     assert!(leaks::check(&history).is_kept());
     // A second sample at the same time does not cover all keys.
     let full_sample = history
@@ -136,16 +214,29 @@ fn an_idle_cluster_must_not_store_invisible_keys() {
         .iter()
         .rposition(|sample| sample.at + FINAL_SAMPLE_LEAD_MS <= history.samples.last().unwrap().at);
     let mut again = history.samples[full_sample.unwrap()].clone();
-    again.nodes.iter_mut().flatten().for_each(|observed| observed.keys = Keys::default());
+    again
+        .nodes
+        .iter_mut()
+        .flatten()
+        .for_each(|observed| observed.keys = Keys::default());
     history.samples.insert(full_sample.unwrap() + 1, again);
-    assert!(leaks::check(&history).is_kept(), "{:?}", leaks::check(&history));
+    assert!(
+        leaks::check(&history).is_kept(),
+        "{:?}",
+        leaks::check(&history)
+    );
     let judged = leaks::check(&history).judged;
-    assert_eq!(judged, leaks::check(&real_history()).judged, "the extra sample must not reduce the number of checks");
+    assert_eq!(
+        judged,
+        leaks::check(&real_history()).judged,
+        "the extra sample must not reduce the number of checks"
+    );
     final_node_mut(&mut history, 0).stats.keys += 1;
     assert!(!leaks::check(&history).is_kept());
 }
 
-/// The real history with `majority` and two more nodes, which have failed permanently at `failed_at`.
+/// The real history with `majority` and two more nodes, which have failed permanently at
+/// `failed_at`.
 fn with_two_failed_nodes(failed_at: u64) -> History {
     let mut history = real_history();
     history.plan.settings.home_requires = HomeRequires::Majority;
@@ -168,8 +259,12 @@ fn a_restarted_node_does_not_count_while_too_few_voters_remain() {
 #[test]
 fn without_a_majority_only_pops_may_stay_open() {
     let mut history = with_two_failed_nodes(20_000);
-    let has_open_calls =
-        |history: &History| leaks::check(history).broken.iter().any(|it| it.words.contains("open_calls"));
+    let has_open_calls = |history: &History| {
+        leaks::check(history)
+            .broken
+            .iter()
+            .any(|it| it.words.contains("open_calls"))
+    };
     final_node_mut(&mut history, 0).stats.open_calls = 1;
     assert!(has_open_calls(&history));
     find_request(&mut history, "LPOP queue").answer = Some((14_000, Err(OutcomeUnknown)));

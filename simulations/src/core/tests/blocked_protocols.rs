@@ -10,15 +10,24 @@ const HOST: usize = 0;
 const OTHERS: [usize; 4] = [1, 2, 3, 4];
 
 fn block_datagrams(from: usize, to: usize) -> Fault {
-    Fault::Lose { from, to, percent: 100 }
+    Fault::Lose {
+        from,
+        to,
+        percent: 100,
+    }
 }
 
 fn block_streams(from: usize, to: usize) -> Fault {
-    Fault::Narrow { from, to, bytes_per_second: 0 }
+    Fault::Narrow {
+        from,
+        to,
+        bytes_per_second: 0,
+    }
 }
 
 impl CoreWorld {
-    /// Acquires and releases locks with various home nodes, and returns the longest time that one took, in ms.
+    /// Acquires and releases locks with various home nodes, and returns the longest time that one
+    /// took, in ms.
     fn slowest_lock(&mut self, node: usize) -> u64 {
         let mut slowest = 0;
         for lock in 0..20 {
@@ -46,7 +55,9 @@ fn a_host_with_blocked_datagrams_stays_up_through_its_links() {
     }
     world.inject(&Fault::PowerOff { node: HOST });
     world.until("its failure is detected", 5_000, |world| {
-        OTHERS.iter().all(|node| world.state_of(*node, HOST) != Some(headcount::MemberState::Up))
+        OTHERS
+            .iter()
+            .all(|node| world.state_of(*node, HOST) != Some(headcount::MemberState::Up))
     });
 }
 
@@ -61,7 +72,10 @@ fn nodes_can_join_while_one_host_has_blocked_datagrams() {
         world.run_for(20_000);
         world.inject(&Fault::Start { node: joiner });
         let took = world.settle();
-        assert!(took < 8_000, "n{joiner} joins while n{host} gets no datagrams: {took} ms");
+        assert!(
+            took < 8_000,
+            "n{joiner} joins while n{host} gets no datagrams: {took} ms"
+        );
         world.run_for(10_000);
         assert!(world.is_settled(), "{world:?}");
         let slowest = world.slowest_lock(joiner);
@@ -74,8 +88,16 @@ fn a_host_with_blocked_streams_is_not_a_home_node_and_delays_no_peer() {
     type Block = fn(&mut CoreWorld);
     let blocks: [Block; 3] = [
         |world| world.partition(&[HOST], &OTHERS, block_streams),
-        |world| OTHERS.iter().for_each(|other| world.inject(&block_streams(HOST, *other))),
-        |world| OTHERS.iter().for_each(|other| world.inject(&block_streams(*other, HOST))),
+        |world| {
+            OTHERS
+                .iter()
+                .for_each(|other| world.inject(&block_streams(HOST, *other)))
+        },
+        |world| {
+            OTHERS
+                .iter()
+                .for_each(|other| world.inject(&block_streams(*other, HOST)))
+        },
     ];
     for block in blocks {
         let mut world = world(5);
@@ -85,7 +107,9 @@ fn a_host_with_blocked_streams_is_not_a_home_node_and_delays_no_peer() {
             let took = world.slowest_lock(node);
             assert!(took < 500, "{took} ms on n{node}");
             let began = world.now_ms();
-            world.on(node, async |presence| drop(presence.subscribe("topic").await.unwrap()));
+            world.on(node, async |presence| {
+                drop(presence.subscribe("topic").await.unwrap())
+            });
             assert!(world.now_ms() - began < 500);
         }
         world.partition(&[HOST], &OTHERS, |from, to| Fault::Widen { from, to });

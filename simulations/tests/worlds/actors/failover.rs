@@ -10,8 +10,9 @@ use headcount::Presence as _;
 use headcount_simulations::{Simulation, seeds};
 
 use super::tally::{
-    NODES, POISON, TallyCommand, active_hosts, ask, assert_single_instance, cluster, collect_updates, create,
-    log_count, on, run_default, run_scenario, spawn, tallies, tally_keys, wait_for_task,
+    NODES, POISON, TallyCommand, active_hosts, ask, assert_single_instance, cluster,
+    collect_updates, create, log_count, on, run_default, run_scenario, spawn, tallies, tally_keys,
+    wait_for_task,
 };
 use crate::inspect::{secs, set};
 
@@ -20,16 +21,22 @@ fn only_a_dead_hosts_actors_move_and_they_resume_from_their_snapshots() {
     for (seed, requires) in seeds(0..2).zip([Any, Majority].into_iter().cycle()) {
         run_scenario(cluster(seed, requires), |world| {
             let [host, other, _] = create(world, "a");
-            let colocated = (0..12).filter(|id| create(world, &id.to_string())[0] == host).count();
+            let colocated = (0..12)
+                .filter(|id| create(world, &id.to_string())[0] == host)
+                .count();
             ask(world, other, "a", TallyCommand::Add(7)).unwrap();
             let follower = spawn(world, other, async |node| {
                 collect_updates(tallies(&node).get("a").follow().await.unwrap()).await
             });
             world.run_for(secs(1));
             world.power_off(host);
-            world.until("the actors fail over", secs(7), |_| log_count("started") == 13 + colocated + 1);
+            world.until("the actors fail over", secs(7), |_| {
+                log_count("started") == 13 + colocated + 1
+            });
             assert_eq!(ask(world, other, "a", TallyCommand::Add(1)), Ok(8));
-            on(world, other, async |tallies| tallies.get("a").tell(TallyCommand::Stop).unwrap());
+            on(world, other, async |tallies| {
+                tallies.get("a").tell(TallyCommand::Stop).unwrap()
+            });
             assert!(wait_for_task(world, follower).ends_with(&["gap".into(), "8".into()]));
             assert_eq!(log_count("started"), 13 + colocated + 1);
         });
@@ -42,7 +49,12 @@ fn a_resumed_host_runs_no_timers_or_messages_of_an_actor_that_has_moved() {
         run_scenario(cluster(seed, requires), |world| {
             let [host, other, _] = create(world, "a");
             world.pause(host);
-            on(world, other, async |tallies| tallies.get("a").tell(TallyCommand::Mark("waiting".into())).unwrap());
+            on(world, other, async |tallies| {
+                tallies
+                    .get("a")
+                    .tell(TallyCommand::Mark("waiting".into()))
+                    .unwrap()
+            });
             world.run_for(secs(14));
             assert_eq!(ask(world, other, "a", TallyCommand::Add(1)), Ok(1));
             world.resume(host);
@@ -61,7 +73,13 @@ fn a_lone_host_resumes_from_memory_after_a_pause() {
         world.pause("n0");
         world.run_for(secs(14));
         world.resume("n0");
-        assert_eq!((ask(world, "n0", "a", TallyCommand::Add(1)), log_count("started")), (Ok(1), 1));
+        assert_eq!(
+            (
+                ask(world, "n0", "a", TallyCommand::Add(1)),
+                log_count("started")
+            ),
+            (Ok(1), 1)
+        );
     });
 }
 
@@ -90,23 +108,34 @@ fn the_majority_sides_instance_survives_a_partition() {
             world.partition(&[lone], &others);
             world.run_for(secs(12));
             assert_eq!(
-                (ask(world, others[0], "a", TallyCommand::Add(5)), ask(world, lone, "a", TallyCommand::Add(9))),
+                (
+                    ask(world, others[0], "a", TallyCommand::Add(5)),
+                    ask(world, lone, "a", TallyCommand::Add(9))
+                ),
                 (Ok(5), Ok(9))
             );
             let larger = &active_hosts(world, "a") - &set(&[lone]);
             world.heal();
             world.run_for(secs(10));
             assert_eq!(active_hosts(world, "a"), larger);
-            assert_eq!(NODES.map(|node| ask(world, node, "a", TallyCommand::Read)), [Ok(5), Ok(5), Ok(5)]);
+            assert_eq!(
+                NODES.map(|node| ask(world, node, "a", TallyCommand::Read)),
+                [Ok(5), Ok(5), Ok(5)]
+            );
         });
     }
 }
 
 #[test]
 fn the_minority_side_cannot_stop_or_replace_the_majoritys_actor() {
-    // The minority side abandons the actor, creates another, or stops one that the majority has also restarted.
+    // The minority side abandons the actor, creates another, or stops one that the majority has
+    // also restarted.
     for (commands, creates, panics) in [
-        ([TallyCommand::Add(POISON), TallyCommand::Panic], false, false),
+        (
+            [TallyCommand::Add(POISON), TallyCommand::Panic],
+            false,
+            false,
+        ),
         ([TallyCommand::Add(9), TallyCommand::Stop], true, false),
         ([TallyCommand::Add(9), TallyCommand::Stop], false, true),
     ] {
@@ -118,33 +147,51 @@ fn the_minority_side_cannot_stop_or_replace_the_majoritys_actor() {
             drop(panics.then(|| ask(world, host, "a", TallyCommand::Panic)));
             world.run_for(secs(1));
             drop(commands.map(|command| ask(world, lone, "a", command)));
-            drop(creates.then(|| on(world, lone, async |tallies| tallies.create("a").await.unwrap())));
+            drop(creates.then(|| {
+                on(world, lone, async |tallies| {
+                    tallies.create("a").await.unwrap()
+                })
+            }));
             world.run_for(secs(1));
             world.heal();
             world.run_for(secs(8));
             world.crash(host);
             world.run_for(secs(1));
-            assert_eq!(ask(world, lone, "a", TallyCommand::Read), Ok(5), "{creates} {panics}");
-            assert_eq!(tally_keys(world, lone).iter().collect::<BTreeSet<_>>().len(), 2, "a placement and a snapshot");
+            assert_eq!(
+                ask(world, lone, "a", TallyCommand::Read),
+                Ok(5),
+                "{creates} {panics}"
+            );
+            assert_eq!(
+                tally_keys(world, lone)
+                    .iter()
+                    .collect::<BTreeSet<_>>()
+                    .len(),
+                2,
+                "a placement and a snapshot"
+            );
         });
     }
 }
 
 #[test]
 fn the_first_host_after_a_full_shutdown_waits_for_newer_snapshots() {
-    run_scenario(cluster(1, Any).configure(|config| config.data_dir = Some("data".into())), |world| {
-        create(world, "a");
-        for node in NODES {
-            ask(world, node, "a", TallyCommand::Add(1)).unwrap();
-            world.leave(node);
-        }
-        for node in NODES {
-            world.start(node);
-            world.run_for(secs(12));
-        }
-        assert_eq!(ask(world, "n0", "a", TallyCommand::Read), Ok(3));
-        assert_single_instance();
-    });
+    run_scenario(
+        cluster(1, Any).configure(|config| config.data_dir = Some("data".into())),
+        |world| {
+            create(world, "a");
+            for node in NODES {
+                ask(world, node, "a", TallyCommand::Add(1)).unwrap();
+                world.leave(node);
+            }
+            for node in NODES {
+                world.start(node);
+                world.run_for(secs(12));
+            }
+            assert_eq!(ask(world, "n0", "a", TallyCommand::Read), Ok(3));
+            assert_single_instance();
+        },
+    );
 }
 
 #[test]
@@ -157,12 +204,18 @@ fn hosts_that_restart_in_turn_fail_no_call_and_lose_no_count() {
                 let actor = actors.create(id.to_string()).await.unwrap();
                 for count in (1..).take_while(|_| !should_stop.get()) {
                     assert_eq!(
-                        actors.timeout(secs(2)).get(actor.id()).ask(TallyCommand::AddAfter(20)).await,
+                        actors
+                            .timeout(secs(2))
+                            .get(actor.id())
+                            .ask(TallyCommand::AddAfter(20))
+                            .await,
                         Ok(count)
                     );
                 }
             };
-            let counting = spawn(world, "n3", async move |_| join_all((0..12).map(|id| count(id))).await);
+            let counting = spawn(world, "n3", async move |_| {
+                join_all((0..12).map(|id| count(id))).await
+            });
             for node in NODES.repeat(2) {
                 world.run_for(secs(1));
                 world.leave(node);
@@ -187,12 +240,20 @@ fn a_placement_with_a_lost_reply_leaves_no_actor_without_a_host() {
         let created = wait_for_task(world, creating);
         world.power_off("n1");
         world.run_for(secs(12));
-        let exists =
-            |id: &usize| created[*id].is_err() && tallies(&world.node("n0")).get(id.to_string()).node().is_some();
+        let exists = |id: &usize| {
+            created[*id].is_err()
+                && tallies(&world.node("n0"))
+                    .get(id.to_string())
+                    .node()
+                    .is_some()
+        };
         let unanswered: Vec<usize> = (0..40).filter(exists).collect();
         assert!(!unanswered.is_empty());
         for id in unanswered {
-            assert_eq!(ask(world, "n0", &id.to_string(), TallyCommand::Add(1)), Ok(1));
+            assert_eq!(
+                ask(world, "n0", &id.to_string(), TallyCommand::Add(1)),
+                Ok(1)
+            );
         }
     });
 }
@@ -200,21 +261,28 @@ fn a_placement_with_a_lost_reply_leaves_no_actor_without_a_host() {
 #[test]
 fn persisted_actors_resume_after_a_full_cluster_shutdown() {
     for seed in seeds(0..2) {
-        run_scenario(cluster(seed, Any).configure(|config| config.data_dir = Some("data".into())), |world| {
-            create(world, "a");
-            for count in 1..=4 {
-                assert_eq!(ask(world, "n1", "a", TallyCommand::Add(1)), Ok(count));
-                if count % 2 == 0 {
-                    world.run_for(secs(2));
+        run_scenario(
+            cluster(seed, Any).configure(|config| config.data_dir = Some("data".into())),
+            |world| {
+                create(world, "a");
+                for count in 1..=4 {
+                    assert_eq!(ask(world, "n1", "a", TallyCommand::Add(1)), Ok(count));
+                    if count % 2 == 0 {
+                        world.run_for(secs(2));
+                    }
+                    for node in NODES {
+                        if count % 2 == 0 {
+                            world.power_off(node)
+                        } else {
+                            drop(world.leave(node))
+                        }
+                    }
+                    world.start_all();
                 }
-                for node in NODES {
-                    if count % 2 == 0 { world.power_off(node) } else { drop(world.leave(node)) }
-                }
-                world.start_all();
-            }
-            assert_eq!(ask(world, "n1", "a", TallyCommand::Read), Ok(4));
-            assert_single_instance();
-        });
+                assert_eq!(ask(world, "n1", "a", TallyCommand::Read), Ok(4));
+                assert_single_instance();
+            },
+        );
     }
 }
 

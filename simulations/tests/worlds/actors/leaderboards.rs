@@ -20,17 +20,32 @@ fn a_leaderboard_agrees_with_a_sorted_hash_after_each_write() {
                     0 => drop(presence.del("wins").await),
                     1..10 => drop(presence.hset("wins", &player, "no number").await),
                     10..30 => wins.remove(&player).await.unwrap(),
-                    _ => drop(presence.hincrby("wins", &player, rng.random_range(-3..4)).await),
+                    _ => drop(
+                        presence
+                            .hincrby("wins", &player, rng.random_range(-3..4))
+                            .await,
+                    ),
                 }
                 let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
                 let fields = presence.hgetall("wins").await.unwrap().into_iter();
                 let mut sorted: Vec<(i64, String)> = fields
-                    .filter_map(|(name, points)| Some((-text(&points).parse::<i64>().ok()?, text(&name))))
+                    .filter_map(|(name, points)| {
+                        Some((-text(&points).parse::<i64>().ok()?, text(&name)))
+                    })
                     .collect();
                 sorted.sort();
                 let top = wins.top(usize::MAX);
-                assert_eq!(top.iter().map(|it| (-it.points, it.player.clone())).collect::<Vec<_>>(), sorted);
-                let better = |than: &LeaderboardEntry| top.iter().filter(|other| other.points > than.points).count();
+                assert_eq!(
+                    top.iter()
+                        .map(|it| (-it.points, it.player.clone()))
+                        .collect::<Vec<_>>(),
+                    sorted
+                );
+                let better = |than: &LeaderboardEntry| {
+                    top.iter()
+                        .filter(|other| other.points > than.points)
+                        .count()
+                };
                 assert!(top.iter().all(|ranked| ranked.place == better(ranked) + 1));
                 let at = top.iter().position(|ranked| ranked.player == player);
                 assert_eq!(wins.place(&player), at.map(|at| top[at].clone()));
@@ -40,7 +55,10 @@ fn a_leaderboard_agrees_with_a_sorted_hash_after_each_write() {
                 );
             }
             presence.set("string", 1).await.unwrap();
-            assert!(matches!(node.leaderboard("string").await, Err(Error::WrongType { .. })));
+            assert!(matches!(
+                node.leaderboard("string").await,
+                Err(Error::WrongType { .. })
+            ));
         });
     });
 }
@@ -50,10 +68,15 @@ fn all_nodes_award_the_same_matches_at_once_and_each_counts_once() {
     run_default(|world| {
         let award = async |node: Node| {
             let wins = node.leaderboard("wins").await.unwrap();
-            join_all((0..10).map(async |id| wins.award("ann", &id.to_string(), 1 << id).await.unwrap())).await;
+            join_all(
+                (0..10).map(async |id| wins.award("ann", &id.to_string(), 1 << id).await.unwrap()),
+            )
+            .await;
             wins
         };
-        let leaderboards = NODES.map(|node| spawn(world, node, award)).map(|task| wait_for_task(world, task));
+        let leaderboards = NODES
+            .map(|node| spawn(world, node, award))
+            .map(|task| wait_for_task(world, task));
         world.run_for(secs(1));
         assert_eq!(leaderboards.map(|wins| wins.top(1)[0].points), [1023; 3]);
     });

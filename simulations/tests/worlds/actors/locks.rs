@@ -18,9 +18,17 @@ fn holders_take_turns_and_each_reads_what_the_last_wrote() {
         let append = async |node: Node| {
             for _ in 0..10 {
                 let _lock = lock(node.clone()).await;
-                let text = node.presence().get("text").await.unwrap().unwrap_or_default();
+                let text = node
+                    .presence()
+                    .get("text")
+                    .await
+                    .unwrap()
+                    .unwrap_or_default();
                 sleep(secs(1) / 50).await;
-                node.presence().set("text", [&text[..], b"x"].concat()).await.unwrap();
+                node.presence()
+                    .set("text", [&text[..], b"x"].concat())
+                    .await
+                    .unwrap();
             }
         };
         for task in NODES.map(|node| spawn(world, node, append)) {
@@ -34,14 +42,20 @@ fn holders_take_turns_and_each_reads_what_the_last_wrote() {
 #[test]
 fn a_lock_is_held_while_its_node_lives_and_released_when_it_is_gone() {
     let leave = |world: &mut World, node: &str| drop(world.leave(node));
-    for (end, seconds) in [(World::crash as fn(&mut World, &str), 7), (World::pause, 7), (leave, 1)] {
+    for (end, seconds) in [
+        (World::crash as fn(&mut World, &str), 7),
+        (World::pause, 7),
+        (leave, 1),
+    ] {
         run_default(|world| {
             let first = spawn(world, "n0", lock);
             let (_held, next) = (wait_for_task(world, first), spawn(world, "n1", lock));
             world.run_for(secs(8));
             assert!(!next.is_finished());
             end(world, "n0");
-            world.until("the lock is released", secs(seconds), |_| next.is_finished());
+            world.until("the lock is released", secs(seconds), |_| {
+                next.is_finished()
+            });
         });
     }
 }
@@ -68,7 +82,10 @@ fn an_acquire_cancelled_at_any_step_leaves_the_lock_free() {
                 for ms in 0..20 {
                     drop(timeout(secs(ms) / 1000, node.try_lock("boss")).await);
                     sleep(secs(1) / 5).await;
-                    assert!(node.try_lock("boss").await.unwrap().is_some(), "after {ms} ms");
+                    assert!(
+                        node.try_lock("boss").await.unwrap().is_some(),
+                        "after {ms} ms"
+                    );
                     sleep(secs(1) / 10).await;
                 }
             });

@@ -1,7 +1,8 @@
 //! Hosted actors, and the features built on them and on their leases.
 //!
 //! - `tally`: the test actor and its event log
-//! - `calls`: messages, snapshots and panics; `failover`: hosts that crash, pause, are partitioned or leave
+//! - `calls`: messages, snapshots and panics; `failover`: hosts that crash, pause, are partitioned
+//!   or leave
 //! - `pools`, `queues`: matchmaking; `locks`, `leaderboards`
 //! - `storm`: all of it under random faults
 

@@ -11,7 +11,9 @@ use headcount_simulations::{World, seeds};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::tally::{NODES, cluster, collect_updates, on, run_default, run_scenario, spawn, tallies, wait_for_task};
+use super::tally::{
+    NODES, cluster, collect_updates, on, run_default, run_scenario, spawn, tallies, wait_for_task,
+};
 use crate::inspect::{secs, value};
 
 fn queue(
@@ -22,13 +24,23 @@ fn queue(
     rating: i32,
 ) -> JoinHandle<Result<Found, ActorError>> {
     let party: Vec<String> = party.split(' ').map(str::to_owned).collect();
-    spawn(world, node, async move |node| tallies(&node).pool("ranked", seats).queue(party, rating).await)
+    spawn(world, node, async move |node| {
+        tallies(&node)
+            .pool("ranked", seats)
+            .queue(party, rating)
+            .await
+    })
 }
 
 /// The host of the matchmaker, and then the other nodes.
 fn matchmaker_first(world: &mut World) -> [&'static str; 3] {
-    on(world, "n0", async |tallies| tallies.pool("ranked", 1).queue("first", 0).await.unwrap());
-    let (claim, mut nodes) = (value(world, "n0", "headcount:actor:1:tally%pools:ranked").unwrap(), NODES);
+    on(world, "n0", async |tallies| {
+        tallies.pool("ranked", 1).queue("first", 0).await.unwrap()
+    });
+    let (claim, mut nodes) = (
+        value(world, "n0", "headcount:actor:1:tally%pools:ranked").unwrap(),
+        NODES,
+    );
     nodes.sort_by_key(|node| !claim.starts_with(node));
     nodes
 }
@@ -40,7 +52,10 @@ fn the_rating_range_widens_with_time_and_must_suit_the_latest_player() {
         world.run_for(secs(8));
         let bob = queue(world, "n1", 2, "bob", 1200);
         assert!(world.until("a match", secs(7), |_| bob.is_finished()) > secs(5));
-        assert_eq!(wait_for_task(world, ann).unwrap(), wait_for_task(world, bob).unwrap());
+        assert_eq!(
+            wait_for_task(world, ann).unwrap(),
+            wait_for_task(world, bob).unwrap()
+        );
     });
 }
 
@@ -48,12 +63,22 @@ fn the_rating_range_widens_with_time_and_must_suit_the_latest_player() {
 fn a_party_stays_together_and_the_match_is_notified_of_a_no_show() {
     run_default(|world| {
         let three = queue(world, "n0", 4, "x y z", 0);
-        let pairs = [queue(world, "n1", 4, "ann bob", 0), queue(world, "n2", 4, "cat dan", 1)];
+        let pairs = [
+            queue(world, "n1", 4, "ann bob", 0),
+            queue(world, "n2", 4, "cat dan", 1),
+        ];
         let [found, same] = pairs.map(|pair| wait_for_task(world, pair).unwrap());
-        assert_eq!((&found, found.players.join(" ")), (&same, "ann bob cat dan".to_owned()));
+        assert_eq!(
+            (&found, found.players.join(" ")),
+            (&same, "ann bob cat dan".to_owned())
+        );
         let received = on(world, "n0", async move |tallies| {
-            assert!(matches!(tallies.join(&found.id, "x").await, Err(ActorError::NoSeat { .. })));
-            let _others = join_all(["ann", "bob"].map(|player| tallies.join(&found.id, player))).await;
+            assert!(matches!(
+                tallies.join(&found.id, "x").await,
+                Err(ActorError::NoSeat { .. })
+            ));
+            let _others =
+                join_all(["ann", "bob"].map(|player| tallies.join(&found.id, player))).await;
             collect_updates(tallies.join(&found.id, "cat").await.unwrap().take(2)).await
         });
         assert_eq!(received, ["+cat", "-dan"]);
@@ -65,8 +90,8 @@ fn a_party_stays_together_and_the_match_is_notified_of_a_no_show() {
 fn a_player_leaves_the_queue_by_a_drop_by_a_later_ticket_and_with_the_node() {
     run_default(|world| {
         let [host, other, third] = matchmaker_first(world);
-        let [dropped, earlier, _] =
-            [(other, "eve"), (other, "ann"), (third, "zoe")].map(|(node, player)| queue(world, node, 4, player, 0));
+        let [dropped, earlier, _] = [(other, "eve"), (other, "ann"), (third, "zoe")]
+            .map(|(node, player)| queue(world, node, 4, player, 0));
         world.run_for(secs(1));
         dropped.abort();
         world.crash(third);
@@ -76,7 +101,10 @@ fn a_player_leaves_the_queue_by_a_drop_by_a_later_ticket_and_with_the_node() {
         let _pair = queue(world, other, 4, "bob cat", 1);
         world.run_for(secs(1));
         let _last = queue(world, other, 4, "dan", 2);
-        assert_eq!(wait_for_task(world, later).unwrap().players, ["ann", "bob", "cat", "dan"]);
+        assert_eq!(
+            wait_for_task(world, later).unwrap().players,
+            ["ann", "bob", "cat", "dan"]
+        );
     });
 }
 
@@ -89,22 +117,48 @@ fn check_crowd(seed: u64, count: u64) {
                 let pool = tallies(&node).pool("ranked", 4);
                 let wait = async |player: u64| {
                     sleep(Duration::from_millis(player * 2000 / count)).await;
-                    let max_wait =
-                        if player.is_multiple_of(10) { Duration::from_millis(player % 70) } else { secs(20) };
-                    (player, timeout(max_wait, pool.queue(player.to_string(), (player * 7 % 200) as i32)).await.ok())
+                    let max_wait = if player.is_multiple_of(10) {
+                        Duration::from_millis(player % 70)
+                    } else {
+                        secs(20)
+                    };
+                    (
+                        player,
+                        timeout(
+                            max_wait,
+                            pool.queue(player.to_string(), (player * 7 % 200) as i32),
+                        )
+                        .await
+                        .ok(),
+                    )
                 };
                 join_all((first as u64..count).step_by(2).map(wait)).await
             })
         });
         world.run_for(Duration::from_millis(1000 + seed * 7 % 100));
         world.power_off(host);
-        let results = waiting.into_iter().flat_map(|task| wait_for_task(world, task));
-        let results: BTreeMap<u64, _> = results.map(|(player, found)| (player, found.map(Result::unwrap))).collect();
+        let results = waiting
+            .into_iter()
+            .flat_map(|task| wait_for_task(world, task));
+        let results: BTreeMap<u64, _> = results
+            .map(|(player, found)| (player, found.map(Result::unwrap)))
+            .collect();
         let stays = |player: &u64| !player.is_multiple_of(10);
-        assert!(results.iter().filter(|(player, found)| stays(player) && found.is_none()).count() < 4);
+        assert!(
+            results
+                .iter()
+                .filter(|(player, found)| stays(player) && found.is_none())
+                .count()
+                < 4
+        );
         for found in results.values().flatten() {
             assert_eq!(found.players.len(), 4);
-            for player in found.players.iter().map(|player| player.parse().unwrap()).filter(stays) {
+            for player in found
+                .players
+                .iter()
+                .map(|player| player.parse().unwrap())
+                .filter(stays)
+            {
                 assert_eq!(results[&player].as_ref(), Some(found));
             }
         }

@@ -1,4 +1,5 @@
-//! Actors that all nodes call, while one node at a time is killed, paused, partitioned or restarted.
+//! Actors that all nodes call, while one node at a time is killed, paused, partitioned or
+//! restarted.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -14,7 +15,8 @@ use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
 use super::tally::{
-    LOG, NODES, TallyCommand, active_hosts, ask, assert_single_instance, cluster, create, run_scenario, spawn, tallies,
+    LOG, NODES, TallyCommand, active_hosts, ask, assert_single_instance, cluster, create,
+    run_scenario, spawn, tallies,
 };
 use crate::inspect::secs;
 
@@ -28,8 +30,14 @@ fn keep_asking(world: &mut World, node: &str, outcomes: &Outcomes) {
         let ask = async |id| {
             for _ in 0..1000 {
                 let token = rand::random::<u64>().to_string();
-                let outcome = tallies(&node).timeout(secs(3)).get(id).ask(TallyCommand::Mark(token.clone())).await;
-                outcomes.borrow_mut().push((format!("mark {token}"), outcome));
+                let outcome = tallies(&node)
+                    .timeout(secs(3))
+                    .get(id)
+                    .ask(TallyCommand::Mark(token.clone()))
+                    .await;
+                outcomes
+                    .borrow_mut()
+                    .push((format!("mark {token}"), outcome));
                 sleep(secs(1) / 3).await;
             }
         };
@@ -41,9 +49,11 @@ fn keep_asking(world: &mut World, node: &str, outcomes: &Outcomes) {
 fn one_instance_runs_at_a_time_and_each_error_is_accurate() {
     for seed in seeds(0..3) {
         // Without `majority`, a partition allows two instances.
-        let (requires, has_partitions) = [(Majority, true), (Any, false), (Any, true)][seed as usize % 3];
+        let (requires, has_partitions) =
+            [(Majority, true), (Any, false), (Any, true)][seed as usize % 3];
         run_scenario(cluster(seed, requires), |world| {
-            let (mut rng, mut nodes, outcomes) = (SmallRng::seed_from_u64(seed), NODES, Outcomes::default());
+            let (mut rng, mut nodes, outcomes) =
+                (SmallRng::seed_from_u64(seed), NODES, Outcomes::default());
             for id in IDS {
                 create(world, id);
             }
@@ -53,7 +63,10 @@ fn one_instance_runs_at_a_time_and_each_error_is_accurate() {
             for _ in 0..5 {
                 world.run_for(rng.random_range(secs(1)..secs(6)));
                 nodes.shuffle(&mut rng);
-                let (node, fault) = (nodes[0], rng.random_range(0..if has_partitions { 6 } else { 4 }));
+                let (node, fault) = (
+                    nodes[0],
+                    rng.random_range(0..if has_partitions { 6 } else { 4 }),
+                );
                 match fault {
                     0 => world.crash(node),
                     1 => world.power_off(node),
@@ -80,13 +93,25 @@ fn one_instance_runs_at_a_time_and_each_error_is_accurate() {
                 assert_single_instance();
             }
             let mut handled = BTreeSet::new();
-            for entry in LOG.take().into_iter().filter(|entry| entry.event.starts_with("mark")) {
+            for entry in LOG
+                .take()
+                .into_iter()
+                .filter(|entry| entry.event.starts_with("mark"))
+            {
                 assert!(handled.insert(entry.event.clone()), "twice: {entry:?}");
             }
             for (token, outcome) in outcomes.take() {
-                assert!(!matches!(outcome, Err(ActorError::NoSuchActor { .. })), "{outcome:?}");
-                let is_unknown = outcome.as_ref().is_err_and(ActorError::may_have_been_handled);
-                assert!(is_unknown || handled.contains(&token) == outcome.is_ok(), "{outcome:?}");
+                assert!(
+                    !matches!(outcome, Err(ActorError::NoSuchActor { .. })),
+                    "{outcome:?}"
+                );
+                let is_unknown = outcome
+                    .as_ref()
+                    .is_err_and(ActorError::may_have_been_handled);
+                assert!(
+                    is_unknown || handled.contains(&token) == outcome.is_ok(),
+                    "{outcome:?}"
+                );
             }
         });
     }

@@ -60,7 +60,11 @@ impl Tally {
     fn log(&self, event: &str) {
         let instance = (self.here.epoch(), self.here.node().to_string());
         LOG.with_borrow_mut(|log| {
-            log.push(LogEntry { id: self.here.id().to_owned(), instance, event: event.to_owned() })
+            log.push(LogEntry {
+                id: self.here.id().to_owned(),
+                instance,
+                event: event.to_owned(),
+            })
         });
     }
 
@@ -97,7 +101,10 @@ impl Hosted for Tally {
 
     fn begin(here: Here<Self>, saved: Option<u64>) -> Self {
         assert!(saved != Some(POISON), "a poisoned save");
-        Self { here, count: saved.unwrap_or(0) }
+        Self {
+            here,
+            count: saved.unwrap_or(0),
+        }
     }
 
     fn save(&self) -> u64 {
@@ -126,13 +133,25 @@ impl Handler<TallyCommand> for Tally {
                 self.log(&format!("mark {text}"));
                 self.add(1);
             }
-            TallyCommand::AddAfter(ms) => wait = sleep(Duration::from_millis(ms)).map(|()| 1).boxed_local(),
+            TallyCommand::AddAfter(ms) => {
+                wait = sleep(Duration::from_millis(ms)).map(|()| 1).boxed_local()
+            }
             TallyCommand::Forward(mut ids) => {
-                let next = self.here.actors::<Self>("tally").timeout(secs(ids.len() as u64)).get(ids.remove(0));
-                let command = if ids.is_empty() { TallyCommand::Add(100) } else { TallyCommand::Forward(ids) };
+                let next = self
+                    .here
+                    .actors::<Self>("tally")
+                    .timeout(secs(ids.len() as u64))
+                    .get(ids.remove(0));
+                let command = if ids.is_empty() {
+                    TallyCommand::Add(100)
+                } else {
+                    TallyCommand::Forward(ids)
+                };
                 wait = async move { next.ask(command).await.unwrap_or(1) }.boxed_local();
             }
-            TallyCommand::Award => wait = self.here.award("wins", "ann", 3).map(|_| 0).boxed_local(),
+            TallyCommand::Award => {
+                wait = self.here.award("wins", "ann", 3).map(|_| 0).boxed_local()
+            }
             TallyCommand::Close => self.here.set_open(false),
             TallyCommand::Panic => {
                 self.count += 1000;
@@ -142,7 +161,13 @@ impl Handler<TallyCommand> for Tally {
             TallyCommand::PanicLater => wait = async { panic!("later") }.boxed_local(),
             TallyCommand::Stop => ctx.stop(),
         }
-        let add = |amount, tally: &mut Self, _: &mut _| if amount > 0 { tally.add(amount) } else { tally.count };
+        let add = |amount, tally: &mut Self, _: &mut _| {
+            if amount > 0 {
+                tally.add(amount)
+            } else {
+                tally.count
+            }
+        };
         AtomicResponse::new(Box::pin(wait.into_actor(self).map(add)))
     }
 }
@@ -150,10 +175,12 @@ impl Handler<TallyCommand> for Tally {
 /// Three hosts.
 pub(super) fn cluster(seed: u64, requires: HomeRequires) -> Simulation {
     let simulation = Simulation::new(seed).tick(Duration::from_millis(5));
-    simulation.configure(|config| config.home_requires = requires).node(async |server| {
-        let _hosting = tallies(server.node()).host().await?;
-        std::future::pending().await
-    })
+    simulation
+        .configure(|config| config.home_requires = requires)
+        .node(async |server| {
+            let _hosting = tallies(server.node()).host().await?;
+            std::future::pending().await
+        })
 }
 
 pub(super) fn run_scenario(simulation: Simulation, scenario: impl FnOnce(&mut World) + Send) {
@@ -173,7 +200,11 @@ pub(super) fn tallies(node: &Node) -> Actors<Tally> {
     node.actors("tally")
 }
 
-pub(super) fn on<T: 'static>(world: &mut World, node: &str, call: impl AsyncFnOnce(Actors<Tally>) -> T + 'static) -> T {
+pub(super) fn on<T: 'static>(
+    world: &mut World,
+    node: &str,
+    call: impl AsyncFnOnce(Actors<Tally>) -> T + 'static,
+) -> T {
     let tallies = tallies(&world.node(node));
     world.on(node, async move |_| call(tallies).await)
 }
@@ -185,7 +216,11 @@ pub(super) fn spawn<T: 'static>(
     task: impl AsyncFnOnce(Node) -> T + 'static,
 ) -> JoinHandle<T> {
     let handle = world.node(node);
-    world.on(node, async move |_| (tokio::task::spawn_local(task(handle)),)).0
+    world
+        .on(node, async move |_| {
+            (tokio::task::spawn_local(task(handle)),)
+        })
+        .0
 }
 
 #[track_caller]
@@ -194,20 +229,32 @@ pub(super) fn wait_for_task<T>(world: &mut World, task: JoinHandle<T>) -> T {
     task.now_or_never().unwrap().unwrap()
 }
 
-pub(super) fn ask(world: &mut World, node: &str, id: &str, command: TallyCommand) -> Result<u64, ActorError> {
+pub(super) fn ask(
+    world: &mut World,
+    node: &str,
+    id: &str,
+    command: TallyCommand,
+) -> Result<u64, ActorError> {
     let id = id.to_owned();
-    on(world, node, async move |tallies| tallies.get(id).ask(command).await)
+    on(world, node, async move |tallies| {
+        tallies.get(id).ask(command).await
+    })
 }
 
 /// Creates an actor. Returns its host, and then the other nodes.
 pub(super) fn create(world: &mut World, id: &str) -> [&'static str; 3] {
     let owned = id.to_owned();
-    on(world, "n0", async move |tallies| tallies.create(owned).await.unwrap());
+    on(world, "n0", async move |tallies| {
+        tallies.create(owned).await.unwrap()
+    });
     host_first(world, "n0", id)
 }
 
 pub(super) fn host_first(world: &World, observer: &str, id: &str) -> [&'static str; 3] {
-    let (host, mut nodes) = (tallies(&world.node(observer)).get(id).node().unwrap(), NODES);
+    let (host, mut nodes) = (
+        tallies(&world.node(observer)).get(id).node().unwrap(),
+        NODES,
+    );
     nodes.sort_by_key(|node| *node != host.as_str());
     nodes
 }
@@ -231,7 +278,10 @@ pub(super) fn assert_single_instance() {
     let mut latest = BTreeMap::new();
     for entry in LOG.with_borrow(Clone::clone) {
         if let Some(before) = latest.insert(entry.id.clone(), entry.instance.clone()) {
-            assert!(before == entry.instance || before.0 < entry.instance.0, "{entry:?} after {before:?}");
+            assert!(
+                before == entry.instance || before.0 < entry.instance.0,
+                "{entry:?} after {before:?}"
+            );
         }
     }
 }
@@ -241,14 +291,26 @@ pub(super) fn active_hosts(world: &mut World, id: &str) -> BTreeSet<String> {
     let from = LOG.with_borrow(Vec::len);
     world.run_for(secs(1));
     LOG.with_borrow(|log| {
-        log[from..].iter().filter(|entry| entry.id == id).map(|entry| entry.instance.1.clone()).collect()
+        log[from..]
+            .iter()
+            .filter(|entry| entry.id == id)
+            .map(|entry| entry.instance.1.clone())
+            .collect()
     })
 }
 
 /// The keys of all tallies.
 pub(super) fn tally_keys(world: &World, node: &str) -> Vec<String> {
-    let entries =
-        world.read(node, async |presence| presence.watch_prefix("headcount:").await.unwrap().current().unwrap());
-    let keys = entries.iter().map(|entry| String::from_utf8_lossy(&entry.key).into_owned());
+    let entries = world.read(node, async |presence| {
+        presence
+            .watch_prefix("headcount:")
+            .await
+            .unwrap()
+            .current()
+            .unwrap()
+    });
+    let keys = entries
+        .iter()
+        .map(|entry| String::from_utf8_lossy(&entry.key).into_owned());
     keys.filter(|key| key.contains(":tally:")).collect()
 }

@@ -1,8 +1,8 @@
 //! Blocking pops neither miss nor lose an element when an offer is taken or a home changes.
 //!
-//! A home offers an element to the longest waiter, which then claims it with a separate call. In between, the element
-//! may be taken, the home may change, or the caller may cancel. The waiter must either keep its position in the queue
-//! or be removed completely.
+//! A home offers an element to the longest waiter, which then claims it with a separate call. In
+//! between, the element may be taken, the home may change, or the caller may cancel. The waiter
+//! must either keep its position in the queue or be removed completely.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use crate::limits::MAX_PARKED_COMMANDS;
 use crate::local::LocalPresence;
 use crate::wire::Frame;
 
-/// The element was handed to the future, and the future was dropped before the caller polled it again.
+/// The element was handed to the future, and the future was dropped before the caller polled it
+/// again.
 #[tokio::test]
 async fn an_element_delivered_to_a_dropped_pop_is_requeued() {
     let presence = LocalPresence::new();
@@ -27,8 +28,8 @@ async fn an_element_delivered_to_a_dropped_pop_is_requeued() {
     assert_eq!(presence.llen("q").await.unwrap(), 1, "the element is lost");
 }
 
-/// A waiter whose offer was taken by another caller regains its queue position, also for elements that were pushed to
-/// its other lists meanwhile.
+/// A waiter whose offer was taken by another caller regains its queue position, also for elements
+/// that were pushed to its other lists meanwhile.
 #[test]
 fn a_blocked_pop_whose_offer_was_taken_is_offered_the_other_list() {
     let mut world = World::new(2);
@@ -46,10 +47,15 @@ fn a_blocked_pop_whose_offer_was_taken_is_offered_the_other_list() {
     world.settle_and_prune();
     let got = wait.try_recv().unwrap();
     let remaining = world.elements(1, &names[1]);
-    assert_eq!(got, Some(Ok(Some((key(&names[1]), key("b"))))), "blocked despite {remaining:?}");
+    assert_eq!(
+        got,
+        Some(Ok(Some((key(&names[1]), key("b"))))),
+        "blocked despite {remaining:?}"
+    );
 }
 
-/// A home must not reserve an element for a waiter that is claiming another, or all waiters behind it would hang.
+/// A home must not reserve an element for a waiter that is claiming another, or all waiters behind
+/// it would hang.
 #[test]
 fn a_waiter_behind_one_whose_offer_was_taken_does_not_hang() {
     let mut world = World::new(2);
@@ -71,7 +77,8 @@ fn a_waiter_behind_one_whose_offer_was_taken_does_not_hang() {
     );
 }
 
-/// The caller already waits at the new home for another key, and must still name the key that moved there.
+/// The caller already waits at the new home for another key, and must still name the key that moved
+/// there.
 #[test]
 fn a_key_that_moves_to_the_home_of_another_key_is_waited_for_there() {
     let mut world = World::new(3);
@@ -84,7 +91,11 @@ fn a_key_that_moves_to_the_home_of_another_key_is_waited_for_there() {
     world.push(2, &moves, &["a"]);
     world.run_rounds_on(&[1, 2], 30);
     let remaining = world.elements(1, &moves);
-    assert_eq!(wait.try_recv().unwrap(), Some(Ok(Some((key(&moves), key("a"))))), "blocked despite {remaining:?}");
+    assert_eq!(
+        wait.try_recv().unwrap(),
+        Some(Ok(Some((key(&moves), key("a"))))),
+        "blocked despite {remaining:?}"
+    );
 }
 
 /// A caller that treated a former home's reply as a registration would not be registered anywhere.
@@ -102,10 +113,15 @@ fn a_late_reply_from_a_former_home_is_not_a_registration() {
     world.push(2, &name, &["a"]);
     world.settle_and_prune();
     let remaining = world.elements(1, &name);
-    assert_eq!(wait.try_recv().unwrap(), Some(Ok(Some((key(&name), key("a"))))), "blocked despite {remaining:?}");
+    assert_eq!(
+        wait.try_recv().unwrap(),
+        Some(Ok(Some((key(&name), key("a"))))),
+        "blocked despite {remaining:?}"
+    );
 }
 
-/// An overloaded home rejects its own claim. It must not offer and reject the element in an endless loop.
+/// An overloaded home rejects its own claim. It must not offer and reject the element in an endless
+/// loop.
 #[test]
 fn settle_terminates_when_the_home_has_no_room_for_its_own_claim() {
     let mut world = World::new(2);
@@ -117,14 +133,26 @@ fn settle_terminates_when_the_home_has_no_room_for_its_own_claim() {
         world.nodes[0].enqueue_for_test(caller, number, pop(&name));
     }
     let now = world.now;
-    let (_, mut outcome) = world.nodes[0].begin_blocking_pop(End::Left, &[name.as_bytes()], now).unwrap();
-    world.nodes[0].replica.push(crate::Owner::SHARED, End::Right, name.as_bytes(), &[b"a"], now).unwrap();
+    let (_, mut outcome) = world.nodes[0]
+        .begin_blocking_pop(End::Left, &[name.as_bytes()], now)
+        .unwrap();
+    world.nodes[0]
+        .replica
+        .push(
+            crate::Owner::SHARED,
+            End::Right,
+            name.as_bytes(),
+            &[b"a"],
+            now,
+        )
+        .unwrap();
     world.settle_calls(0); // must terminate
     assert_eq!(outcome.try_recv().unwrap(), None, "it waits for room");
     assert_eq!(world.elements(0, &name), ["a"]);
 }
 
-/// Waiters that a node registered with itself under its former origin must be removed from the queues.
+/// Waiters that a node registered with itself under its former origin must be removed from the
+/// queues.
 #[test]
 fn a_reincarnated_node_leaves_no_waiter_behind() {
     let mut world = World::new(2);
@@ -142,8 +170,8 @@ fn a_reincarnated_node_leaves_no_waiter_behind() {
     world.assert_no_open_calls();
 }
 
-/// A claim may be sent twice, fail the first time and be executed the second. That must not remove the waiter, which
-/// has rejoined the queue meanwhile.
+/// A claim may be sent twice, fail the first time and be executed the second. That must not remove
+/// the waiter, which has rejoined the queue meanwhile.
 #[test]
 fn a_stale_claim_does_not_end_a_wait_that_has_no_offer() {
     let mut world = World::new(3);
@@ -154,12 +182,35 @@ fn a_stale_claim_does_not_end_a_wait_that_has_no_offer() {
     let (wait, mut second) = world.blpop(1, &[&name]);
     world.run_rounds(1);
     world.push(0, &name, &["a"]); // it is offered to 2
-    let command = AtomicCommand::Pop { end: End::Left, key: key(&name), wait: Some(wait) };
-    world.inject_frame(1, 0, &Frame::AtomicRequest { number: 77, command, after: 0, confirm: false });
-    assert!(world.elements(0, &name).is_empty(), "taken for 1, which does not wait for it any more");
+    let command = AtomicCommand::Pop {
+        end: End::Left,
+        key: key(&name),
+        wait: Some(wait),
+    };
+    world.inject_frame(
+        1,
+        0,
+        &Frame::AtomicRequest {
+            number: 77,
+            command,
+            after: 0,
+            confirm: false,
+        },
+    );
+    assert!(
+        world.elements(0, &name).is_empty(),
+        "taken for 1, which does not wait for it any more"
+    );
     world.settle();
-    assert!(matches!(first.try_recv(), Ok(Some(Ok(Some(_))))), "the element was requeued");
+    assert!(
+        matches!(first.try_recv(), Ok(Some(Ok(Some(_))))),
+        "the element was requeued"
+    );
     world.push(0, &name, &["b"]);
     world.settle();
-    assert!(matches!(second.try_recv(), Ok(Some(Ok(Some(_))))), "blocked despite {:?}", world.elements(0, &name));
+    assert!(
+        matches!(second.try_recv(), Ok(Some(Ok(Some(_))))),
+        "blocked despite {:?}",
+        world.elements(0, &name)
+    );
 }

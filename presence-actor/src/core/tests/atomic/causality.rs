@@ -23,23 +23,38 @@ const YES: Option<Result<AtomicReply>> = Some(Ok(AtomicReply::Flag(true)));
 const NO: Option<Result<AtomicReply>> = Some(Ok(AtomicReply::Flag(false)));
 
 fn acquire(lock: &str) -> AtomicCommand {
-    AtomicCommand::SetNx { key: key(lock), value: key("held"), seconds: None }
+    AtomicCommand::SetNx {
+        key: key(lock),
+        value: key("held"),
+        seconds: None,
+    }
 }
 
 fn release(lock: &str) -> AtomicCommand {
-    AtomicCommand::CompareAndSet { key: key(lock), expected: Some(key("held")), new: None, seconds: None }
+    AtomicCommand::CompareAndSet {
+        key: key(lock),
+        expected: Some(key("held")),
+        new: None,
+        seconds: None,
+    }
 }
 
 impl World {
     /// Executes a command while only the caller and one other node exchange frames.
-    fn call_via(&mut self, caller: usize, home: usize, command: AtomicCommand) -> Option<Result<AtomicReply>> {
+    fn call_via(
+        &mut self,
+        caller: usize,
+        home: usize,
+        command: AtomicCommand,
+    ) -> Option<Result<AtomicReply>> {
         let mut call = self.call(caller, command);
         self.exchange(&[caller, home]);
         call.outcome()
     }
 
     fn get_number(&self, node: usize, key: &str) -> i64 {
-        self.get(node, key).map_or(0, |number| number.parse().unwrap())
+        self.get(node, key)
+            .map_or(0, |number| number.parse().unwrap())
     }
 }
 
@@ -57,12 +72,16 @@ fn write_under_lock(world: &mut World, lock: &str) {
     assert_eq!(world.call_via(FIRST, HOME, release(lock)), YES);
 }
 
-/// In this and the following tests no time passes and the link from the writer delivers nothing, so they also show that
-/// a broken link or a dead writer delays the next holder by no timer (G10).
+/// In this and the following tests no time passes and the link from the writer delivers nothing, so
+/// they also show that a broken link or a dead writer delays the next holder by no timer (G10).
 #[test]
 fn the_next_holder_sees_the_writes_of_the_previous_one() {
     type Fault = fn(&mut World);
-    let faults: [Fault; 3] = [|_| {}, |world| world.cut(FIRST, NEXT), |world| world.isolate(FIRST)];
+    let faults: [Fault; 3] = [
+        |_| {},
+        |world| world.cut(FIRST, NEXT),
+        |world| world.isolate(FIRST),
+    ];
     for fault in faults {
         let mut world = World::new(4);
         let (lock, _) = start_homes(&mut world);
@@ -91,7 +110,10 @@ fn the_next_holder_sees_what_another_home_wrote_for_the_previous_one() {
         let mut world = World::new(4);
         let (lock, counter) = start_homes(&mut world);
         assert_eq!(world.call_via(holder, HOME, acquire(&lock)), YES);
-        assert_eq!(world.call_via(holder, OTHER_HOME, incr(&counter)), Some(Ok(AtomicReply::Number(1))));
+        assert_eq!(
+            world.call_via(holder, OTHER_HOME, incr(&counter)),
+            Some(Ok(AtomicReply::Number(1)))
+        );
         assert_eq!(world.call_via(holder, HOME, release(&lock)), YES);
         assert_eq!(world.call_via(NEXT, HOME, acquire(&lock)), YES);
         assert_eq!(world.get_number(NEXT, &counter), 1, "held by n{holder}");
@@ -102,12 +124,18 @@ fn the_next_holder_sees_what_another_home_wrote_for_the_previous_one() {
 fn a_consumer_sees_what_a_home_wrote_for_the_producer() {
     let mut world = World::new(4);
     let (queue, counter) = start_homes(&mut world);
-    assert_eq!(world.call_via(FIRST, OTHER_HOME, incr(&counter)), Some(Ok(AtomicReply::Number(1))));
+    assert_eq!(
+        world.call_via(FIRST, OTHER_HOME, incr(&counter)),
+        Some(Ok(AtomicReply::Number(1)))
+    );
     world.push(FIRST, &queue, &["job"]);
     world.exchange(&[FIRST, HOME]);
     let (_, mut popped) = world.blpop(NEXT, &[&queue]);
     world.exchange(&[NEXT, HOME]);
-    assert_eq!(popped.try_recv(), Ok(Some(Ok(Some((key(&queue), key("job")))))));
+    assert_eq!(
+        popped.try_recv(),
+        Ok(Some(Ok(Some((key(&queue), key("job"))))))
+    );
     assert_eq!(world.get_number(NEXT, &counter), 1);
 }
 
@@ -143,7 +171,9 @@ fn a_held_reply_is_void_once_its_call_is_sent_again() {
 fn a_new_home_passes_on_what_was_written_under_its_predecessor() {
     let mut world = World::new(4);
     start_homes(&mut world);
-    let lock = key_where(|key| world.home(HOME, key) == HOME && world.home_among(&ALL[1..], key) == OTHER_HOME);
+    let lock = key_where(|key| {
+        world.home(HOME, key) == HOME && world.home_among(&ALL[1..], key) == OTHER_HOME
+    });
     world.cut(FIRST, NEXT);
     write_under_lock(&mut world, &lock);
     world.exchange(&[HOME, OTHER_HOME]);
@@ -206,7 +236,11 @@ fn uncontended_commands_add_no_operation_and_wait_for_no_third_node() {
     let other = keys_where(2, |key| world.home(HOME, key) == HOME).remove(1);
     assert_eq!(world.call_via(NEXT, HOME, acquire(&other)), YES);
     assert_eq!(world.nodes[HOME].last_seq() - before, 21);
-    assert_eq!(world.get(NEXT, "gold"), None, "the other key does not depend on it");
+    assert_eq!(
+        world.get(NEXT, "gold"),
+        None,
+        "the other key does not depend on it"
+    );
 }
 
 #[test]
@@ -219,7 +253,10 @@ fn a_caller_of_many_homes_writes_a_fence_instead_of_naming_them_all() {
     for home in &nodes[1..] {
         assert_eq!(world.nodes[0].last_seq(), 0);
         let counter = world.key_with_home(*home);
-        assert_eq!(world.call_via(0, *home, incr(&counter)), Some(Ok(AtomicReply::Number(1))));
+        assert_eq!(
+            world.call_via(0, *home, incr(&counter)),
+            Some(Ok(AtomicReply::Number(1)))
+        );
     }
     assert_eq!(world.nodes[0].last_seq(), 1);
 }
@@ -231,7 +268,10 @@ fn a_counter_that_begins_behind_a_fence_converges() {
         let mut world = World::new(4);
         let (lock, _) = start_homes(&mut world);
         assert_eq!(world.call_via(FIRST, HOME, acquire(&lock)), YES);
-        world.nodes[FIRST].replica.incrby(owner, b"gold", 5, world.now).unwrap();
+        world.nodes[FIRST]
+            .replica
+            .incrby(owner, b"gold", 5, world.now)
+            .unwrap();
         world.settle_and_prune();
         world.assert_converged();
         assert_eq!(world.get_on_all("gold").as_deref(), Some("5"));
@@ -250,7 +290,8 @@ enum Step {
     Pop,
 }
 
-/// One direction of a link: its delay in milliseconds, and the frames on it with their arrival times.
+/// One direction of a link: its delay in milliseconds, and the frames on it with their arrival
+/// times.
 type Link = (u64, VecDeque<(u64, InFlightFrame)>);
 
 /// One client on each node. They share a lock, a queue and a topic over links of unequal speed.
@@ -273,20 +314,41 @@ impl Workload {
     fn new(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let nodes = rng.random_range(4..=6);
-        let mut world = if rng.random_bool(0.3) { with_majority(nodes) } else { World::new(nodes) };
-        let mailboxes = (0..nodes).map(|node| world.subscribe(node, "news")).collect();
+        let mut world = if rng.random_bool(0.3) {
+            with_majority(nodes)
+        } else {
+            World::new(nodes)
+        };
+        let mailboxes = (0..nodes)
+            .map(|node| world.subscribe(node, "news"))
+            .collect();
         world.flush();
         let mut names = keys_where(12, |key| world.home(HOME, key) <= OTHER_HOME);
         let mut name = || names.swap_remove(rng.random_range(0..names.len()));
         let [lock, queue, turns, tickets] = [name(), name(), name(), name()];
         let mut delay = || [0, 0, 1, 2, 5, 40][rng.random_range(0..6)];
-        let mut links: BTreeMap<_, _> =
-            world.pairs().into_iter().map(|pair| (pair, (delay(), VecDeque::new()))).collect();
+        let mut links: BTreeMap<_, _> = world
+            .pairs()
+            .into_iter()
+            .map(|pair| (pair, (delay(), VecDeque::new())))
+            .collect();
         if rng.random_bool(0.5) {
             links.insert((FIRST, NEXT), (u64::from(u32::MAX), VecDeque::new())); // silently broken
         }
         let calls = (0..nodes).map(|_| None).collect();
-        Self { world, rng, links, calls, mailboxes, lock, queue, turns, tickets, expected: (0, 0), checks: 0 }
+        Self {
+            world,
+            rng,
+            links,
+            calls,
+            mailboxes,
+            lock,
+            queue,
+            turns,
+            tickets,
+            expected: (0, 0),
+            checks: 0,
+        }
     }
 
     fn run(&mut self, duration_ms: u64) {
@@ -298,8 +360,14 @@ impl Workload {
             }
             for (from, to) in self.world.pairs() {
                 let (delay, frames) = self.links.get_mut(&(from, to)).unwrap();
-                frames.extend(self.world.take_sent(from, to).into_iter().map(|sent| (at + *delay, sent)));
-                let due: Vec<_> = std::iter::from_fn(|| frames.pop_front_if(|(due, _)| *due <= at)).collect();
+                frames.extend(
+                    self.world
+                        .take_sent(from, to)
+                        .into_iter()
+                        .map(|sent| (at + *delay, sent)),
+                );
+                let due: Vec<_> =
+                    std::iter::from_fn(|| frames.pop_front_if(|(due, _)| *due <= at)).collect();
                 for (_, sent) in due {
                     self.world.deliver_frame(&sent);
                     self.act(to);
@@ -314,13 +382,20 @@ impl Workload {
     /// A client checks what it has received, and sends its next command.
     fn act(&mut self, node: usize) {
         for event in drain(&self.mailboxes[node]) {
-            let Event::Message { payload, .. } = event else { panic!("{event:?}") };
+            let Event::Message { payload, .. } = event else {
+                panic!("{event:?}")
+            };
             self.check_ticket(node, &payload);
         }
         let next = match &mut self.calls[node] {
-            None => Some([Step::Acquire, Step::Acquire, Step::Ticket, Step::Pop][self.rng.random_range(0..4)]),
+            None => Some(
+                [Step::Acquire, Step::Acquire, Step::Ticket, Step::Pop]
+                    [self.rng.random_range(0..4)],
+            ),
             Some((step, call)) => {
-                let Some(outcome) = call.outcome() else { return };
+                let Some(outcome) = call.outcome() else {
+                    return;
+                };
                 let step = *step;
                 self.finish(node, step, &outcome.unwrap())
             }
@@ -341,13 +416,23 @@ impl Workload {
     fn finish(&mut self, node: usize, step: Step, reply: &AtomicReply) -> Option<Step> {
         match (step, reply) {
             (Step::Acquire, AtomicReply::Flag(true)) => {
-                let seen = (self.world.get_number(node, "gold"), self.world.get_number(node, &self.turns));
-                assert_eq!(seen, self.expected, "the holder on n{node} reads stale data");
+                let seen = (
+                    self.world.get_number(node, "gold"),
+                    self.world.get_number(node, &self.turns),
+                );
+                assert_eq!(
+                    seen, self.expected,
+                    "the holder on n{node} reads stale data"
+                );
                 self.checks += 1;
                 if self.rng.random_bool(0.6) {
                     self.expected.0 = self.world.incrby(node, "gold", 1);
                 }
-                if self.rng.random_bool(0.5) { Some(Step::IncrementTurns) } else { self.unlock(node) }
+                if self.rng.random_bool(0.5) {
+                    Some(Step::IncrementTurns)
+                } else {
+                    self.unlock(node)
+                }
             }
             (Step::IncrementTurns, _) => {
                 self.expected.1 += 1;
@@ -358,7 +443,9 @@ impl Workload {
                 if self.rng.random_bool(0.5) {
                     self.world.push(node, &self.queue, &[&ticket]);
                 } else {
-                    self.world.nodes[node].publish(b"news", ticket.as_bytes()).unwrap();
+                    self.world.nodes[node]
+                        .publish(b"news", ticket.as_bytes())
+                        .unwrap();
                 }
                 None
             }

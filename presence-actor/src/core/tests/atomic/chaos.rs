@@ -1,8 +1,9 @@
 //! Chaos tests: under random faults, no element is delivered twice or lost, and no call hangs.
 //!
-//! Three nodes share three lists, each with a different home. Frames are delayed, links break, nodes pause, are marked
-//! Down and return, clocks jump, calls are abandoned and logs are cleared. The cluster then recovers, and the pushed
-//! elements are counted. The guarantees depend on which faults a run enables.
+//! Three nodes share three lists, each with a different home. Frames are delayed, links break,
+//! nodes pause, are marked Down and return, clocks jump, calls are abandoned and logs are cleared.
+//! The cluster then recovers, and the pushed elements are counted. The guarantees depend on which
+//! faults a run enables.
 
 use std::collections::BTreeSet;
 
@@ -26,12 +27,28 @@ struct FaultConfig {
     clocks_jump: bool,
 }
 
-const MAJORITY: FaultConfig =
-    FaultConfig { home_requires: HomeRequires::Majority, has_voters: false, nodes_fail: true, clocks_jump: false };
-const VOTERS: FaultConfig = FaultConfig { has_voters: true, ..MAJORITY };
-const MAJORITY_AND_CLOCKS: FaultConfig = FaultConfig { clocks_jump: true, ..MAJORITY };
-const ANY: FaultConfig = FaultConfig { home_requires: HomeRequires::Any, ..MAJORITY };
-const ANY_AND_STABLE: FaultConfig = FaultConfig { nodes_fail: false, ..ANY };
+const MAJORITY: FaultConfig = FaultConfig {
+    home_requires: HomeRequires::Majority,
+    has_voters: false,
+    nodes_fail: true,
+    clocks_jump: false,
+};
+const VOTERS: FaultConfig = FaultConfig {
+    has_voters: true,
+    ..MAJORITY
+};
+const MAJORITY_AND_CLOCKS: FaultConfig = FaultConfig {
+    clocks_jump: true,
+    ..MAJORITY
+};
+const ANY: FaultConfig = FaultConfig {
+    home_requires: HomeRequires::Any,
+    ..MAJORITY
+};
+const ANY_AND_STABLE: FaultConfig = FaultConfig {
+    nodes_fail: false,
+    ..ANY
+};
 
 impl FaultConfig {
     /// Whether elements are delivered at most once.
@@ -103,7 +120,8 @@ enum ChaosEvent {
     Resume {
         node: usize,
     },
-    /// Clears the node's logs of other origins, so that a peer that needs them must load a snapshot.
+    /// Clears the node's logs of other origins, so that a peer that needs them must load a
+    /// snapshot.
     ClearLogs {
         node: usize,
     },
@@ -159,8 +177,15 @@ struct ChaosRun {
 
 impl ChaosRun {
     fn new(faults: FaultConfig) -> Self {
-        let voters = (0..NODES).filter(|_| faults.has_voters).map(|node| member(node, 1).node).collect();
-        let limits = Limits { home_requires: faults.home_requires, voters, ..Limits::default() };
+        let voters = (0..NODES)
+            .filter(|_| faults.has_voters)
+            .map(|node| member(node, 1).node)
+            .collect();
+        let limits = Limits {
+            home_requires: faults.home_requires,
+            voters,
+            ..Limits::default()
+        };
         let mut world = World::with_limits(NODES, &limits);
         world.run_rounds_on(&[0, 1, 2], 2);
         Self {
@@ -187,7 +212,11 @@ impl ChaosRun {
 
     /// Whether an event is valid in this state and enabled for this run.
     fn can_apply(&self, event: ChaosEvent) -> bool {
-        let FaultConfig { nodes_fail, clocks_jump, .. } = self.faults;
+        let FaultConfig {
+            nodes_fail,
+            clocks_jump,
+            ..
+        } = self.faults;
         match event {
             ChaosEvent::Push { node, .. }
             | ChaosEvent::Pop { node, .. }
@@ -197,10 +226,14 @@ impl ChaosRun {
             ChaosEvent::Abandon { .. } => !self.calls.is_empty(),
             ChaosEvent::DropWait { .. } | ChaosEvent::EndWait { .. } => !self.blocked.is_empty(),
             ChaosEvent::Deliver { from, to, .. } => from != to,
-            ChaosEvent::SetStatus { node: a, other: b, .. } | ChaosEvent::Cut { a, b } | ChaosEvent::Link { a, b } => {
-                nodes_fail && a != b
+            ChaosEvent::SetStatus {
+                node: a, other: b, ..
             }
-            ChaosEvent::Advance { .. } | ChaosEvent::Pause { .. } | ChaosEvent::Resume { .. } => nodes_fail,
+            | ChaosEvent::Cut { a, b }
+            | ChaosEvent::Link { a, b } => nodes_fail && a != b,
+            ChaosEvent::Advance { .. } | ChaosEvent::Pause { .. } | ChaosEvent::Resume { .. } => {
+                nodes_fail
+            }
             ChaosEvent::DeliverAll | ChaosEvent::Round { .. } => true,
         }
     }
@@ -209,7 +242,11 @@ impl ChaosRun {
         match event {
             ChaosEvent::Push { node, list } => self.push(node, list),
             ChaosEvent::Pop { node, list } => self.pop(node, list),
-            ChaosEvent::Blpop { node, first, second } => self.blpop(node, first, second),
+            ChaosEvent::Blpop {
+                node,
+                first,
+                second,
+            } => self.blpop(node, first, second),
             ChaosEvent::Abandon { call } => self.abandon(call % self.calls.len()),
             ChaosEvent::DropWait { wait } => self.drop_wait(wait % self.blocked.len()),
             ChaosEvent::EndWait { wait } => self.end_wait(wait % self.blocked.len()),
@@ -249,8 +286,14 @@ impl ChaosRun {
 
     fn blpop(&mut self, node: usize, first: usize, second: usize) {
         let names = [self.lists[first].clone(), self.lists[second].clone()];
-        let started = self.with_clock_of(node, |world| world.try_blpop(node, &[&names[0], &names[1]]));
-        self.blocked.extend(started.map(|(number, outcome)| BlockedCall { node, number, outcome: Some(outcome) }));
+        let started =
+            self.with_clock_of(node, |world| world.try_blpop(node, &[&names[0], &names[1]]));
+        self.blocked
+            .extend(started.map(|(number, outcome)| BlockedCall {
+                node,
+                number,
+                outcome: Some(outcome),
+            }));
     }
 
     fn abandon(&mut self, index: usize) {
@@ -265,14 +308,21 @@ impl ChaosRun {
     }
 
     fn drop_wait(&mut self, index: usize) {
-        let BlockedCall { node, number, outcome } = &mut self.blocked[index];
+        let BlockedCall {
+            node,
+            number,
+            outcome,
+        } = &mut self.blocked[index];
         let (node, number) = (*node, *number);
         if self.paused[node] {
             return;
         }
-        let Some(mut outcome) = outcome.take() else { return };
+        let Some(mut outcome) = outcome.take() else {
+            return;
+        };
         if let Ok(Some(got)) = outcome.try_recv() {
-            self.delivered.extend(got.ok().flatten().map(|(_, element)| element));
+            self.delivered
+                .extend(got.ok().flatten().map(|(_, element)| element));
             return;
         }
         drop(outcome);
@@ -288,7 +338,8 @@ impl ChaosRun {
         }
     }
 
-    /// Delivers one frame of each class between these pairs, up to `times` times. Skips pairs with a paused node.
+    /// Delivers one frame of each class between these pairs, up to `times` times. Skips pairs with
+    /// a paused node.
     fn deliver(&mut self, pairs: &[(usize, usize)], times: usize) {
         for _ in 0..times {
             let mut moved = false;
@@ -308,9 +359,13 @@ impl ChaosRun {
         self.deliver(&self.world.pairs(), times);
     }
 
-    /// Time advances even if the node is paused. Without faults, frames are never delayed beyond what the rounds allow.
+    /// Time advances even if the node is paused. Without faults, frames are never delayed beyond
+    /// what the rounds allow.
     fn round(&mut self, node: usize) {
-        self.world.now = self.world.now.plus_ms(if self.faults.nodes_fail { 100 } else { 70 });
+        self.world.now = self
+            .world
+            .now
+            .plus_ms(if self.faults.nodes_fail { 100 } else { 70 });
         if !self.paused[node] {
             self.with_clock_of(node, |world| world.gossip_undelivered(&[node]));
         }
@@ -353,16 +408,24 @@ impl ChaosRun {
         }
     }
 
-    /// Collects the delivered elements. Returns the node and number of each pop that is still blocked.
+    /// Collects the delivered elements. Returns the node and number of each pop that is still
+    /// blocked.
     fn collect(&mut self) -> Vec<(usize, u64)> {
         for (_, call) in &mut self.calls {
-            let Some(outcome) = call.outcome() else { panic!("a call hangs: {:#?}", atomic_states(&self.world)) };
+            let Some(outcome) = call.outcome() else {
+                panic!("a call hangs: {:#?}", atomic_states(&self.world))
+            };
             if let Ok(AtomicReply::Value(element)) = outcome {
                 self.delivered.push(element);
             }
         }
         let mut still_blocked = Vec::new();
-        for BlockedCall { node, number, outcome } in &mut self.blocked {
+        for BlockedCall {
+            node,
+            number,
+            outcome,
+        } in &mut self.blocked
+        {
             match outcome.as_mut().map(oneshot::Receiver::try_recv) {
                 Some(Ok(Some(Ok(Some((_, element)))))) => self.delivered.push(element),
                 Some(Ok(None)) => still_blocked.push((*node, *number)),
@@ -373,24 +436,48 @@ impl ChaosRun {
     }
 
     fn elements(&self) -> Vec<Blob> {
-        self.lists.iter().flat_map(|list| self.world.elements(0, list)).map(|element| key(&element)).collect()
+        self.lists
+            .iter()
+            .flat_map(|list| self.world.elements(0, list))
+            .map(|element| key(&element))
+            .collect()
     }
 
     fn assert_none_lost(&self) {
-        let found: BTreeSet<Blob> = self.delivered.iter().cloned().chain(self.elements()).collect();
+        let found: BTreeSet<Blob> = self
+            .delivered
+            .iter()
+            .cloned()
+            .chain(self.elements())
+            .collect();
         for element in 1..=self.pushed {
-            assert!(found.contains(&key(&element.to_string())), "{element} is lost: {found:?}");
+            assert!(
+                found.contains(&key(&element.to_string())),
+                "{element} is lost: {found:?}"
+            );
         }
     }
 
     fn assert_exactly_once(&self) {
         let delivered: BTreeSet<&Blob> = self.delivered.iter().collect();
-        assert_eq!(delivered.len(), self.delivered.len(), "delivered twice: {:?}", self.delivered);
+        assert_eq!(
+            delivered.len(),
+            self.delivered.len(),
+            "delivered twice: {:?}",
+            self.delivered
+        );
         let remaining = self.elements();
         for element in &remaining {
-            assert!(!delivered.contains(element), "{element:?} was delivered and is still there");
+            assert!(
+                !delivered.contains(element),
+                "{element:?} was delivered and is still there"
+            );
         }
-        assert_eq!(delivered.len() + remaining.len(), self.pushed, "lost: delivered {delivered:?}, left {remaining:?}");
+        assert_eq!(
+            delivered.len() + remaining.len(),
+            self.pushed,
+            "lost: delivered {delivered:?}, left {remaining:?}"
+        );
     }
 
     fn assert_nothing_hangs(&self, still_blocked: &[(usize, u64)]) {
@@ -459,8 +546,8 @@ proptest! {
     }
 }
 
-/// A link may break just as the caller notifies the home that the call has ended. The caller must resend that, or the
-/// call stays open forever.
+/// A link may break just as the caller notifies the home that the call has ended. The caller must
+/// resend that, or the call stays open forever.
 #[test]
 fn a_call_abandoned_between_reply_and_confirmation_ends() {
     run_chaos(
@@ -468,8 +555,16 @@ fn a_call_abandoned_between_reply_and_confirmation_ends() {
         &[
             ChaosEvent::Pop { node: 2, list: 1 },
             ChaosEvent::Pop { node: 2, list: 1 },
-            ChaosEvent::Deliver { from: 2, to: 1, frames: 2 },
-            ChaosEvent::Blpop { node: 0, first: 0, second: 1 },
+            ChaosEvent::Deliver {
+                from: 2,
+                to: 1,
+                frames: 2,
+            },
+            ChaosEvent::Blpop {
+                node: 0,
+                first: 0,
+                second: 1,
+            },
             ChaosEvent::Push { node: 1, list: 1 },
             ChaosEvent::DeliverAll,
             ChaosEvent::Cut { a: 1, b: 2 },
@@ -480,8 +575,8 @@ fn a_call_abandoned_between_reply_and_confirmation_ends() {
     );
 }
 
-/// When a snapshot names an element that was popped for a call, the node must check whether its caller has dropped that
-/// call.
+/// When a snapshot names an element that was popped for a call, the node must check whether its
+/// caller has dropped that call.
 #[test]
 fn a_pop_for_a_dropped_waiter_is_requeued_when_learned_from_a_snapshot() {
     run_chaos(
@@ -490,9 +585,21 @@ fn a_pop_for_a_dropped_waiter_is_requeued_when_learned_from_a_snapshot() {
             ChaosEvent::Cut { a: 0, b: 1 },
             ChaosEvent::Push { node: 2, list: 0 },
             ChaosEvent::Round { node: 2 },
-            ChaosEvent::Blpop { node: 0, first: 0, second: 0 },
-            ChaosEvent::Deliver { from: 2, to: 0, frames: 2 },
-            ChaosEvent::SetStatus { node: 0, other: 2, up: false },
+            ChaosEvent::Blpop {
+                node: 0,
+                first: 0,
+                second: 0,
+            },
+            ChaosEvent::Deliver {
+                from: 2,
+                to: 0,
+                frames: 2,
+            },
+            ChaosEvent::SetStatus {
+                node: 0,
+                other: 2,
+                up: false,
+            },
             ChaosEvent::Round { node: 2 },
             ChaosEvent::Pop { node: 1, list: 2 },
             ChaosEvent::Round { node: 2 },
@@ -507,7 +614,11 @@ fn a_pop_for_a_dropped_waiter_is_requeued_when_learned_from_a_snapshot() {
             ChaosEvent::Push { node: 0, list: 0 },
             ChaosEvent::Push { node: 0, list: 0 },
             ChaosEvent::Abandon { call: 0 },
-            ChaosEvent::SetStatus { node: 1, other: 2, up: false },
+            ChaosEvent::SetStatus {
+                node: 1,
+                other: 2,
+                up: false,
+            },
             ChaosEvent::ClearLogs { node: 2 },
             ChaosEvent::DeliverAll,
             ChaosEvent::Round { node: 2 },
@@ -531,21 +642,45 @@ fn a_blocked_pop_whose_claim_two_homes_executed_keeps_its_position() {
             ChaosEvent::DeliverAll,
             ChaosEvent::Round { node: 2 },
             ChaosEvent::Link { a: 0, b: 0 },
-            ChaosEvent::Blpop { node: 2, first: 0, second: 0 },
+            ChaosEvent::Blpop {
+                node: 2,
+                first: 0,
+                second: 0,
+            },
             ChaosEvent::Abandon { call: 0 },
             ChaosEvent::DropWait { wait: 0 },
             ChaosEvent::Pause { node: 1 },
             ChaosEvent::Cut { a: 1, b: 0 },
-            ChaosEvent::Blpop { node: 2, first: 1, second: 0 },
+            ChaosEvent::Blpop {
+                node: 2,
+                first: 1,
+                second: 0,
+            },
             ChaosEvent::EndWait { wait: 2 },
-            ChaosEvent::Blpop { node: 2, first: 0, second: 0 },
+            ChaosEvent::Blpop {
+                node: 2,
+                first: 0,
+                second: 0,
+            },
             ChaosEvent::Resume { node: 0 },
             ChaosEvent::DeliverAll,
             ChaosEvent::Round { node: 2 },
-            ChaosEvent::Deliver { from: 2, to: 0, frames: 2 },
-            ChaosEvent::Deliver { from: 2, to: 0, frames: 1 },
+            ChaosEvent::Deliver {
+                from: 2,
+                to: 0,
+                frames: 2,
+            },
+            ChaosEvent::Deliver {
+                from: 2,
+                to: 0,
+                frames: 1,
+            },
             ChaosEvent::Push { node: 0, list: 1 },
-            ChaosEvent::SetStatus { node: 2, other: 1, up: false },
+            ChaosEvent::SetStatus {
+                node: 2,
+                other: 1,
+                up: false,
+            },
             ChaosEvent::DeliverAll,
             ChaosEvent::Round { node: 2 },
             ChaosEvent::Round { node: 0 },
@@ -563,21 +698,30 @@ fn a_blocked_pop_whose_claim_two_homes_executed_keeps_its_position() {
     );
 }
 
-/// A caller without a majority has withdrawn its call, and learns only from a snapshot what was popped for it.
+/// A caller without a majority has withdrawn its call, and learns only from a snapshot what was
+/// popped for it.
 #[test]
 fn a_pop_for_a_refused_call_is_not_lost_when_learned_from_a_snapshot() {
     run_chaos(
         MAJORITY,
         &[
             ChaosEvent::Pop { node: 0, list: 2 },
-            ChaosEvent::Blpop { node: 2, first: 2, second: 1 },
+            ChaosEvent::Blpop {
+                node: 2,
+                first: 2,
+                second: 1,
+            },
             ChaosEvent::Pop { node: 0, list: 1 },
             ChaosEvent::DeliverAll,
             ChaosEvent::Push { node: 2, list: 2 },
             ChaosEvent::Push { node: 0, list: 0 },
             ChaosEvent::Pop { node: 2, list: 1 },
             ChaosEvent::Push { node: 0, list: 1 },
-            ChaosEvent::Deliver { from: 0, to: 1, frames: 1 },
+            ChaosEvent::Deliver {
+                from: 0,
+                to: 1,
+                frames: 1,
+            },
             ChaosEvent::Cut { a: 0, b: 2 },
             ChaosEvent::ClearLogs { node: 1 },
             ChaosEvent::DeliverAll,
@@ -585,14 +729,30 @@ fn a_pop_for_a_refused_call_is_not_lost_when_learned_from_a_snapshot() {
             ChaosEvent::Push { node: 0, list: 0 },
             ChaosEvent::Resume { node: 2 },
             ChaosEvent::Push { node: 0, list: 0 },
-            ChaosEvent::SetStatus { node: 2, other: 1, up: false },
+            ChaosEvent::SetStatus {
+                node: 2,
+                other: 1,
+                up: false,
+            },
             ChaosEvent::Round { node: 1 },
             ChaosEvent::Round { node: 1 },
             ChaosEvent::DeliverAll,
-            ChaosEvent::SetStatus { node: 2, other: 0, up: false },
+            ChaosEvent::SetStatus {
+                node: 2,
+                other: 0,
+                up: false,
+            },
             ChaosEvent::Round { node: 2 },
-            ChaosEvent::Deliver { from: 2, to: 1, frames: 1 },
-            ChaosEvent::Deliver { from: 2, to: 1, frames: 2 },
+            ChaosEvent::Deliver {
+                from: 2,
+                to: 1,
+                frames: 1,
+            },
+            ChaosEvent::Deliver {
+                from: 2,
+                to: 1,
+                frames: 2,
+            },
         ],
     );
 }

@@ -1,5 +1,5 @@
-//! Elements popped by two homes, the second of which had not received the first pop. Such an element is delivered to
-//! one caller or requeued once.
+//! Elements popped by two homes, the second of which had not received the first pop. Such an
+//! element is delivered to one caller or requeued once.
 
 use headcount_cluster::GoneReason;
 
@@ -14,8 +14,8 @@ const ALL: [usize; 5] = [0, 1, 2, 3, 4];
 /// All but the first home.
 const OTHERS: [usize; 4] = [1, 2, 3, 4];
 
-/// Two successive homes, 0 and 4, have popped a list's only element, each for an abandoned call. Neither pop has been
-/// replicated.
+/// Two successive homes, 0 and 4, have popped a list's only element, each for an abandoned call.
+/// Neither pop has been replicated.
 struct DisputedPop {
     world: World,
     name: String,
@@ -25,7 +25,10 @@ impl DisputedPop {
     fn between(callers: [usize; 2]) -> Self {
         let (mut world, name, first) = with_unreplicated_pop(callers[0], &["a"]);
         world.isolate(0);
-        assert_eq!(world.abandon_call(callers[0], first), Error::TryAgain(TryAgain::NoAnswer));
+        assert_eq!(
+            world.abandon_call(callers[0], first),
+            Error::TryAgain(TryAgain::NoAnswer)
+        );
         for node in OTHERS {
             world.set_status(node, 0, false);
         }
@@ -35,7 +38,10 @@ impl DisputedPop {
         world.send_to(callers[1], 4);
         assert!(world.elements(4, &name).is_empty(), "taken again");
         world.isolate(4);
-        assert_eq!(world.abandon_call(callers[1], second), Error::TryAgain(TryAgain::NoAnswer));
+        assert_eq!(
+            world.abandon_call(callers[1], second),
+            Error::TryAgain(TryAgain::NoAnswer)
+        );
         Self { world, name }
     }
 
@@ -94,7 +100,10 @@ fn nodes_by_origin(world: &World) -> Vec<usize> {
 
 /// Makes `home` serve in a view of these nodes.
 fn start_serving(world: &mut World, home: usize, nodes: &[usize]) {
-    let mut call = world.call(home, incr(&key_where(|key| world.home_among(nodes, key) == home)));
+    let mut call = world.call(
+        home,
+        incr(&key_where(|key| world.home_among(nodes, key) == home)),
+    );
     world.exchange(nodes);
     assert!(call.outcome().is_some(), "the next home serves");
 }
@@ -109,13 +118,19 @@ fn run_isolated_rounds(world: &mut World, nodes: &[usize]) {
 }
 
 /// Runs such rounds, but holds back and returns the requests from one node to another.
-fn run_rounds_holding_requests(world: &mut World, nodes: &[usize], (from, to): (usize, usize)) -> Vec<InFlightFrame> {
+fn run_rounds_holding_requests(
+    world: &mut World,
+    nodes: &[usize],
+    (from, to): (usize, usize),
+) -> Vec<InFlightFrame> {
     let mut held_requests = Vec::new();
     for _ in 0..20 {
         world.now = world.now.plus_ms(ROUND_MS);
         world.gossip_undelivered(nodes);
-        let (requests, rest): (Vec<_>, Vec<_>) =
-            world.take_sent(from, to).into_iter().partition(InFlightFrame::is_request);
+        let (requests, rest): (Vec<_>, Vec<_>) = world
+            .take_sent(from, to)
+            .into_iter()
+            .partition(InFlightFrame::is_request);
         for sent in &rest {
             world.deliver_frame(sent);
         }
@@ -134,7 +149,8 @@ fn fail_over(world: &mut World) {
     start_serving(world, 4, &OTHERS);
 }
 
-/// Each caller sees that the other home has popped the element too. One of them must still requeue it.
+/// Each caller sees that the other home has popped the element too. One of them must still requeue
+/// it.
 #[test]
 fn an_element_delivered_to_neither_caller_is_requeued_once() {
     for callers in [[1, 3], [3, 1], [1, 1], [0, 4], [4, 4]] {
@@ -168,18 +184,23 @@ fn a_delivered_element_is_not_requeued_after_the_record_of_its_pop_was_evicted()
         run_isolated_rounds(&mut world, &OTHERS);
         for node in OTHERS {
             world.nodes[node].note_many_pops(is_for_calls);
-            // So many operations also displace the pop from the log, and the first home catches up by a snapshot.
+            // So many operations also displace the pop from the log, and the first home catches up
+            // by a snapshot.
             world.nodes[node].replica.limits.oplog_bytes = 0;
         }
         run_isolated_rounds(&mut world, &OTHERS);
         reconnect_first_home(&mut world);
         assert!(world.nodes[0].stats().snapshots_loaded > 0);
-        assert!(world.elements(0, &name).is_empty(), "it was given to 3; evicted by calls: {is_for_calls}");
+        assert!(
+            world.elements(0, &name).is_empty(),
+            "it was given to 3; evicted by calls: {is_for_calls}"
+        );
         world.assert_no_open_calls();
     }
 }
 
-/// It is not enough that a majority has the pop: the next home may lack it, and deliver the element to another caller.
+/// It is not enough that a majority has the pop: the next home may lack it, and deliver the element
+/// to another caller.
 #[test]
 fn a_lapsed_pop_is_not_requeued_while_a_home_may_still_deliver_the_element() {
     let (mut world, name, call) = with_unreplicated_pop(1, &["a"]);
@@ -187,7 +208,9 @@ fn a_lapsed_pop_is_not_requeued_while_a_home_may_still_deliver_the_element() {
     world.abandon_call(1, call);
     fail_over(&mut world);
     // Half of the others receive the pop, and for a moment their frames do not reach the next home.
-    late.iter().flatten().for_each(|sent| world.deliver_frame(sent));
+    late.iter()
+        .flatten()
+        .for_each(|sent| world.deliver_frame(sent));
     for _ in 0..8 {
         world.gossip_undelivered(&[1, 2]);
         world.exchange(&[1, 2]);
@@ -201,8 +224,8 @@ fn a_lapsed_pop_is_not_requeued_while_a_home_may_still_deliver_the_element() {
     world.assert_no_open_calls();
 }
 
-/// A node that only the caller considers Down may be the others' next home, and may not have received the pop yet. So
-/// the caller waits for it too.
+/// A node that only the caller considers Down may be the others' next home, and may not have
+/// received the pop yet. So the caller waits for it too.
 #[test]
 fn requeueing_waits_for_a_home_that_only_the_caller_considers_down() {
     let (mut world, name, call) = with_unreplicated_pop(1, &["a"]);
@@ -211,7 +234,9 @@ fn requeueing_waits_for_a_home_that_only_the_caller_considers_down() {
     fail_over(&mut world);
     // All receive the pop except the next home, which the caller considers Down.
     world.set_status(1, 4, false);
-    late.iter().flatten().for_each(|sent| world.deliver_frame(sent));
+    late.iter()
+        .flatten()
+        .for_each(|sent| world.deliver_frame(sent));
     for _ in 0..8 {
         world.gossip_undelivered(&[1, 2, 3]);
         world.exchange(&[1, 2, 3]);
@@ -221,7 +246,12 @@ fn requeueing_waits_for_a_home_that_only_the_caller_considers_down() {
     world.set_status(1, 4, true);
     reconnect_first_home(&mut world);
     let given = usize::from(other.outcome() == Some(Ok(value("a"))));
-    assert_eq!(given + world.elements(0, &name).len(), 1, "{:?}", other.outcome());
+    assert_eq!(
+        given + world.elements(0, &name).len(),
+        1,
+        "{:?}",
+        other.outcome()
+    );
     world.assert_no_open_calls();
 }
 
@@ -245,7 +275,11 @@ fn an_element_is_not_requeued_when_the_other_caller_is_gone() {
 #[test]
 fn a_report_about_another_callers_call_with_the_same_number_resolves_nothing() {
     let (mut world, name, mine) = with_unreplicated_pop(3, &["a", "b"]);
-    assert_eq!(nodes_by_origin(&world)[0], 3, "any call but the lowest yields the element before the report arrives");
+    assert_eq!(
+        nodes_by_origin(&world)[0],
+        3,
+        "any call but the lowest yields the element before the report arrives"
+    );
     let late = world.take_sent(0, 3);
     for node in [1, 2, 4] {
         drop(world.take_sent(0, node));
@@ -257,7 +291,9 @@ fn a_report_about_another_callers_call_with_the_same_number_resolves_nothing() {
     let held_requests = run_rounds_holding_requests(&mut world, &OTHERS, (3, 4));
     start_serving(&mut world, 4, &OTHERS);
     let mut other = world.call(1, pop(&name));
-    let (CallHandle::Pending { number: one, .. }, CallHandle::Pending { number: two, .. }) = (&mine, &other) else {
+    let (CallHandle::Pending { number: one, .. }, CallHandle::Pending { number: two, .. }) =
+        (&mine, &other)
+    else {
         panic!("ended")
     };
     assert_eq!(one, two);
@@ -276,8 +312,8 @@ fn a_report_about_another_callers_call_with_the_same_number_resolves_nothing() {
     assert_eq!(world.elements(0, &name), ["b"], "a was given to 1");
 }
 
-/// An isolated home pops a list's only element for itself and abandons the call. The next home pops the element for
-/// node 3, which receives it.
+/// An isolated home pops a list's only element for itself and abandons the call. The next home pops
+/// the element for node 3, which receives it.
 fn with_pop_delivered_by_next_home() -> (World, String) {
     let (mut world, name, first) = with_unreplicated_pop(0, &["a"]);
     world.isolate(0);
@@ -293,7 +329,8 @@ fn with_pop_delivered_by_next_home() -> (World, String) {
     (world, name)
 }
 
-/// The record of a pop is dropped once its caller has applied the pop, so a snapshot does not include it.
+/// The record of a pop is dropped once its caller has applied the pop, so a snapshot does not
+/// include it.
 #[test]
 fn an_element_is_not_requeued_when_a_snapshot_omits_its_recipient() {
     let (mut world, name) = with_pop_delivered_by_next_home();
@@ -332,8 +369,13 @@ fn a_peer_that_confirms_a_pop_may_have_popped_the_element_earlier() {
     }
     let mut other = world.call(3, pop(&name));
     world.send_to(3, 4);
-    assert!(world.elements(4, &name).is_empty(), "taken again, and not sent yet");
-    late.iter().flatten().for_each(|sent| world.deliver_frame(sent));
+    assert!(
+        world.elements(4, &name).is_empty(),
+        "taken again, and not sent yet"
+    );
+    late.iter()
+        .flatten()
+        .for_each(|sent| world.deliver_frame(sent));
     for node in OTHERS {
         world.deliver_one(node, 0);
     }
@@ -357,7 +399,10 @@ fn a_leaving_node_first_reports_that_it_yields_the_element() {
             let mut is_running = true;
             for _ in 0..40 {
                 world.advance(ROUND_MS);
-                for node in ALL.into_iter().filter(|node| *node != other && (is_running || *node != leaver)) {
+                for node in ALL
+                    .into_iter()
+                    .filter(|node| *node != other && (is_running || *node != leaver))
+                {
                     world.gossip(node);
                     world.flush();
                 }
@@ -370,13 +415,17 @@ fn a_leaving_node_first_reports_that_it_yields_the_element() {
                 world.flush();
             }
             assert!(!is_running, "the node never finishes leaving");
-            assert_eq!(disputed.remaining(), ["a"], "{callers:?}, and {leaver} has left");
+            assert_eq!(
+                disputed.remaining(),
+                ["a"],
+                "{callers:?}, and {leaver} has left"
+            );
         }
     }
 }
 
-/// A caller that treated the other as Gone, because it has not met it yet, would yield the element to it. The other
-/// does the same, and the element is lost.
+/// A caller that treated the other as Gone, because it has not met it yet, would yield the element
+/// to it. The other does the same, and the element is lost.
 #[test]
 fn a_caller_that_was_never_met_is_not_treated_as_gone() {
     let mut world = with_majority(5);
@@ -386,14 +435,23 @@ fn a_caller_that_was_never_met_is_not_treated_as_gone() {
     let with_new: Vec<usize> = others.iter().copied().chain([5]).collect();
     // Its call is not the lowest.
     let mut incarnations = (1..).map(|incarnation| member(5, incarnation));
-    let new_member = incarnations.find(|new| new.origin() > world.origin(x)).unwrap();
+    let new_member = incarnations
+        .find(|new| new.origin() > world.origin(x))
+        .unwrap();
     let names: Vec<_> = with_new
         .iter()
-        .map(|n| if *n == 5 { new_member.node.clone() } else { world.members[*n].node.clone() })
+        .map(|n| {
+            if *n == 5 {
+                new_member.node.clone()
+            } else {
+                world.members[*n].node.clone()
+            }
+        })
         .collect();
     let name = key_where(|key| {
         world.home(0, key) == x
-            && headcount_cluster::rendezvous::home(key.as_bytes(), names.iter()) == Some(&world.members[h2].node)
+            && headcount_cluster::rendezvous::home(key.as_bytes(), names.iter())
+                == Some(&world.members[h2].node)
     });
     world.push(others[1], &name, &["a"]);
     world.settle();
@@ -426,8 +484,8 @@ fn a_caller_that_was_never_met_is_not_treated_as_gone() {
     assert_eq!(world.elements(0, &name), ["a"], "neither was given it");
 }
 
-/// If the order of their first pops decided, each of the two calls could yield the element to the other. This test does
-/// not detect that: it would also pass under that rule.
+/// If the order of their first pops decided, each of the two calls could yield the element to the
+/// other. This test does not detect that: it would also pass under that rule.
 #[test]
 fn an_element_popped_three_times_for_two_calls_is_requeued() {
     let mut world = with_majority(5);
@@ -436,7 +494,9 @@ fn an_element_popped_three_times_for_two_calls_is_requeued() {
     let second: Vec<usize> = ALL.into_iter().filter(|n| *n != h1).collect();
     let third = [h5, c1, c2];
     let name = key_where(|key| {
-        world.home(0, key) == h1 && world.home_among(&second, key) == h3 && world.home_among(&third, key) == h5
+        world.home(0, key) == h1
+            && world.home_among(&second, key) == h3
+            && world.home_among(&third, key) == h5
     });
     world.push(c2, &name, &["a"]);
     world.settle();
@@ -495,8 +555,8 @@ fn an_element_popped_three_times_for_two_calls_is_requeued() {
     assert_eq!(world.elements(0, &name), ["a"], "neither was given it");
 }
 
-/// After a node has reported who popped an element, it may receive another pop from a home that died before it could
-/// report anything itself.
+/// After a node has reported who popped an element, it may receive another pop from a home that
+/// died before it could report anything itself.
 #[test]
 fn reports_about_a_pop_become_stale_when_a_node_dies() {
     let mut world = with_majority(5);
@@ -516,7 +576,9 @@ fn reports_about_a_pop_become_stale_when_a_node_dies() {
     world.abandon_call(0, call);
     run_isolated_rounds(&mut world, &others);
     start_serving(&mut world, 2, &others);
-    late.iter().flatten().for_each(|sent| world.deliver_frame(sent));
+    late.iter()
+        .flatten()
+        .for_each(|sent| world.deliver_frame(sent));
     assert_eq!(world.nodes[0].uncertain_elements().len(), 1);
     world.gossip_undelivered(&[0]);
     for node in [3, 4] {
@@ -540,7 +602,8 @@ fn reports_about_a_pop_become_stale_when_a_node_dies() {
     assert!(world.elements(0, &name).is_empty(), "it was given to 2");
 }
 
-/// The only other node popped the element itself, and has since received a later pop. So it is asked too.
+/// The only other node popped the element itself, and has since received a later pop. So it is
+/// asked too.
 #[test]
 fn the_home_that_popped_first_may_know_of_a_later_pop() {
     let mut world = with_majority(3);
@@ -562,7 +625,11 @@ fn the_home_that_popped_first_may_know_of_a_later_pop() {
     assert!(world.elements(2, &name).is_empty(), "taken again");
     world.deliver_all(2, 1);
     world.deliver_one(1, 2);
-    assert_eq!(other.outcome(), Some(Ok(value("a"))), "1 has it, which is enough");
+    assert_eq!(
+        other.outcome(),
+        Some(Ok(value("a"))),
+        "1 has it, which is enough"
+    );
     for sent in &late {
         world.deliver_frame(sent);
     }
@@ -575,12 +642,14 @@ fn the_home_that_popped_first_may_know_of_a_later_pop() {
     assert!(world.elements(0, &name).is_empty(), "it was given to 2");
 }
 
-/// While a node yields the element for one of its calls, it must not report that the other call received it. The caller
-/// that should requeue the element would not do so.
+/// While a node yields the element for one of its calls, it must not report that the other call
+/// received it. The caller that should requeue the element would not do so.
 #[test]
 fn a_node_that_yields_for_two_calls_reports_neither_as_delivered() {
-    let order: Vec<usize> =
-        nodes_by_origin(&with_majority(5)).into_iter().filter(|node| [1, 2, 3].contains(node)).collect();
+    let order: Vec<usize> = nodes_by_origin(&with_majority(5))
+        .into_iter()
+        .filter(|node| [1, 2, 3].contains(node))
+        .collect();
     let (lowest, caller) = (order[0], order[2]);
     let (mut world, name, first) = with_unreplicated_pop(caller, &["a"]);
     let mut late = world.take_sent(0, caller);
@@ -593,16 +662,41 @@ fn a_node_that_yields_for_two_calls_reports_neither_as_delivered() {
     for sent in &late {
         world.deliver_unsettled(sent);
     }
-    let [element, same] = world.nodes[caller].uncertain_elements()[..] else { panic!("not both are in doubt") };
+    let [element, same] = world.nodes[caller].uncertain_elements()[..] else {
+        panic!("not both are in doubt")
+    };
     assert_eq!(element, same);
     let by = world.origin(lowest);
-    let pops = vec![PopRecord { dot: Dot { origin: by, seq: 1_000 }, call: (by, 1), outcome: None }];
+    let pops = vec![PopRecord {
+        dot: Dot {
+            origin: by,
+            seq: 1_000,
+        },
+        call: (by, 1),
+        outcome: None,
+    }];
     world.inject_frame(lowest, caller, &Frame::PopsReply { element, pops });
-    assert!(world.nodes[caller].uncertain_elements().is_empty(), "yielded to the lowest call");
-    let reported: Vec<PopRecord> =
-        world.take_sent(caller, lowest).iter().filter_map(InFlightFrame::takes).flatten().collect();
-    let own: Vec<PopRecord> = reported.into_iter().filter(|take| take.call.0 != by).collect();
-    assert!(own.len() >= 2 && own.iter().all(|take| take.outcome == Some(PopOutcome::Declined)), "{own:?}");
+    assert!(
+        world.nodes[caller].uncertain_elements().is_empty(),
+        "yielded to the lowest call"
+    );
+    let reported: Vec<PopRecord> = world
+        .take_sent(caller, lowest)
+        .iter()
+        .filter_map(InFlightFrame::takes)
+        .flatten()
+        .collect();
+    let own: Vec<PopRecord> = reported
+        .into_iter()
+        .filter(|take| take.call.0 != by)
+        .collect();
+    assert!(
+        own.len() >= 2
+            && own
+                .iter()
+                .all(|take| take.outcome == Some(PopOutcome::Declined)),
+        "{own:?}"
+    );
 }
 
 /// It may still pop the element itself.
@@ -619,7 +713,10 @@ fn a_node_does_not_report_on_a_pop_before_it_has_received_it() {
         world.now = world.now.plus_ms(ROUND_MS);
         world.gossip_undelivered(&[1]);
         world.deliver_all(1, 2);
-        world.take_sent(2, 1).iter().any(|sent| sent.takes().is_some())
+        world
+            .take_sent(2, 1)
+            .iter()
+            .any(|sent| sent.takes().is_some())
     };
     assert!(!gets_report(&mut world));
     for sent in &late {
@@ -633,12 +730,29 @@ fn a_node_does_not_report_on_a_pop_before_it_has_received_it() {
 fn the_number_of_recorded_takers_is_bounded() {
     let mut disputed = DisputedPop::between([0, 4]);
     connect_all(&mut disputed.world, &[0, 2]);
-    let [element] = disputed.world.nodes[0].uncertain_elements()[..] else { panic!("none is in doubt") };
-    let take = |n| PopRecord { dot: Dot { origin: Origin(n), seq: 1 }, call: (Origin(n), 1), outcome: None };
+    let [element] = disputed.world.nodes[0].uncertain_elements()[..] else {
+        panic!("none is in doubt")
+    };
+    let take = |n| PopRecord {
+        dot: Dot {
+            origin: Origin(n),
+            seq: 1,
+        },
+        call: (Origin(n), 1),
+        outcome: None,
+    };
     let pops = (1..1_000).map(|n| take(u64::MAX - n)).collect(); // the element would be yielded to the lowest of them
     let origins = disputed.world.nodes[0].stats().origins;
-    disputed.world.inject_frame(2, 0, &Frame::PopsReply { element, pops });
+    disputed
+        .world
+        .inject_frame(2, 0, &Frame::PopsReply { element, pops });
     assert!(disputed.world.nodes[0].pop_count(element) <= MAX_POPS_PER_ELEMENT);
-    assert!(disputed.world.nodes[0].stats().origins <= origins + MAX_POPS_PER_ELEMENT, "their origins are bounded too");
-    assert!(disputed.world.nodes[0].uncertain_elements().is_empty(), "this node must not requeue it");
+    assert!(
+        disputed.world.nodes[0].stats().origins <= origins + MAX_POPS_PER_ELEMENT,
+        "their origins are bounded too"
+    );
+    assert!(
+        disputed.world.nodes[0].uncertain_elements().is_empty(),
+        "this node must not requeue it"
+    );
 }

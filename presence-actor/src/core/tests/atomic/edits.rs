@@ -8,7 +8,13 @@ use crate::wire::LINK_PROTOCOL_WITH_EDITS;
 type Prepare = fn(&mut World, &str);
 
 fn append(name: &str) -> AtomicCommand {
-    AtomicCommand::Edit { key: key(name), edit: Edit::Splice { offset: None, bytes: key("x") } }
+    AtomicCommand::Edit {
+        key: key(name),
+        edit: Edit::Splice {
+            offset: None,
+            bytes: key("x"),
+        },
+    }
 }
 
 #[test]
@@ -20,7 +26,9 @@ fn an_edit_for_a_home_of_an_older_release_fails_with_a_reason() {
     let name = world.key_with_home(1);
     let (mut edit, mut counted) = (world.call(0, append(&name)), world.call(0, incr(&name)));
     world.flush();
-    let Some(Err(Error::RefusedByHome { reason, .. })) = edit.outcome() else { panic!("{edit:?}") };
+    let Some(Err(Error::RefusedByHome { reason, .. })) = edit.outcome() else {
+        panic!("{edit:?}")
+    };
     assert!(reason.contains("older release"), "{reason}");
     assert_eq!(counted.outcome(), Some(Ok(AtomicReply::Number(1))));
     world.settle_and_prune();
@@ -29,15 +37,43 @@ fn an_edit_for_a_home_of_an_older_release_fails_with_a_reason() {
 
 #[test]
 fn the_next_home_does_not_repeat_an_edit_that_a_live_node_has_seen() {
-    let field = |value: Option<&str>, condition| Edit::SetField { field: key("f"), value: value.map(key), condition };
+    let field = |value: Option<&str>, condition| Edit::SetField {
+        field: key("f"),
+        value: value.map(key),
+        condition,
+    };
     let cases: [(Prepare, Edit, AtomicReply); 5] = [
-        (|world, name| world.set(0, name, "a"), Edit::Splice { offset: None, bytes: key("b") }, AtomicReply::Number(2)),
-        (|world, name| world.set(0, name, "a"), Edit::GetDel, value("a")),
-        (|world, name| _ = world.sadd(0, name, "m"), Edit::PopMember { seed: 1 }, value("m")),
-        (|_, _| {}, field(Some("1"), WriteCondition::IF_MISSING), AtomicReply::Nil),
+        (
+            |world, name| world.set(0, name, "a"),
+            Edit::Splice {
+                offset: None,
+                bytes: key("b"),
+            },
+            AtomicReply::Number(2),
+        ),
+        (
+            |world, name| world.set(0, name, "a"),
+            Edit::GetDel,
+            value("a"),
+        ),
+        (
+            |world, name| _ = world.sadd(0, name, "m"),
+            Edit::PopMember { seed: 1 },
+            value("m"),
+        ),
+        (
+            |_, _| {},
+            field(Some("1"), WriteCondition::IF_MISSING),
+            AtomicReply::Nil,
+        ),
         (
             |world, name| {
-                _ = world.nodes[0].replica.hset(crate::Owner::SHARED, name.as_bytes(), &[b"f", b"1"], world.now);
+                _ = world.nodes[0].replica.hset(
+                    crate::Owner::SHARED,
+                    name.as_bytes(),
+                    &[b"f", b"1"],
+                    world.now,
+                );
             },
             field(None, WriteCondition::if_equal(b"1")),
             value("1"),
@@ -49,12 +85,23 @@ fn the_next_home_does_not_repeat_an_edit_that_a_live_node_has_seen() {
         prepare(&mut world, &name);
         let mut warm = world.call(
             0,
-            AtomicCommand::CompareAndSet { key: key(&name), expected: Some(key("no")), new: None, seconds: None },
+            AtomicCommand::CompareAndSet {
+                key: key(&name),
+                expected: Some(key("no")),
+                new: None,
+                seconds: None,
+            },
         );
         world.flush();
         assert!(warm.outcome().is_some(), "the home serves");
         let before = world.nodes[2].last_seq();
-        let mut call = world.call(0, AtomicCommand::Edit { key: key(&name), edit: edit.clone() });
+        let mut call = world.call(
+            0,
+            AtomicCommand::Edit {
+                key: key(&name),
+                edit: edit.clone(),
+            },
+        );
         world.transmit(0, usize::MAX);
         while world.deliver(0, 2, false) {}
         world.work();
@@ -65,7 +112,11 @@ fn the_next_home_does_not_repeat_an_edit_that_a_live_node_has_seen() {
         world.mark_down(2);
         world.run_rounds(30);
         assert_eq!(call.outcome(), Some(Ok(expected)), "{edit:?}");
-        assert_eq!(world.nodes[0].digest(), world.nodes[2].digest(), "{edit:?} was written once");
+        assert_eq!(
+            world.nodes[0].digest(),
+            world.nodes[2].digest(),
+            "{edit:?} was written once"
+        );
     }
 }
 
@@ -76,13 +127,22 @@ fn a_trim_converges_with_a_concurrent_push_and_pop() {
     world.push(0, &name, &["a", "b", "c"]);
     world.flush();
     let now = world.now;
-    let trimmed: Vec<_> = world.nodes[0].elements(name.as_bytes(), now).unwrap().take(2).map(|(it, _)| it).collect();
+    let trimmed: Vec<_> = world.nodes[0]
+        .elements(name.as_bytes(), now)
+        .unwrap()
+        .take(2)
+        .map(|(it, _)| it)
+        .collect();
     world.nodes[0].remove_elements(name.as_bytes(), &trimmed, now);
     world.push(1, &name, &["d"]);
     let mut call = world.call(2, pop(&name));
     world.settle_and_prune();
     let popped = call.outcome().unwrap().unwrap();
-    let remaining = if popped == value("a") { vec!["c", "d"] } else { vec!["d"] };
+    let remaining = if popped == value("a") {
+        vec!["c", "d"]
+    } else {
+        vec!["d"]
+    };
     assert_eq!(world.elements(1, &name), remaining, "{popped:?}");
     world.assert_converged();
     world.assert_no_open_calls();
@@ -104,9 +164,15 @@ fn a_message_waits_at_its_subscriber_for_what_a_home_wrote_for_its_publisher() {
     world.nodes[0].publish(b"news", b"").unwrap();
     world.transmit(0, usize::MAX);
     while world.deliver(0, 1, false) {}
-    assert_eq!((drain(&mailbox).len(), world.get(1, &name).as_deref()), (0, Some("1")));
+    assert_eq!(
+        (drain(&mailbox).len(), world.get(1, &name).as_deref()),
+        (0, Some("1"))
+    );
     world.flush();
-    assert_eq!((drain(&mailbox).len(), world.get(1, &name).as_deref()), (1, Some("2")));
+    assert_eq!(
+        (drain(&mailbox).len(), world.get(1, &name).as_deref()),
+        (1, Some("2"))
+    );
     world.settle_and_prune();
     world.assert_converged();
 }

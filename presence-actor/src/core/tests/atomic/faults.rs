@@ -1,9 +1,9 @@
 //! Fault injection: nodes that disagree about membership, pause, or receive frames late.
 //!
-//! [`World`] delivers all frames in flight and treats all nodes alike. With these helpers a test chooses which nodes
-//! run and which frames arrive, one by one where the order matters. Each input is followed by
-//! [`drive_atomic`](crate::core::State::drive_atomic), as in the shell. Frames that are delivered directly bypass the link's queue,
-//! which must then be empty.
+//! [`World`] delivers all frames in flight and treats all nodes alike. With these helpers a test
+//! chooses which nodes run and which frames arrive, one by one where the order matters. Each input
+//! is followed by [`drive_atomic`](crate::core::State::drive_atomic), as in the shell. Frames that
+//! are delivered directly bypass the link's queue, which must then be empty.
 
 use bytes::Bytes;
 use headcount_cluster::{GoneReason, rendezvous};
@@ -31,16 +31,26 @@ impl InFlightFrame {
     }
 
     pub(super) fn is_request(&self) -> bool {
-        matches!(wire::decode(&mut &self.frame[..]), Ok(Frame::AtomicRequest { .. } | Frame::AtomicRequestAfter { .. }))
+        matches!(
+            wire::decode(&mut &self.frame[..]),
+            Ok(Frame::AtomicRequest { .. } | Frame::AtomicRequestAfter { .. })
+        )
     }
 
     /// The pops that the frame reports, if it is such a report.
     pub(super) fn takes(&self) -> Option<Vec<PopRecord>> {
-        if let Ok(Frame::PopsReply { pops, .. }) = wire::decode(&mut &self.frame[..]) { Some(pops) } else { None }
+        if let Ok(Frame::PopsReply { pops, .. }) = wire::decode(&mut &self.frame[..]) {
+            Some(pops)
+        } else {
+            None
+        }
     }
 
     pub(super) fn is_confirmation(&self) -> bool {
-        matches!(wire::decode(&mut &self.frame[..]), Ok(Frame::Confirmed { .. }))
+        matches!(
+            wire::decode(&mut &self.frame[..]),
+            Ok(Frame::Confirmed { .. })
+        )
     }
 }
 
@@ -121,7 +131,9 @@ impl World {
 
     /// Abandons a call. Returns the error that its caller gets.
     pub(super) fn abandon_call(&mut self, node: usize, call: CallHandle) -> Error {
-        let CallHandle::Pending { number, outcome } = call else { panic!("it has ended: {call:?}") };
+        let CallHandle::Pending { number, outcome } = call else {
+            panic!("it has ended: {call:?}")
+        };
         drop(outcome);
         let error = self.nodes[node].cancel_call(number);
         self.settle_calls(node);
@@ -132,7 +144,10 @@ impl World {
     pub(super) fn home_among(&self, nodes: &[usize], key: &str) -> usize {
         let names = nodes.iter().map(|node| &self.members[*node].node);
         let home = rendezvous::home(key.as_bytes(), names).unwrap();
-        *nodes.iter().find(|node| self.members[**node].node == *home).unwrap()
+        *nodes
+            .iter()
+            .find(|node| self.members[**node].node == *home)
+            .unwrap()
     }
 
     /// Transmits all pending frames of `from`, and delivers those for `to`.
@@ -160,7 +175,9 @@ impl World {
     pub(super) fn take_sent(&mut self, from: usize, to: usize) -> Vec<InFlightFrame> {
         let origin = self.origin(to);
         let frames = std::iter::from_fn(|| self.nodes[from].poll_stream(origin));
-        frames.map(|frame| InFlightFrame { from, to, frame }).collect()
+        frames
+            .map(|frame| InFlightFrame { from, to, frame })
+            .collect()
     }
 
     /// Delivers a frame that was taken earlier.
@@ -172,13 +189,17 @@ impl World {
     /// Delivers such a frame without settling, as if more frames followed at once.
     pub(super) fn deliver_unsettled(&mut self, sent: &InFlightFrame) {
         let (from, now) = (self.origin(sent.from), self.now);
-        self.nodes[sent.to].handle_frame(from, &sent.frame, now).unwrap();
+        self.nodes[sent.to]
+            .handle_frame(from, &sent.frame, now)
+            .unwrap();
     }
 
     /// Delivers a frame that `from` never sent.
     pub(super) fn inject_frame(&mut self, from: usize, to: usize, frame: &Frame) {
         let (from_origin, now) = (self.origin(from), self.now);
-        self.nodes[to].handle_frame(from_origin, &wire::encode(frame).into(), now).unwrap();
+        self.nodes[to]
+            .handle_frame(from_origin, &wire::encode(frame).into(), now)
+            .unwrap();
         self.settle_calls(to);
     }
 
@@ -191,7 +212,11 @@ impl World {
 
     /// Exchanges frames among these nodes until none is pending. Other nodes receive nothing.
     pub(super) fn exchange(&mut self, nodes: &[usize]) {
-        let pairs: Vec<_> = self.pairs().into_iter().filter(|(a, b)| nodes.contains(a) && nodes.contains(b)).collect();
+        let pairs: Vec<_> = self
+            .pairs()
+            .into_iter()
+            .filter(|(a, b)| nodes.contains(a) && nodes.contains(b))
+            .collect();
         for node in nodes {
             self.settle_calls(*node);
         }
@@ -213,8 +238,10 @@ impl World {
 
     /// Delivers all pending frames except operations, which are returned.
     pub(super) fn deliver_all_but_ops(&mut self, from: usize, to: usize) -> Vec<InFlightFrame> {
-        let (held, delivered): (Vec<_>, Vec<_>) =
-            self.take_sent(from, to).into_iter().partition(InFlightFrame::is_operations);
+        let (held, delivered): (Vec<_>, Vec<_>) = self
+            .take_sent(from, to)
+            .into_iter()
+            .partition(InFlightFrame::is_operations);
         for sent in &delivered {
             self.deliver_frame(sent);
         }
@@ -242,7 +269,10 @@ impl World {
     /// All pairs of two nodes, in both directions.
     pub(super) fn pairs(&self) -> Vec<(usize, usize)> {
         let nodes = self.nodes.len();
-        (0..nodes).flat_map(|a| (0..nodes).map(move |b| (a, b))).filter(|(a, b)| a != b).collect()
+        (0..nodes)
+            .flat_map(|a| (0..nodes).map(move |b| (a, b)))
+            .filter(|(a, b)| a != b)
+            .collect()
     }
 }
 
@@ -253,7 +283,11 @@ pub(super) fn key_where(predicate: impl Fn(&str) -> bool) -> String {
 
 /// The first `count` keys that satisfy the predicate.
 pub(super) fn keys_where(count: usize, predicate: impl Fn(&str) -> bool) -> Vec<String> {
-    let keys: Vec<String> = (0..3_000).map(|n| format!("k{n}")).filter(|key| predicate(key)).take(count).collect();
+    let keys: Vec<String> = (0..3_000)
+        .map(|n| format!("k{n}"))
+        .filter(|key| predicate(key))
+        .take(count)
+        .collect();
     assert_eq!(keys.len(), count, "no such keys");
     keys
 }

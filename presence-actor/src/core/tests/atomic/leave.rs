@@ -1,4 +1,5 @@
-//! View changes among connected nodes, through graceful leaves and joins. No time passes, so no timer can help.
+//! View changes among connected nodes, through graceful leaves and joins. No time passes, so no
+//! timer can help.
 
 use headcount_cluster::GoneReason;
 
@@ -16,7 +17,9 @@ fn deliver_in_order(world: &mut World, order: &[usize]) {
 
 /// Nodes 0 to 2 each increment six keys.
 fn incr_all(world: &mut World) -> Vec<CallHandle> {
-    (0..18).map(|call| world.call(call % 3, incr(&format!("k{}", call / 3)))).collect()
+    (0..18)
+        .map(|call| world.call(call % 3, incr(&format!("k{}", call / 3))))
+        .collect()
 }
 
 proptest! {

@@ -1,8 +1,9 @@
-//! Calls whose caller, home or reply is lost at the worst moment: nothing is applied twice, no element is lost, and no
-//! state leaks.
+//! Calls whose caller, home or reply is lost at the worst moment: nothing is applied twice, no
+//! element is lost, and no state leaks.
 //!
-//! When a majority is required, an executed command is answered only once enough nodes have it. Until then the home may
-//! change, the caller may abandon the call, and the link may break. The result must still be true.
+//! When a majority is required, an executed command is answered only once enough nodes have it.
+//! Until then the home may change, the caller may abandon the call, and the link may break. The
+//! result must still be true.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,9 +29,16 @@ fn a_homes_own_pop_is_requeued_if_abandoned_before_confirmation() {
     let call = world.call(0, pop(&name));
     assert!(matches!(call, CallHandle::Pending { .. }));
     assert!(world.elements(0, &name).is_empty(), "popped, not confirmed");
-    assert_eq!(world.abandon_call(0, call), Error::TryAgain(TryAgain::NoAnswer));
+    assert_eq!(
+        world.abandon_call(0, call),
+        Error::TryAgain(TryAgain::NoAnswer)
+    );
     world.settle_and_prune();
-    assert_eq!(world.elements(0, &name), ["a"], "TryAgain, but the element is lost");
+    assert_eq!(
+        world.elements(0, &name),
+        ["a"],
+        "TryAgain, but the element is lost"
+    );
 }
 
 /// A caller abandons its call on timeout and then drops it, which abandons it a second time.
@@ -39,19 +47,27 @@ fn a_call_that_is_abandoned_twice_is_counted_once() {
     let mut world = World::new(2);
     let name = world.key_with_home(0);
     for command in [pop(&name), incr(&name)] {
-        let CallHandle::Pending { number, .. } = world.call(1, command) else { panic!("expected a remote call") };
+        let CallHandle::Pending { number, .. } = world.call(1, command) else {
+            panic!("expected a remote call")
+        };
         world.nodes[1].cancel_call(number);
-        assert!(world.nodes[1].is_call_unexecuted(number), "its home has not replied yet");
+        assert!(
+            world.nodes[1].is_call_unexecuted(number),
+            "its home has not replied yet"
+        );
         world.nodes[1].cancel_call(number);
     }
     let stats = world.nodes[1].stats();
-    assert_eq!((stats.calls_to_try_again, stats.calls_of_unknown_outcome), (1, 1));
+    assert_eq!(
+        (stats.calls_to_try_again, stats.calls_of_unknown_outcome),
+        (1, 1)
+    );
     world.settle_and_prune();
     world.assert_no_open_calls();
 }
 
-/// The last node is considered Down. The first node has taken over its key and executed a call of its own, which is not
-/// replicated yet.
+/// The last node is considered Down. The first node has taken over its key and executed a call of
+/// its own, which is not replicated yet.
 fn with_unconfirmed_call_after_failover(
     nodes: usize,
     elements: &[&str],
@@ -59,7 +75,8 @@ fn with_unconfirmed_call_after_failover(
 ) -> (World, String, CallHandle) {
     let mut world = with_majority(nodes);
     let (all, last): (Vec<usize>, usize) = ((0..nodes).collect(), nodes - 1);
-    let name = key_where(|key| world.home(0, key) == last && world.home_among(&all[..last], key) == 0);
+    let name =
+        key_where(|key| world.home(0, key) == last && world.home_among(&all[..last], key) == 0);
     if !elements.is_empty() {
         world.push(0, &name, elements);
     }
@@ -72,7 +89,10 @@ fn with_unconfirmed_call_after_failover(
     world.run_rounds_on(&all, 1);
     let before = world.nodes[0].last_seq();
     let mut call = world.call(0, command(&name));
-    assert!(world.nodes[0].last_seq() > before && call.outcome().is_none(), "executed, unconfirmed");
+    assert!(
+        world.nodes[0].last_seq() > before && call.outcome().is_none(),
+        "executed, unconfirmed"
+    );
     (world, name, call)
 }
 
@@ -95,7 +115,10 @@ async fn a_pop_that_is_dropped_before_peers_confirm_it_is_requeued() {
     let mut world = World::new(2);
     world.push(0, "q", &["a"]);
     world.mark_down(1);
-    let presence = ClusterPresence::new(&Shared::with_actor(world.nodes.swap_remove(0), Arc::new(SystemClock)));
+    let presence = ClusterPresence::new(&Shared::with_actor(
+        world.nodes.swap_remove(0),
+        Arc::new(SystemClock),
+    ));
     let acknowledged = presence.acknowledged(Ack::Peers(1), Duration::from_mins(1));
     {
         let mut pop = Box::pin(acknowledged.lpop("q"));
@@ -105,11 +128,16 @@ async fn a_pop_that_is_dropped_before_peers_confirm_it_is_requeued() {
     assert_eq!(presence.llen("q").await, Ok(1), "the element is lost");
 }
 
-/// A home also tags its operation with the number of its own call. Otherwise the next home would execute it again.
+/// A home also tags its operation with the number of its own call. Otherwise the next home would
+/// execute it again.
 #[test]
 fn a_homes_own_unconfirmed_increment_is_applied_once_when_the_home_moves() {
     let (world, name, outcome) = after_home_returns(&[], incr);
-    assert_eq!(world.get(0, &name).as_deref(), Some("1"), "applied twice; reply {outcome:?}");
+    assert_eq!(
+        world.get(0, &name).as_deref(),
+        Some("1"),
+        "applied twice; reply {outcome:?}"
+    );
 }
 
 /// As with the increment, but here a second pop would take two elements for one reply.
@@ -118,7 +146,11 @@ fn a_homes_own_unconfirmed_pop_loses_no_element_when_the_home_moves() {
     let (world, name, outcome) = after_home_returns(&["a", "b"], pop);
     let mut remaining = world.elements(0, &name);
     remaining.sort();
-    assert_eq!(outcome, Some(Ok(value("a"))), "the old home confirms before it hands over");
+    assert_eq!(
+        outcome,
+        Some(Ok(value("a"))),
+        "the old home confirms before it hands over"
+    );
     assert_eq!(remaining, ["b"]);
 }
 
@@ -127,7 +159,10 @@ fn a_homes_own_unconfirmed_pop_loses_no_element_when_the_home_moves() {
 fn an_unconfirmed_pop_of_the_last_element_is_not_nil_when_the_home_moves() {
     let (world, name, outcome) = after_home_returns(&["a"], pop);
     let remaining = world.elements(0, &name);
-    assert!(outcome == Some(Ok(value("a"))) || remaining == ["a"], "{outcome:?} {remaining:?}");
+    assert!(
+        outcome == Some(Ok(value("a"))) || remaining == ["a"],
+        "{outcome:?} {remaining:?}"
+    );
 }
 
 /// The next home receives the pop before it is confirmed.
@@ -155,11 +190,16 @@ fn an_unconfirmed_pop_that_only_the_next_home_received_loses_no_element() {
     world.settle_and_prune();
     let (outcome, mut remaining) = (call.outcome(), world.elements(0, &name));
     remaining.sort();
-    assert_eq!(outcome, Some(Err(Error::TryAgain(TryAgain::NoAnswer))), "its home's lease had expired");
+    assert_eq!(
+        outcome,
+        Some(Err(Error::TryAgain(TryAgain::NoAnswer))),
+        "its home's lease had expired"
+    );
     assert_eq!(remaining, ["a", "b"], "the element was requeued");
 }
 
-/// Only the home confirms a reply. The caller may learn earlier from all other nodes that they have the write.
+/// Only the home confirms a reply. The caller may learn earlier from all other nodes that they have
+/// the write.
 #[test]
 fn a_replicated_write_without_the_homes_confirmation_has_an_unknown_outcome() {
     let mut world = with_majority(5);
@@ -178,7 +218,8 @@ fn a_replicated_write_without_the_homes_confirmation_has_an_unknown_outcome() {
     assert_eq!(world.get(1, &name).as_deref(), Some("1"));
 }
 
-/// The caller has sent the request to two homes, and the first may have executed it. So it must not get `TryAgain`.
+/// The caller has sent the request to two homes, and the first may have executed it. So it must not
+/// get `TryAgain`.
 #[test]
 fn try_again_is_not_returned_for_an_increment_that_may_have_been_applied() {
     let mut world = World::new(3);
@@ -197,10 +238,14 @@ fn try_again_is_not_returned_for_an_increment_that_may_have_been_applied() {
     world.link(0, 1);
     world.settle_and_prune();
     assert_eq!(world.get(1, &name).as_deref(), Some("1"));
-    assert!(!matches!(result, Error::TryAgain(_)), "{result:?} but it was counted");
+    assert!(
+        !matches!(result, Error::TryAgain(_)),
+        "{result:?} but it was counted"
+    );
 }
 
-/// The caller abandons the call between the reply and its confirmation. The call must not stay open forever.
+/// The caller abandons the call between the reply and its confirmation. The call must not stay open
+/// forever.
 #[test]
 fn an_abandoned_call_whose_confirmation_was_lost_ends() {
     let mut world = with_majority(3);
@@ -209,8 +254,13 @@ fn an_abandoned_call_whose_confirmation_was_lost_ends() {
     let call = world.call(1, incr(&name));
     world.send_to(1, 0);
     world.send_to(0, 1); // the caller has the operation and so the reply, unconfirmed
-    let CallHandle::Pending { number, .. } = &call else { panic!("it has ended") };
-    assert!(!world.nodes[1].is_call_unexecuted(*number), "executed, unconfirmed");
+    let CallHandle::Pending { number, .. } = &call else {
+        panic!("it has ended")
+    };
+    assert!(
+        !world.nodes[1].is_call_unexecuted(*number),
+        "executed, unconfirmed"
+    );
     world.abandon_call(1, call);
     world.cut(0, 1);
     world.flush(); // node 2 acknowledges to 0, whose confirmation to 1 is lost
@@ -220,7 +270,8 @@ fn an_abandoned_call_whose_confirmation_was_lost_ends() {
     world.assert_no_open_calls();
 }
 
-/// A snapshot includes the replies to calls, and must also include the elements that were popped for them.
+/// A snapshot includes the replies to calls, and must also include the elements that were popped
+/// for them.
 #[test]
 fn a_pop_for_an_ended_call_is_requeued_when_learned_from_a_snapshot() {
     let mut world = World::new(3);
@@ -247,8 +298,8 @@ fn a_pop_for_an_ended_call_is_requeued_when_learned_from_a_snapshot() {
     assert_eq!(world.elements(2, &name), ["a"], "{result:?}, but lost");
 }
 
-/// A node may receive the reply as an operation, and the caller's acknowledgement only in a snapshot from the caller.
-/// It must not keep the reply until the caller's next call.
+/// A node may receive the reply as an operation, and the caller's acknowledgement only in a
+/// snapshot from the caller. It must not keep the reply until the caller's next call.
 #[test]
 fn a_callers_snapshot_acknowledges_the_replies_it_has_received() {
     let mut world = World::new(3);
@@ -261,19 +312,32 @@ fn a_callers_snapshot_acknowledges_the_replies_it_has_received() {
     world.cut(0, 2);
     assert_eq!(world.nodes[2].atomic.replies.count(|_| true), 1);
     world.run_rounds(2);
-    world.nodes[1].replica.origins.get_mut(OriginIx::new(0)).log.clear();
+    world.nodes[1]
+        .replica
+        .origins
+        .get_mut(OriginIx::new(0))
+        .log
+        .clear();
     world.link(1, 2);
     world.settle();
     assert!(world.nodes[2].stats.snapshots_loaded > 0);
     world.assert_no_open_calls();
 }
 
-/// A node may record a reply to a caller, and then learn from a snapshot that this caller is dead and forgotten.
+/// A node may record a reply to a caller, and then learn from a snapshot that this caller is dead
+/// and forgotten.
 #[test]
 fn replies_to_forgotten_callers_are_dropped() {
     let mut world = World::new(2);
     let dead = member(9, 1).origin();
-    let record = ReplyRecord { dot: Dot { origin: world.origin(0), seq: 1 }, reply: AtomicReply::Nil, popped: None };
+    let record = ReplyRecord {
+        dot: Dot {
+            origin: world.origin(0),
+            seq: 1,
+        },
+        reply: AtomicReply::Nil,
+        popped: None,
+    };
     world.nodes[1].merge_reply_record(dead, 1, record);
     assert_eq!(world.nodes[1].atomic.replies.count(|_| true), 1);
     world.nodes[1].replica.origins.forgotten.record(dead, 5);
@@ -281,7 +345,8 @@ fn replies_to_forgotten_callers_are_dropped() {
     world.assert_no_open_calls();
 }
 
-/// The caller may know that one home's reply is confirmed, so a snapshot must not include only the other home's.
+/// The caller may know that one home's reply is confirmed, so a snapshot must not include only the
+/// other home's.
 #[test]
 fn a_snapshot_includes_the_replies_of_both_homes() {
     let mut world = with_majority(3);
@@ -289,29 +354,48 @@ fn a_snapshot_includes_the_replies_of_both_homes() {
     world.run_until_serving(0, &[0, 1, 2]);
     world.cut(1, 2);
     let mut call = world.call(1, incr(&name));
-    let CallHandle::Pending { number, .. } = call else { panic!("it has ended") };
+    let CallHandle::Pending { number, .. } = call else {
+        panic!("it has ended")
+    };
     // Node 2 had executed it too, while it considered 0 Down.
     world.set(2, "other", "text");
-    let by_other = Dot { origin: world.origin(2), seq: world.nodes[2].last_seq() };
-    let record = ReplyRecord { dot: by_other, reply: AtomicReply::Number(7), popped: None };
+    let by_other = Dot {
+        origin: world.origin(2),
+        seq: world.nodes[2].last_seq(),
+    };
+    let record = ReplyRecord {
+        dot: by_other,
+        reply: AtomicReply::Number(7),
+        popped: None,
+    };
     let caller = world.origin(1);
     world.nodes[2].merge_reply_record(caller, number, record);
     world.send_to(1, 0);
     world.deliver_all(0, 2);
     world.deliver_all(2, 0);
-    let confirmed = world.take_sent(0, 1).into_iter().filter(InFlightFrame::is_confirmation);
-    confirmed.collect::<Vec<InFlightFrame>>().iter().for_each(|sent| world.deliver_frame(sent));
+    let confirmed = world
+        .take_sent(0, 1)
+        .into_iter()
+        .filter(InFlightFrame::is_confirmation);
+    confirmed
+        .collect::<Vec<InFlightFrame>>()
+        .iter()
+        .for_each(|sent| world.deliver_frame(sent));
     assert_eq!(call.outcome(), None, "confirmed, and not known yet");
     world.cut(0, 1);
     world.clear_logs(2);
     world.link(1, 2);
     world.run_rounds_on(&[1, 2], 5);
     assert!(world.nodes[1].stats.snapshots_loaded > 0);
-    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))), "as its home has confirmed");
+    assert_eq!(
+        call.outcome(),
+        Some(Ok(AtomicReply::Number(1))),
+        "as its home has confirmed"
+    );
 }
 
-/// The reply arrives as an operation during a merge, and again in the snapshot. If it counted twice, its element would
-/// be requeued although the caller has it.
+/// The reply arrives as an operation during a merge, and again in the snapshot. If it counted
+/// twice, its element would be requeued although the caller has it.
 #[test]
 fn a_reply_received_as_an_operation_and_in_a_snapshot_counts_once() {
     let mut world = World::new(2);
@@ -320,20 +404,30 @@ fn a_reply_received_as_an_operation_and_in_a_snapshot_counts_once() {
     world.settle();
     world.run_until_serving(0, &[0, 1]);
     let mut call = world.call(1, pop(&name));
-    let CallHandle::Pending { number, .. } = call else { panic!("it has ended") };
+    let CallHandle::Pending { number, .. } = call else {
+        panic!("it has ended")
+    };
     world.send_to(1, 0);
-    let (caller, _, record) = world.nodes[0].atomic.replies.iter_after(None).next().unwrap();
+    let (caller, _, record) = world.nodes[0]
+        .atomic
+        .replies
+        .iter_after(None)
+        .next()
+        .unwrap();
     let record = record.clone();
     world.nodes[1].merge_reply_record(caller, number, record); // as if from a snapshot chunk
     world.send_to(0, 1);
     assert_eq!(call.outcome(), Some(Ok(value("a"))));
     world.nodes[1].process_snapshot_replies();
     world.settle_and_prune();
-    assert!(world.elements(0, &name).is_empty(), "it was given to the caller");
+    assert!(
+        world.elements(0, &name).is_empty(),
+        "it was given to the caller"
+    );
 }
 
-/// A caller times out after an element was popped for it, and returns under a new incarnation before it has received
-/// the pop.
+/// A caller times out after an element was popped for it, and returns under a new incarnation
+/// before it has received the pop.
 fn check_pop_for_timed_out_caller(mut world: World, blocks: bool, clears_logs: bool) {
     let name = world.key_with_home(0);
     for element in ["a", "b"] {
@@ -367,7 +461,9 @@ fn check_pop_for_timed_out_caller(mut world: World, blocks: bool, clears_logs: b
     let result = call.and_then(|mut call| call.outcome());
     let mut expected = vec!["a", "b"];
     if let Some(mut outcome) = blocked {
-        let Ok(Some(Ok(Some((_, element))))) = outcome.try_recv() else { panic!("the pop is still blocked") };
+        let Ok(Some(Ok(Some((_, element))))) = outcome.try_recv() else {
+            panic!("the pop is still blocked")
+        };
         expected.retain(|remaining| key(remaining) != element);
         assert_eq!(expected.len(), 1);
     } else {
@@ -385,14 +481,20 @@ fn check_pop_for_timed_out_caller(mut world: World, blocks: bool, clears_logs: b
 fn a_pop_for_a_caller_that_timed_out_and_returned_is_requeued() {
     for home_requires in [HomeRequires::Any, HomeRequires::Majority] {
         for (blocks, clears_logs) in [(false, false), (false, true), (true, false), (true, true)] {
-            let world = World::with_limits(3, &Limits { home_requires, ..Limits::default() });
+            let world = World::with_limits(
+                3,
+                &Limits {
+                    home_requires,
+                    ..Limits::default()
+                },
+            );
             check_pop_for_timed_out_caller(world, blocks, clears_logs);
         }
     }
 }
 
-/// The home has confirmed that no other caller can receive the element. Waiting for nodes that lack the pop would lose
-/// the element if the caller dies.
+/// The home has confirmed that no other caller can receive the element. Waiting for nodes that lack
+/// the pop would lose the element if the caller dies.
 #[test]
 fn a_confirmed_pop_without_a_waiter_is_requeued_at_once() {
     let mut world = with_majority(3);
@@ -411,7 +513,11 @@ fn a_confirmed_pop_without_a_waiter_is_requeued_at_once() {
     world.deliver_all(0, 2);
     world.deliver_all(2, 0);
     world.send_to(0, 1);
-    assert_eq!(world.elements(1, &name), ["a"], "requeued without an acknowledgement from node 2");
+    assert_eq!(
+        world.elements(1, &name),
+        ["a"],
+        "requeued without an acknowledgement from node 2"
+    );
 }
 
 /// Version vectors omit a forgotten origin, so no node would be known to have its pop.
@@ -426,24 +532,45 @@ fn a_pop_is_requeued_when_the_home_that_executed_it_is_forgotten() {
     world.send_to(1, 0);
     world.send_to(0, 1);
     world.remove_node(0, GoneReason::Left, &[1, 2]);
-    let keys: Vec<Blob> = world.nodes[1].keyspace.keys.iter().map(|(key, _)| key.clone()).collect();
+    let keys: Vec<Blob> = world.nodes[1]
+        .keyspace
+        .keys
+        .iter()
+        .map(|(key, _)| key.clone())
+        .collect();
     for key in &keys {
-        assert_eq!(world.nodes[1].replica.del(&[key], world.now), Ok(1), "what 0 had written");
+        assert_eq!(
+            world.nodes[1].replica.del(&[key], world.now),
+            Ok(1),
+            "what 0 had written"
+        );
     }
     // The new home does not receive the request.
     for _ in 0..100 {
         world.advance(ROUND_MS);
         world.gossip_undelivered(&[1, 2]);
         for (from, to) in [(1, 2), (2, 1), (1, 2), (2, 1)] {
-            let delivered = world.take_sent(from, to).into_iter().filter(|sent| !sent.is_request());
-            delivered.collect::<Vec<InFlightFrame>>().iter().for_each(|sent| world.deliver_frame(sent));
+            let delivered = world
+                .take_sent(from, to)
+                .into_iter()
+                .filter(|sent| !sent.is_request());
+            delivered
+                .collect::<Vec<InFlightFrame>>()
+                .iter()
+                .for_each(|sent| world.deliver_frame(sent));
         }
         world.work();
     }
     for node in [1, 2] {
-        assert!(world.nodes[node].origins.find(world.origin(0)).is_none(), "forgotten by {node}");
+        assert!(
+            world.nodes[node].origins.find(world.origin(0)).is_none(),
+            "forgotten by {node}"
+        );
     }
-    assert_eq!(world.abandon_call(1, call), Error::TryAgain(TryAgain::NoAnswer));
+    assert_eq!(
+        world.abandon_call(1, call),
+        Error::TryAgain(TryAgain::NoAnswer)
+    );
     world.settle_and_prune();
     assert_eq!(world.elements(1, &name), ["a"]);
 }
@@ -465,10 +592,14 @@ fn remaining_after_leave(begin: impl Fn(&mut World, &str)) -> Vec<String> {
         }
         world.deliver_all(0, 1);
     }
-    panic!("the node never finishes leaving: {:?}", world.nodes[1].atomic);
+    panic!(
+        "the node never finishes leaving: {:?}",
+        world.nodes[1].atomic
+    );
 }
 
-/// A node that leaves must not forget its calls at once: a home may have popped an element for one of them.
+/// A node that leaves must not forget its calls at once: a home may have popped an element for one
+/// of them.
 #[test]
 fn an_element_popped_for_a_leaving_node_is_requeued() {
     let remaining = remaining_after_leave(|world, name| {
@@ -488,7 +619,11 @@ fn an_element_popped_for_a_blocked_pop_of_a_leaving_node_is_requeued() {
         world.flush();
         world.push(0, name, &["a"]);
         world.send_to(0, 1);
-        assert_eq!(world.elements(1, name), ["a"], "it is offered, and the claim is on its way");
+        assert_eq!(
+            world.elements(1, name),
+            ["a"],
+            "it is offered, and the claim is on its way"
+        );
     });
     assert_eq!(remaining, ["a"]);
 }
@@ -505,16 +640,28 @@ fn leaving_fails_a_call_already_sent_to_its_home_with_outcome_unknown() {
     assert_eq!((sent_call.outcome(), unserved.outcome()), (None, None));
     world.nodes[1].close();
     assert_eq!(sent_call.outcome(), Some(Err(Error::OutcomeUnknown)));
-    assert_eq!(popping.outcome(), Some(Err(Error::Closed)), "a popped element is requeued");
-    assert_eq!(unserved.outcome(), Some(Err(Error::Closed)), "this node knows that it did not execute the call");
+    assert_eq!(
+        popping.outcome(),
+        Some(Err(Error::Closed)),
+        "a popped element is requeued"
+    );
+    assert_eq!(
+        unserved.outcome(),
+        Some(Err(Error::Closed)),
+        "this node knows that it did not execute the call"
+    );
     world.settle();
     assert_eq!(world.get(0, &mine), None);
     assert!(world.nodes[1].is_flushed());
 }
 
-/// The remaining elements of a one-element list after the caller of a pop leaves as early as it may. The home is Up,
-/// but its frames are delayed.
-fn remaining_after_leave_with_slow_home(world: &mut World, name: &str, nodes: &[usize]) -> Vec<String> {
+/// The remaining elements of a one-element list after the caller of a pop leaves as early as it
+/// may. The home is Up, but its frames are delayed.
+fn remaining_after_leave_with_slow_home(
+    world: &mut World,
+    name: &str,
+    nodes: &[usize],
+) -> Vec<String> {
     world.nodes[1].close();
     world.settle_calls(1);
     for _ in 0..5 {
@@ -538,7 +685,8 @@ fn remaining_after_leave_with_slow_home(world: &mut World, name: &str, nodes: &[
     world.elements(0, name)
 }
 
-/// The home, node 0, has popped a list's only element for node 1. Their link breaks before 1 receives the pop.
+/// The home, node 0, has popped a list's only element for node 1. Their link breaks before 1
+/// receives the pop.
 fn with_pop_and_broken_link() -> (World, String, CallHandle) {
     let mut world = World::new(3);
     let name = world.key_with_home(0);
@@ -559,10 +707,14 @@ fn with_pop_and_broken_link() -> (World, String, CallHandle) {
 #[test]
 fn a_leaving_node_waits_for_a_home_whose_link_just_broke() {
     let (mut world, name, _call) = with_pop_and_broken_link();
-    assert_eq!(remaining_after_leave_with_slow_home(&mut world, &name, &[0, 1, 2]), ["a"]);
+    assert_eq!(
+        remaining_after_leave_with_slow_home(&mut world, &name, &[0, 1, 2]),
+        ["a"]
+    );
 }
 
-/// The next home replies that it has not executed the call. The former home may have, and must be asked too.
+/// The next home replies that it has not executed the call. The former home may have, and must be
+/// asked too.
 #[test]
 fn a_leaving_node_also_waits_for_the_previous_home() {
     let mut world = World::new(3);
@@ -582,20 +734,30 @@ fn a_leaving_node_also_waits_for_the_previous_home() {
         world.set_status(node, 2, true);
     }
     world.settle_calls(1);
-    assert_eq!(remaining_after_leave_with_slow_home(&mut world, &name, &[0, 1, 2]), ["a"]);
+    assert_eq!(
+        remaining_after_leave_with_slow_home(&mut world, &name, &[0, 1, 2]),
+        ["a"]
+    );
 }
 
-/// A broken link must not make the node forget an abandoned call: the home may still have popped for it.
+/// A broken link must not make the node forget an abandoned call: the home may still have popped
+/// for it.
 #[test]
 fn a_leaving_node_waits_for_the_outcome_of_an_abandoned_pop() {
     let (mut world, name, call) = with_pop_and_broken_link();
-    assert_eq!(world.abandon_call(1, call), Error::TryAgain(TryAgain::NoAnswer));
+    assert_eq!(
+        world.abandon_call(1, call),
+        Error::TryAgain(TryAgain::NoAnswer)
+    );
     world.gossip_undelivered(&[1]);
-    assert_eq!(remaining_after_leave_with_slow_home(&mut world, &name, &[0, 1, 2]), ["a"]);
+    assert_eq!(
+        remaining_after_leave_with_slow_home(&mut world, &name, &[0, 1, 2]),
+        ["a"]
+    );
 }
 
-/// The reply to a first withdrawal may arrive after the call was resent. The leaving node must still wait for the
-/// second.
+/// The reply to a first withdrawal may arrive after the call was resent. The leaving node must
+/// still wait for the second.
 #[test]
 fn the_reply_to_an_earlier_withdrawal_does_not_end_a_resent_call() {
     let mut world = World::new(3);
@@ -644,15 +806,19 @@ fn a_home_that_never_received_the_request_is_not_waited_for() {
         world.set_status(node, 0, false);
     }
     world.run_rounds_on(&[1, 2], 12);
-    assert_eq!(call.outcome(), Some(Ok(value("a"))), "the next home has answered");
+    assert_eq!(
+        call.outcome(),
+        Some(Ok(value("a"))),
+        "the next home has answered"
+    );
     world.introduce(0, 1);
     world.introduce(0, 2);
     world.settle_and_prune();
     world.assert_no_open_calls();
 }
 
-/// The home's confirmation also counts after the call was abandoned. Otherwise requeueing would wait for every node
-/// that is Up, even one that is never linked.
+/// The home's confirmation also counts after the call was abandoned. Otherwise requeueing would
+/// wait for every node that is Up, even one that is never linked.
 #[test]
 fn an_abandoned_confirmed_pop_is_requeued_despite_an_unlinked_up_node() {
     let mut world = with_majority(5);
@@ -664,7 +830,10 @@ fn an_abandoned_confirmed_pop_is_requeued_despite_an_unlinked_up_node() {
     let call = world.call(1, pop(&name));
     world.send_to(1, 0);
     assert!(world.elements(0, &name).is_empty(), "taken");
-    assert_eq!(world.abandon_call(1, call), Error::TryAgain(TryAgain::NoAnswer));
+    assert_eq!(
+        world.abandon_call(1, call),
+        Error::TryAgain(TryAgain::NoAnswer)
+    );
     world.run_rounds_on(&[0, 1, 2, 3, 4], 300);
     assert_eq!(
         world.elements(0, &name),
@@ -674,7 +843,8 @@ fn an_abandoned_confirmed_pop_is_requeued_despite_an_unlinked_up_node() {
     );
 }
 
-/// A call that stayed open until its home is Gone would hold up a node that leaves, and count against the limit.
+/// A call that stayed open until its home is Gone would hold up a node that leaves, and count
+/// against the limit.
 #[test]
 fn an_increment_abandoned_at_a_dead_home_ends() {
     let mut world = World::new(3);

@@ -1,4 +1,5 @@
-//! Atomic commands: each is executed at most once on its key's home, despite crashes and lost frames.
+//! Atomic commands: each is executed at most once on its key's home, despite crashes and lost
+//! frames.
 
 mod blocked_pops;
 mod causality;
@@ -31,7 +32,10 @@ use crate::reply::Type;
 /// A pending call, or its outcome.
 #[derive(Debug)]
 enum CallHandle {
-    Pending { number: u64, outcome: oneshot::Receiver<Result<Executed>> },
+    Pending {
+        number: u64,
+        outcome: oneshot::Receiver<Result<Executed>>,
+    },
     Finished(Result<AtomicReply>),
 }
 
@@ -43,7 +47,11 @@ impl CallHandle {
         {
             *self = Self::Finished(ended.map(|executed| executed.reply));
         }
-        if let Self::Finished(outcome) = self { Some(outcome.clone()) } else { None }
+        if let Self::Finished(outcome) = self {
+            Some(outcome.clone())
+        } else {
+            None
+        }
     }
 }
 
@@ -52,11 +60,20 @@ fn key(name: &str) -> Blob {
 }
 
 fn pop(name: &str) -> AtomicCommand {
-    AtomicCommand::Pop { end: End::Left, key: key(name), wait: None }
+    AtomicCommand::Pop {
+        end: End::Left,
+        key: key(name),
+        wait: None,
+    }
 }
 
 fn incr(name: &str) -> AtomicCommand {
-    AtomicCommand::Increment { key: key(name), field: None, by: 1, seconds: None }
+    AtomicCommand::Increment {
+        key: key(name),
+        field: None,
+        by: 1,
+        seconds: None,
+    }
 }
 
 /// Increments a counter through `node` while only the nodes in `among` run.
@@ -82,7 +99,11 @@ impl World {
         }
     }
 
-    fn try_blpop(&mut self, node: usize, keys: &[&str]) -> Result<(u64, oneshot::Receiver<Result<BlockingPopReply>>)> {
+    fn try_blpop(
+        &mut self,
+        node: usize,
+        keys: &[&str],
+    ) -> Result<(u64, oneshot::Receiver<Result<BlockingPopReply>>)> {
         let now = self.now;
         let keys: Vec<&[u8]> = keys.iter().map(|key| key.as_bytes()).collect();
         let started = self.nodes[node].begin_blocking_pop(End::Left, &keys, now);
@@ -90,30 +111,53 @@ impl World {
         started
     }
 
-    fn blpop(&mut self, node: usize, keys: &[&str]) -> (u64, oneshot::Receiver<Result<BlockingPopReply>>) {
+    fn blpop(
+        &mut self,
+        node: usize,
+        keys: &[&str],
+    ) -> (u64, oneshot::Receiver<Result<BlockingPopReply>>) {
         self.try_blpop(node, keys).unwrap()
     }
 
     fn push(&mut self, node: usize, key: &str, values: &[&str]) {
         let now = self.now;
         let values: Vec<&[u8]> = values.iter().map(|value| value.as_bytes()).collect();
-        self.nodes[node].replica.push(crate::Owner::SHARED, End::Right, key.as_bytes(), &values, now).unwrap();
+        self.nodes[node]
+            .replica
+            .push(
+                crate::Owner::SHARED,
+                End::Right,
+                key.as_bytes(),
+                &values,
+                now,
+            )
+            .unwrap();
         self.nodes[node].drive_atomic(now);
     }
 
     fn elements(&self, node: usize, key: &str) -> Vec<String> {
-        let elements = self.nodes[node].lrange(key.as_bytes(), 0, -1, self.now).unwrap();
-        elements.into_iter().map(|element| String::from_utf8(element.to_vec()).unwrap()).collect()
+        let elements = self.nodes[node]
+            .lrange(key.as_bytes(), 0, -1, self.now)
+            .unwrap();
+        elements
+            .into_iter()
+            .map(|element| String::from_utf8(element.to_vec()).unwrap())
+            .collect()
     }
 
     fn home(&self, node: usize, key: &str) -> usize {
         let home = self.nodes[node].home_of(key.as_bytes());
-        (0..self.nodes.len()).find(|node| self.origin(*node) == home).unwrap()
+        (0..self.nodes.len())
+            .find(|node| self.origin(*node) == home)
+            .unwrap()
     }
 
     /// A key whose home is this node.
     fn key_with_home(&self, home: usize) -> String {
-        (0..1000).map(|n| format!("k{n}")).find(|key| self.home(0, key) == home).unwrap()
+        (0..1000)
+            .map(|n| format!("k{n}"))
+            .find(|key| self.home(0, key) == home)
+            .unwrap()
     }
 
     fn assert_no_open_calls(&self) {
@@ -124,7 +168,13 @@ impl World {
 }
 
 fn with_majority(nodes: usize) -> World {
-    World::with_limits(nodes, &Limits { home_requires: HomeRequires::Majority, ..Limits::default() })
+    World::with_limits(
+        nodes,
+        &Limits {
+            home_requires: HomeRequires::Majority,
+            ..Limits::default()
+        },
+    )
 }
 
 #[test]
@@ -134,9 +184,22 @@ fn each_element_is_popped_once_whoever_asks() {
     world.flush();
     let mut calls: Vec<CallHandle> = (0..6).map(|n| world.call(n % 3, pop("q"))).collect();
     world.flush();
-    let mut popped: Vec<AtomicReply> = calls.iter_mut().map(|call| call.outcome().unwrap().unwrap()).collect();
+    let mut popped: Vec<AtomicReply> = calls
+        .iter_mut()
+        .map(|call| call.outcome().unwrap().unwrap())
+        .collect();
     popped.sort_by_key(|reply| format!("{reply:?}"));
-    assert_eq!(popped, [AtomicReply::Nil, AtomicReply::Nil, value("a"), value("b"), value("c"), value("d")]);
+    assert_eq!(
+        popped,
+        [
+            AtomicReply::Nil,
+            AtomicReply::Nil,
+            value("a"),
+            value("b"),
+            value("c"),
+            value("d")
+        ]
+    );
     world.settle_and_prune();
     world.assert_converged();
     world.assert_no_open_calls();
@@ -166,8 +229,10 @@ fn concurrent_increments_return_distinct_values() {
     let mut world = World::new(3);
     let mut calls: Vec<CallHandle> = (0..30).map(|n| world.call(n % 3, incr("n"))).collect();
     world.flush();
-    let mut sums: Vec<String> =
-        calls.iter_mut().map(|call| format!("{:?}", call.outcome().unwrap().unwrap())).collect();
+    let mut sums: Vec<String> = calls
+        .iter_mut()
+        .map(|call| format!("{:?}", call.outcome().unwrap().unwrap()))
+        .collect();
     sums.sort();
     sums.dedup();
     assert_eq!(sums.len(), 30);
@@ -177,10 +242,21 @@ fn concurrent_increments_return_distinct_values() {
 #[test]
 fn exactly_one_concurrent_set_nx_succeeds() {
     let mut world = World::new(3);
-    let lock = |who: &str| AtomicCommand::SetNx { key: key("lock"), value: key(who), seconds: Some(10) };
-    let mut calls = [world.call(0, lock("a")), world.call(1, lock("b")), world.call(2, lock("c"))];
+    let lock = |who: &str| AtomicCommand::SetNx {
+        key: key("lock"),
+        value: key(who),
+        seconds: Some(10),
+    };
+    let mut calls = [
+        world.call(0, lock("a")),
+        world.call(1, lock("b")),
+        world.call(2, lock("c")),
+    ];
     world.flush();
-    let got: Vec<bool> = calls.iter_mut().map(|call| call.outcome().unwrap().unwrap().into_flag()).collect();
+    let got: Vec<bool> = calls
+        .iter_mut()
+        .map(|call| call.outcome().unwrap().unwrap().into_flag())
+        .collect();
     assert_eq!(got.iter().filter(|got| **got).count(), 1);
     let holder = world.get_on_all("lock").unwrap();
     let unlock = |who: &str| AtomicCommand::CompareAndSet {
@@ -194,7 +270,10 @@ fn exactly_one_concurrent_set_nx_succeeds() {
     world.flush();
     assert_eq!(
         (other.outcome(), mine.outcome()),
-        (Some(Ok(AtomicReply::Flag(false))), Some(Ok(AtomicReply::Flag(true))))
+        (
+            Some(Ok(AtomicReply::Flag(false))),
+            Some(Ok(AtomicReply::Flag(true)))
+        )
     );
     assert_eq!(world.get_on_all("lock"), None);
     let mut again = world.call(2, lock("d"));
@@ -204,7 +283,11 @@ fn exactly_one_concurrent_set_nx_succeeds() {
     world.flush();
     let mut expired = world.call(0, lock("e"));
     world.settle();
-    assert_eq!(expired.outcome(), Some(Ok(AtomicReply::Flag(true))), "an expired lock is free");
+    assert_eq!(
+        expired.outcome(),
+        Some(Ok(AtomicReply::Flag(true))),
+        "an expired lock is free"
+    );
 }
 
 #[test]
@@ -221,9 +304,23 @@ fn compare_and_set_and_getset_handle_a_missing_key() {
         (cas(Some("x"), Some("y")), AtomicReply::Flag(false), None),
         (cas(None, Some("1")), AtomicReply::Flag(true), Some("1")),
         (cas(None, Some("2")), AtomicReply::Flag(false), Some("1")),
-        (AtomicCommand::Getset { key: key("k"), value: key("3") }, value("1"), Some("3")),
+        (
+            AtomicCommand::Getset {
+                key: key("k"),
+                value: key("3"),
+            },
+            value("1"),
+            Some("3"),
+        ),
         (cas(Some("3"), None), AtomicReply::Flag(true), None),
-        (AtomicCommand::Getset { key: key("k"), value: key("4") }, AtomicReply::Nil, Some("4")),
+        (
+            AtomicCommand::Getset {
+                key: key("k"),
+                value: key("4"),
+            },
+            AtomicReply::Nil,
+            Some("4"),
+        ),
     ] {
         assert_remote_call(&mut world, &command, &expected);
         assert_eq!(world.get_on_all("k").as_deref(), after, "{command:?}");
@@ -248,9 +345,17 @@ fn errors_of_the_home_reach_the_caller_as_its_own() {
         let mut call = world.call(0, pop(&name));
         let mut counted = world.call(1, incr(&name));
         world.flush();
-        let wrong =
-            |needed| Some(Err(Error::WrongType { key: name.clone().into_bytes().into(), found: Type::Set, needed }));
-        assert_eq!((call.outcome(), counted.outcome()), (wrong(Type::List), wrong(Type::String)));
+        let wrong = |needed| {
+            Some(Err(Error::WrongType {
+                key: name.clone().into_bytes().into(),
+                found: Type::Set,
+                needed,
+            }))
+        };
+        assert_eq!(
+            (call.outcome(), counted.outcome()),
+            (wrong(Type::List), wrong(Type::String))
+        );
     }
     world.settle_and_prune();
     world.assert_no_open_calls();
@@ -261,18 +366,24 @@ fn a_command_whose_reply_was_lost_with_its_home_is_not_executed_again() {
     let mut world = World::new(3);
     let name = world.key_with_home(0);
     let mut call = world.call(1, incr(&name));
-    // The home obtains its lease, executes the command and replicates it to one peer, but not to the caller.
+    // The home obtains its lease, executes the command and replicates it to one peer, but not to
+    // the caller.
     for _ in 0..4 {
         for node in 0..3 {
             world.transmit(node, usize::MAX);
         }
-        while world.deliver(1, 0, false) || world.deliver(2, 0, false) || world.deliver(0, 2, false) {}
+        while world.deliver(1, 0, false) || world.deliver(2, 0, false) || world.deliver(0, 2, false)
+        {
+        }
         if world.get(2, &name).is_none() {
             while world.deliver(0, 1, false) {}
         }
         world.work();
     }
-    assert_eq!((world.get(2, &name).as_deref(), world.get(1, &name)), (Some("1"), None));
+    assert_eq!(
+        (world.get(2, &name).as_deref(), world.get(1, &name)),
+        (Some("1"), None)
+    );
     assert_eq!(call.outcome(), None);
     world.mark_down(0);
     world.cut(0, 1);
@@ -311,7 +422,11 @@ fn an_element_that_two_homes_popped_for_the_same_call_stays_popped() {
     world.transmit(1, usize::MAX);
     while world.deliver(1, 0, false) {}
     world.work();
-    assert_eq!(world.elements(0, &name), ["b"], "popped, but not replicated");
+    assert_eq!(
+        world.elements(0, &name),
+        ["b"],
+        "popped, but not replicated"
+    );
     world.mark_down(0);
     world.run_rounds_on(&[1, 2], 20);
     assert_eq!(call.outcome(), Some(Ok(value("a"))));
@@ -345,7 +460,11 @@ fn a_call_lost_with_its_link_is_sent_again() {
     world.cut(0, 1);
     world.link(0, 1);
     world.settle();
-    assert_eq!(answered.outcome(), Some(Ok(value("b"))), "the reply arrived with the write");
+    assert_eq!(
+        answered.outcome(),
+        Some(Ok(value("b"))),
+        "the reply arrived with the write"
+    );
     world.settle_and_prune();
     world.assert_no_open_calls();
     world.assert_converged();
@@ -357,13 +476,18 @@ fn an_element_popped_for_an_abandoned_call_is_requeued_at_its_position() {
     let name = world.key_with_home(0);
     world.push(1, &name, &["a", "b"]);
     world.flush();
-    let CallHandle::Pending { number, outcome } = world.call(1, pop(&name)) else { panic!("expected a remote call") };
+    let CallHandle::Pending { number, outcome } = world.call(1, pop(&name)) else {
+        panic!("expected a remote call")
+    };
     world.transmit(1, usize::MAX);
     while world.deliver(1, 0, false) {}
     world.work();
     world.transmit(0, usize::MAX);
     drop(outcome);
-    assert_eq!(world.nodes[1].cancel_call(number), Error::TryAgain(TryAgain::NoAnswer));
+    assert_eq!(
+        world.nodes[1].cancel_call(number),
+        Error::TryAgain(TryAgain::NoAnswer)
+    );
     world.settle_and_prune();
     for node in 0..2 {
         assert_eq!(world.elements(node, &name), ["a", "b"]);
@@ -385,7 +509,13 @@ fn a_minority_rejects_calls_and_serves_again_after_the_partition_heals() {
         world.nodes[other].handle_member_down(&alone, now);
     }
     let mut minority = world.call(0, pop("q"));
-    assert_eq!(minority.outcome(), Some(Err(Error::TryAgain(TryAgain::NoMajority { up: 1, known: 3 }))));
+    assert_eq!(
+        minority.outcome(),
+        Some(Err(Error::TryAgain(TryAgain::NoMajority {
+            up: 1,
+            known: 3
+        })))
+    );
     let mut majority = world.call(1, pop("q"));
     world.run_rounds_on(&[0, 1, 2], 20);
     assert_eq!(majority.outcome(), Some(Ok(value("a"))));
@@ -398,8 +528,8 @@ fn a_minority_rejects_calls_and_serves_again_after_the_partition_heals() {
     world.assert_no_open_calls();
 }
 
-/// A refusal counts even if it arrives after its lease request has expired. Otherwise both homes would eventually
-/// serve.
+/// A refusal counts even if it arrives after its lease request has expired. Otherwise both homes
+/// would eventually serve.
 #[test]
 fn two_homes_never_both_serve_while_a_slow_node_is_linked_to_both() {
     let mut network = SlowNetwork::new(World::new(3), 3);
@@ -408,12 +538,20 @@ fn two_homes_never_both_serve_while_a_slow_node_is_linked_to_both() {
     network.world.set_status(0, 1, false);
     network.world.set_status(1, 0, false);
     network.run_rounds(20);
-    let name = faults::key_where(|key| network.world.home(0, key) == 0 && network.world.home(1, key) == 1);
-    let set = |who: &str| AtomicCommand::SetNx { key: key(&name), value: key(who), seconds: None };
+    let name =
+        faults::key_where(|key| network.world.home(0, key) == 0 && network.world.home(1, key) == 1);
+    let set = |who: &str| AtomicCommand::SetNx {
+        key: key(&name),
+        value: key(who),
+        seconds: None,
+    };
     let mut calls = [0, 1].map(|node| network.world.call(node, set("taken")));
     network.run_rounds(100);
-    let granted =
-        calls.iter_mut().filter_map(CallHandle::outcome).filter(|it| *it == Ok(AtomicReply::Flag(true))).count();
+    let granted = calls
+        .iter_mut()
+        .filter_map(CallHandle::outcome)
+        .filter(|it| *it == Ok(AtomicReply::Flag(true)))
+        .count();
     assert!(granted <= 1, "the lock was granted twice");
 }
 
@@ -463,10 +601,16 @@ fn a_blocked_pop_takes_from_the_first_non_empty_list_across_homes() {
     world.flush();
     let mut both = world.blpop(0, &keys).1;
     world.flush();
-    assert_eq!(both.try_recv().unwrap(), Some(Ok(Some((key(keys[1]), key("y"))))));
+    assert_eq!(
+        both.try_recv().unwrap(),
+        Some(Ok(Some((key(keys[1]), key("y")))))
+    );
     let mut last = world.blpop(1, &keys).1;
     world.flush();
-    assert_eq!(last.try_recv().unwrap(), Some(Ok(Some((key(keys[2]), key("z"))))));
+    assert_eq!(
+        last.try_recv().unwrap(),
+        Some(Ok(Some((key(keys[2]), key("z")))))
+    );
     let mut none = world.blpop(2, &keys).1;
     world.flush();
     assert_eq!(none.try_recv().unwrap(), None);
@@ -493,7 +637,10 @@ fn a_blocked_pop_keeps_its_queue_position_after_failover() {
     world.run_rounds_on(&[1, 2], 10);
     world.push(2, &name, &["a"]);
     world.run_rounds_on(&[1, 2], 10);
-    assert_eq!(first.try_recv().unwrap(), Some(Ok(Some((key(&name), key("a"))))));
+    assert_eq!(
+        first.try_recv().unwrap(),
+        Some(Ok(Some((key(&name), key("a")))))
+    );
     assert_eq!(second.try_recv().unwrap(), None);
 }
 
@@ -547,7 +694,10 @@ fn a_dropped_blocked_pop_leaves_the_queue_and_consumes_no_element() {
     drop(outcome);
     world.nodes[1].cancel_blocking_pop(number);
     world.settle_and_prune();
-    assert_eq!((world.elements(0, &name), world.elements(1, &name)), (vec!["a".into()], vec!["a".into()]));
+    assert_eq!(
+        (world.elements(0, &name), world.elements(1, &name)),
+        (vec!["a".into()], vec!["a".into()])
+    );
     world.assert_no_open_calls();
 }
 
@@ -571,7 +721,10 @@ fn a_blocked_pop_of_another_type_fails_at_once() {
         world.flush();
         let mut outcome = world.blpop(0, &[&name]).1;
         world.flush();
-        assert!(matches!(outcome.try_recv().unwrap(), Some(Err(Error::WrongType { .. }))));
+        assert!(matches!(
+            outcome.try_recv().unwrap(),
+            Some(Err(Error::WrongType { .. }))
+        ));
     }
     world.settle_and_prune();
     world.assert_no_open_calls();
@@ -579,17 +732,34 @@ fn a_blocked_pop_of_another_type_fails_at_once() {
 
 #[test]
 fn calls_and_blocked_pops_have_a_cap() {
-    let limits = Limits { max_homed_calls: 2, max_blocked_pops: 1, ..Limits::default() };
+    let limits = Limits {
+        max_homed_calls: 2,
+        max_blocked_pops: 1,
+        ..Limits::default()
+    };
     let mut world = World::with_limits(2, &limits);
     let name = world.key_with_home(0);
     let mut calls: Vec<CallHandle> = (0..3).map(|_| world.call(1, pop(&name))).collect();
     assert!(calls[..2].iter_mut().all(|call| call.outcome().is_none()));
-    let over = Error::TooMany { what: "pending atomic commands", count: 3, limit: 2, name: "max_homed_calls" };
+    let over = Error::TooMany {
+        what: "pending atomic commands",
+        count: 3,
+        limit: 2,
+        name: "max_homed_calls",
+    };
     assert_eq!(calls[2].outcome(), Some(Err(over)));
     let _first = world.blpop(1, &["empty"]);
     let now = world.now;
     let second = world.nodes[1].begin_blocking_pop(End::Left, &[b"empty"], now);
-    assert!(matches!(second, Err(Error::TooMany { name: "max_blocked_pops", count: 2, limit: 1, .. })));
+    assert!(matches!(
+        second,
+        Err(Error::TooMany {
+            name: "max_blocked_pops",
+            count: 2,
+            limit: 1,
+            ..
+        })
+    ));
 }
 
 #[test]
@@ -607,10 +777,18 @@ fn a_joiner_that_becomes_home_knows_the_earlier_replies() {
         }
         while world.deliver(0, 1, false) {}
     }
-    assert_eq!((world.get(0, &name).as_deref(), call.outcome()), (Some("1"), None));
+    assert_eq!(
+        (world.get(0, &name).as_deref(), call.outcome()),
+        (Some("1"), None)
+    );
     world.cut(0, 1);
     // A joiner loads a snapshot from the home before the caller receives the reply.
-    world.nodes[0].replica.origins.get_mut(crate::dot::OriginIx::new(0)).log.clear();
+    world.nodes[0]
+        .replica
+        .origins
+        .get_mut(crate::dot::OriginIx::new(0))
+        .log
+        .clear();
     world.add_with_peers(member(2, 1), Limits::default(), &[0]);
     world.settle();
     assert_eq!(world.get(2, &name).as_deref(), Some("1"));
@@ -651,7 +829,10 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// The elements that calls and blocking pops have returned.
-fn popped_elements(calls: &mut [CallHandle], waits: &mut [oneshot::Receiver<Result<BlockingPopReply>>]) -> Vec<Blob> {
+fn popped_elements(
+    calls: &mut [CallHandle],
+    waits: &mut [oneshot::Receiver<Result<BlockingPopReply>>],
+) -> Vec<Blob> {
     let called = calls.iter_mut().filter_map(|call| match call.outcome() {
         Some(Ok(AtomicReply::Value(value))) => Some(value),
         _ => None,
@@ -669,7 +850,11 @@ fn run(
     world: &mut World,
     steps: &[Step],
     mut after_step: impl FnMut(&mut World),
-) -> (Vec<CallHandle>, Vec<oneshot::Receiver<Result<BlockingPopReply>>>, usize) {
+) -> (
+    Vec<CallHandle>,
+    Vec<oneshot::Receiver<Result<BlockingPopReply>>>,
+    usize,
+) {
     let (mut calls, mut waits, mut pushed) = (Vec::new(), Vec::new(), 0);
     for step in steps {
         match step {
@@ -678,7 +863,9 @@ fn run(
                 world.push(*node, "q", &[&pushed.to_string()]);
             }
             Step::Pop(node) => calls.push(world.call(*node, pop("q"))),
-            Step::Blpop(node) => waits.extend(world.try_blpop(*node, &["q"]).map(|(_, outcome)| outcome)),
+            Step::Blpop(node) => {
+                waits.extend(world.try_blpop(*node, &["q"]).map(|(_, outcome)| outcome))
+            }
             Step::Transmit(node, max_frames) => world.transmit(*node, *max_frames),
             Step::Deliver(from, to) => drop(world.deliver(*from, *to, false)),
             Step::SetStatus(node, other, up) if node != other => {
@@ -696,7 +883,10 @@ fn run(
             Step::Advance(ms) => world.now = world.now.plus_ms(*ms),
         }
         let now = world.now;
-        world.nodes.iter_mut().for_each(|node| node.drive_atomic(now));
+        world
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.drive_atomic(now));
         after_step(world);
     }
     (calls, waits, pushed)
@@ -713,8 +903,8 @@ fn heal(world: &mut World) {
 }
 
 proptest! {
-    /// With a majority required, a key has one home at a time, and no element is delivered twice or lost. This holds
-    /// for any membership views and any delays.
+    /// With a majority required, a key has one home at a time, and no element is delivered twice or
+    /// lost. This holds for any membership views and any delays.
     #[test]
     fn with_a_majority_required_no_element_is_delivered_twice_and_none_is_lost(
         steps in prop::collection::vec(step(), 1..200),
@@ -756,9 +946,19 @@ fn assert_delivered_once(
     found.dedup();
     assert_eq!(found.len(), delivered, "an element was delivered twice");
     let left = world.elements(0, "q");
-    assert!(left.iter().all(|element| !found.contains(&key(element))), "{left:?} {found:?}");
-    assert_eq!(found.len() + left.len(), pushed, "popped {found:?}, left {left:?}");
-    assert!(calls.iter_mut().all(|call| call.outcome().is_some()), "a call hangs");
+    assert!(
+        left.iter().all(|element| !found.contains(&key(element))),
+        "{left:?} {found:?}"
+    );
+    assert_eq!(
+        found.len() + left.len(),
+        pushed,
+        "popped {found:?}, left {left:?}"
+    );
+    assert!(
+        calls.iter_mut().all(|call| call.outcome().is_some()),
+        "a call hangs"
+    );
     world.check_invariants();
     world.assert_converged();
 }

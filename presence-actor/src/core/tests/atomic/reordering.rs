@@ -1,6 +1,7 @@
 //! Reordering of operations, requests and replies.
 //!
-//! These frames can arrive in a different order than they were produced in. That must not be visible to a caller.
+//! These frames can arrive in a different order than they were produced in. That must not be
+//! visible to a caller.
 
 use super::faults::key_where;
 use super::*;
@@ -14,7 +15,11 @@ fn a_pop_sees_an_earlier_push_from_the_same_node() {
     world.push(1, &name, &["a"]);
     let mut popped = world.call(1, pop(&name));
     world.flush_frame_by_frame();
-    assert_eq!(popped.outcome(), Some(Ok(value("a"))), "pushed on this node before it popped");
+    assert_eq!(
+        popped.outcome(),
+        Some(Ok(value("a"))),
+        "pushed on this node before it popped"
+    );
 }
 
 /// The request may overtake the caller's own write. The home must not treat the key as missing.
@@ -24,12 +29,25 @@ fn set_nx_sees_an_earlier_set_from_the_same_node() {
     let name = world.key_with_home(0);
     world.run_until_serving(0, &[0, 1]);
     world.set(1, &name, "mine");
-    let mut nx = world.call(1, AtomicCommand::SetNx { key: key(&name), value: key("other"), seconds: None });
+    let mut nx = world.call(
+        1,
+        AtomicCommand::SetNx {
+            key: key(&name),
+            value: key("other"),
+            seconds: None,
+        },
+    );
     world.flush_frame_by_frame();
-    assert_eq!(nx.outcome(), Some(Ok(AtomicReply::Flag(false))), "and the value is {:?}", world.get_on_all(&name));
+    assert_eq!(
+        nx.outcome(),
+        Some(Ok(AtomicReply::Flag(false))),
+        "and the value is {:?}",
+        world.get_on_all(&name)
+    );
 }
 
-/// The home confirms a write only once, so the confirmation must also count if it arrives before the write.
+/// The home confirms a write only once, so the confirmation must also count if it arrives before
+/// the write.
 #[test]
 fn a_confirmation_that_overtakes_the_reply_counts() {
     let mut world = with_majority(3);
@@ -44,5 +62,9 @@ fn a_confirmation_that_overtakes_the_reply_counts() {
     world.flush_frame_by_frame();
     world.settle_and_prune();
     assert_eq!(world.get(1, &name).as_deref(), Some("1"));
-    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))), "the call hangs although all nodes have the write");
+    assert_eq!(
+        call.outcome(),
+        Some(Ok(AtomicReply::Number(1))),
+        "the call hangs although all nodes have the write"
+    );
 }

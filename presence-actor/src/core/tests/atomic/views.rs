@@ -1,7 +1,8 @@
-//! Leases under diverging views: broken links, paused processes, slow links, partitions and joiners.
+//! Leases under diverging views: broken links, paused processes, slow links, partitions and
+//! joiners.
 //!
-//! Each test checks either safety or liveness. Safety: a key never has two serving homes, and a new home knows what its
-//! predecessor did. Liveness: some home serves whenever enough nodes can agree.
+//! Each test checks either safety or liveness. Safety: a key never has two serving homes, and a new
+//! home knows what its predecessor did. Liveness: some home serves whenever enough nodes can agree.
 
 use std::collections::VecDeque;
 
@@ -22,14 +23,15 @@ fn count_finished(calls: &mut [CallHandle]) -> usize {
     calls.iter_mut().filter_map(CallHandle::outcome).count()
 }
 
-/// A node must not leave its view when a link breaks. Otherwise a node that is linked to both sides would grant leases
-/// to two homes.
+/// A node must not leave its view when a link breaks. Otherwise a node that is linked to both sides
+/// would grant leases to two homes.
 #[test]
 fn one_broken_link_does_not_make_two_homes_while_a_third_talks_to_both() {
     let mut world = World::new(3);
     world.push(1, "warm", &["x"]);
     world.settle();
-    let name = key_where(|key| world.home_among(&[0, 1], key) == 0 && world.home_among(&[1, 2], key) == 2);
+    let name =
+        key_where(|key| world.home_among(&[0, 1], key) == 0 && world.home_among(&[1, 2], key) == 2);
     world.push(1, &name, &["a"]);
     world.settle();
     world.cut(0, 2); // all stay Up for all; 1 is linked to both
@@ -40,23 +42,33 @@ fn one_broken_link_does_not_make_two_homes_while_a_third_talks_to_both() {
         world.gossip_undelivered(&[0, 1, 2]);
         world.flush();
     }
-    let got = calls.each_mut().map(|call| call.outcome() == Some(Ok(value("a"))));
+    let got = calls
+        .each_mut()
+        .map(|call| call.outcome() == Some(Ok(value("a"))));
     assert_ne!(got, [true, true], "delivered twice");
 }
 
-/// Where a majority is required, one broken link must not stop all homes because no two nodes hold the same view.
+/// Where a majority is required, one broken link must not stop all homes because no two nodes hold
+/// the same view.
 #[test]
 fn one_broken_link_of_three_does_not_stop_the_majority() {
     let mut world = with_majority(3);
     world.settle();
     world.cut(0, 2);
     let requests = (0..3).flat_map(|node| (0..20).map(move |n| (node, format!("c{n}"))));
-    let mut calls: Vec<CallHandle> = requests.map(|(node, name)| world.call(node, incr(&name))).collect();
+    let mut calls: Vec<CallHandle> = requests
+        .map(|(node, name)| world.call(node, incr(&name)))
+        .collect();
     world.run_rounds_on(&[0, 1, 2], 25);
-    assert!(count_finished(&mut calls) > 0, "none of {} answered in 5 s though 1 talks to both", calls.len());
+    assert!(
+        count_finished(&mut calls) > 0,
+        "none of {} answered in 5 s though 1 talks to both",
+        calls.len()
+    );
 }
 
-/// A home that continues without an unresponsive node must not wait for that node again before each command.
+/// A home that continues without an unresponsive node must not wait for that node again before each
+/// command.
 #[test]
 fn a_home_that_continues_without_a_paused_node_serves_all_commands() {
     let mut world = World::new(3);
@@ -83,7 +95,12 @@ impl SlowLinks {
     fn deliver_due(&mut self, world: &mut World) {
         let due = world.now.plus_ms(SLOW_MS);
         for (from, to) in world.pairs() {
-            self.0.extend(world.take_sent(from, to).into_iter().map(|sent| (due, sent)));
+            self.0.extend(
+                world
+                    .take_sent(from, to)
+                    .into_iter()
+                    .map(|sent| (due, sent)),
+            );
         }
         while let Some((_, sent)) = self.0.pop_front_if(|(due, _)| *due <= world.now) {
             world.deliver_frame(&sent);
@@ -110,7 +127,11 @@ fn a_lease_is_granted_when_a_round_trip_takes_longer_than_a_gossip_round() {
         }
     }
     let done = count_finished(&mut calls);
-    assert!(done + 1 >= calls.len(), "{done} of {} answered in 6 s", calls.len());
+    assert!(
+        done + 1 >= calls.len(),
+        "{done} of {} answered in 6 s",
+        calls.len()
+    );
 }
 
 /// The list's home is paused and marked Down, and the next home pops the first element.
@@ -136,7 +157,8 @@ fn pop_while_home_is_paused(world: &mut World) -> String {
     name
 }
 
-/// A home that was paused must not treat new grants as a renewal of the old ones, and serve stale data.
+/// A home that was paused must not treat new grants as a renewal of the old ones, and serve stale
+/// data.
 #[test]
 fn a_home_that_was_paused_catches_up_before_it_serves() {
     for mut world in [with_majority(3), World::new(3)] {
@@ -161,33 +183,50 @@ fn a_home_that_was_paused_catches_up_before_it_serves() {
             world.deliver_frame(sent);
         }
         world.settle_and_prune();
-        assert_eq!(again.outcome(), Some(Ok(value("b"))), "{:?}", world.nodes[0].limits.home_requires);
+        assert_eq!(
+            again.outcome(),
+            Some(Ok(value("b"))),
+            "{:?}",
+            world.nodes[0].limits.home_requires
+        );
     }
 }
 
-/// Nodes that timed out after the grace period still count. Otherwise each side of a partition would have a majority.
+/// Nodes that timed out after the grace period still count. Otherwise each side of a partition
+/// would have a majority.
 #[test]
 fn only_one_side_of_a_long_partition_has_a_majority() {
     let mut world = with_majority(5);
     world.push(0, "q", &["a"]);
     world.settle_and_prune();
-    let across: Vec<_> = world.pairs().into_iter().filter(|(a, b)| (*a < 2) != (*b < 2)).collect();
+    let across: Vec<_> = world
+        .pairs()
+        .into_iter()
+        .filter(|(a, b)| (*a < 2) != (*b < 2))
+        .collect();
     for (a, b) in &across {
         world.cut(*a, *b);
         world.set_status(*a, *b, false);
     }
     let mut early = world.call(0, pop("q"));
-    assert!(matches!(early.outcome(), Some(Err(Error::TryAgain(TryAgain::NoMajority { .. })))));
+    assert!(matches!(
+        early.outcome(),
+        Some(Err(Error::TryAgain(TryAgain::NoMajority { .. })))
+    ));
     // The grace period is over.
     for (a, b) in &across {
         world.mark_gone_at(*a, *b);
     }
     // A clock jump does not end the hold either.
-    world.now = world.now.plus_ms(2 * TOMBSTONE_RETENTION.as_millis() as u64);
+    world.now = world
+        .now
+        .plus_ms(2 * TOMBSTONE_RETENTION.as_millis() as u64);
     world.run_rounds_on(&[0, 1, 2, 3, 4], 20);
     let mut calls = [world.call(0, pop("q")), world.call(2, pop("q"))];
     world.run_rounds_on(&[0, 1, 2, 3, 4], 20);
-    let got = calls.each_mut().map(|call| call.outcome() == Some(Ok(value("a"))));
+    let got = calls
+        .each_mut()
+        .map(|call| call.outcome() == Some(Ok(value("a"))));
     assert_ne!(got, [true, true], "delivered on both sides");
 }
 
@@ -195,17 +234,30 @@ fn only_one_side_of_a_long_partition_has_a_majority() {
 #[test]
 fn a_joiner_does_not_serve_before_it_is_ready() {
     for home_requires in [HomeRequires::Any, HomeRequires::Majority] {
-        let limits = Limits { home_requires, ..Limits::default() };
+        let limits = Limits {
+            home_requires,
+            ..Limits::default()
+        };
         let mut world = World::with_limits(2, &limits);
         world.set(0, "lock", "held");
         world.settle();
         // Started with seeds, which have not responded yet.
         let mut joiner = State::clustered(&member(2, 1), limits, world.now, 2);
         assert!(joiner.ready().is_none());
-        let lock = AtomicCommand::SetNx { key: key("lock"), value: key("mine"), seconds: None };
+        let lock = AtomicCommand::SetNx {
+            key: key("lock"),
+            value: key("mine"),
+            seconds: None,
+        };
         let started = joiner.call(lock, world.now);
         assert!(
-            !matches!(&started, Ok(CallStart::Executed(Executed { reply: AtomicReply::Flag(true), .. }))),
+            !matches!(
+                &started,
+                Ok(CallStart::Executed(Executed {
+                    reply: AtomicReply::Flag(true),
+                    ..
+                }))
+            ),
             "it got a lock that is held: {started:?}"
         );
     }
@@ -224,7 +276,11 @@ fn a_command_that_waited_long_is_executed_once_the_lease_is_granted() {
         world.gossip_undelivered(&[0]);
     }
     world.run_rounds_on(&[0, 1, 2], 30);
-    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))), "six seconds after the others resumed");
+    assert_eq!(
+        call.outcome(),
+        Some(Ok(AtomicReply::Number(1))),
+        "six seconds after the others resumed"
+    );
 }
 
 /// A joiner that counted only the nodes that it has met would take a minority for a majority.
@@ -260,7 +316,10 @@ fn a_joiner_counts_those_that_it_never_met() {
     assert!(world.nodes[joiner].ready().is_some());
     assert_eq!(
         world.call(joiner, pop("q")).outcome(),
-        Some(Err(Error::TryAgain(TryAgain::NoMajority { up: 2, known: 4 })))
+        Some(Err(Error::TryAgain(TryAgain::NoMajority {
+            up: 2,
+            known: 4
+        })))
     );
 }
 
@@ -277,14 +336,18 @@ fn a_joiner_does_not_count_those_that_left() {
     }
     world.run_rounds_on(&[2, joiner], 40);
     assert_ne!(
-        world.call(joiner, incr("q")).outcome().and_then(Result::err),
+        world
+            .call(joiner, incr("q"))
+            .outcome()
+            .and_then(Result::err),
         Some(Error::TryAgain(TryAgain::NoMajority { up: 2, known: 4 }))
     );
     world.run_rounds_on(&[2, joiner], 5);
     assert_eq!(world.nodes[joiner].atomic.timed_out.len(), 0);
 }
 
-/// No other node has received the call, so it must not time out after ten seconds with an unknown outcome.
+/// No other node has received the call, so it must not time out after ten seconds with an unknown
+/// outcome.
 #[test]
 fn a_call_that_was_never_executed_fails_when_the_majority_is_lost() {
     let mut world = with_majority(3);
@@ -317,28 +380,40 @@ fn a_home_knows_that_it_has_not_executed_its_own_call() {
     world.settle();
     world.isolate(0);
     let call = world.call(0, incr(&name));
-    assert_eq!(world.abandon_call(0, call), Error::TryAgain(TryAgain::NoAnswer));
+    assert_eq!(
+        world.abandon_call(0, call),
+        Error::TryAgain(TryAgain::NoAnswer)
+    );
     world.settle_and_prune();
     assert_eq!(world.get(0, &name), None);
     (1..3).for_each(|node| world.link(0, node));
 }
 
-/// An impossible expiry is refused by the node that was called, with its own error, and not by the home.
+/// An impossible expiry is refused by the node that was called, with its own error, and not by the
+/// home.
 #[test]
 fn an_invalid_expiry_is_rejected_on_the_calling_node() {
     let mut world = World::new(2);
     for home in [0, 1] {
         let name = key(&world.key_with_home(home));
         for seconds in [0, -1, i64::MAX] {
-            let command = AtomicCommand::SetNx { key: name.clone(), value: key("v"), seconds: Some(seconds) };
+            let command = AtomicCommand::SetNx {
+                key: name.clone(),
+                value: key("v"),
+                seconds: Some(seconds),
+            };
             let refused = world.call(0, command).outcome();
-            assert_eq!(refused, Some(Err(Error::InvalidExpiry { command: "set" })), "{seconds} at {home}");
+            assert_eq!(
+                refused,
+                Some(Err(Error::InvalidExpiry { command: "set" })),
+                "{seconds} at {home}"
+            );
         }
     }
 }
 
-/// Node 0 is isolated and executes a call of its own. After failover the others execute the same command for node 1.
-/// Then the partition heals. Returns the results of both calls.
+/// Node 0 is isolated and executes a call of its own. After failover the others execute the same
+/// command for node 1. Then the partition heals. Returns the results of both calls.
 fn execute_on_both_sides(
     world: &mut World,
     name: &str,
@@ -357,13 +432,19 @@ fn execute_across_partition(
     world.isolate(0);
     let before = world.nodes[0].last_seq();
     let mut first = world.call(0, minority_command);
-    assert!(world.nodes[0].last_seq() > before && first.outcome().is_none(), "executed, unconfirmed");
+    assert!(
+        world.nodes[0].last_seq() > before && first.outcome().is_none(),
+        "executed, unconfirmed"
+    );
     for node in [1, 2] {
         world.set_status(node, 0, false);
     }
     let mut second = world.call(1, majority_command);
     world.run_rounds_on(&[1, 2], 20);
-    assert!(matches!(second.outcome(), Some(Ok(_))), "the majority side executes it");
+    assert!(
+        matches!(second.outcome(), Some(Ok(_))),
+        "the majority side executes it"
+    );
     for node in [1, 2] {
         world.set_status(node, 0, true);
         world.link(0, node);
@@ -372,15 +453,25 @@ fn execute_across_partition(
     [first.outcome(), second.outcome()]
 }
 
-/// While a home is isolated, the others may give the same reply. So a command that it executed just before must not be
-/// confirmed when it returns.
+/// While a home is isolated, the others may give the same reply. So a command that it executed just
+/// before must not be confirmed when it returns.
 #[test]
 fn a_command_executed_before_a_lease_expired_is_not_confirmed_afterwards() {
     let mut world = with_majority(3);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 1);
-    let lock = |name: &str| AtomicCommand::SetNx { key: key(name), value: key("mine"), seconds: None };
+    let lock = |name: &str| AtomicCommand::SetNx {
+        key: key(name),
+        value: key("mine"),
+        seconds: None,
+    };
     let results = execute_on_both_sides(&mut world, &name, lock);
-    assert_eq!(results, [Some(Err(Error::OutcomeUnknown)), Some(Ok(AtomicReply::Flag(true)))]);
+    assert_eq!(
+        results,
+        [
+            Some(Err(Error::OutcomeUnknown)),
+            Some(Ok(AtomicReply::Flag(true)))
+        ]
+    );
 }
 
 /// The same for an element that both sides popped: it must not be requeued and delivered again.
@@ -391,19 +482,30 @@ fn an_element_popped_on_both_sides_is_delivered_once() {
     world.push(0, &name, &["a"]);
     world.settle();
     let results = execute_on_both_sides(&mut world, &name, pop);
-    assert_eq!(results, [Some(Err(Error::TryAgain(TryAgain::NoAnswer))), Some(Ok(value("a")))]);
+    assert_eq!(
+        results,
+        [
+            Some(Err(Error::TryAgain(TryAgain::NoAnswer))),
+            Some(Ok(value("a")))
+        ]
+    );
     assert_eq!(world.elements(0, &name).len(), 0, "it was given to 1");
 }
 
-/// An isolated home whose clock is ahead sets a lock. The others, whose clocks are correct, grant the lock to node 1.
-/// Returns the results of both calls.
+/// An isolated home whose clock is ahead sets a lock. The others, whose clocks are correct, grant
+/// the lock to node 1. Returns the results of both calls.
 fn lock_on_both_sides(world: &mut World, name: &str) -> [Option<Result<AtomicReply>>; 2] {
-    let lock = |who: &str| AtomicCommand::SetNx { key: key(name), value: key(who), seconds: Some(300) };
+    let lock = |who: &str| AtomicCommand::SetNx {
+        key: key(name),
+        value: key(who),
+        seconds: Some(300),
+    };
     execute_across_partition(world, lock("lapsed"), lock("granted"))
 }
 
-/// A home whose clock is ahead writes just before it is isolated. Its timestamp must not win over the lock that the
-/// others grant meanwhile, or a caller would believe that it holds a lock that it does not.
+/// A home whose clock is ahead writes just before it is isolated. Its timestamp must not win over
+/// the lock that the others grant meanwhile, or a caller would believe that it holds a lock that it
+/// does not.
 #[test]
 fn a_granted_lock_is_not_overwritten_by_a_former_home_with_a_fast_clock() {
     for ahead_ms in [0, 3_000, 50_000, 3_600_000] {
@@ -412,8 +514,19 @@ fn a_granted_lock_is_not_overwritten_by_a_former_home_with_a_fast_clock() {
         world.advance_clock(0, ahead_ms);
         world.run_until_serving(0, &[0, 1, 2]);
         let results = lock_on_both_sides(&mut world, &name);
-        assert_eq!(results, [Some(Err(Error::OutcomeUnknown)), Some(Ok(AtomicReply::Flag(true)))], "{ahead_ms} ms");
-        assert_eq!(world.get_on_all(&name).as_deref(), Some("granted"), "{ahead_ms} ms");
+        assert_eq!(
+            results,
+            [
+                Some(Err(Error::OutcomeUnknown)),
+                Some(Ok(AtomicReply::Flag(true)))
+            ],
+            "{ahead_ms} ms"
+        );
+        assert_eq!(
+            world.get_on_all(&name).as_deref(),
+            Some("granted"),
+            "{ahead_ms} ms"
+        );
         world.assert_converged();
     }
 }
@@ -426,11 +539,18 @@ fn a_home_writes_no_timestamp_beyond_its_lease() {
     world.run_until_serving(0, &[0, 1, 2]);
     world.advance_clock(0, 50_000);
     let results = lock_on_both_sides(&mut world, &name);
-    assert_eq!(results, [Some(Err(Error::OutcomeUnknown)), Some(Ok(AtomicReply::Flag(true)))]);
+    assert_eq!(
+        results,
+        [
+            Some(Err(Error::OutcomeUnknown)),
+            Some(Ok(AtomicReply::Flag(true)))
+        ]
+    );
     assert_eq!(world.get_on_all(&name).as_deref(), Some("granted"));
 }
 
-/// The writes of successive homes stay ordered, and no clock drifts ahead, however often the view changes.
+/// The writes of successive homes stay ordered, and no clock drifts ahead, however often the view
+/// changes.
 #[test]
 fn timestamps_do_not_drift_ahead_while_views_change() {
     let mut world = with_majority(3);
@@ -447,12 +567,16 @@ fn timestamps_do_not_drift_ahead_while_views_change() {
     let mut call = world.call(1, incr(&name));
     world.settle_and_prune();
     assert!(call.outcome().is_some());
-    let ahead = world.nodes[1].clock.peek(world.now).wall().since_ms(world.now);
+    let ahead = world.nodes[1]
+        .clock
+        .peek(world.now)
+        .wall()
+        .since_ms(world.now);
     assert!(ahead <= 3_000, "{ahead} ms");
 }
 
-/// Grants are not renewed while there are no calls. A call must still be confirmed if its frames take longer than the
-/// remaining grants last, because no node was partitioned.
+/// Grants are not renewed while there are no calls. A call must still be confirmed if its frames
+/// take longer than the remaining grants last, because no node was partitioned.
 #[test]
 fn a_call_after_an_idle_period_is_confirmed_although_the_grants_were_expiring() {
     for idle_rounds in 0..20 {
@@ -467,13 +591,17 @@ fn a_call_after_an_idle_period_is_confirmed_although_the_grants_were_expiring() 
             world.gossip_undelivered(&[0, 1, 2]);
         }
         world.run_rounds_on(&[0, 1, 2], 3);
-        assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))), "after {idle_rounds} rounds without a call");
+        assert_eq!(
+            call.outcome(),
+            Some(Ok(AtomicReply::Number(1))),
+            "after {idle_rounds} rounds without a call"
+        );
     }
 }
 
-/// Node 0 executes a call of node 2, but its frames are delayed. Node 1 becomes the home and, after `before`, executes
-/// the call too. Node 2 receives both operations, node 0's last, and no confirmation. Returns the call and node 1's
-/// confirmations.
+/// Node 0 executes a call of node 2, but its frames are delayed. Node 1 becomes the home and, after
+/// `before`, executes the call too. Node 2 receives both operations, node 0's last, and no
+/// confirmation. Returns the call and node 1's confirmations.
 fn execute_on_two_homes(
     world: &mut World,
     command: AtomicCommand,
@@ -495,8 +623,10 @@ fn execute_on_two_homes(
         world.gossip_undelivered(&[1, 2]);
         for _ in 0..4 {
             world.deliver_all(2, 1);
-            let (held_back, delivered): (Vec<_>, Vec<_>) =
-                world.take_sent(1, 2).into_iter().partition(InFlightFrame::is_confirmation);
+            let (held_back, delivered): (Vec<_>, Vec<_>) = world
+                .take_sent(1, 2)
+                .into_iter()
+                .partition(InFlightFrame::is_confirmation);
             for sent in &delivered {
                 world.deliver_frame(sent);
             }
@@ -519,7 +649,8 @@ fn heal_all(world: &mut World) {
     (0..3).for_each(|_| world.settle_and_prune());
 }
 
-/// The next home's confirmation does not cover the former home's write. Otherwise one number would be returned twice.
+/// The next home's confirmation does not cover the former home's write. Otherwise one number would
+/// be returned twice.
 #[test]
 fn a_confirmation_covers_only_the_write_of_the_home_that_sent_it() {
     let mut world = with_majority(3);
@@ -533,7 +664,13 @@ fn a_confirmation_covers_only_the_write_of_the_home_that_sent_it() {
         world.deliver_frame(confirmation);
     }
     let results = [first.unwrap().outcome(), call.outcome()];
-    assert_eq!(results, [Some(Ok(AtomicReply::Number(1))), Some(Ok(AtomicReply::Number(2)))]);
+    assert_eq!(
+        results,
+        [
+            Some(Ok(AtomicReply::Number(1))),
+            Some(Ok(AtomicReply::Number(2)))
+        ]
+    );
     heal_all(&mut world);
     world.assert_no_open_calls();
 }
@@ -547,7 +684,10 @@ fn of_two_elements_popped_by_two_homes_for_one_call_one_is_requeued() {
     world.settle();
     let (mut call, confirmations) = execute_on_two_homes(&mut world, pop(&name), |world| {
         let now = world.now;
-        world.nodes[1].replica.push(Owner::SHARED, End::Left, name.as_bytes(), &[b"b"], now).unwrap();
+        world.nodes[1]
+            .replica
+            .push(Owner::SHARED, End::Left, name.as_bytes(), &[b"b"], now)
+            .unwrap();
     });
     for confirmation in &confirmations {
         world.deliver_frame(confirmation);
@@ -573,18 +713,28 @@ fn one_element_that_two_homes_took_for_one_call_is_not_lost() {
             }
             assert_eq!(call.outcome(), Some(Ok(value("a"))));
         } else {
-            let CallHandle::Pending { number, .. } = call else { panic!("it has ended: {call:?}") };
+            let CallHandle::Pending { number, .. } = call else {
+                panic!("it has ended: {call:?}")
+            };
             world.inject_frame(1, 2, &Frame::LeaseExpired { number });
-            assert_eq!(call.outcome(), Some(Err(Error::TryAgain(TryAgain::NoAnswer))));
+            assert_eq!(
+                call.outcome(),
+                Some(Err(Error::TryAgain(TryAgain::NoAnswer)))
+            );
         }
         heal_all(&mut world);
         let remaining: &[&str] = if confirmed { &[] } else { &["a"] };
-        assert_eq!(world.elements(0, &name), remaining, "confirmed: {confirmed}");
+        assert_eq!(
+            world.elements(0, &name),
+            remaining,
+            "confirmed: {confirmed}"
+        );
         world.assert_no_open_calls();
     }
 }
 
-/// Node 0 pops an element for node 2, which receives the pop. Node 0 dies before it confirms the pop.
+/// Node 0 pops an element for node 2, which receives the pop. Node 0 dies before it confirms the
+/// pop.
 fn pop_then_crash_home(world: &mut World, name: &str) -> CallHandle {
     world.push(0, name, &["a"]);
     world.settle();
@@ -610,22 +760,38 @@ fn a_call_whose_caller_becomes_its_home_ends() {
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 2);
     let mut call = pop_then_crash_home(&mut world, &name);
     world.run_rounds_on(&[1, 2], 20);
-    assert_eq!(call.outcome(), Some(Err(Error::TryAgain(TryAgain::NoAnswer))));
+    assert_eq!(
+        call.outcome(),
+        Some(Err(Error::TryAgain(TryAgain::NoAnswer)))
+    );
     world.run_rounds_on(&[1, 2], 20);
     assert_eq!(world.elements(1, &name), ["a"], "the element was requeued");
 }
 
-/// A home refuses a call that another has already executed. The call must be resent, or it is never resolved.
+/// A home refuses a call that another has already executed. The call must be resent, or it is never
+/// resolved.
 #[test]
 fn a_call_that_its_next_home_refuses_is_resent() {
     let mut world = with_majority(3);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 1);
     let mut call = pop_then_crash_home(&mut world, &name);
     drop(world.take_sent(2, 1));
-    let CallHandle::Pending { number, .. } = call else { panic!("it has ended: {call:?}") };
-    world.inject_frame(1, 2, &Frame::AtomicReply { number, outcome: Err(Rejection::NotHome) });
+    let CallHandle::Pending { number, .. } = call else {
+        panic!("it has ended: {call:?}")
+    };
+    world.inject_frame(
+        1,
+        2,
+        &Frame::AtomicReply {
+            number,
+            outcome: Err(Rejection::NotHome),
+        },
+    );
     world.run_rounds_on(&[1, 2], 20);
-    assert_eq!(call.outcome(), Some(Err(Error::TryAgain(TryAgain::NoAnswer))));
+    assert_eq!(
+        call.outcome(),
+        Some(Err(Error::TryAgain(TryAgain::NoAnswer)))
+    );
     world.run_rounds_on(&[1, 2], 20);
     assert_eq!(world.elements(1, &name), ["a"], "the element was requeued");
 }

@@ -13,8 +13,13 @@ use crate::limits::Limits;
 /// Gossip rounds that a cluster needs to forget an origin.
 pub(super) const FORGET_ROUNDS: usize = 120;
 
-pub(super) const SMALL: BatchSizes =
-    BatchSizes { frame_bytes: 48, part_bytes: 1024, chunk_entries: 2, slice_entries: 1, resweep_bytes: 1024 };
+pub(super) const SMALL: BatchSizes = BatchSizes {
+    frame_bytes: 48,
+    part_bytes: 1024,
+    chunk_entries: 2,
+    slice_entries: 1,
+    resweep_bytes: 1024,
+};
 
 pub(super) struct PersistentCluster {
     world: World,
@@ -24,7 +29,8 @@ pub(super) struct PersistentCluster {
 #[derive(Default)]
 pub(super) struct MockFile {
     pub(super) pages: Vec<Bytes>,
-    /// The rewrite in progress: its checkpoint, its pages, and the journal pages written since it began.
+    /// The rewrite in progress: its checkpoint, its pages, and the journal pages written since it
+    /// began.
     rewrite: Option<(Checkpoint, Vec<Bytes>, Vec<Bytes>)>,
     pub(super) is_open: bool,
 }
@@ -50,7 +56,10 @@ impl PersistentCluster {
 
     pub(super) fn with_limits(count: usize, limits: &Limits, batch_sizes: BatchSizes) -> Self {
         let files = (0..count).map(|_| MockFile::default()).collect();
-        let mut cluster = Self { world: World::with_batch_sizes(count, limits, batch_sizes), files };
+        let mut cluster = Self {
+            world: World::with_batch_sizes(count, limits, batch_sizes),
+            files,
+        };
         cluster.crash_all();
         (0..count).for_each(|node| cluster.start(node));
         cluster.persist_all();
@@ -58,12 +67,18 @@ impl PersistentCluster {
     }
 
     pub(super) fn running(&self) -> Vec<usize> {
-        (0..self.files.len()).filter(|node| self.files[*node].is_open).collect()
+        (0..self.files.len())
+            .filter(|node| self.files[*node].is_open)
+            .collect()
     }
 
     pub(super) fn persist(&mut self, node: usize) {
         let file = &mut self.files[node];
-        for page in self.world.nodes[node].take_journal().into_pages().map(Bytes::from) {
+        for page in self.world.nodes[node]
+            .take_journal()
+            .into_pages()
+            .map(Bytes::from)
+        {
             if let Some((.., journal)) = &mut file.rewrite {
                 journal.push(page.clone());
             }
@@ -73,7 +88,9 @@ impl PersistentCluster {
     }
 
     pub(super) fn persist_all(&mut self) {
-        self.running().into_iter().for_each(|node| self.persist(node));
+        self.running()
+            .into_iter()
+            .for_each(|node| self.persist(node));
     }
 
     /// Runs one step of a file rewrite. Returns whether more steps remain.
@@ -81,7 +98,10 @@ impl PersistentCluster {
         self.persist(node);
         let (file, state) = (&mut self.files[node], &self.world.nodes[node]);
         match file.rewrite.take() {
-            None => file.rewrite = Checkpoint::begin(state).map(|checkpoint| (checkpoint, vec![], vec![])),
+            None => {
+                file.rewrite =
+                    Checkpoint::begin(state).map(|checkpoint| (checkpoint, vec![], vec![]))
+            }
             Some((mut checkpoint, mut pages, journal)) => match checkpoint.next_records(state) {
                 Some(page) => {
                     pages.push(page.into());
@@ -101,7 +121,12 @@ impl PersistentCluster {
     pub(super) fn crash(&mut self, node: usize) {
         self.mark_down(node);
         (self.files[node].is_open, self.files[node].rewrite) = (false, None);
-        self.nodes[node] = State::clustered(&self.members[node], self.nodes[node].limits.clone(), self.now, 0);
+        self.nodes[node] = State::clustered(
+            &self.members[node],
+            self.nodes[node].limits.clone(),
+            self.now,
+            0,
+        );
     }
 
     pub(super) fn crash_all(&mut self) {
@@ -122,8 +147,16 @@ impl PersistentCluster {
     /// Restores a node from its file, without connecting it to peers.
     pub(super) fn restore(&mut self, node: usize) {
         let me = member(node, self.members[node].incarnation.0 + 1);
-        let mut restore = Restore::new(me.node.clone(), self.nodes[node].limits.clone(), self.now, me.origin().0);
-        self.files[node].pages.iter().for_each(|page| restore.read(page).unwrap());
+        let mut restore = Restore::new(
+            me.node.clone(),
+            self.nodes[node].limits.clone(),
+            self.now,
+            me.origin().0,
+        );
+        self.files[node]
+            .pages
+            .iter()
+            .for_each(|page| restore.read(page).unwrap());
         self.nodes[node] = restore.finish(&me);
         self.nodes[node].batch_sizes = self.batch_sizes;
         self.members[node] = me;
@@ -131,7 +164,11 @@ impl PersistentCluster {
     }
 
     pub(super) fn join(&mut self, node: usize) {
-        let others: Vec<usize> = self.running().into_iter().filter(|other| *other != node).collect();
+        let others: Vec<usize> = self
+            .running()
+            .into_iter()
+            .filter(|other| *other != node)
+            .collect();
         let (former, now) = (member(node, self.members[node].incarnation.0 - 1), self.now);
         for other in &others {
             self.nodes[*other].handle_member_gone(&former, GoneReason::Superseded, now);
@@ -158,6 +195,10 @@ impl PersistentCluster {
     }
 
     pub(super) fn entry_count(&self, node: usize, key: &str) -> usize {
-        self.nodes[node].keyspace.keys.get(key.as_bytes()).map_or(0, |entry| entry.tags().count())
+        self.nodes[node]
+            .keyspace
+            .keys
+            .get(key.as_bytes())
+            .map_or(0, |entry| entry.tags().count())
     }
 }

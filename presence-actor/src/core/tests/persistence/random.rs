@@ -49,9 +49,19 @@ fn heal(cluster: &mut PersistentCluster) {
 }
 
 fn run(oplog_bytes: usize, steps: &[Step]) {
-    let mut cluster = PersistentCluster::with_limits(NODES, &Limits { oplog_bytes, ..Limits::default() }, SMALL);
-    let sum =
-        |cluster: &PersistentCluster, node| cluster.get(node, "sum").map_or(0, |sum| sum.parse::<usize>().unwrap());
+    let mut cluster = PersistentCluster::with_limits(
+        NODES,
+        &Limits {
+            oplog_bytes,
+            ..Limits::default()
+        },
+        SMALL,
+    );
+    let sum = |cluster: &PersistentCluster, node| {
+        cluster
+            .get(node, "sum")
+            .map_or(0, |sum| sum.parse::<usize>().unwrap())
+    };
     let (mut counted, mut observed) = (0, [0; NODES]);
     for step in steps {
         let running = cluster.running();
@@ -66,7 +76,9 @@ fn run(oplog_bytes: usize, steps: &[Step]) {
                 cluster.persist(node);
                 counted += 1;
             }
-            Step::Rewrite(node, pages) if is_running(node) => (0..pages).for_each(|_| _ = cluster.rewrite_page(node)),
+            Step::Rewrite(node, pages) if is_running(node) => {
+                (0..pages).for_each(|_| _ = cluster.rewrite_page(node))
+            }
             Step::Reset(node) => _ = cluster.del(node, "reset"),
             Step::Crash(node) => cluster.crash(node),
             Step::Restart(node) => {
@@ -87,7 +99,11 @@ fn run(oplog_bytes: usize, steps: &[Step]) {
         }
         cluster.check_invariants();
         for (node, observed) in observed.iter_mut().enumerate() {
-            let lower_bound = if cluster.files[node].is_open { *observed } else { 0 };
+            let lower_bound = if cluster.files[node].is_open {
+                *observed
+            } else {
+                0
+            };
             *observed = sum(&cluster, node);
             assert!(
                 (lower_bound..=counted).contains(observed),

@@ -1,4 +1,5 @@
-//! A node rejoins from its file: it contributes the writes that only it has, and resurrects nothing that was removed.
+//! A node rejoins from its file: it contributes the writes that only it has, and resurrects nothing
+//! that was removed.
 
 use std::time::Duration;
 
@@ -9,7 +10,11 @@ use crate::error::{Error, TryAgain};
 use crate::limits::MAX_UNSAVED_BYTES;
 
 fn absent_nodes(cluster: &PersistentCluster, node: usize) -> Vec<String> {
-    cluster.nodes[node].absent_persistent_nodes().iter().map(ToString::to_string).collect()
+    cluster.nodes[node]
+        .absent_persistent_nodes()
+        .iter()
+        .map(ToString::to_string)
+        .collect()
 }
 
 #[test]
@@ -23,12 +28,19 @@ fn shared_entries_are_restored_and_owned_ones_only_while_their_owner_runs() {
     cluster.crash(0);
     cluster.start(0);
     assert_eq!(cluster.smembers_on_all("k"), ["of n1", "shared"]);
-    assert_eq!(cluster.nodes[0].stats().snapshots_loaded, 0, "the file and the peer's log have it all");
+    assert_eq!(
+        cluster.nodes[0].stats().snapshots_loaded,
+        0,
+        "the file and the peer's log have it all"
+    );
     cluster.crash_all();
     cluster.start(0);
     assert_eq!(cluster.smembers(0, "k"), ["shared"]);
     cluster.start(1);
-    assert_eq!([cluster.entry_count(0, "k"), cluster.entry_count(1, "k")], [1, 1]);
+    assert_eq!(
+        [cluster.entry_count(0, "k"), cluster.entry_count(1, "k")],
+        [1, 1]
+    );
 }
 
 #[test]
@@ -134,7 +146,9 @@ fn an_old_deadline_removes_no_key_that_was_given_a_later_one() {
             cluster.run_rounds(3);
             let now = cluster.now;
             assert_eq!(
-                cluster.nodes[0].replica.sadd(Owner::SHARED, b"k", &[b"early"], now),
+                cluster.nodes[0]
+                    .replica
+                    .sadd(Owner::SHARED, b"k", &[b"early"], now),
                 Err(Error::TryAgain(TryAgain::NotReady))
             );
             cluster.join(0);
@@ -155,7 +169,11 @@ fn nodes_that_leave_together_wait_for_each_other_until_one_is_forgotten() {
     cluster.leave(0);
     cluster.leave(1);
     cluster.start(1);
-    assert_eq!(absent_nodes(&cluster, 1), ["n0"], "n2 has handed its data over");
+    assert_eq!(
+        absent_nodes(&cluster, 1),
+        ["n0"],
+        "n2 has handed its data over"
+    );
     let name = cluster.members[0].node.clone();
     cluster.nodes[1].forget_node(&name).unwrap();
     assert!(absent_nodes(&cluster, 1).is_empty());
@@ -174,7 +192,10 @@ fn the_only_file_of_a_cluster_resurrects_nothing_after_forget() {
     cluster.nodes[1].forget_node(&name).unwrap();
     cluster.del(1, "k");
     cluster.run_rounds(FORGET_ROUNDS);
-    assert!(cluster.nodes[1].has_persistence(), "so joiners load a snapshot that lists forgotten origins");
+    assert!(
+        cluster.nodes[1].has_persistence(),
+        "so joiners load a snapshot that lists forgotten origins"
+    );
     cluster.start(0);
     assert_eq!(cluster.get_on_all("k"), None);
 }

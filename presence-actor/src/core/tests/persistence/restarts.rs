@@ -1,5 +1,5 @@
-//! State does not grow with restarts: origins leave the version vector while their entries remain, and counter
-//! contributions are folded.
+//! State does not grow with restarts: origins leave the version vector while their entries remain,
+//! and counter contributions are folded.
 
 use super::cluster::PersistentCluster;
 use crate::batch_sizes::BatchSizes;
@@ -27,7 +27,10 @@ fn a_thousand_restarts_keep_vectors_counters_and_files_small() {
     for incarnation in 0..1000 {
         let (node, now) = (incarnation % 2, cluster.now);
         cluster.incrby(node, "total", 1);
-        cluster.nodes[node].replica.hincrby(Owner::SHARED, b"scores", b"alice", 2, now).unwrap();
+        cluster.nodes[node]
+            .replica
+            .hincrby(Owner::SHARED, b"scores", b"alice", 2, now)
+            .unwrap();
         cluster.sadd(node, "players", "alice");
         cluster.set(node, &incarnation.to_string(), "lasts");
         cluster.rewrite(node);
@@ -37,13 +40,26 @@ fn a_thousand_restarts_keep_vectors_counters_and_files_small() {
         cluster.run_rounds(60);
     }
     assert_eq!(cluster.get_on_all("total").unwrap(), "1001");
-    assert_eq!(cluster.nodes[0].hget(b"scores", b"alice", cluster.now).unwrap().unwrap(), "2000");
+    assert_eq!(
+        cluster.nodes[0]
+            .hget(b"scores", b"alice", cluster.now)
+            .unwrap()
+            .unwrap(),
+        "2000"
+    );
     for node in 0..3 {
         let entries = ["total", "scores", "players"].map(|key| cluster.entry_count(node, key));
         let origins = cluster.nodes[node].stats().origins;
-        assert!(entries.iter().all(|entries| *entries <= 5) && origins <= 6, "{entries:?} entries, {origins} origins");
+        assert!(
+            entries.iter().all(|entries| *entries <= 5) && origins <= 6,
+            "{entries:?} entries, {origins} origins"
+        );
     }
-    assert!(sizes[999] - sizes[9] < 990 * 48, "a restart adds only a key and a number: {} bytes", sizes[999]);
+    assert!(
+        sizes[999] - sizes[9] < 990 * 48,
+        "a restart adds only a key and a number: {} bytes",
+        sizes[999]
+    );
     let joiner = cluster.add(member(3, 1), Limits::default());
     cluster.run_rounds(5);
     assert_eq!(cluster.nodes[joiner].digest(), cluster.nodes[0].digest());
@@ -61,10 +77,17 @@ fn a_fold_changes_the_outcome_of_no_concurrent_command() {
     ];
     for oplog_bytes in [0, 1 << 20] {
         for (command, outcome) in commands {
-            let mut cluster = with_foldable_counter(&Limits { oplog_bytes, ..Limits::default() });
+            let mut cluster = with_foldable_counter(&Limits {
+                oplog_bytes,
+                ..Limits::default()
+            });
             cluster.isolate(0);
             assert_eq!(cluster.incrby(0, "k", 1000), 1111);
-            assert_eq!(cluster.entry_count(0, "k"), 2, "one entry is new, and two were folded into one");
+            assert_eq!(
+                cluster.entry_count(0, "k"),
+                2,
+                "one entry is new, and two were folded into one"
+            );
             command(&mut cluster);
             cluster.run_rounds(3);
             cluster.link(0, 1);
@@ -82,9 +105,15 @@ fn a_fold_keeps_the_value_and_deadline_of_a_dormant_origin() {
     let now = cluster.now;
     cluster.set(0, "set", "50");
     cluster.incrby(0, "mortal", 50);
-    cluster.nodes[0].replica.expire(b"mortal", 1000, now).unwrap();
+    cluster.nodes[0]
+        .replica
+        .expire(b"mortal", 1000, now)
+        .unwrap();
     for incarnation in 1..6 {
-        assert_eq!(["set", "mortal"].map(|key| cluster.incrby(0, key, 1)), [50 + incarnation; 2]);
+        assert_eq!(
+            ["set", "mortal"].map(|key| cluster.incrby(0, key, 1)),
+            [50 + incarnation; 2]
+        );
         cluster.redeploy(0);
     }
     assert_eq!(cluster.entry_count(0, "set"), 4);
@@ -99,7 +128,11 @@ fn nodes_that_run_alone_in_turn_count_nothing_twice_even_after_forget() {
         (0..3).for_each(|node| cluster.leave(node));
         for node in 0..3 {
             cluster.start(node);
-            for absent in cluster.nodes[node].absent_persistent_nodes().iter().filter(|_| forgets_absent) {
+            for absent in cluster.nodes[node]
+                .absent_persistent_nodes()
+                .iter()
+                .filter(|_| forgets_absent)
+            {
                 cluster.nodes[node].forget_node(absent).unwrap();
             }
             for _ in 0..3 {
@@ -145,5 +178,11 @@ fn short_incarnations_of_a_single_node_do_not_accumulate() {
         cluster.restore(0);
         cluster.join(0);
     }
-    assert_eq!((cluster.entry_count(0, "k"), cluster.nodes[0].stats().origins), (2, 1));
+    assert_eq!(
+        (
+            cluster.entry_count(0, "k"),
+            cluster.nodes[0].stats().origins
+        ),
+        (2, 1)
+    );
 }

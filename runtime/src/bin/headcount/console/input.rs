@@ -1,7 +1,8 @@
 //! Line input from standard input, on a dedicated thread.
 //!
-//! A read blocks until there is input and cannot be cancelled, so it runs on a plain thread that is never joined. Lines
-//! are buffered in a short queue. When that is full, the thread stops reading, which blocks a pipe's writer.
+//! A read blocks until there is input and cannot be cancelled, so it runs on a plain thread that is
+//! never joined. Lines are buffered in a short queue. When that is full, the thread stops reading,
+//! which blocks a pipe's writer.
 
 use std::io::{self, BufRead, IsTerminal as _, Read as _};
 
@@ -34,11 +35,23 @@ impl Input {
     /// Starts reading.
     pub(crate) fn start() -> Self {
         let (sender, lines) = mpsc::channel(MAX_QUEUED_LINES);
-        let read = move || read_all(&mut io::stdin().lock(), MAX_LINE_BYTES, |line| sender.blocking_send(line).is_ok());
-        if let Err(reason) = std::thread::Builder::new().name("console-input".to_owned()).spawn(read) {
-            warn!("the console is disabled: cannot start a thread to read standard input: {reason}");
+        let read = move || {
+            read_all(&mut io::stdin().lock(), MAX_LINE_BYTES, |line| {
+                sender.blocking_send(line).is_ok()
+            })
+        };
+        if let Err(reason) = std::thread::Builder::new()
+            .name("console-input".to_owned())
+            .spawn(read)
+        {
+            warn!(
+                "the console is disabled: cannot start a thread to read standard input: {reason}"
+            );
         }
-        Self { lines, is_terminal: io::stdin().is_terminal() }
+        Self {
+            lines,
+            is_terminal: io::stdin().is_terminal(),
+        }
     }
 
     /// The next line; `None` at the end of the input.
@@ -52,7 +65,8 @@ impl Input {
     }
 }
 
-/// Passes each line to `on_line` until it returns false or the input ends. A read error counts as end of input.
+/// Passes each line to `on_line` until it returns false or the input ends. A read error counts as
+/// end of input.
 fn read_all(input: &mut impl BufRead, max_bytes: usize, mut on_line: impl FnMut(Line) -> bool) {
     loop {
         match read_line(input, max_bytes) {
@@ -72,7 +86,10 @@ fn read_all(input: &mut impl BufRead, max_bytes: usize, mut on_line: impl FnMut(
 
 fn read_line(input: &mut impl BufRead, max_bytes: usize) -> io::Result<Option<Line>> {
     let mut line = Vec::new();
-    input.by_ref().take(max_bytes as u64 + 1).read_until(b'\n', &mut line)?;
+    input
+        .by_ref()
+        .take(max_bytes as u64 + 1)
+        .read_until(b'\n', &mut line)?;
     if line.is_empty() {
         return Ok(None);
     }

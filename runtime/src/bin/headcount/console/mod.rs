@@ -1,7 +1,8 @@
-//! The local console: one Redis-style command per line, with replies formatted like those of `redis-cli --no-raw`.
+//! The local console: one Redis-style command per line, with replies formatted like those of
+//! `redis-cli --no-raw`.
 //!
-//! Commands run one at a time, in order. Subscription messages appear between replies, one per line. Two threads do the
-//! blocking I/O, so that a stalled terminal never blocks the node.
+//! Commands run one at a time, in order. Subscription messages appear between replies, one per
+//! line. Two threads do the blocking I/O, so that a stalled terminal never blocks the node.
 //!
 //! - `headcount::console`: parsing, reply formatting and subscriptions
 //! - `input`, `output`: the two threads
@@ -51,12 +52,19 @@ impl<'a, N: CliNode> Console<'a, N> {
     pub(crate) fn new(node: &'a N, output: &'a Output, ready: watch::Receiver<bool>) -> Self {
         let presence = node.presence();
         let subscriptions = ConsoleSubscriptions::new(presence.clone(), output.clone());
-        Self { node, presence, output, subscriptions, ready }
+        Self {
+            node,
+            presence,
+            output,
+            subscriptions,
+            ready,
+        }
     }
 
-    /// Executes lines until the input ends or a command quits. On a terminal, Ctrl-D ends the console even while a
-    /// command is blocked, unless another line was typed ahead. If the input is not a terminal, subscriptions continue
-    /// after it ends: `echo 'SUBSCRIBE chat' | headcount node` keeps printing messages.
+    /// Executes lines until the input ends or a command quits. On a terminal, Ctrl-D ends the
+    /// console even while a command is blocked, unless another line was typed ahead. If the input
+    /// is not a terminal, subscriptions continue after it ends:
+    /// `echo 'SUBSCRIBE chat' | headcount node` keeps printing messages.
     pub(crate) async fn run(mut self, mut input: Input) -> ConsoleExit {
         let mut typed_ahead = None;
         loop {
@@ -91,9 +99,10 @@ impl<'a, N: CliNode> Console<'a, N> {
     async fn handle_line(&mut self, line: Line) -> Result<String, Quit> {
         match line {
             Line::Text(text) => self.execute_line(&text).await,
-            Line::TooLong => {
-                Ok(reply::error(&format!("ERR the line exceeds the limit of {} bytes", input::MAX_LINE_BYTES)))
-            }
+            Line::TooLong => Ok(reply::error(&format!(
+                "ERR the line exceeds the limit of {} bytes",
+                input::MAX_LINE_BYTES
+            ))),
         }
     }
 
@@ -121,13 +130,16 @@ impl<'a, N: CliNode> Console<'a, N> {
     async fn execute(&mut self, request: ConsoleRequest) -> Result<String, Error> {
         Ok(match request {
             ConsoleRequest::Subscribe(kind, topics) => self.subscriptions.add(kind, topics).await?,
-            ConsoleRequest::Unsubscribe(kind, topics) => self.subscriptions.remove(kind, topics).await,
+            ConsoleRequest::Unsubscribe(kind, topics) => {
+                self.subscriptions.remove(kind, topics).await
+            }
             request => execute(self.node.console_target(), &self.presence, request).await?,
         })
     }
 }
 
-/// Completes at end of input. If a line arrives instead, stores it for execution and never completes.
+/// Completes at end of input. If a line arrives instead, stores it for execution and never
+/// completes.
 async fn wait_for_eof(input: &mut Input, typed_ahead: &mut Option<Line>) {
     *typed_ahead = input.next().await;
     if typed_ahead.is_some() {

@@ -1,7 +1,8 @@
 //! Standard output, on a dedicated thread.
 //!
-//! Text is written in order, and flushed whenever the queue is empty. A slow reader blocks the tasks that print, but
-//! never the node. If standard output is closed, text is discarded and the node keeps running.
+//! Text is written in order, and flushed whenever the queue is empty. A slow reader blocks the
+//! tasks that print, but never the node. If standard output is closed, text is discarded and the
+//! node keeps running.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -31,8 +32,13 @@ impl Output {
     pub(crate) fn start() -> Self {
         let (texts, queue) = mpsc::channel(MAX_QUEUED_TEXTS);
         let write = move || write_all(&mut io::stdout().lock(), queue);
-        if let Err(reason) = std::thread::Builder::new().name("console-output".to_owned()).spawn(write) {
-            warn!("the console is disabled: cannot start a thread to write standard output: {reason}");
+        if let Err(reason) = std::thread::Builder::new()
+            .name("console-output".to_owned())
+            .spawn(write)
+        {
+            warn!(
+                "the console is disabled: cannot start a thread to write standard output: {reason}"
+            );
         }
         Self { texts }
     }
@@ -73,7 +79,9 @@ impl subscriptions::LineSink for Output {
 fn write_all(output: &mut impl Write, mut queue: mpsc::Receiver<Message>) {
     while let Some(message) = queue.blocking_recv() {
         let written = match message {
-            Message::Text(text) => output.write_all(text.as_bytes()).and_then(|()| flush_if_idle(output, &queue)),
+            Message::Text(text) => output
+                .write_all(text.as_bytes())
+                .and_then(|()| flush_if_idle(output, &queue)),
             Message::Flush(done) => output.flush().map(|()| {
                 // The requester may have stopped waiting.
                 let _ = done.send(());
@@ -87,7 +95,11 @@ fn write_all(output: &mut impl Write, mut queue: mpsc::Receiver<Message>) {
 }
 
 fn flush_if_idle(output: &mut impl Write, queue: &mpsc::Receiver<Message>) -> io::Result<()> {
-    if queue.is_empty() { output.flush() } else { Ok(()) }
+    if queue.is_empty() {
+        output.flush()
+    } else {
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -124,7 +136,9 @@ mod tests {
         sender.try_send(Message::Text("a\n".to_owned())).unwrap();
         write_all(&mut Closed, queue);
         let output = Output { texts: sender };
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
         runtime.block_on(output.print("b\n".to_owned()));
     }
 }

@@ -1,7 +1,7 @@
 //! Counts of the chat messages that a node receives, by sending node.
 //!
-//! Each message carries its sender's node name. This makes the final check exact: a node must have received each
-//! message from the others once, and the node that was killed can be excluded.
+//! Each message carries its sender's node name. This makes the final check exact: a node must have
+//! received each message from the others once, and the node that was killed can be excluded.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -53,15 +53,24 @@ impl MessageCounter {
         let counts = Arc::clone(&shared);
         let task = tokio::spawn(async move {
             while let Some(event) = subscription.recv().await {
-                counts.lock().unwrap_or_else(PoisonError::into_inner).record(&event);
+                counts
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .record(&event);
             }
         });
-        Self { counts: shared, _task: AbortOnDropHandle::new(task) }
+        Self {
+            counts: shared,
+            _task: AbortOnDropHandle::new(task),
+        }
     }
 
     /// The counts so far.
     pub(super) fn counts(&self) -> MessageCounts {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.counts
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 }
 
@@ -71,7 +80,10 @@ pub(super) fn message(node: &str, player: &str, text: &str) -> String {
 }
 
 fn sender_of(payload: &[u8]) -> String {
-    let node = payload.split(|byte| *byte == b'/').next().unwrap_or_default();
+    let node = payload
+        .split(|byte| *byte == b'/')
+        .next()
+        .unwrap_or_default();
     String::from_utf8_lossy(node).into_owned()
 }
 
@@ -84,10 +96,21 @@ mod tests {
         let mut counts = MessageCounts::default();
         for (node, player) in [("a", "p-1"), ("b", "p-2"), ("a", "p-3")] {
             let payload = message(node, player, "hello / all").into();
-            counts.record(&Event::Message { topic: "chat:x".into(), pattern: None, payload });
+            counts.record(&Event::Message {
+                topic: "chat:x".into(),
+                pattern: None,
+                payload,
+            });
         }
         counts.record(&Event::Gap { missed: Some(2) });
-        assert_eq!((counts.count_from("a"), counts.count_from("b"), counts.count_from("c")), (2, 1, 0));
+        assert_eq!(
+            (
+                counts.count_from("a"),
+                counts.count_from("b"),
+                counts.count_from("c")
+            ),
+            (2, 1, 0)
+        );
         assert_eq!((counts.total(), counts.missed), (3, 2));
     }
 }

@@ -1,7 +1,7 @@
 //! The demo's final consistency checks and summary.
 //!
-//! All players are stopped first. The nodes get a bounded time to converge, because messages may still be in flight.
-//! Any remaining difference is reported as a failure.
+//! All players are stopped first. The nodes get a bounded time to converge, because messages may
+//! still be in flight. Any remaining difference is reported as a failure.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -42,15 +42,29 @@ impl Summary {
         demo.narrate("the players stop; checking every node's data against their actions");
         let stopped = Instant::now();
         // After a timeout, the checks below report the differences.
-        let converged = demo.wait_until("all nodes converge", async |demo| Ok(has_converged(demo))).await;
+        let converged = demo
+            .wait_until("all nodes converge", async |demo| Ok(has_converged(demo)))
+            .await;
         let took = stopped.elapsed().as_secs_f64();
         if let Err(failure @ (DemoError::Command(_) | DemoError::Start { .. })) = converged {
             return Err(failure);
         }
-        let checks = vec![check_state(demo), check_counters(demo).await?, check_lobbies(demo).await?, check_chat(demo)];
+        let checks = vec![
+            check_state(demo),
+            check_counters(demo).await?,
+            check_lobbies(demo).await?,
+            check_chat(demo),
+        ];
         let (nodes, players) = (demo.cluster.len(), demo.players.count());
-        let title = format!("{nodes} nodes, {players} players at the end, {:.0} s", demo.elapsed().as_secs_f64());
-        Ok(Self { title, measurements: format_measurements(demo, &crash, took), checks })
+        let title = format!(
+            "{nodes} nodes, {players} players at the end, {:.0} s",
+            demo.elapsed().as_secs_f64()
+        );
+        Ok(Self {
+            title,
+            measurements: format_measurements(demo, &crash, took),
+            checks,
+        })
     }
 
     /// Whether every check passed.
@@ -59,9 +73,15 @@ impl Summary {
     }
 }
 
-/// Whether all nodes hold the same entries, and all messages between the surviving nodes have arrived.
+/// Whether all nodes hold the same entries, and all messages between the surviving nodes have
+/// arrived.
 fn has_converged(demo: &Demo) -> bool {
-    let digests: BTreeSet<u64> = demo.cluster.digests().into_iter().map(|(_, digest)| digest).collect();
+    let digests: BTreeSet<u64> = demo
+        .cluster
+        .digests()
+        .into_iter()
+        .map(|(_, digest)| digest)
+        .collect();
     digests.len() == 1 && message_mismatches(demo).is_empty()
 }
 
@@ -69,10 +89,16 @@ fn check_state(demo: &Demo) -> Check {
     let digests = demo.cluster.digests();
     let differences = match digests.first() {
         Some((_, first)) if digests.iter().all(|(_, digest)| digest == first) => Vec::new(),
-        Some(_) | None => digests.iter().map(|(name, digest)| format!("{name} has {digest:016x}")).collect(),
+        Some(_) | None => digests
+            .iter()
+            .map(|(name, digest)| format!("{name} has {digest:016x}"))
+            .collect(),
     };
     let digest = digests.first().map_or(0, |(_, digest)| *digest);
-    Check { description: format!("all nodes hold the same state, digest {digest:016x}"), differences }
+    Check {
+        description: format!("all nodes hold the same state, digest {digest:016x}"),
+        differences,
+    }
 }
 
 async fn check_counters(demo: &Demo) -> Result<Check, DemoError> {
@@ -83,13 +109,17 @@ async fn check_counters(demo: &Demo) -> Result<Check, DemoError> {
         for (name, presence) in demo.cluster.named_presences() {
             let actual = counter.read(presence).await?;
             if actual != sum {
-                differences.push(format!("{counter} is {actual} on {name}, but {sum} was added"));
+                differences.push(format!(
+                    "{counter} is {actual} on {name}, but {sum} was added"
+                ));
             }
         }
     }
     let count = demo.players.totals().len();
     Ok(Check {
-        description: format!("all {count} counters have the expected value on every node, {added} in total"),
+        description: format!(
+            "all {count} counters have the expected value on every node, {added} in total"
+        ),
         differences,
     })
 }
@@ -102,14 +132,21 @@ async fn check_lobbies(demo: &Demo) -> Result<Check, DemoError> {
             let members = presence.smembers(lobby_key(lobby)).await?;
             let actual: BTreeSet<&[u8]> = members.iter().map(AsRef::as_ref).collect();
             if actual != expected {
-                let (missing, extra) = (expected.difference(&actual).count(), actual.difference(&expected).count());
-                differences.push(format!("{lobby_name} on {name} lacks {missing} players and has {extra} too many"));
+                let (missing, extra) = (
+                    expected.difference(&actual).count(),
+                    actual.difference(&expected).count(),
+                );
+                differences.push(format!(
+                    "{lobby_name} on {name} lacks {missing} players and has {extra} too many"
+                ));
             }
         }
     }
     let (count, players) = (LOBBIES.len(), demo.players.count());
     Ok(Check {
-        description: format!("the {count} lobbies on every node list exactly the {players} live players"),
+        description: format!(
+            "the {count} lobbies on every node list exactly the {players} live players"
+        ),
         differences,
     })
 }
@@ -117,25 +154,33 @@ async fn check_lobbies(demo: &Demo) -> Result<Check, DemoError> {
 fn check_chat(demo: &Demo) -> Check {
     let survivors = demo.cluster.last();
     let sent: u64 = (0..survivors).map(|sender| demo.players.sent(sender)).sum();
-    let description =
-        format!("each of {} messages between the surviving nodes was received once on each", HumanCount(sent));
-    Check { description, differences: message_mismatches(demo) }
+    let description = format!(
+        "each of {} messages between the surviving nodes was received once on each",
+        HumanCount(sent)
+    );
+    Check {
+        description,
+        differences: message_mismatches(demo),
+    }
 }
 
-/// Compares the messages sent and received between each pair of surviving nodes. The killed node is excluded, because
-/// it is expected to miss messages while down and to lose those it had not sent.
+/// Compares the messages sent and received between each pair of surviving nodes. The killed node is
+/// excluded, because it is expected to miss messages while down and to lose those it had not sent.
 fn message_mismatches(demo: &Demo) -> Vec<String> {
     let survivors = 0..demo.cluster.last();
     let mut differences = Vec::new();
     for receiver in survivors.clone() {
-        let Some(counts) = demo.cluster.received(receiver) else { continue };
+        let Some(counts) = demo.cluster.received(receiver) else {
+            continue;
+        };
         for sender in survivors.clone() {
             let (name, sent) = (demo.cluster.name(sender), demo.players.sent(sender));
             let arrived = counts.count_from(name);
             if arrived != sent {
                 let missed = counts.missed;
                 differences.push(format!(
-                    "{} received {arrived} of {sent} messages from {name}, and counted {missed} as missed",
+                    "{} received {arrived} of {sent} messages from {name}, and counted {missed} \
+                     as missed",
                     demo.cluster.name(receiver)
                 ));
             }
@@ -145,7 +190,11 @@ fn message_mismatches(demo: &Demo) -> Vec<String> {
 }
 
 fn format_measurements(demo: &Demo, crash: &CrashReport, took: f64) -> Vec<String> {
-    let CrashReport { node, players, after } = crash;
+    let CrashReport {
+        node,
+        players,
+        after,
+    } = crash;
     let mut lines = vec![
         format!(
             "{node} was killed; its {players} players disappeared from the other nodes in {:.1} s",
@@ -165,21 +214,39 @@ fn format_measurements(demo: &Demo, crash: &CrashReport, took: f64) -> Vec<Strin
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        /// The maximum number of differences printed per check, so that the summary fits on one screen.
+        /// The maximum number of differences printed per check, so that the summary fits on one
+        /// screen.
         const MAX_PRINTED: usize = 5;
         writeln!(f, "\n{}", self.title)?;
         for line in &self.measurements {
             writeln!(f, "       {line}")?;
         }
         for check in &self.checks {
-            writeln!(f, "{} {}", if check.differences.is_empty() { "  ok  " } else { " FAIL " }, check.description)?;
+            writeln!(
+                f,
+                "{} {}",
+                if check.differences.is_empty() {
+                    "  ok  "
+                } else {
+                    " FAIL "
+                },
+                check.description
+            )?;
             for line in check.differences.iter().take(MAX_PRINTED) {
                 writeln!(f, "         {line}")?;
             }
             if check.differences.len() > MAX_PRINTED {
-                writeln!(f, "         and {} more", check.differences.len() - MAX_PRINTED)?;
+                writeln!(
+                    f,
+                    "         and {} more",
+                    check.differences.len() - MAX_PRINTED
+                )?;
             }
         }
-        f.write_str(if self.has_passed() { "all checks passed" } else { "a check FAILED" })
+        f.write_str(if self.has_passed() {
+            "all checks passed"
+        } else {
+            "a check FAILED"
+        })
     }
 }

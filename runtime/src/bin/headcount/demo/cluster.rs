@@ -1,7 +1,8 @@
 //! The demo's cluster.
 //!
-//! Each node has a slot that outlives it and keeps the name, address and seeds for a restart. All nodes use
-//! ports chosen by the operating system, so the demo does not conflict with other processes.
+//! Each node has a slot that outlives it and keeps the name, address and seeds for a restart. All
+//! nodes use ports chosen by the operating system, so the demo does not conflict with other
+//! processes.
 
 use headcount::{ClusterPresence, MemberState, Node, NodeBuilder, NodeError, Presence as _};
 use tokio::task::JoinHandle;
@@ -51,8 +52,15 @@ impl DemoCluster {
         let mut slots: Vec<NodeSlot> = Vec::new();
         for name in ('a'..='z').take(count).map(String::from) {
             let seeds: Vec<String> = slots.iter().map(|slot| slot.address.clone()).collect();
-            let mut slot = NodeSlot { name, address: "127.0.0.1:0".to_owned(), seeds, running: None };
-            let node = start(slot.builder()).await.map_err(|reason| slot.start_error(reason))?;
+            let mut slot = NodeSlot {
+                name,
+                address: "127.0.0.1:0".to_owned(),
+                seeds,
+                running: None,
+            };
+            let node = start(slot.builder())
+                .await
+                .map_err(|reason| slot.start_error(reason))?;
             slot.address = node.me().addr.to_string();
             slot.running = Some(RunningNode::new(node));
             slots.push(slot);
@@ -62,7 +70,11 @@ impl DemoCluster {
 
     /// Subscribes every node to all chat topics.
     pub(super) async fn subscribe(&mut self) -> Result<(), DemoError> {
-        for running in self.slots.iter_mut().filter_map(|slot| slot.running.as_mut()) {
+        for running in self
+            .slots
+            .iter_mut()
+            .filter_map(|slot| slot.running.as_mut())
+        {
             running.subscribe().await?;
         }
         Ok(())
@@ -85,12 +97,18 @@ impl DemoCluster {
 
     /// The data handle of a slot's node, if it is running.
     pub(super) fn presence(&self, index: usize) -> Option<&ClusterPresence> {
-        self.slots[index].running.as_ref().map(|running| &running.presence)
+        self.slots[index]
+            .running
+            .as_ref()
+            .map(|running| &running.presence)
     }
 
     /// The same, for writing ephemeral entries owned by the node.
     pub(super) fn owned(&self, index: usize) -> Option<&ClusterPresence> {
-        self.slots[index].running.as_ref().map(|running| &running.owned)
+        self.slots[index]
+            .running
+            .as_ref()
+            .map(|running| &running.owned)
     }
 
     /// The data handles of all running nodes.
@@ -100,27 +118,40 @@ impl DemoCluster {
 
     /// Names and presences of the running nodes.
     pub(super) fn named_presences(&self) -> impl Iterator<Item = (&str, &ClusterPresence)> {
-        self.running().map(|(name, running)| (name, &running.presence))
+        self.running()
+            .map(|(name, running)| (name, &running.presence))
     }
 
     /// Names and digests of the running nodes.
     pub(super) fn digests(&self) -> Vec<(&str, u64)> {
-        self.running().map(|(name, running)| (name, running.node.digest())).collect()
+        self.running()
+            .map(|(name, running)| (name, running.node.digest()))
+            .collect()
     }
 
     /// The messages that a slot's node has received, if it is running.
     pub(super) fn received(&self, index: usize) -> Option<MessageCounts> {
-        self.slots[index].running.as_ref().and_then(|running| running.counter.as_ref()).map(MessageCounter::counts)
+        self.slots[index]
+            .running
+            .as_ref()
+            .and_then(|running| running.counter.as_ref())
+            .map(MessageCounter::counts)
     }
 
     /// The number of a node's writes that its slowest peer has not acknowledged.
     pub(super) fn unconfirmed(&self, index: usize) -> u64 {
-        self.slots[index].running.as_ref().map_or(0, |running| running.node.stats().presence.unconfirmed_ops)
+        self.slots[index]
+            .running
+            .as_ref()
+            .map_or(0, |running| running.node.stats().presence.unconfirmed_ops)
     }
 
     /// Whether every node runs and sees every other one.
     pub(super) fn is_complete(&self) -> bool {
-        self.running().count() == self.len() && self.running().all(|(_, running)| running.members() == self.len())
+        self.running().count() == self.len()
+            && self
+                .running()
+                .all(|(_, running)| running.members() == self.len())
     }
 
     /// A node's statistics, if it is running.
@@ -147,7 +178,9 @@ impl DemoCluster {
         starting: JoinHandle<Result<Node, NodeError>>,
     ) -> Result<(), DemoError> {
         let slot = &mut self.slots[index];
-        let started = starting.await.expect("the task that starts a node does not panic and is not aborted");
+        let started = starting
+            .await
+            .expect("the task that starts a node does not panic and is not aborted");
         let mut running = RunningNode::new(started.map_err(|reason| slot.start_error(reason))?);
         running.subscribe().await?;
         slot.running = Some(running);
@@ -162,38 +195,60 @@ impl DemoCluster {
     }
 
     fn running(&self) -> impl Iterator<Item = (&str, &RunningNode)> {
-        self.slots.iter().filter_map(|slot| Some((slot.name.as_str(), slot.running.as_ref()?)))
+        self.slots
+            .iter()
+            .filter_map(|slot| Some((slot.name.as_str(), slot.running.as_ref()?)))
     }
 }
 
 impl NodeSlot {
     fn builder(&self) -> NodeBuilder {
         let others = self.seeds.clone();
-        Node::builder(self.name.as_str()).cluster("headcount-demo").listen(self.address.as_str()).seeds(others)
+        Node::builder(self.name.as_str())
+            .cluster("headcount-demo")
+            .listen(self.address.as_str())
+            .seeds(others)
     }
 
     fn start_error(&self, reason: NodeError) -> DemoError {
-        DemoError::Start { name: self.name.clone(), reason }
+        DemoError::Start {
+            name: self.name.clone(),
+            reason,
+        }
     }
 }
 
 impl RunningNode {
     fn new(node: Node) -> Self {
         let presence = node.presence();
-        Self { owned: presence.owned(), presence, node, counter: None }
+        Self {
+            owned: presence.owned(),
+            presence,
+            node,
+            counter: None,
+        }
     }
 
     async fn subscribe(&mut self) -> Result<(), DemoError> {
-        self.counter = Some(MessageCounter::new(self.presence.psubscribe(ALL_CHATS).await?));
+        self.counter = Some(MessageCounter::new(
+            self.presence.psubscribe(ALL_CHATS).await?,
+        ));
         Ok(())
     }
 
     /// How many nodes it sees Up, itself included.
     fn members(&self) -> usize {
         let me = self.node.me();
-        let up =
-            |(member, state): &(headcount::Member, MemberState)| *state == MemberState::Up && member.node != me.node;
-        self.node.members().current().iter().filter(|entry| up(entry)).count() + 1
+        let up = |(member, state): &(headcount::Member, MemberState)| {
+            *state == MemberState::Up && member.node != me.node
+        };
+        self.node
+            .members()
+            .current()
+            .iter()
+            .filter(|entry| up(entry))
+            .count()
+            + 1
     }
 
     fn counts(&self) -> NodeCounts {
@@ -203,8 +258,15 @@ impl RunningNode {
             members: self.members(),
             keys: stats.keys,
             entries: stats.rows,
-            owned: stats.owned_rows.iter().find(|(origin, _)| *origin == me).map_or(0, |(_, entries)| *entries),
-            received: self.counter.as_ref().map_or(0, |counter| counter.counts().total()),
+            owned: stats
+                .owned_rows
+                .iter()
+                .find(|(origin, _)| *origin == me)
+                .map_or(0, |(_, entries)| *entries),
+            received: self
+                .counter
+                .as_ref()
+                .map_or(0, |counter| counter.counts().total()),
         }
     }
 }

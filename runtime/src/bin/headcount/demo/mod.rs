@@ -1,8 +1,9 @@
-//! `headcount demo`: runs a cluster in one process, crashes a node halfway through, and verifies the data at the end.
+//! `headcount demo`: runs a cluster in one process, crashes a node halfway through, and verifies
+//! the data at the end.
 //!
-//! The nodes are real: each has its own thread, loopback sockets and seed list, and they communicate only through those
-//! sockets. The demo records what its players did, and finally compares that with every node's state. The exit code is
-//! 0 only if all match.
+//! The nodes are real: each has its own thread, loopback sockets and seed list, and they
+//! communicate only through those sockets. The demo records what its players did, and finally
+//! compares that with every node's state. The exit code is 0 only if all match.
 //!
 //! - `scenario`: the scenario
 //! - `runner`: running the players until a time or a condition
@@ -32,11 +33,16 @@ use crate::args::DemoArgs;
 /// Runs the demo.
 ///
 /// # Errors
-/// If the demo could not run to completion. A failed check is reported through the exit code instead.
+/// If the demo could not run to completion. A failed check is reported through the exit code
+/// instead.
 pub(crate) async fn run(args: &DemoArgs) -> Result<ExitCode, Box<dyn Display>> {
     let demo = runner::Demo::new(args).await.map_err(boxed)?;
     let summary = scenario::run(demo, args).await.map_err(boxed)?;
-    Ok(if summary.has_passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if summary.has_passed() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 fn boxed(failure: DemoError) -> Box<dyn Display> {
@@ -47,7 +53,10 @@ fn boxed(failure: DemoError) -> Box<dyn Display> {
 #[derive(Debug, thiserror::Error)]
 enum DemoError {
     #[error("node {name} did not start: {reason}")]
-    Start { name: String, reason: headcount::NodeError },
+    Start {
+        name: String,
+        reason: headcount::NodeError,
+    },
     #[error("a command failed: {0}")]
     Command(#[from] headcount::Error),
     #[error("the demo timed out after {seconds} s waiting until {what}")]

@@ -1,8 +1,8 @@
 //! Simulated players.
 //!
-//! A player consists of ephemeral entries owned by its node: a member of its lobby's set, and its own hash. Players
-//! move between lobbies, chat, play games that increment shared counters, and leave. The list here is the reference
-//! that the cluster's state is checked against.
+//! A player consists of ephemeral entries owned by its node: a member of its lobby's set, and its
+//! own hash. Players move between lobbies, chat, play games that increment shared counters, and
+//! leave. The list here is the reference that the cluster's state is checked against.
 
 use std::collections::BTreeSet;
 
@@ -35,12 +35,21 @@ pub(super) struct Player {
 impl Player {
     /// Whether a node has the player's hash and lists the player in the right lobby.
     pub(super) async fn is_visible(&self, presence: &ClusterPresence) -> Result<bool, DemoError> {
-        Ok(presence.sismember(lobby_key(self.lobby), &self.name).await? && presence.exists(self.key()).await? == 1)
+        Ok(presence
+            .sismember(lobby_key(self.lobby), &self.name)
+            .await?
+            && presence.exists(self.key()).await? == 1)
     }
 
     /// Whether a node still has the player's hash or lobby entry.
-    pub(super) async fn has_any_entry(&self, presence: &ClusterPresence) -> Result<bool, DemoError> {
-        Ok(presence.sismember(lobby_key(self.lobby), &self.name).await? || presence.exists(self.key()).await? != 0)
+    pub(super) async fn has_any_entry(
+        &self,
+        presence: &ClusterPresence,
+    ) -> Result<bool, DemoError> {
+        Ok(presence
+            .sismember(lobby_key(self.lobby), &self.name)
+            .await?
+            || presence.exists(self.key()).await? != 0)
     }
 
     fn key(&self) -> String {
@@ -82,7 +91,12 @@ impl Players {
                 continue;
             }
             if let (Some(shared), Some(owned)) = (cluster.presence(index), cluster.owned(index)) {
-                let host = Host { index, name: cluster.name(index), shared, owned };
+                let host = Host {
+                    index,
+                    name: cluster.name(index),
+                    shared,
+                    owned,
+                };
                 for _ in 0..ACTIONS_PER_ROUND {
                     self.act_on(&host).await?;
                 }
@@ -93,7 +107,11 @@ impl Players {
 
     /// The players of a node.
     pub(super) fn on_node(&self, node: usize) -> Vec<Player> {
-        self.live.iter().filter(|player| player.node == node).cloned().collect()
+        self.live
+            .iter()
+            .filter(|player| player.node == node)
+            .cloned()
+            .collect()
     }
 
     /// Pauses a node's players.
@@ -138,21 +156,33 @@ impl Players {
 
     /// The names of the players in a lobby.
     pub(super) fn in_lobby(&self, lobby: usize) -> BTreeSet<&[u8]> {
-        self.live.iter().filter(|player| player.lobby == lobby).map(|player| player.name.as_bytes()).collect()
+        self.live
+            .iter()
+            .filter(|player| player.lobby == lobby)
+            .map(|player| player.name.as_bytes())
+            .collect()
     }
 
     async fn act_on(&mut self, host: &Host<'_>) -> Result<(), DemoError> {
-        let local: Vec<usize> = (0..self.live.len()).filter(|i| self.live[*i].node == host.index).collect();
+        let local: Vec<usize> = (0..self.live.len())
+            .filter(|i| self.live[*i].node == host.index)
+            .collect();
         // The fuller the node, the fewer players join and the more leave.
-        if self.rng.random_range(0..2 * PLAYERS_PER_NODE) >= local.len() && self.rng.random_bool(0.3) {
+        if self.rng.random_range(0..2 * PLAYERS_PER_NODE) >= local.len()
+            && self.rng.random_bool(0.3)
+        {
             return self.join(host).await;
         }
-        let Some(&chosen) = local.get(self.rng.random_range(0..local.len().max(1))) else { return Ok(()) };
+        let Some(&chosen) = local.get(self.rng.random_range(0..local.len().max(1))) else {
+            return Ok(());
+        };
         match self.rng.random_range(0..100) {
             0..60 => self.chat(host, chosen).await,
             60..75 => self.play(host, chosen).await,
             75..85 => self.change_lobby(host, chosen).await,
-            _ if self.rng.random_range(0..2 * PLAYERS_PER_NODE) < local.len() => self.leave(host, chosen).await,
+            _ if self.rng.random_range(0..2 * PLAYERS_PER_NODE) < local.len() => {
+                self.leave(host, chosen).await
+            }
             _ => self.play(host, chosen).await,
         }
     }
@@ -160,27 +190,55 @@ impl Players {
     async fn join(&mut self, host: &Host<'_>) -> Result<(), DemoError> {
         self.last_id += 1;
         let lobby = self.rng.random_range(0..LOBBIES.len());
-        let player = Player { name: format!("p-{}", self.last_id), node: host.index, lobby };
+        let player = Player {
+            name: format!("p-{}", self.last_id),
+            node: host.index,
+            lobby,
+        };
         host.owned.sadd(lobby_key(lobby), &player.name).await?;
-        host.owned.hset_multiple(player.key(), &[("node", host.name), ("lobby", LOBBIES[lobby])]).await?;
+        host.owned
+            .hset_multiple(
+                player.key(),
+                &[("node", host.name), ("lobby", LOBBIES[lobby])],
+            )
+            .await?;
         self.live.push(player);
-        self.totals.add(host.shared, Counter::Field("visits", LOBBIES[lobby].to_owned()), 1).await
+        self.totals
+            .add(
+                host.shared,
+                Counter::Field("visits", LOBBIES[lobby].to_owned()),
+                1,
+            )
+            .await
     }
 
     async fn change_lobby(&mut self, host: &Host<'_>, chosen: usize) -> Result<(), DemoError> {
         let to = self.rng.random_range(0..LOBBIES.len());
         let player = &mut self.live[chosen];
-        host.owned.srem(lobby_key(player.lobby), &player.name).await?;
+        host.owned
+            .srem(lobby_key(player.lobby), &player.name)
+            .await?;
         host.owned.sadd(lobby_key(to), &player.name).await?;
         host.owned.hset(player.key(), "lobby", LOBBIES[to]).await?;
         player.lobby = to;
-        self.totals.add(host.shared, Counter::Field("visits", LOBBIES[to].to_owned()), 1).await
+        self.totals
+            .add(
+                host.shared,
+                Counter::Field("visits", LOBBIES[to].to_owned()),
+                1,
+            )
+            .await
     }
 
     async fn chat(&mut self, host: &Host<'_>, chosen: usize) -> Result<(), DemoError> {
         let player = &self.live[chosen];
         let topic = format!("chat:{}", LOBBIES[player.lobby]);
-        host.shared.publish(topic, chat::message(host.name, &player.name, "anyone up for a round?")).await?;
+        host.shared
+            .publish(
+                topic,
+                chat::message(host.name, &player.name, "anyone up for a round?"),
+            )
+            .await?;
         self.sent[host.index] += 1;
         Ok(())
     }
@@ -188,14 +246,22 @@ impl Players {
     async fn play(&mut self, host: &Host<'_>, chosen: usize) -> Result<(), DemoError> {
         let lobby = LOBBIES[self.live[chosen].lobby].to_owned();
         let score = self.rng.random_range(-50..=100);
-        self.totals.add(host.shared, Counter::Key("games"), 1).await?;
-        self.totals.add(host.shared, Counter::Key("score"), score).await?;
-        self.totals.add(host.shared, Counter::Field("games-in", lobby), 1).await
+        self.totals
+            .add(host.shared, Counter::Key("games"), 1)
+            .await?;
+        self.totals
+            .add(host.shared, Counter::Key("score"), score)
+            .await?;
+        self.totals
+            .add(host.shared, Counter::Field("games-in", lobby), 1)
+            .await
     }
 
     async fn leave(&mut self, host: &Host<'_>, chosen: usize) -> Result<(), DemoError> {
         let player = self.live.swap_remove(chosen);
-        host.owned.srem(lobby_key(player.lobby), &player.name).await?;
+        host.owned
+            .srem(lobby_key(player.lobby), &player.name)
+            .await?;
         host.owned.del(player.key()).await?;
         Ok(())
     }

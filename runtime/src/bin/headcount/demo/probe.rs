@@ -1,8 +1,8 @@
 //! The replication latency probe.
 //!
-//! It writes a key on one node and polls for the new value on the next, rotating through the pairs. It busy-polls for
-//! the first few milliseconds, because sleeping would measure the timer's resolution, and sleeps between polls after
-//! that.
+//! It writes a key on one node and polls for the new value on the next, rotating through the pairs.
+//! It busy-polls for the first few milliseconds, because sleeping would measure the timer's
+//! resolution, and sleeps between polls after that.
 
 use std::time::{Duration, Instant};
 
@@ -30,14 +30,18 @@ pub(super) struct Probe {
 impl Probe {
     /// Measures one pair of running nodes.
     pub(super) async fn measure(&mut self, cluster: &DemoCluster) -> Result<(), DemoError> {
-        let running: Vec<usize> = (0..cluster.len()).filter(|index| cluster.presence(*index).is_some()).collect();
+        let running: Vec<usize> = (0..cluster.len())
+            .filter(|index| cluster.presence(*index).is_some())
+            .collect();
         if running.len() < 2 {
             return Ok(());
         }
         self.written += 1;
         let turn = self.written as usize % running.len();
         let (from, to) = (running[turn], running[(turn + 1) % running.len()]);
-        let (Some(writer), Some(reader)) = (cluster.presence(from), cluster.presence(to)) else { return Ok(()) };
+        let (Some(writer), Some(reader)) = (cluster.presence(from), cluster.presence(to)) else {
+            return Ok(());
+        };
         let value = self.written.to_string();
         let started = Instant::now();
         writer.set(KEY, &value).await?;
@@ -49,7 +53,8 @@ impl Probe {
             if waited > BUSY_POLL_TIME {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             } else {
-                // Yield, because the nodes need the CPU and the state lock more than the probe does.
+                // Yield, because the nodes need the CPU and the state lock more than the probe
+                // does.
                 std::thread::yield_now();
                 tokio::task::yield_now().await;
             }
@@ -63,7 +68,10 @@ impl Probe {
 
     /// The latest replication latency to a node.
     pub(super) fn last_to(&self, index: usize) -> Option<Duration> {
-        self.last.iter().find(|(to, _)| *to == index).map(|(_, delay)| *delay)
+        self.last
+            .iter()
+            .find(|(to, _)| *to == index)
+            .map(|(_, delay)| *delay)
     }
 
     /// The median latency, the maximum latency and the number of samples.

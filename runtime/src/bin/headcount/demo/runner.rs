@@ -1,7 +1,7 @@
 //! The demo's state and main loop.
 //!
-//! All players act in ticks on one task. A command is complete when it returns, so only the nodes need to run
-//! concurrently, and the expected totals are never observed half updated.
+//! All players act in ticks on one task. A command is complete when it returns, so only the nodes
+//! need to run concurrently, and the expected totals are never observed half updated.
 
 use std::time::{Duration, Instant};
 
@@ -36,12 +36,22 @@ impl Demo {
     pub(super) async fn new(args: &DemoArgs) -> Result<Self, DemoError> {
         let nodes = usize::from(args.nodes);
         let view = View::new(nodes, Duration::from_secs(u64::from(args.seconds)));
-        view.print_line(&format!("starting {nodes} nodes on loopback, each with the earlier ones as its seeds"));
+        view.print_line(&format!(
+            "starting {nodes} nodes on loopback, each with the earlier ones as its seeds"
+        ));
         let cluster = DemoCluster::start(nodes).await?;
-        let mut demo =
-            Self { players: Players::new(nodes), cluster, view, probe: Probe::default(), started: Instant::now() };
+        let mut demo = Self {
+            players: Players::new(nodes),
+            cluster,
+            view,
+            probe: Probe::default(),
+            started: Instant::now(),
+        };
         demo.players.pause_all();
-        demo.wait_until("every node sees all others", async |demo| Ok(demo.cluster.is_complete())).await?;
+        demo.wait_until("every node sees all others", async |demo| {
+            Ok(demo.cluster.is_complete())
+        })
+        .await?;
         demo.cluster.subscribe().await?;
         demo.players.resume_all();
         demo.started = Instant::now();
@@ -56,7 +66,8 @@ impl Demo {
 
     /// Prints a timestamped line of narration.
     pub(super) fn narrate(&self, text: &str) {
-        self.view.print_line(&format!("{:5.1} s  {text}", self.elapsed().as_secs_f64()));
+        self.view
+            .print_line(&format!("{:5.1} s  {text}", self.elapsed().as_secs_f64()));
     }
 
     /// Runs the players until the clock reaches `until`.
@@ -84,7 +95,10 @@ impl Demo {
         let started = Instant::now();
         while !condition(self).await? {
             if started.elapsed() > WAIT_TIMEOUT {
-                return Err(DemoError::TimedOut { what: what.to_owned(), seconds: WAIT_TIMEOUT.as_secs() });
+                return Err(DemoError::TimedOut {
+                    what: what.to_owned(),
+                    seconds: WAIT_TIMEOUT.as_secs(),
+                });
             }
             self.tick().await?;
         }
@@ -92,7 +106,10 @@ impl Demo {
     }
 
     /// Whether every running node shows all of these players.
-    pub(super) async fn is_visible_everywhere(&self, players: &[Player]) -> Result<bool, DemoError> {
+    pub(super) async fn is_visible_everywhere(
+        &self,
+        players: &[Player],
+    ) -> Result<bool, DemoError> {
         for presence in self.cluster.presences() {
             for player in players {
                 if !player.is_visible(presence).await? {
@@ -127,7 +144,9 @@ impl Demo {
     }
 
     fn show(&mut self) {
-        let rows: Vec<Row> = (0..self.cluster.len()).map(|index| self.row(index)).collect();
+        let rows: Vec<Row> = (0..self.cluster.len())
+            .map(|index| self.row(index))
+            .collect();
         self.view.show(self.elapsed(), &rows);
     }
 

@@ -1,7 +1,7 @@
 //! The expected counter totals, which every node must show at the end of the demo.
 //!
-//! An increment is recorded only after the node has acknowledged it. A failed increment is not expected in the total,
-//! and an acknowledged one must not be lost.
+//! An increment is recorded only after the node has acknowledged it. A failed increment is not
+//! expected in the total, and an acknowledged one must not be lost.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +26,9 @@ impl Counter {
             Self::Key(key) => presence.get(*key).await?,
             Self::Field(key, field) => presence.hget(*key, field).await?,
         };
-        Ok(value.and_then(|value| std::str::from_utf8(&value).ok()?.parse().ok()).unwrap_or(0))
+        Ok(value
+            .and_then(|value| std::str::from_utf8(&value).ok()?.parse().ok())
+            .unwrap_or(0))
     }
 
     async fn add(&self, presence: &ClusterPresence, by: i64) -> Result<(), DemoError> {
@@ -54,8 +56,14 @@ pub(super) struct ExpectedTotals {
 }
 
 impl ExpectedTotals {
-    /// Increments a counter through a node, and records the increment once the node has acknowledged it.
-    pub(super) async fn add(&mut self, presence: &ClusterPresence, counter: Counter, by: i64) -> Result<(), DemoError> {
+    /// Increments a counter through a node, and records the increment once the node has
+    /// acknowledged it.
+    pub(super) async fn add(
+        &mut self,
+        presence: &ClusterPresence,
+        counter: Counter,
+        by: i64,
+    ) -> Result<(), DemoError> {
         counter.add(presence, by).await?;
         *self.sums.entry(counter).or_default() += by;
         Ok(())

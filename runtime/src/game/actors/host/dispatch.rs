@@ -1,4 +1,5 @@
-//! Call dispatch on a host. Calls go directly to the actor's mailbox, and their JSON is decoded on the actor's thread.
+//! Call dispatch on a host. Calls go directly to the actor's mailbox, and their JSON is decoded on
+//! the actor's thread.
 
 use std::sync::Arc;
 
@@ -27,32 +28,56 @@ pub(super) fn receiver<A: Hosted>(
     create: mpsc::Sender<CreateRequest>,
 ) -> RequestReceiver {
     Arc::new(move |event| {
-        let ReceiverEvent::Request(IncomingRequest { value: request, responder, deadline, .. }) = event else { return };
+        let ReceiverEvent::Request(IncomingRequest {
+            value: request,
+            responder,
+            deadline,
+            ..
+        }) = event
+        else {
+            return;
+        };
         let mut rest = &request[..];
         let Ok((id, call)) = codec::decode_next::<(&str, ActorCall<'_>)>(&mut rest) else {
             return CallStatus::Invalid(
-                "the host does not recognize this call; it probably runs an older release".to_owned(),
+                "the host does not recognize this call; it probably runs an older release"
+                    .to_owned(),
             )
             .send(responder, &[]);
         };
         let value = request.slice_ref(rest);
         match call {
             ActorCall::Message(name) => match cells.calls.by_name(name) {
-                Ok(serve) => {
-                    enqueue(&cells, id, responder, deadline, move |turn, responder| serve(turn, &value, responder))
-                }
+                Ok(serve) => enqueue(&cells, id, responder, deadline, move |turn, responder| {
+                    serve(turn, &value, responder)
+                }),
                 Err(reason) => kind.reject_invalid(responder, reason),
             },
             ActorCall::Seat(call, player) => {
                 let player = player.to_owned();
-                enqueue(&cells, id, responder, deadline, move |mut turn, responder| {
-                    if turn.handle_seat_call(call, &player) { CallStatus::Done } else { CallStatus::NoSeat }
+                enqueue(
+                    &cells,
+                    id,
+                    responder,
+                    deadline,
+                    move |mut turn, responder| {
+                        if turn.handle_seat_call(call, &player) {
+                            CallStatus::Done
+                        } else {
+                            CallStatus::NoSeat
+                        }
                         .send(responder, &[]);
-                });
+                    },
+                );
             }
             ActorCall::Create => match create.try_reserve() {
-                Ok(permit) => permit.send(CreateRequest { id: id.into(), snapshot: value, responder }),
-                Err(_) => CallStatus::Retry("its host is busy starting other actors".to_owned()).send(responder, &[]),
+                Ok(permit) => permit.send(CreateRequest {
+                    id: id.into(),
+                    snapshot: value,
+                    responder,
+                }),
+                Err(_) => CallStatus::Retry("its host is busy starting other actors".to_owned())
+                    .send(responder, &[]),
             },
         }
     })
@@ -65,7 +90,9 @@ fn enqueue<A: Hosted>(
     deadline: Instant,
     serve: impl FnOnce(ActorTurn<'_, A>, Responder) + Send + 'static,
 ) {
-    let Some(cell) = cells.get(id) else { return CallStatus::moving().send(responder, &[]) };
+    let Some(cell) = cells.get(id) else {
+        return CallStatus::moving().send(responder, &[]);
+    };
     cell.push(Box::new(move |turn| match turn {
         Ok(turn) if Instant::now() < deadline => serve(turn, responder),
         Ok(_) => CallStatus::Retry("it was busy".to_owned()).send(responder, &[]),

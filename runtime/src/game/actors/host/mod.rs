@@ -1,7 +1,9 @@
-//! Actor host: a task on the node's thread that reconciles the local actors of one kind with their claims.
+//! Actor host: a task on the node's thread that reconciles the local actors of one kind with their
+//! claims.
 //!
-//! The task only decides which ids to reconcile: those whose claim changed, those whose actor exited, or all of them
-//! after a lease has ended. An id is retried if reconciling it failed or had an unknown outcome.
+//! The task only decides which ids to reconcile: those whose claim changed, those whose actor
+//! exited, or all of them after a lease has ended. An id is retried if reconciling it failed or had
+//! an unknown outcome.
 //!
 //! - `dispatch`: dispatches incoming calls; `placement`: reconciles one actor
 
@@ -34,7 +36,8 @@ const MAX_CONCURRENT_CLAIMS: usize = 500;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long a moving actor has to send its outstanding replies, and then again to finish any `ctx.wait`.
+/// How long a moving actor has to send its outstanding replies, and then again to finish any
+/// `ctx.wait`.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a new host waits for the data files of absent nodes.
@@ -51,7 +54,8 @@ struct ActorHost<A: Hosted> {
     exits: mpsc::UnboundedSender<Arc<str>>,
     /// The terms named by claims whose lease existed when last checked.
     live_terms: RefCell<BTreeSet<Box<str>>>,
-    /// The claims found at startup. They are not taken over while an absent node's data file may hold newer snapshots.
+    /// The claims found at startup. They are not taken over while an absent node's data file may
+    /// hold newer snapshots.
     inherited: RefCell<BTreeSet<Bytes>>,
     in_minority_at: Cell<Option<Instant>>,
 }
@@ -73,24 +77,44 @@ pub(super) async fn start_host<A: Hosted>(
     stop: CancellationToken,
 ) -> Result<(), ActorError> {
     let (services, cells) = (Arc::clone(&kind.services), ActorCells::<A>::for_kind(&kind));
-    let (create, creations) = mpsc::channel(services.dispatcher.limits().max_handled_requests.max(1));
-    let claims = services.presence.watch_prefix_with_queue(kind.key("actor", "").as_bytes(), MAX_QUEUED_CHANGES)?;
+    let (create, creations) =
+        mpsc::channel(services.dispatcher.limits().max_handled_requests.max(1));
+    let claims = services
+        .presence
+        .watch_prefix_with_queue(kind.key("actor", "").as_bytes(), MAX_QUEUED_CHANGES)?;
     let serving = services
         .dispatcher
-        .serve(&kind.request_name, dispatch::receiver(Arc::clone(&kind), Arc::clone(&cells), create))
+        .serve(
+            &kind.request_name,
+            dispatch::receiver(Arc::clone(&kind), Arc::clone(&cells), create),
+        )
         .await;
     let serving = serving.map_err(|error| match error {
-        ServeError::AlreadyServed { .. } => ActorError::invalid(format!("this node already hosts {:?}", kind.name)),
+        ServeError::AlreadyServed { .. } => {
+            ActorError::invalid(format!("this node already hosts {:?}", kind.name))
+        }
         ServeError::NameTooLong { .. } => ActorError::invalid(error),
         ServeError::Closed => Error::Closed.into(),
     })?;
-    let (hosting, host_lock) = (services.hosts.token(), services.shared_instance(&kind.name, || Mutex::new(())));
+    let (hosting, host_lock) = (
+        services.hosts.token(),
+        services.shared_instance(&kind.name, || Mutex::new(())),
+    );
     services.threads.node.spawn(async move || {
         // An earlier host of this kind may still be handing over its actors.
         let _guard = host_lock.lock().await;
         let (exit, exits) = mpsc::unbounded_channel();
         let (live_terms, inherited, in_minority_at) = Default::default();
-        let host = ActorHost { kind, cells, data, stop, exits: exit, live_terms, inherited, in_minority_at };
+        let host = ActorHost {
+            kind,
+            cells,
+            data,
+            stop,
+            exits: exit,
+            live_terms,
+            inherited,
+            in_minority_at,
+        };
         tokio::select! {
             biased;
             () = host.hand_over_on_stop(serving) => {}
@@ -106,19 +130,38 @@ impl<A: Hosted> ActorHost<A> {
         self.stop.cancelled().await;
         drop(serving);
         for desired in [DesiredState::Drain, DesiredState::Move, DesiredState::Abort] {
-            self.cells.by_id.read().values().for_each(|cell| cell.request_state(desired));
+            self.cells
+                .by_id
+                .read()
+                .values()
+                .for_each(|cell| cell.request_state(desired));
             sleep(DRAIN_TIMEOUT).await;
         }
         std::future::pending::<()>().await;
     }
 
-    async fn run(&self, Inputs { mut claims, mut creations, mut exits }: Inputs) {
-        let (mut pending, mut retry, mut requests) = (PendingIds::new(), PendingIds::new(), Vec::new());
+    async fn run(
+        &self,
+        Inputs {
+            mut claims,
+            mut creations,
+            mut exits,
+        }: Inputs,
+    ) {
+        let (mut pending, mut retry, mut requests) =
+            (PendingIds::new(), PendingIds::new(), Vec::new());
         let (mut term, mut ticks) = (None, interval(TICK_INTERVAL));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let started = Instant::now();
         if self.is_missing_files() {
-            self.inherited.replace(claims.current().into_iter().flatten().filter_map(|claim| claim.new).collect());
+            self.inherited.replace(
+                claims
+                    .current()
+                    .into_iter()
+                    .flatten()
+                    .filter_map(|claim| claim.new)
+                    .collect(),
+            );
         }
         while !(self.stop.is_cancelled()
             && self.cells.by_id.read().is_empty()
@@ -140,9 +183,12 @@ impl<A: Hosted> ActorHost<A> {
                 Some(event) = claims.next() => self.mark_pending(Some(event), &mut claims, &mut pending),
                 () = tokio::task::yield_now(), if !pending.is_empty() => {}
             }
-            // Finish creations first. Concurrent reconciliation would mistake a new claim for one without an actor.
+            // Finish creations first. Concurrent reconciliation would mistake a new claim for one
+            // without an actor.
             join_all(requests.drain(..).map(|creation| self.create(creation))).await;
-            pending.extend(std::iter::from_fn(|| exits.try_recv().ok()).map(|id| (id, Instant::now())));
+            pending.extend(
+                std::iter::from_fn(|| exits.try_recv().ok()).map(|id| (id, Instant::now())),
+            );
             while let Some(Some(event)) = claims.next().now_or_never() {
                 self.mark_pending(Some(event), &mut claims, &mut pending);
             }
@@ -155,18 +201,29 @@ impl<A: Hosted> ActorHost<A> {
     }
 
     fn is_missing_files(&self) -> bool {
-        self.kind.services.presence.shared().read(|state, _| state.is_missing_files())
+        self.kind
+            .services
+            .presence
+            .shared()
+            .read(|state, _| state.is_missing_files())
     }
 
     /// Whether this node has a new term, or another node's term has ended.
     fn refresh_terms(&self, own: &mut Option<Arc<LeaseTerm>>) -> bool {
         let before = std::mem::replace(own, self.kind.services.term());
-        let is_new = own.as_ref().is_some_and(|own| before.is_none_or(|before| before.name != own.name));
-        self.live_terms.borrow_mut().extract_if(.., |term| !self.kind.services.is_lease_visible(term)).count() > 0
+        let is_new = own
+            .as_ref()
+            .is_some_and(|own| before.is_none_or(|before| before.name != own.name));
+        self.live_terms
+            .borrow_mut()
+            .extract_if(.., |term| !self.kind.services.is_lease_visible(term))
+            .count()
+            > 0
             || is_new
     }
 
-    /// Marks the id of a changed claim for reconciliation. Without a specific change, marks all ids.
+    /// Marks the id of a changed claim for reconciliation. Without a specific change, marks all
+    /// ids.
     fn mark_pending(&self, event: Option<WatchEvent>, claims: &mut Watch, ids: &mut PendingIds) {
         let mut mark = |id: Arc<str>| _ = ids.entry(id).or_insert_with(Instant::now);
         let changes = if let Some(WatchEvent::Change(change)) = event {
@@ -176,6 +233,9 @@ impl<A: Hosted> ActorHost<A> {
             claims.current().unwrap_or_default()
         };
         let prefix = self.kind.key("actor", "").len();
-        changes.iter().filter_map(|change| str::from_utf8(&change.key[prefix..]).ok()).for_each(|id| mark(id.into()));
+        changes
+            .iter()
+            .filter_map(|change| str::from_utf8(&change.key[prefix..]).ok())
+            .for_each(|id| mark(id.into()));
     }
 }

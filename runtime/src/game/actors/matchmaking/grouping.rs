@@ -1,7 +1,8 @@
-//! Party grouping: finds queued parties that fill a match exactly and whose ratings are within every party's tolerance.
+//! Party grouping: finds queued parties that fill a match exactly and whose ratings are within
+//! every party's tolerance.
 
-/// How many candidates beyond the number of seats are tried for each party. This bounds the work for parties that fit
-/// nowhere.
+/// How many candidates beyond the number of seats are tried for each party. This bounds the work
+/// for parties that fit nowhere.
 const LOOKAHEAD: usize = 16;
 
 #[derive(Debug, Clone, Copy)]
@@ -13,17 +14,31 @@ pub(super) struct Party {
     pub(super) tolerance: u32,
 }
 
-/// Returns groups of indices into `parties`. Among equal ratings, the higher tolerance (the longer wait) goes first.
+/// Returns groups of indices into `parties`. Among equal ratings, the higher tolerance (the longer
+/// wait) goes first.
 pub(super) fn find_groups(parties: &[Party]) -> Vec<Vec<usize>> {
     let mut order: Vec<usize> = (0..parties.len()).collect();
-    order.sort_by_key(|at| (parties[*at].seats, parties[*at].rating, !parties[*at].tolerance));
+    order.sort_by_key(|at| {
+        (
+            parties[*at].seats,
+            parties[*at].rating,
+            !parties[*at].tolerance,
+        )
+    });
     let (mut is_free, mut groups) = (vec![true; parties.len()], Vec::new());
     for (position, lowest) in order.iter().enumerate() {
         if !is_free[*lowest] {
             continue;
         }
-        let Party { seats, rating, tolerance, .. } = parties[*lowest];
-        let is_near = |at: &usize| parties[*at].seats == seats && parties[*at].rating.abs_diff(rating) <= tolerance;
+        let Party {
+            seats,
+            rating,
+            tolerance,
+            ..
+        } = parties[*lowest];
+        let is_near = |at: &usize| {
+            parties[*at].seats == seats && parties[*at].rating.abs_diff(rating) <= tolerance
+        };
         let near: Vec<usize> = order[position..]
             .iter()
             .copied()
@@ -46,13 +61,22 @@ pub(super) fn find_groups(parties: &[Party]) -> Vec<Vec<usize>> {
     groups
 }
 
-/// Fills a match with the first party in `near` and others that accept the rating spread of all of `near`.
+/// Fills a match with the first party in `near` and others that accept the rating spread of all of
+/// `near`.
 fn fill_match(parties: &[Party], near: &[usize]) -> Option<Vec<usize>> {
-    let (lowest, span) = (parties[near[0]], parties[near[0]].rating.abs_diff(parties[*near.last()?].rating));
+    let (lowest, span) = (
+        parties[near[0]],
+        parties[near[0]]
+            .rating
+            .abs_diff(parties[*near.last()?].rating),
+    );
     let mut missing = lowest.seats.checked_sub(lowest.size)?;
     // Subset sum: for each number of seats, the first party that completed it.
     let mut completed_by: Vec<Option<usize>> = vec![None; missing + 1];
-    for at in near[1..].iter().filter(|at| parties[**at].tolerance >= span) {
+    for at in near[1..]
+        .iter()
+        .filter(|at| parties[**at].tolerance >= span)
+    {
         let size = parties[*at].size;
         for seats in (size..=missing).rev() {
             if seats == size || completed_by[seats - size].is_some() {
@@ -78,7 +102,9 @@ mod tests {
 
     fn is_valid_group(parties: &[Party], group: &[usize]) -> bool {
         let each = || group.iter().map(|at| parties[*at]);
-        let accepts = |one: Party| each().all(|a| each().all(|b| a.rating.abs_diff(b.rating) <= one.tolerance));
+        let accepts = |one: Party| {
+            each().all(|a| each().all(|b| a.rating.abs_diff(b.rating) <= one.tolerance))
+        };
         each().map(|party| party.size).sum::<usize>() == 4 && each().all(accepts)
     }
 

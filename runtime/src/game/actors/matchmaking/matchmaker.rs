@@ -1,8 +1,9 @@
 //! Matchmaker: the hosted actor that creates the matches of one pool.
 //!
-//! Joins are serialized, so two concurrent players end up in the same match. A ticket waits as a pending request and
-//! therefore receives at most one offer. The matchmaker stores an offer before it replies, so a ticket that missed the
-//! reply gets the same match when it retries, even after the matchmaker fails over.
+//! Joins are serialized, so two concurrent players end up in the same match. A ticket waits as a
+//! pending request and therefore receives at most one offer. The matchmaker stores an offer before
+//! it replies, so a ticket that missed the reply gets the same match when it retries, even after
+//! the matchmaker fails over.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,8 +28,8 @@ use crate::game::lease::expect_ready;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a ticket waits before its node must resubmit it. Also the timeout for creating a match and for a join's
-/// turn.
+/// How long a ticket waits before its node must resubmit it. Also the timeout for creating a match
+/// and for a join's turn.
 const TICKET_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for reserving a seat in a match. Other joins are blocked in the meantime.
@@ -105,13 +106,24 @@ impl Hosted for Matchmaker {
     type Event = ();
 
     fn calls(calls: &mut Calls<Self>) {
-        calls.on::<Reserve>("reserve").on::<Ticket>("ticket").on::<Cancel>("cancel");
+        calls
+            .on::<Reserve>("reserve")
+            .on::<Ticket>("ticket")
+            .on::<Cancel>("cancel");
     }
 
     fn begin(here: Here<Self>, _: Option<()>) -> Self {
         let matches = ActorRouter::new(here.0.cell.kind.match_kind()).timeout(TICKET_TIMEOUT);
         let (join_lock, waiting, tickets) = Default::default();
-        Self { here, matches, join_lock, waiting, tickets, grouped: None, used_at: Instant::now() }
+        Self {
+            here,
+            matches,
+            join_lock,
+            waiting,
+            tickets,
+            grouped: None,
+            used_at: Instant::now(),
+        }
     }
 
     fn save(&self) {}
@@ -121,12 +133,20 @@ impl Actor for Matchmaker {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        let ((grouped, groups), matches, here) = (mpsc::unbounded(), self.matches.clone(), self.here.clone());
+        let ((grouped, groups), matches, here) =
+            (mpsc::unbounded(), self.matches.clone(), self.here.clone());
         self.grouped = Some(grouped);
         let create = move |group: Group| {
-            let (matches, seating) =
-                (matches.clone(), Seating::for_match(here.id(), group.players.len(), &group.players, true));
-            async move { Group { id: create_match(&matches, seating).await, ..group } }
+            let (matches, seating) = (
+                matches.clone(),
+                Seating::for_match(here.id(), group.players.len(), &group.players, true),
+            );
+            async move {
+                Group {
+                    id: create_match(&matches, seating).await,
+                    ..group
+                }
+            }
         };
         ctx.add_stream(groups.map(create).buffer_unordered(MAX_CONCURRENT_CREATES));
         self.tick(ctx);
@@ -136,10 +156,18 @@ impl Actor for Matchmaker {
 impl Handler<Reserve> for Matchmaker {
     type Result = ResponseFuture<Option<String>>;
 
-    fn handle(&mut self, Reserve { player, seats }: Reserve, _: &mut Context<Self>) -> Self::Result {
+    fn handle(
+        &mut self,
+        Reserve { player, seats }: Reserve,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
         self.used_at = Instant::now();
-        let (join_lock, matches, here, received_at) =
-            (Rc::clone(&self.join_lock), self.matches.clone(), self.here.clone(), self.used_at);
+        let (join_lock, matches, here, received_at) = (
+            Rc::clone(&self.join_lock),
+            self.matches.clone(),
+            self.here.clone(),
+            self.used_at,
+        );
         Box::pin(async move {
             let _guard = join_lock.lock().await;
             // A player who is still waiting will retry.
@@ -148,7 +176,13 @@ impl Handler<Reserve> for Matchmaker {
             }
             match reserve(&matches, here.id(), &player).await {
                 Some(id) => Some(id),
-                None => create_match(&matches, Seating::for_match(here.id(), seats, &[player], false)).await,
+                None => {
+                    create_match(
+                        &matches,
+                        Seating::for_match(here.id(), seats, &[player], false),
+                    )
+                    .await
+                }
             }
         })
     }
@@ -160,18 +194,38 @@ impl Handler<Ticket> for Matchmaker {
     fn handle(&mut self, ticket: Ticket, _: &mut Context<Self>) -> Self::Result {
         self.used_at = Instant::now();
         let (reply, offer) = oneshot::channel();
-        let is_grouped = self.remove(&ticket.id).is_some_and(|earlier| earlier.is_grouped);
-        let conflicts: Vec<String> =
-            ticket.players.iter().filter_map(|player| self.tickets.get(player).cloned()).collect();
+        let is_grouped = self
+            .remove(&ticket.id)
+            .is_some_and(|earlier| earlier.is_grouped);
+        let conflicts: Vec<String> = ticket
+            .players
+            .iter()
+            .filter_map(|player| self.tickets.get(player).cloned())
+            .collect();
         if let Some(found) = self.stored_offer(&ticket.id) {
             drop(reply.send(Offer::Match(found)));
-        } else if conflicts.iter().any(|other| self.waiting[other].waited() < ticket.waited) {
+        } else if conflicts
+            .iter()
+            .any(|other| self.waiting[other].waited() < ticket.waited)
+        {
             drop(reply.send(Offer::Replaced));
         } else {
             self.send_offer(&conflicts, &Offer::Replaced);
-            self.tickets.extend(ticket.players.iter().map(|player| (player.clone(), ticket.id.clone())));
-            self.waiting
-                .insert(ticket.id.clone(), PendingTicket { ticket, queued_at: self.used_at, reply, is_grouped });
+            self.tickets.extend(
+                ticket
+                    .players
+                    .iter()
+                    .map(|player| (player.clone(), ticket.id.clone())),
+            );
+            self.waiting.insert(
+                ticket.id.clone(),
+                PendingTicket {
+                    ticket,
+                    queued_at: self.used_at,
+                    reply,
+                    is_grouped,
+                },
+            );
         }
         Box::pin(async { offer.await.unwrap_or(Offer::NotYet) })
     }
@@ -187,9 +241,22 @@ impl Handler<Cancel> for Matchmaker {
 
 /// Handles the result of creating a group's match.
 impl StreamHandler<Group> for Matchmaker {
-    fn handle(&mut self, Group { tickets, players, id }: Group, _: &mut Context<Self>) {
-        // If a party has left in the meantime, nobody is offered the match. It stays empty and ends by itself.
-        let Some(id) = id.filter(|_| tickets.iter().all(|ticket| self.waiting.contains_key(ticket))) else {
+    fn handle(
+        &mut self,
+        Group {
+            tickets,
+            players,
+            id,
+        }: Group,
+        _: &mut Context<Self>,
+    ) {
+        // If a party has left in the meantime, nobody is offered the match. It stays empty and ends
+        // by itself.
+        let Some(id) = id.filter(|_| {
+            tickets
+                .iter()
+                .all(|ticket| self.waiting.contains_key(ticket))
+        }) else {
             return self.send_offer(&tickets, &Offer::NotYet);
         };
         let (found, kind) = (Found { id, players }, &self.matches.kind);
@@ -211,31 +278,53 @@ impl Matchmaker {
             return ctx.stop();
         }
         self.return_stale_tickets();
-        let mut free: Vec<&mut PendingTicket> =
-            self.waiting.values_mut().filter(|waiting| !waiting.is_grouped).collect();
+        let mut free: Vec<&mut PendingTicket> = self
+            .waiting
+            .values_mut()
+            .filter(|waiting| !waiting.is_grouped)
+            .collect();
         let parties: Vec<Party> = free.iter().map(|waiting| waiting.party()).collect();
         for members in find_groups(&parties) {
-            let mut group = Group { tickets: Vec::new(), players: Vec::new(), id: None };
+            let mut group = Group {
+                tickets: Vec::new(),
+                players: Vec::new(),
+                id: None,
+            };
             for at in members {
                 free[at].is_grouped = true;
                 group.tickets.push(free[at].ticket.id.clone());
                 group.players.extend_from_slice(&free[at].ticket.players);
             }
-            drop(self.grouped.as_ref().map(|grouped| grouped.unbounded_send(group)));
+            drop(
+                self.grouped
+                    .as_ref()
+                    .map(|grouped| grouped.unbounded_send(group)),
+            );
         }
         ctx.run_later(TICK_INTERVAL, Self::tick);
     }
 
-    /// Returns the ungrouped tickets that have timed out or come from unreachable nodes, or all of them if the
-    /// matchmaker is moving. Their nodes resubmit them.
+    /// Returns the ungrouped tickets that have timed out or come from unreachable nodes, or all of
+    /// them if the matchmaker is moving. Their nodes resubmit them.
     fn return_stale_tickets(&mut self) {
-        let (services, is_moving, mut linked) =
-            (&self.matches.kind.services, self.here.0.cell.is_moving(), BTreeMap::new());
+        let (services, is_moving, mut linked) = (
+            &self.matches.kind.services,
+            self.here.0.cell.is_moving(),
+            BTreeMap::new(),
+        );
         let is_linked = |node: &&NodeId| {
-            **node == services.me || services.presence.shared().read(|state, _| state.is_linked(node)) == Some(true)
+            **node == services.me
+                || services
+                    .presence
+                    .shared()
+                    .read(|state, _| state.is_linked(node))
+                    == Some(true)
         };
         let mut stale = Vec::new();
-        for PendingTicket { ticket, queued_at, .. } in self.waiting.values().filter(|waiting| !waiting.is_grouped) {
+        for PendingTicket {
+            ticket, queued_at, ..
+        } in self.waiting.values().filter(|waiting| !waiting.is_grouped)
+        {
             if is_moving
                 || queued_at.elapsed() > TICKET_TIMEOUT
                 || !*linked.entry(&ticket.node).or_insert_with_key(is_linked)
@@ -248,7 +337,10 @@ impl Matchmaker {
 
     fn stored_offer(&self, ticket: &str) -> Option<Found> {
         let kind = &self.matches.kind;
-        serde_json::from_slice(&expect_ready(kind.services.presence.get(kind.key("offer", ticket))).ok()??).ok()
+        serde_json::from_slice(
+            &expect_ready(kind.services.presence.get(kind.key("offer", ticket))).ok()??,
+        )
+        .ok()
     }
 
     fn send_offer(&mut self, tickets: &[String], offer: &Offer) {
@@ -259,7 +351,11 @@ impl Matchmaker {
 
     fn remove(&mut self, ticket: &str) -> Option<PendingTicket> {
         let waiting = self.waiting.remove(ticket)?;
-        waiting.ticket.players.iter().for_each(|player| drop(self.tickets.remove(player)));
+        waiting
+            .ticket
+            .players
+            .iter()
+            .for_each(|player| drop(self.tickets.remove(player)));
         Some(waiting)
     }
 }
@@ -270,9 +366,19 @@ impl PendingTicket {
     }
 
     fn party(&self) -> Party {
-        let Ticket { seats, rating, widening: (at_first, each_second), .. } = self.ticket;
+        let Ticket {
+            seats,
+            rating,
+            widening: (at_first, each_second),
+            ..
+        } = self.ticket;
         let tolerance = f64::from(at_first) + f64::from(each_second) * self.waited().as_secs_f64();
-        Party { seats, size: self.ticket.players.len(), rating, tolerance: tolerance as u32 }
+        Party {
+            seats,
+            size: self.ticket.players.len(),
+            rating,
+            tolerance: tolerance as u32,
+        }
     }
 }
 
@@ -284,7 +390,10 @@ async fn reserve(matches: &ActorRouter, pool: &str, player: &str) -> Option<Stri
     for (_, id) in open {
         let host = kind.claim(&id).ok()?.map(|claim| claim.node);
         if host.as_ref().is_none_or(|host| hosts.contains(host)) {
-            match matches.call(&id, ActorCall::Seat(SeatCall::Reserve, player), &[]).await {
+            match matches
+                .call(&id, ActorCall::Seat(SeatCall::Reserve, player), &[])
+                .await
+            {
                 Ok(_) => return Some(id),
                 Err(ActorError::NoSuchActor { .. }) => kind.update_listing(pool, &id, None),
                 Err(ActorError::NoSeat { .. }) => {}
@@ -297,5 +406,9 @@ async fn reserve(matches: &ActorRouter, pool: &str, player: &str) -> Option<Stri
 
 async fn create_match(matches: &ActorRouter, seating: Seating) -> Option<String> {
     let id = matches.kind.services.unique_token();
-    matches.call(&id, ActorCall::Create, &seating.encode()).await.ok().map(|_| id)
+    matches
+        .call(&id, ActorCall::Create, &seating.encode())
+        .await
+        .ok()
+        .map(|_| id)
 }

@@ -1,11 +1,14 @@
-//! The operator console: Redis-style commands, with replies formatted like those of `redis-cli --no-raw`.
+//! The operator console: Redis-style commands, with replies formatted like those of
+//! `redis-cli --no-raw`.
 //!
 //! The CLI runs a console on standard input, and every node accepts the same commands over a link
 //! ([`RemoteConsole`](crate::RemoteConsole)).
 //!
-//! - `line`: tokenizer; `request`: command parser; `table`: fall-through to the Redis port's commands
+//! - `line`: tokenizer; `request`: command parser; `table`: fall-through to the Redis port's
+//!   commands
 //! - `reply`: reply formatting; `report`: `MEMBERS`, `STATS`, `HELP`
-//! - `subscriptions`: subscriptions and message forwarding; `session`: the server side of a remote console
+//! - `subscriptions`: subscriptions and message forwarding; `session`: the server side of a remote
+//!   console
 //! - `remote`: the client side of a remote console
 
 pub(crate) mod remote;
@@ -59,9 +62,13 @@ pub trait ConsoleNode: Sync {
         async { Err("on the Redis backend, persistence is controlled by Redis".to_owned()) }
     }
 
-    /// Executes a command of the Redis port's table, and returns the formatted reply. Returns `None` if this node has
-    /// no such table, because the table works only on a cluster node's replica.
-    fn execute_from_table(&self, _words: Vec<Bytes>) -> impl Future<Output = Option<Result<String, Error>>> + Send {
+    /// Executes a command of the Redis port's table, and returns the formatted reply. Returns
+    /// `None` if this node has no such table, because the table works only on a cluster node's
+    /// replica.
+    fn execute_from_table(
+        &self,
+        _words: Vec<Bytes>,
+    ) -> impl Future<Output = Option<Result<String, Error>>> + Send {
         async { None }
     }
 
@@ -80,7 +87,12 @@ impl ConsoleNode for Node {
 
     async fn members(&self) -> Result<String, Error> {
         let me = (self.me(), self.stats().cluster.is_out_of_reach);
-        let lines = report::members(&me, &self.member_details(), &self.timed_out(), &self.absent_disks());
+        let lines = report::members(
+            &me,
+            &self.member_details(),
+            &self.timed_out(),
+            &self.absent_disks(),
+        );
         Ok(match self.quorum_shortfall() {
             Some(shortfall) => lines.replacen('\n', &format!("  {shortfall}\n"), 1),
             None => lines,
@@ -96,7 +108,9 @@ impl ConsoleNode for Node {
     }
 
     async fn save(&self, nodes: usize) -> Result<(), String> {
-        self.save(nodes, SAVE_TIMEOUT).await.map_err(|error| error.to_string())
+        self.save(nodes, SAVE_TIMEOUT)
+            .await
+            .map_err(|error| error.to_string())
     }
 
     #[cfg(feature = "resp")]
@@ -131,9 +145,12 @@ impl ConsoleNode for RedisNode {
     }
 
     fn digest(&self) -> Result<u64, Error> {
-        let message =
-            "a digest compares replicas, and the Redis backend has none; use DBSIZE on Redis to count its keys";
-        Err(Error::Backend { backend: "redis", message: message.to_owned() })
+        let message = "a digest compares replicas, and the Redis backend has none; use DBSIZE on \
+                       Redis to count its keys";
+        Err(Error::Backend {
+            backend: "redis",
+            message: message.to_owned(),
+        })
     }
 }
 
@@ -148,20 +165,32 @@ pub async fn execute<N: ConsoleNode>(
 ) -> Result<String, Error> {
     Ok(match request {
         ConsoleRequest::Run(command) => reply::render(&command.execute(presence).await?),
-        ConsoleRequest::RunAtomic(command) => reply::render(&command.execute(&presence.atomic()).await?),
-        ConsoleRequest::RunOwned(command) => reply::render(&command.execute(&presence.owned()).await?),
-        ConsoleRequest::Table { words: message, error, .. } => {
-            node.execute_from_table(message).await.unwrap_or(Err(error))?
+        ConsoleRequest::RunAtomic(command) => {
+            reply::render(&command.execute(&presence.atomic()).await?)
         }
+        ConsoleRequest::RunOwned(command) => {
+            reply::render(&command.execute(&presence.owned()).await?)
+        }
+        ConsoleRequest::Table {
+            words: message,
+            error,
+            ..
+        } => node
+            .execute_from_table(message)
+            .await
+            .unwrap_or(Err(error))?,
         ConsoleRequest::Members => node.members().await?,
         ConsoleRequest::Forget(name) => match node.forget(&name) {
             Ok(()) => reply::render(&Reply::Ok),
-            Err(reason) => {
-                reply::error(&format!("ERR cannot forget {}: {reason}", reply::quote_if_needed(name.as_bytes())))
-            }
+            Err(reason) => reply::error(&format!(
+                "ERR cannot forget {}: {reason}",
+                reply::quote_if_needed(name.as_bytes())
+            )),
         },
         ConsoleRequest::Proceed if node.proceed() => reply::render(&Reply::Ok),
-        ConsoleRequest::Proceed => reply::error("ERR this node is not waiting for more nodes, so nothing has changed"),
+        ConsoleRequest::Proceed => {
+            reply::error("ERR this node is not waiting for more nodes, so nothing has changed")
+        }
         ConsoleRequest::Save(nodes) => match node.save(nodes).await {
             Ok(()) => reply::render(&Reply::Ok),
             Err(reason) => reply::error(&format!("ERR {reason}")),
@@ -171,8 +200,11 @@ pub async fn execute<N: ConsoleNode>(
         ConsoleRequest::Ping(None) => "PONG\n".to_owned(),
         ConsoleRequest::Ping(Some(message)) => reply::bulk(&message),
         ConsoleRequest::Help => report::HELP.to_owned(),
-        ConsoleRequest::Subscribe(..) | ConsoleRequest::Unsubscribe(..) | ConsoleRequest::Quit => reply::error(
-            "ERR subscriptions and QUIT must be handled by the console client, not sent to the node as commands",
-        ),
+        ConsoleRequest::Subscribe(..) | ConsoleRequest::Unsubscribe(..) | ConsoleRequest::Quit => {
+            reply::error(
+                "ERR subscriptions and QUIT must be handled by the console client, not sent to \
+                 the node as commands",
+            )
+        }
     })
 }

@@ -1,7 +1,8 @@
 //! Reply formatting in the style of `redis-cli --no-raw`.
 //!
-//! Values are double-quoted with Redis escapes, so any bytes form one line of ASCII that can be entered again. List
-//! indices are right-aligned. A map is a flat list of fields and values, as in RESP2. Every reply ends with a newline.
+//! Values are double-quoted with Redis escapes, so any bytes form one line of ASCII that can be
+//! entered again. List indices are right-aligned. A map is a flat list of fields and values, as in
+//! RESP2. Every reply ends with a newline.
 
 use std::fmt::Write as _;
 
@@ -16,7 +17,11 @@ pub fn render(reply: &Reply) -> String {
         Reply::Bulk(value) => bulk(value),
         Reply::Nil => "(nil)\n".to_owned(),
         Reply::Array(values) => list(values.iter().map(|value| bulk(value))),
-        Reply::Map(pairs) => list(pairs.iter().flat_map(|(field, value)| [bulk(field), bulk(value)])),
+        Reply::Map(pairs) => list(
+            pairs
+                .iter()
+                .flat_map(|(field, value)| [bulk(field), bulk(value)]),
+        ),
     }
 }
 
@@ -30,7 +35,8 @@ pub fn bulk(value: &[u8]) -> String {
     format!("{}\n", quote(value))
 }
 
-/// Formats a subscribe or unsubscribe confirmation: the action, the topic and the current number of subscriptions.
+/// Formats a subscribe or unsubscribe confirmation: the action, the topic and the current number of
+/// subscriptions.
 pub fn subscription(action: &str, topic: Option<&Bytes>, count: usize) -> String {
     let topic = topic.map_or_else(|| "(nil)\n".to_owned(), |topic| bulk(topic));
     list([bulk(action.as_bytes()), topic, integer(count as i64)].into_iter())
@@ -38,8 +44,15 @@ pub fn subscription(action: &str, topic: Option<&Bytes>, count: usize) -> String
 
 /// Formats a topic or pattern, quoting it only if it would not otherwise parse back unchanged.
 pub fn quote_if_needed(bytes: &[u8]) -> String {
-    let bare = !bytes.is_empty() && bytes.iter().all(|b| b.is_ascii_graphic() && !matches!(b, b'"' | b'\'' | b'\\'));
-    if bare { bytes.escape_ascii().to_string() } else { quote(bytes) }
+    let bare = !bytes.is_empty()
+        && bytes
+            .iter()
+            .all(|b| b.is_ascii_graphic() && !matches!(b, b'"' | b'\'' | b'\\'));
+    if bare {
+        bytes.escape_ascii().to_string()
+    } else {
+        quote(bytes)
+    }
 }
 
 /// Double-quotes bytes, using the escapes of `redis-cli`.
@@ -79,7 +92,11 @@ pub(super) fn list(items: impl Iterator<Item = String>) -> String {
     let width = items.len().to_string().len();
     let indented = format!("\n{:width$}  ", "");
     let numbered = |text: String, (index, item): (usize, &String)| {
-        text + &format!("{:>width$}) {}\n", index + 1, item.trim_end().replace('\n', &indented))
+        text + &format!(
+            "{:>width$}) {}\n",
+            index + 1,
+            item.trim_end().replace('\n', &indented)
+        )
     };
     items.iter().enumerate().fold(String::new(), numbered)
 }
@@ -91,7 +108,10 @@ mod tests {
     use super::*;
 
     fn all(values: &[&'static str]) -> Values {
-        values.iter().map(|value| Bytes::from_static(value.as_bytes())).collect()
+        values
+            .iter()
+            .map(|value| Bytes::from_static(value.as_bytes()))
+            .collect()
     }
 
     #[test]
@@ -106,7 +126,10 @@ mod tests {
             (Reply::Array(Values::default()), "(empty array)\n"),
             (Reply::Map(vec![]), "(empty array)\n"),
             (Reply::Array(all(&["alice"])), "1) \"alice\"\n"),
-            (Reply::Array(all(&["alice", "bob"])), "1) \"alice\"\n2) \"bob\"\n"),
+            (
+                Reply::Array(all(&["alice", "bob"])),
+                "1) \"alice\"\n2) \"bob\"\n",
+            ),
             (
                 Reply::Map(vec![("x".into(), "1".into()), ("y".into(), "2".into())]),
                 "1) \"x\"\n2) \"1\"\n3) \"y\"\n4) \"2\"\n",
@@ -148,13 +171,21 @@ mod tests {
     #[test]
     fn quoted_bytes_round_trip_through_the_tokenizer() {
         let all_bytes: Vec<u8> = (0..=255).collect();
-        assert_eq!(super::super::tokenizer::split(quote(&all_bytes).as_bytes()), Ok(vec![Bytes::from(all_bytes)]));
+        assert_eq!(
+            super::super::tokenizer::split(quote(&all_bytes).as_bytes()),
+            Ok(vec![Bytes::from(all_bytes)])
+        );
     }
 
     #[test]
     fn a_topic_is_quoted_only_when_necessary() {
-        let table: [(&[u8], &str); 5] =
-            [(b"chat", "chat"), (b"lobby:*", "lobby:*"), (b"a b", "\"a b\""), (b"", "\"\""), (b"\xff", "\"\\xff\"")];
+        let table: [(&[u8], &str); 5] = [
+            (b"chat", "chat"),
+            (b"lobby:*", "lobby:*"),
+            (b"a b", "\"a b\""),
+            (b"", "\"\""),
+            (b"\xff", "\"\\xff\""),
+        ];
         for (topic, expected) in table {
             assert_eq!(quote_if_needed(topic), expected);
         }
@@ -167,6 +198,9 @@ mod tests {
             subscription("subscribe", Some(&"chat".into()), 1),
             "1) \"subscribe\"\n2) \"chat\"\n3) (integer) 1\n"
         );
-        assert_eq!(subscription("unsubscribe", None, 0), "1) \"unsubscribe\"\n2) (nil)\n3) (integer) 0\n");
+        assert_eq!(
+            subscription("unsubscribe", None, 0),
+            "1) \"unsubscribe\"\n2) (nil)\n3) (integer) 0\n"
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Console reports: cluster members, node statistics and help.
 //!
-//! They are human-readable, and stable enough for scripts: a member's line begins with its name, address and state, and
-//! statistics are `name:value` lines as in Redis's `INFO`.
+//! They are human-readable, and stable enough for scripts: a member's line begins with its name,
+//! address and state, and statistics are `name:value` lines as in Redis's `INFO`.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -11,28 +11,39 @@ use crate::{Member, MemberDetails, MemberState, NodeId, NodeStats, VERSION};
 use crate::{RedisMember, RedisStats};
 
 pub const HELP: &str = "\
-Strings    SET key value [EX seconds], SETEX key seconds value, GET key, INCR key, DECR key, INCRBY key n, DECRBY key n
-Sets       SADD key member.., SREM key member.., SMEMBERS key, SISMEMBER key member, SCARD key, SINTER key..
-Hashes     HSET key field value.., HGET key field, HGETALL key, HDEL key field.., HEXISTS key field, HLEN key,
+Strings    SET key value [EX seconds], SETEX key seconds value, GET key, INCR key, DECR key, \
+                        INCRBY key n, DECRBY key n
+Sets       SADD key member.., SREM key member.., SMEMBERS key, SISMEMBER key member, SCARD key, \
+                        SINTER key..
+Hashes     HSET key field value.., HGET key field, HGETALL key, HDEL key field.., HEXISTS key \
+                        field, HLEN key,
            HINCRBY key field n, HINCRBYEX key field n seconds
-Lists      RPUSH key value.., LPUSH key value.., RPOP key, LPOP key, LLEN key, LRANGE key start stop,
+Lists      RPUSH key value.., LPUSH key value.., RPOP key, LPOP key, LLEN key, LRANGE key start \
+                        stop,
            BRPOP key.. seconds, BLPOP key.. seconds
-Atomic     SET key value NX [EX seconds], SETNX key value, GETSET key value, HOMED INCR key (and the other counters)
+Atomic     SET key value NX [EX seconds], SETNX key value, GETSET key value, HOMED INCR key (and \
+                        the other counters)
 Keys       EXISTS key.., DEL key.., EXPIRE key seconds, PERSIST key, TTL key
-Topics     SUBSCRIBE topic.., PSUBSCRIBE pattern.., UNSUBSCRIBE [topic..], PUNSUBSCRIBE [pattern..],
+Topics     SUBSCRIBE topic.., PSUBSCRIBE pattern.., UNSUBSCRIBE [topic..], PUNSUBSCRIBE \
+                        [pattern..],
            PUBLISH topic message, CHANNELS [pattern]
 Presence   OWNED command..   the same command, but its entries are removed when this node leaves
-Cluster    MEMBERS, FORGET name (removes a node that will not return), STATS, DIGEST, PING [message],
+Cluster    MEMBERS, FORGET name (removes a node that will not return), STATS, DIGEST, PING \
+                        [message],
            PROCEED (stops waiting for the startup quorum),
            SAVE [nodes] (waits until this node, or that many nodes, have all writes on disk)
-Redis      The other commands and options of the Redis port, such as MGET, TYPE, KEYS, SET .. XX and ZADD (COMMAND lists
-           them), except those that need a connection, such as MULTI. Not with the Redis backend or without feature resp.
-Console    HELP, QUIT (closes the console; on a node's own console the node also leaves, as with Ctrl-D on a
+Redis      The other commands and options of the Redis port, such as MGET, TYPE, KEYS, SET .. XX \
+                        and ZADD (COMMAND lists
+           them), except those that need a connection, such as MULTI. Not with the Redis backend \
+                        or without feature resp.
+Console    HELP, QUIT (closes the console; on a node's own console the node also leaves, as with \
+                        Ctrl-D on a
            terminal, even during a blocking pop)
 Quote values with spaces: \"hello all\" with \\n \\t \\xHH \\\" inside, or 'single quotes'.
 ";
 
-/// Formats one line per member, this node first, and one per departed node that the cluster still counts or awaits.
+/// Formats one line per member, this node first, and one per departed node that the cluster still
+/// counts or awaits.
 pub fn members(
     (me, is_out_of_reach): &(Member, bool),
     others: &[MemberDetails],
@@ -40,9 +51,14 @@ pub fn members(
     absent_disks: &[NodeId],
 ) -> String {
     let all = || std::iter::once(me).chain(others.iter().map(|other| &other.member));
-    let names = all().map(|member| member.node.whole()).chain(timed_out.iter().chain(absent_disks).map(NodeId::whole));
+    let names = all()
+        .map(|member| member.node.whole())
+        .chain(timed_out.iter().chain(absent_disks).map(NodeId::whole));
     let name_width = names.map(str::len).max().unwrap_or(0);
-    let addr_width = all().map(|member| member.addr.to_string().len()).max().unwrap_or(0);
+    let addr_width = all()
+        .map(|member| member.addr.to_string().len())
+        .max()
+        .unwrap_or(0);
     let columns = |member: &Member, state: MemberState| {
         let (node, address) = (member.node.whole(), member.addr.to_string());
         format!(
@@ -51,17 +67,39 @@ pub fn members(
             member.incarnation
         )
     };
-    let mark = if *is_out_of_reach { "(this node)  out of reach" } else { "(this node)" };
-    let mut text = format!("{}  {mark}  version {VERSION}\n", columns(me, MemberState::Up));
+    let mark = if *is_out_of_reach {
+        "(this node)  out of reach"
+    } else {
+        "(this node)"
+    };
+    let mut text = format!(
+        "{}  {mark}  version {VERSION}\n",
+        columns(me, MemberState::Up)
+    );
     for other in others {
         // Writing to a `String` cannot fail.
-        let _ = writeln!(text, "{}  {}", columns(&other.member, other.state), link_details(other));
+        let _ = writeln!(
+            text,
+            "{}  {}",
+            columns(&other.member, other.state),
+            link_details(other)
+        );
     }
-    let counted = timed_out.iter().map(|node| (node, "counts towards the majority until it returns, or for a day"));
+    let counted = timed_out.iter().map(|node| {
+        (
+            node,
+            "counts towards the majority until it returns, or for a day",
+        )
+    });
     let awaited = absent_disks.iter().filter(|node| !timed_out.contains(node));
-    for (node, reason) in counted.chain(awaited.map(|node| (node, "its data file may have newer writes"))) {
+    for (node, reason) in
+        counted.chain(awaited.map(|node| (node, "its data file may have newer writes")))
+    {
         let (node, no_addr) = (node.whole(), "-");
-        let _ = writeln!(text, "{node:name_width$}  {no_addr:addr_width$}  gone  {reason}; FORGET removes it");
+        let _ = writeln!(
+            text,
+            "{node:name_width$}  {no_addr:addr_width$}  gone  {reason}; FORGET removes it"
+        );
     }
     text
 }
@@ -80,22 +118,40 @@ pub fn link_state(peer: &MemberDetails) -> &'static str {
 /// The link state and its measurements, in columns.
 fn link_details(peer: &MemberDetails) -> String {
     let linked = link_state(peer);
-    let round_trip =
-        peer.round_trip.map_or_else(|| "-".to_owned(), |time| format!("{:.1} ms", time.as_secs_f64() * 1000.0));
-    let clock =
-        peer.clock_ahead_ms.map_or_else(|| "-".to_owned(), |ahead_ms| format!("{:+.1} s", ahead_ms as f64 / 1000.0));
+    let round_trip = peer.round_trip.map_or_else(
+        || "-".to_owned(),
+        |time| format!("{:.1} ms", time.as_secs_f64() * 1000.0),
+    );
+    let clock = peer.clock_ahead_ms.map_or_else(
+        || "-".to_owned(),
+        |ahead_ms| format!("{:+.1} s", ahead_ms as f64 / 1000.0),
+    );
     let since = humantime::format_duration(Duration::from_secs(peer.state_for.as_secs()));
     let version = peer.version.as_deref().unwrap_or("-");
     format!("{linked:12}  {round_trip:>8}  clock {clock:>6}  for {since}  version {version}")
 }
 
-/// Formats one line per member of a Redis backend, sorted by name. Redis does not store the members' addresses.
+/// Formats one line per member of a Redis backend, sorted by name. Redis does not store the
+/// members' addresses.
 #[cfg(feature = "redis")]
 pub fn redis_members(me: &str, members: &[(RedisMember, MemberState)]) -> String {
-    let name_width = members.iter().map(|(member, _)| member.name.len()).max().unwrap_or(0);
+    let name_width = members
+        .iter()
+        .map(|(member, _)| member.name.len())
+        .max()
+        .unwrap_or(0);
     let line = |(member, state): &(RedisMember, MemberState)| {
-        let mark = if member.name == me { "  (this node)" } else { "" };
-        format!("{:name_width$}  -  {:4}  lease {}{mark}\n", member.name, state_name(*state), member.origin)
+        let mark = if member.name == me {
+            "  (this node)"
+        } else {
+            ""
+        };
+        format!(
+            "{:name_width$}  -  {:4}  lease {}{mark}\n",
+            member.name,
+            state_name(*state),
+            member.origin
+        )
     };
     members.iter().map(line).collect()
 }
@@ -149,8 +205,9 @@ mod tests {
         assert_eq!(
             members(&(member("a", 7946), false), &[], &timed_out, &timed_out),
             format!(
-                "a      127.0.0.1:7946  up    incarnation 1f  (this node)  version {VERSION}\npod-1  -               \
-                 gone  counts towards the majority until it returns, or for a day; FORGET removes it\n"
+                "a      127.0.0.1:7946  up    incarnation 1f  (this node)  version \
+                 {VERSION}\npod-1  -               gone  counts towards the majority until it \
+                 returns, or for a day; FORGET removes it\n"
             )
         );
     }

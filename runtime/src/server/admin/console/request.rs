@@ -1,8 +1,8 @@
 //! The console command parser.
 //!
-//! A line is one of the console's own commands, or a [`Command`], which runs on every backend. What neither accepts
-//! falls through to the command table of the Redis port. Command names are case-insensitive, and a wrong number of
-//! arguments produces Redis's error message.
+//! A line is one of the console's own commands, or a [`Command`], which runs on every backend. What
+//! neither accepts falls through to the command table of the Redis port. Command names are
+//! case-insensitive, and a wrong number of arguments produces Redis's error message.
 
 use std::num::NonZeroUsize;
 
@@ -44,7 +44,8 @@ pub enum ConsoleRequest {
 }
 
 impl ConsoleRequest {
-    /// Whether the request must wait until the node is ready, because it could otherwise read incomplete data.
+    /// Whether the request must wait until the node is ready, because it could otherwise read
+    /// incomplete data.
     pub fn needs_ready(&self) -> bool {
         match self {
             Self::Table { needs_ready, .. } => *needs_ready,
@@ -70,7 +71,9 @@ impl ConsoleRequest {
     /// # Errors
     /// [`Error::WrongArity`], and the errors of [`Command::parse`].
     pub fn parse(parts: &[Bytes]) -> Result<Self, Error> {
-        let Some((name, args)) = parts.split_first() else { return Err(Error::Syntax) };
+        let Some((name, args)) = parts.split_first() else {
+            return Err(Error::Syntax);
+        };
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
         let request = match (name.as_str(), args.len()) {
             ("owned", 1..) => Self::RunOwned(Command::parse(args)?),
@@ -86,27 +89,32 @@ impl ConsoleRequest {
             ("proceed", 0) => Self::Proceed,
             ("save", 0) => Self::Save(1),
             ("save", 1) => Self::Save(
-                String::from_utf8_lossy(&args[0]).parse::<NonZeroUsize>().map_err(|_| Error::NotAnInteger)?.get(),
+                String::from_utf8_lossy(&args[0])
+                    .parse::<NonZeroUsize>()
+                    .map_err(|_| Error::NotAnInteger)?
+                    .get(),
             ),
             ("digest", 0) => Self::Digest,
             ("ping", 0 | 1) => Self::Ping(args.first().cloned()),
             ("help", _) => Self::Help,
             ("quit" | "exit", 0) => Self::Quit,
             (
-                "owned" | "homed" | "subscribe" | "psubscribe" | "members" | "forget" | "stats" | "digest" | "proceed"
-                | "save" | "ping" | "quit" | "exit",
+                "owned" | "homed" | "subscribe" | "psubscribe" | "members" | "forget" | "stats"
+                | "digest" | "proceed" | "save" | "ping" | "quit" | "exit",
                 _,
             ) => {
                 return Err(Error::WrongArity { command: name });
             }
-            _ => Command::parse(parts).map(Self::Run).or_else(|error| fall_through(parts, error))?,
+            _ => Command::parse(parts)
+                .map(Self::Run)
+                .or_else(|error| fall_through(parts, error))?,
         };
         Ok(request)
     }
 }
 
-/// Returns a request for the command table if that knows the rejected command, or more forms of it. Otherwise returns
-/// the error.
+/// Returns a request for the command table if that knows the rejected command, or more forms of it.
+/// Otherwise returns the error.
 #[cfg_attr(not(feature = "resp"), allow(unused_variables))]
 fn fall_through(parts: &[Bytes], error: Error) -> Result<ConsoleRequest, Error> {
     #[cfg(feature = "resp")]
@@ -114,19 +122,29 @@ fn fall_through(parts: &[Bytes], error: Error) -> Result<ConsoleRequest, Error> 
         && (matches!(error, Error::UnknownCommand { .. })
             || entry.takes_arguments && matches!(error, Error::WrongArity { .. } | Error::Syntax))
     {
-        return Ok(ConsoleRequest::Table { words: parts.to_vec(), needs_ready: entry.needs_ready, error });
+        return Ok(ConsoleRequest::Table {
+            words: parts.to_vec(),
+            needs_ready: entry.needs_ready,
+            error,
+        });
     }
     Err(error)
 }
 
-/// Parses the command after `HOMED`. Only counter commands are accepted, because the prefix would not affect others.
+/// Parses the command after `HOMED`. Only counter commands are accepted, because the prefix would
+/// not affect others.
 fn parse_atomic(args: &[Bytes]) -> Result<ConsoleRequest, Error> {
     let command = Command::parse(args)?;
-    if matches!(command, Command::Incrby { .. } | Command::Hincrby { .. } | Command::Hincrbyex { .. }) {
+    if matches!(
+        command,
+        Command::Incrby { .. } | Command::Hincrby { .. } | Command::Hincrbyex { .. }
+    ) {
         return Ok(ConsoleRequest::RunAtomic(command));
     }
     let name = String::from_utf8_lossy(&args[0]).to_ascii_lowercase();
-    Err(Error::UnknownCommand { command: format!("homed {name}") })
+    Err(Error::UnknownCommand {
+        command: format!("homed {name}"),
+    })
 }
 
 #[cfg(test)]
@@ -134,19 +152,34 @@ mod tests {
     use super::*;
 
     fn parse(line: &str) -> Result<ConsoleRequest, Error> {
-        let parts: Vec<Bytes> = line.split(' ').map(|name| Bytes::copy_from_slice(name.as_bytes())).collect();
+        let parts: Vec<Bytes> = line
+            .split(' ')
+            .map(|name| Bytes::copy_from_slice(name.as_bytes()))
+            .collect();
         ConsoleRequest::parse(&parts)
     }
 
     #[test]
     fn console_requests_are_distinguished_from_data_commands() {
-        let sadd = Command::Sadd { key: "lobby".into(), members: vec!["alice".into()] };
+        let sadd = Command::Sadd {
+            key: "lobby".into(),
+            members: vec!["alice".into()],
+        };
         let table = [
             ("SADD lobby alice", ConsoleRequest::Run(sadd.clone())),
             ("OWNED SADD lobby alice", ConsoleRequest::RunOwned(sadd)),
-            ("subscribe a b", ConsoleRequest::Subscribe(SubscriptionType::Topic, vec!["a".into(), "b".into()])),
-            ("UNSUBSCRIBE", ConsoleRequest::Unsubscribe(SubscriptionType::Topic, vec![])),
-            ("PSubscribe a*", ConsoleRequest::Subscribe(SubscriptionType::Pattern, vec!["a*".into()])),
+            (
+                "subscribe a b",
+                ConsoleRequest::Subscribe(SubscriptionType::Topic, vec!["a".into(), "b".into()]),
+            ),
+            (
+                "UNSUBSCRIBE",
+                ConsoleRequest::Unsubscribe(SubscriptionType::Topic, vec![]),
+            ),
+            (
+                "PSubscribe a*",
+                ConsoleRequest::Subscribe(SubscriptionType::Pattern, vec!["a*".into()]),
+            ),
             ("MEMBERS", ConsoleRequest::Members),
             ("FORGET pod-1", ConsoleRequest::Forget("pod-1".into())),
             ("PING", ConsoleRequest::Ping(None)),
@@ -162,13 +195,22 @@ mod tests {
     #[test]
     fn parse_errors_use_redis_error_messages() {
         for (line, expected) in [
-            ("SUBSCRIBE", "ERR wrong number of arguments for 'subscribe' command"),
+            (
+                "SUBSCRIBE",
+                "ERR wrong number of arguments for 'subscribe' command",
+            ),
             ("OWNED", "ERR wrong number of arguments for 'owned' command"),
-            ("OWNED SADD lobby", "ERR wrong number of arguments for 'sadd' command"),
+            (
+                "OWNED SADD lobby",
+                "ERR wrong number of arguments for 'sadd' command",
+            ),
             ("OWNED MEMBERS", "ERR unknown command 'members'"),
             ("HOMED", "ERR wrong number of arguments for 'homed' command"),
             ("HOMED SADD lobby a", "ERR unknown command 'homed sadd'"),
-            ("MEMBERS all", "ERR wrong number of arguments for 'members' command"),
+            (
+                "MEMBERS all",
+                "ERR wrong number of arguments for 'members' command",
+            ),
             ("JUMP", "ERR unknown command 'jump'"),
         ] {
             assert_eq!(parse(line).unwrap_err().to_string(), expected, "{line}");

@@ -1,7 +1,8 @@
 //! The server side of a remote console.
 //!
-//! Replies are sent immediately. Subscription messages are buffered until the client polls for them. While the buffer
-//! is full, each subscription drops messages according to its own policy and reports the gap.
+//! Replies are sent immediately. Subscription messages are buffered until the client polls for
+//! them. While the buffer is full, each subscription drops messages according to its own policy and
+//! reports the gap.
 
 use bytes::Bytes;
 use tokio::sync::{Mutex, mpsc};
@@ -37,7 +38,11 @@ impl AdminSession {
     pub(crate) fn new(node: Node) -> Self {
         let (sender, buffered) = mpsc::channel(MAX_BUFFERED_LINES);
         let subscriptions = ConsoleSubscriptions::new(node.presence(), ChannelSink(sender));
-        Self { node, subscriptions: Mutex::new(subscriptions), buffered: Mutex::new(buffered) }
+        Self {
+            node,
+            subscriptions: Mutex::new(subscriptions),
+            buffered: Mutex::new(buffered),
+        }
     }
 
     /// Executes a command line and returns the reply.
@@ -49,11 +54,13 @@ impl AdminSession {
         };
         let result = match ConsoleRequest::parse(&args) {
             Ok(request) if request.needs_ready() && !self.node.is_ready() => {
-                let reason = self
-                    .node
-                    .quorum_shortfall()
-                    .map_or_else(|| "is still joining".to_owned(), |shortfall| shortfall.to_string());
-                return reply::error(&format!("LOADING this node {reason}; use a node that is ready"));
+                let reason = self.node.quorum_shortfall().map_or_else(
+                    || "is still joining".to_owned(),
+                    |shortfall| shortfall.to_string(),
+                );
+                return reply::error(&format!(
+                    "LOADING this node {reason}; use a node that is ready"
+                ));
             }
             Ok(request) => self.execute(request).await,
             Err(error) => Err(error),
@@ -63,14 +70,18 @@ impl AdminSession {
 
     async fn execute(&self, request: ConsoleRequest) -> Result<String, Error> {
         match request {
-            ConsoleRequest::Subscribe(kind, topics) => self.subscriptions.lock().await.add(kind, topics).await,
-            ConsoleRequest::Unsubscribe(kind, topics) => Ok(self.subscriptions.lock().await.remove(kind, topics).await),
+            ConsoleRequest::Subscribe(kind, topics) => {
+                self.subscriptions.lock().await.add(kind, topics).await
+            }
+            ConsoleRequest::Unsubscribe(kind, topics) => {
+                Ok(self.subscriptions.lock().await.remove(kind, topics).await)
+            }
             request => execute(&self.node, &self.node.presence(), request).await,
         }
     }
 
-    /// Waits for subscription lines, each of which is returned once. Returns `None` if nothing is buffered and there
-    /// are no subscriptions.
+    /// Waits for subscription lines, each of which is returned once. Returns `None` if nothing is
+    /// buffered and there are no subscriptions.
     pub(crate) async fn messages(&self) -> Option<Bytes> {
         let mut buffered = self.buffered.lock().await;
         if buffered.is_empty() && self.subscriptions.lock().await.is_empty() {

@@ -1,7 +1,8 @@
 //! Console subscriptions. Each is a task that formats messages as lines.
 //!
-//! A task waits while the output is full. Its subscription then drops messages according to its own policy and reports
-//! the gap, so an unread console slows neither the node nor other subscribers. Subscribing to a topic is idempotent.
+//! A task waits while the output is full. Its subscription then drops messages according to its own
+//! policy and reports the gap, so an unread console slows neither the node nor other subscribers.
+//! Subscribing to a topic is idempotent.
 
 use std::collections::BTreeMap;
 
@@ -53,14 +54,22 @@ pub struct ConsoleSubscriptions<P, O> {
 impl<P: Presence, O: LineSink> ConsoleSubscriptions<P, O> {
     /// Creates an empty set of subscriptions.
     pub fn new(presence: P, output: O) -> Self {
-        Self { presence, output, tasks: BTreeMap::new() }
+        Self {
+            presence,
+            output,
+            tasks: BTreeMap::new(),
+        }
     }
 
     /// Subscribes to each topic or pattern, and returns the formatted confirmations.
     ///
     /// # Errors
     /// The errors of [`Presence::subscribe`]. Subscriptions made before the error remain active.
-    pub async fn add(&mut self, kind: SubscriptionType, topics: Vec<Bytes>) -> Result<String, Error> {
+    pub async fn add(
+        &mut self,
+        kind: SubscriptionType,
+        topics: Vec<Bytes>,
+    ) -> Result<String, Error> {
         let mut text = String::new();
         for topic in topics {
             if !self.tasks.contains_key(&(kind, topic.clone())) {
@@ -69,16 +78,22 @@ impl<P: Presence, O: LineSink> ConsoleSubscriptions<P, O> {
                     SubscriptionType::Pattern => self.presence.psubscribe(&topic).await?,
                 };
                 let task = tokio::spawn(forward(subscription, topic.clone(), self.output.clone()));
-                self.tasks.insert((kind, topic.clone()), AbortOnDropHandle::new(task));
+                self.tasks
+                    .insert((kind, topic.clone()), AbortOnDropHandle::new(task));
             }
             text += &reply::subscription(kind.subscribe_name(), Some(&topic), self.tasks.len());
         }
         Ok(text)
     }
 
-    /// Unsubscribes from `topics`, or from everything of this kind if it is empty. Returns the formatted confirmations.
+    /// Unsubscribes from `topics`, or from everything of this kind if it is empty. Returns the
+    /// formatted confirmations.
     pub async fn remove(&mut self, kind: SubscriptionType, topics: Vec<Bytes>) -> String {
-        let topics = if topics.is_empty() { self.topics(kind) } else { topics };
+        let topics = if topics.is_empty() {
+            self.topics(kind)
+        } else {
+            topics
+        };
         if topics.is_empty() {
             return reply::subscription(kind.unsubscribe_name(), None, self.tasks.len());
         }
@@ -86,7 +101,8 @@ impl<P: Presence, O: LineSink> ConsoleSubscriptions<P, O> {
         for topic in topics {
             if let Some(task) = self.tasks.remove(&(kind, topic.clone())) {
                 task.abort();
-                // Wait until the subscription is dropped, so that no message follows the confirmation.
+                // Wait until the subscription is dropped, so that no message follows the
+                // confirmation.
                 let _ = task.await;
             }
             text += &reply::subscription(kind.unsubscribe_name(), Some(&topic), self.tasks.len());
@@ -107,7 +123,11 @@ impl<P: Presence, O: LineSink> ConsoleSubscriptions<P, O> {
     }
 
     fn topics(&self, kind: SubscriptionType) -> Vec<Bytes> {
-        self.tasks.keys().filter(|(k, _)| *k == kind).map(|(_, topic)| topic.clone()).collect()
+        self.tasks
+            .keys()
+            .filter(|(k, _)| *k == kind)
+            .map(|(_, topic)| topic.clone())
+            .collect()
     }
 }
 
@@ -120,10 +140,22 @@ async fn forward(mut subscription: Subscription, subscribed: Bytes, output: impl
 
 fn format_event(event: &Event, subscribed: &[u8]) -> String {
     match event {
-        Event::Message { topic, pattern: None, payload } => {
-            format!("message {} {}\n", reply::quote_if_needed(topic), reply::quote(payload))
+        Event::Message {
+            topic,
+            pattern: None,
+            payload,
+        } => {
+            format!(
+                "message {} {}\n",
+                reply::quote_if_needed(topic),
+                reply::quote(payload)
+            )
         }
-        Event::Message { topic, pattern: Some(pattern), payload } => {
+        Event::Message {
+            topic,
+            pattern: Some(pattern),
+            payload,
+        } => {
             format!(
                 "pmessage {} {} {}\n",
                 reply::quote_if_needed(pattern),
@@ -131,8 +163,12 @@ fn format_event(event: &Event, subscribed: &[u8]) -> String {
                 reply::quote(payload)
             )
         }
-        Event::Gap { missed: Some(missed) } => format!("gap {} {missed}\n", reply::quote_if_needed(subscribed)),
-        Event::Gap { missed: None } => format!("gap {} unknown\n", reply::quote_if_needed(subscribed)),
+        Event::Gap {
+            missed: Some(missed),
+        } => format!("gap {} {missed}\n", reply::quote_if_needed(subscribed)),
+        Event::Gap { missed: None } => {
+            format!("gap {} unknown\n", reply::quote_if_needed(subscribed))
+        }
         other => format!("event {} {other:?}\n", reply::quote_if_needed(subscribed)),
     }
 }
@@ -148,9 +184,21 @@ mod tests {
             pattern: pattern.map(Bytes::from),
             payload: "hello\nall".into(),
         };
-        assert_eq!(format_event(&message(None), b"chat"), "message chat \"hello\\nall\"\n");
-        assert_eq!(format_event(&message(Some("ch*")), b"ch*"), "pmessage ch* chat \"hello\\nall\"\n");
-        assert_eq!(format_event(&Event::Gap { missed: Some(12) }, b"chat"), "gap chat 12\n");
-        assert_eq!(format_event(&Event::Gap { missed: None }, b"chat"), "gap chat unknown\n");
+        assert_eq!(
+            format_event(&message(None), b"chat"),
+            "message chat \"hello\\nall\"\n"
+        );
+        assert_eq!(
+            format_event(&message(Some("ch*")), b"ch*"),
+            "pmessage ch* chat \"hello\\nall\"\n"
+        );
+        assert_eq!(
+            format_event(&Event::Gap { missed: Some(12) }, b"chat"),
+            "gap chat 12\n"
+        );
+        assert_eq!(
+            format_event(&Event::Gap { missed: None }, b"chat"),
+            "gap chat unknown\n"
+        );
     }
 }

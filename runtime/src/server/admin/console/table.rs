@@ -8,15 +8,19 @@ use crate::{Error, Node};
 
 /// Executes a command of the table and formats its reply. Returns `None` if the node has no table.
 pub(super) async fn execute(node: &Node, words: Vec<Bytes>) -> Option<Result<String, Error>> {
-    let is_info = words.first().is_some_and(|name| name.eq_ignore_ascii_case(b"info"));
+    let is_info = words
+        .first()
+        .is_some_and(|name| name.eq_ignore_ascii_case(b"info"));
     Some(console::execute(node, words).await?.map(|encoded| {
         let text = format(&mut &encoded[..], is_info);
-        text.unwrap_or_else(|| reply::error("ERR the command was executed, but its reply cannot be shown"))
+        text.unwrap_or_else(|| {
+            reply::error("ERR the command was executed, but its reply cannot be shown")
+        })
     }))
 }
 
-/// Formats the RESP2 reply at the front of `input`. With `is_raw`, strings are printed unquoted, as `redis-cli` does
-/// for `INFO`.
+/// Formats the RESP2 reply at the front of `input`. With `is_raw`, strings are printed unquoted, as
+/// `redis-cli` does for `INFO`.
 fn format(input: &mut &[u8], is_raw: bool) -> Option<String> {
     let (line, rest) = input.split_at(input.windows(2).position(|pair| pair == b"\r\n")?);
     *input = &rest[2..];
@@ -37,7 +41,9 @@ fn format(input: &mut &[u8], is_raw: bool) -> Option<String> {
             }
         }
         b'*' => {
-            let items: Option<Vec<String>> = (0..line.parse::<usize>().ok()?).map(|_| format(input, is_raw)).collect();
+            let items: Option<Vec<String>> = (0..line.parse::<usize>().ok()?)
+                .map(|_| format(input, is_raw))
+                .collect();
             reply::list(items?.into_iter())
         }
         _ => return None,

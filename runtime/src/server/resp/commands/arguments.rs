@@ -10,13 +10,16 @@ use crate::server::resp::error::{ErrorReply, RespResult};
 /// The longest option.
 const MAX_OPTION_BYTES: usize = 24;
 
-/// A lowercased argument for matching against options. An argument that is too long to be an option becomes empty.
+/// A lowercased argument for matching against options. An argument that is too long to be an option
+/// becomes empty.
 pub(super) struct Lowercase([u8; MAX_OPTION_BYTES], usize);
 
 impl Lowercase {
     pub(super) fn new(arg: &[u8]) -> Self {
         let mut lower = [0; MAX_OPTION_BYTES];
-        let Some(prefix) = lower.get_mut(..arg.len()) else { return Self(lower, 0) };
+        let Some(prefix) = lower.get_mut(..arg.len()) else {
+            return Self(lower, 0);
+        };
         prefix.copy_from_slice(arg);
         prefix.make_ascii_lowercase();
         Self(lower, arg.len())
@@ -42,13 +45,24 @@ impl<'a> Options<'a> {
 
 /// Parses an integer of at least `min`, or fails with `message`.
 pub(super) fn parse_at_least(min: usize, arg: &[u8], message: &'static str) -> RespResult<usize> {
-    let number = parse_integer(arg).ok().and_then(|number| usize::try_from(number).ok());
-    number.filter(|number| *number >= min).ok_or_else(|| message.into())
+    let number = parse_integer(arg)
+        .ok()
+        .and_then(|number| usize::try_from(number).ok());
+    number
+        .filter(|number| *number >= min)
+        .ok_or_else(|| message.into())
 }
 
-/// Converts inclusive `start` and `stop` indices into a range within `len`. Negative indices count from the end.
+/// Converts inclusive `start` and `stop` indices into a range within `len`. Negative indices count
+/// from the end.
 pub(super) fn index_range(start: i64, stop: i64, len: usize) -> Range<usize> {
-    let from_head = |index: i64| if index < 0 { index.saturating_add(len as i64) } else { index };
+    let from_head = |index: i64| {
+        if index < 0 {
+            index.saturating_add(len as i64)
+        } else {
+            index
+        }
+    };
     let clamp = |index: i64| index.clamp(0, len as i64) as usize;
     let start = clamp(from_head(start));
     start..clamp(from_head(stop).saturating_add(1)).max(start)
@@ -56,13 +70,23 @@ pub(super) fn index_range(start: i64, stop: i64, len: usize) -> Range<usize> {
 
 /// A floating-point number that is not NaN.
 pub(super) fn parse_float(arg: &[u8]) -> Option<f64> {
-    std::str::from_utf8(arg).ok()?.parse().ok().filter(|number: &f64| !number.is_nan())
+    std::str::from_utf8(arg)
+        .ok()?
+        .parse()
+        .ok()
+        .filter(|number: &f64| !number.is_nan())
 }
 
 pub(super) fn check_arg_count(args: Args<'_>, limit: usize) -> RespResult {
     if args.len() > limit {
         let (what, count, name) = ("arguments", args.len(), "max_arguments");
-        return Err(headcount_presence::Error::TooMany { what, count, limit, name }.into());
+        return Err(headcount_presence::Error::TooMany {
+            what,
+            count,
+            limit,
+            name,
+        }
+        .into());
     }
     Ok(())
 }

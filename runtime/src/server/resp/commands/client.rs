@@ -12,14 +12,25 @@ use crate::server::resp::session::{ReplyMode, Session};
 const MAX_LABEL_BYTES: usize = 1024;
 
 pub(super) fn client(session: &mut Session, args: Args<'_>) -> RespResult {
-    let Session { out, client, reply_mode, .. } = session;
+    let Session {
+        out,
+        client,
+        reply_mode,
+        ..
+    } = session;
     match (Lowercase::new(args[0]).as_str(), &args[1..]) {
         ("id", []) => out.put(client.id as usize),
-        ("getname", []) => out.put(Some(client.info.lock().name.as_str()).filter(|name| !name.is_empty())),
-        ("setname", [name]) => out.put(client.info.lock().name = parse_label("Client names", name)?),
+        ("getname", []) => {
+            out.put(Some(client.info.lock().name.as_str()).filter(|name| !name.is_empty()))
+        }
+        ("setname", [name]) => {
+            out.put(client.info.lock().name = parse_label("Client names", name)?)
+        }
         ("setinfo", [what, value]) => match Lowercase::new(what).as_str() {
             "lib-name" => out.put(client.info.lock().library = parse_label("lib-name", value)?),
-            "lib-ver" => out.put(client.info.lock().library_version = parse_label("lib-ver", value)?),
+            "lib-ver" => {
+                out.put(client.info.lock().library_version = parse_label("lib-ver", value)?)
+            }
             _ => Err(format!("ERR Unrecognized option '{}'", excerpt(what)).into()),
         },
         // A node evicts neither clients nor keys.
@@ -34,14 +45,19 @@ pub(super) fn client(session: &mut Session, args: Args<'_>) -> RespResult {
         ),
         ("info", []) => out.put(VerbatimText(info_line(client))),
         ("list", filters) => {
-            let lines = filter_clients(session, filters, false)?.iter().map(|client| info_line(client)).collect();
+            let lines = filter_clients(session, filters, false)?
+                .iter()
+                .map(|client| info_line(client))
+                .collect();
             session.out.put(VerbatimText(lines))
         }
         ("kill", [address]) => match kill(session, &[b"addr", address, b"skipme", b"no"])? {
             0 => Err("ERR No such client".into()),
             _ => session.out.put(()),
         },
-        ("kill", filters @ [_, _, ..]) => kill(session, filters).and_then(|killed| session.out.put(killed)),
+        ("kill", filters @ [_, _, ..]) => {
+            kill(session, filters).and_then(|killed| session.out.put(killed))
+        }
         _ => Err(ErrorReply::unknown_subcommand(
             "CLIENT",
             args[0],
@@ -53,7 +69,9 @@ pub(super) fn client(session: &mut Session, args: Args<'_>) -> RespResult {
 /// Validates a label, so that it cannot inject a field or a line into `CLIENT LIST`.
 pub(super) fn parse_label(what: &str, arg: &[u8]) -> RespResult<String> {
     if !arg.iter().all(u8::is_ascii_graphic) {
-        return Err(format!("ERR {what} cannot contain spaces, newlines or special characters.").into());
+        return Err(
+            format!("ERR {what} cannot contain spaces, newlines or special characters.").into(),
+        );
     }
     if arg.len() > MAX_LABEL_BYTES {
         return Err(format!("ERR {what} cannot be longer than {MAX_LABEL_BYTES} bytes").into());
@@ -74,7 +92,11 @@ fn kill(session: &mut Session, filters: Args<'_>) -> RespResult<usize> {
 }
 
 /// The clients that pass all filters.
-fn filter_clients(session: &Session, filters: Args<'_>, mut skips_me: bool) -> RespResult<Vec<Arc<Client>>> {
+fn filter_clients(
+    session: &Session,
+    filters: Args<'_>,
+    mut skips_me: bool,
+) -> RespResult<Vec<Arc<Client>>> {
     let (mut clients, mut options) = (session.server.clients.all(), Options(filters));
     while let Some(filter) = options.next() {
         let value = options.value()?;
@@ -104,13 +126,22 @@ fn info_line(client: &Client) -> String {
         (false, true) => 'P',
         (false, false) => 'N',
     };
-    let ClientInfo { name, user, library, library_version, subscriptions: [channels, patterns, shards] } = info;
+    let ClientInfo {
+        name,
+        user,
+        library,
+        library_version,
+        subscriptions: [channels, patterns, shards],
+    } = info;
     format!(
-        "id={} addr={} laddr={} name={name} age={} flags={flags} db=0 sub={channels} psub={patterns} \
-         ssub={shards} user={user} resp={} lib-name={library} lib-ver={library_version}\n",
+        "id={} addr={} laddr={} name={name} age={} flags={flags} db=0 sub={channels} \
+         psub={patterns} ssub={shards} user={user} resp={} lib-name={library} \
+         lib-ver={library_version}\n",
         client.id,
         client.peer_addr(),
-        client.local_addr.map_or_else(|| "unix:0".to_owned(), |to| to.to_string()),
+        client
+            .local_addr
+            .map_or_else(|| "unix:0".to_owned(), |to| to.to_string()),
         client.connected_at.elapsed().as_secs(),
         client.protocol().version(),
     )

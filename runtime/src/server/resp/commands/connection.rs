@@ -20,22 +20,29 @@ pub(super) fn hello(session: &mut Session, args: Args<'_>) -> RespResult {
         Some(Ok(_)) => return Err("NOPROTO unsupported protocol version".into()),
         Some(Err(_)) => return Err("ERR Protocol version is not an integer or out of range".into()),
     };
-    let (mut options, mut login, mut name) = (Options(args.get(1..).unwrap_or_default()), None, None);
+    let (mut options, mut login, mut name) =
+        (Options(args.get(1..).unwrap_or_default()), None, None);
     while let (given @ [_, ..], Some(option)) = (options.0, options.next()) {
         match (option.as_str(), options.0.len()) {
             ("auth", 2..) => login = Some((options.value()?, options.value()?)),
             ("setname", 1..) => name = Some(parse_label("Client names", options.value()?)?),
-            _ => return Err(format!("ERR Syntax error in HELLO option '{}'", excerpt(given[0])).into()),
+            _ => {
+                return Err(
+                    format!("ERR Syntax error in HELLO option '{}'", excerpt(given[0])).into(),
+                );
+            }
         }
     }
     if let Some((user, password)) = login {
         log_in(session, user, password)?;
     }
     if !session.is_authenticated() {
-        return Err("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> \
-                    AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol \
-                    version at the same time"
-            .into());
+        return Err(
+            "NOAUTH HELLO must be called with the client already authenticated, otherwise the \
+             HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and \
+             select the RESP protocol version at the same time"
+                .into(),
+        );
     }
     if let Some(name) = name {
         session.client.info.lock().name = name;
@@ -43,7 +50,10 @@ pub(super) fn hello(session: &mut Session, args: Args<'_>) -> RespResult {
     set_protocol(session, protocol);
     let out = session.out.map(7);
     out.put_flat([("server", "redis"), ("version", REDIS_VERSION)])?;
-    out.put_flat([("proto", protocol.version()), ("id", session.client.id as usize)])?;
+    out.put_flat([
+        ("proto", protocol.version()),
+        ("id", session.client.id as usize),
+    ])?;
     out.put_flat([("mode", "standalone"), ("role", "master")])?;
     out.put_flat([("modules", Vec::<()>::new())])
 }
@@ -55,11 +65,12 @@ fn set_protocol(session: &mut Session, protocol: Protocol) {
 
 pub(super) fn auth(session: &mut Session, args: Args<'_>) -> RespResult {
     match args {
-        [_] if session.server.users.allows_anonymous() => {
-            Err("ERR AUTH <password> called without any password configured for \
-                                                    the default user. Are you sure your configuration is correct?"
-                .into())
-        }
+        [_] if session.server.users.allows_anonymous() => Err("ERR AUTH <password> called \
+                                                               without any password configured \
+                                                               for the default user. Are you \
+                                                               sure your configuration is \
+                                                               correct?"
+            .into()),
         [password] => log_in(session, DEFAULT_USER.as_bytes(), password),
         [user, password] => log_in(session, user, password),
         _ => Err(ErrorReply::SYNTAX),
@@ -69,7 +80,9 @@ pub(super) fn auth(session: &mut Session, args: Args<'_>) -> RespResult {
 
 fn log_in(session: &mut Session, user: &[u8], password: &[u8]) -> RespResult {
     if !session.server.users.authenticate(user, password) {
-        session.server.record_failed_login(&session.client.peer_addr());
+        session
+            .server
+            .record_failed_login(&session.client.peer_addr());
         return Err("WRONGPASS invalid username-password pair or user is disabled.".into());
     }
     session.unauthenticated_since = None;
@@ -82,7 +95,11 @@ pub(super) fn acl(session: &mut Session, args: Args<'_>) -> RespResult {
         [subcommand] if subcommand.eq_ignore_ascii_case(b"whoami") => {
             session.out.put(session.client.info.lock().user.as_str())
         }
-        _ => Err(ErrorReply::unknown_subcommand("ACL", args[0], "WHOAMI; configure users with the setting resp.users")),
+        _ => Err(ErrorReply::unknown_subcommand(
+            "ACL",
+            args[0],
+            "WHOAMI; configure users with the setting resp.users",
+        )),
     }
 }
 
@@ -90,7 +107,9 @@ pub(super) fn ping(session: &mut Session, args: Args<'_>) -> RespResult {
     match (args, session.is_subscriber_mode()) {
         ([], false) => session.out.put(SimpleString("PONG")),
         ([message], false) => session.out.put(*message),
-        ([] | [_], true) => session.out.put(("pong", args.first().copied().unwrap_or_default())),
+        ([] | [_], true) => session
+            .out
+            .put(("pong", args.first().copied().unwrap_or_default())),
         _ => Err(ErrorReply::wrong_arity("ping")),
     }
 }
@@ -101,11 +120,14 @@ pub(super) fn select(session: &mut Session, args: Args<'_>) -> RespResult {
     session.out.put(())
 }
 
-/// Refuses any database but 0. Many clients ignore that error, so the session also loses its access to keys.
+/// Refuses any database but 0. Many clients ignore that error, so the session also loses its access
+/// to keys.
 pub(in crate::server::resp) fn check_database(session: &mut Session, index: &[u8]) -> RespResult {
     let rejection = match parse_integer(index) {
         Ok(0) => return Ok(()),
-        Ok(_) => "ERR DB index is out of range: headcount has one database. Use 0, and give the keys a prefix".into(),
+        Ok(_) => "ERR DB index is out of range: headcount has one database. Use 0, and give the \
+                  keys a prefix"
+            .into(),
         Err(error) => error.into(),
     };
     session.is_select_refused = true;

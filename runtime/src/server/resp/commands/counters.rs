@@ -1,5 +1,5 @@
-//! `INCR`, `DECR`, `INCRBY`, `DECRBY` and `HINCRBY`. They run atomically on the key's home node, so concurrent
-//! increments return distinct results.
+//! `INCR`, `DECR`, `INCRBY`, `DECRBY` and `HINCRBY`. They run atomically on the key's home node, so
+//! concurrent increments return distinct results.
 
 use headcount_presence::integer::parse_integer;
 use headcount_presence::internal::AtomicCommand;
@@ -13,7 +13,8 @@ pub(super) fn increment(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     call.execute_atomic(command, ReplyWriter::put)
 }
 
-/// Builds the atomic command for one of these, optionally also setting the key's time to live to `seconds`.
+/// Builds the atomic command for one of these, optionally also setting the key's time to live to
+/// `seconds`.
 #[inline]
 pub(in crate::server::resp) fn build_increment(
     name: &str,
@@ -24,9 +25,19 @@ pub(in crate::server::resp) fn build_increment(
         "incr" => (None, 1),
         "decr" => (None, -1),
         "incrby" => (None, parse_integer(args[1])?),
-        "decrby" => (None, parse_integer(args[1])?.checked_neg().ok_or("ERR decrement would overflow")?),
+        "decrby" => (
+            None,
+            parse_integer(args[1])?
+                .checked_neg()
+                .ok_or("ERR decrement would overflow")?,
+        ),
         "hincrby" => (Some(args[1].into()), parse_integer(args[2])?),
         _ => return Err(ErrorReply::SYNTAX),
     };
-    Ok(AtomicCommand::Increment { key: args[0].into(), field, by, seconds })
+    Ok(AtomicCommand::Increment {
+        key: args[0].into(),
+        field,
+        by,
+        seconds,
+    })
 }

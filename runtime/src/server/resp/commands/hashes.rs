@@ -8,12 +8,15 @@ use crate::server::resp::context::{Args, ReadContext, WriteContext};
 use crate::server::resp::error::{ErrorReply, RespResult};
 
 pub(super) fn hget(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
-    call.out.put(call.state.hash(args[0], call.now)?.get(args[1]))
+    call.out
+        .put(call.state.hash(args[0], call.now)?.get(args[1]))
 }
 
 pub(super) fn hmget(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let (hash, fields) = (call.state.hash(args[0], call.now)?, &args[1..]);
-    call.out.array(fields.len()).put_all(fields.iter().map(|field| hash.get(field)))
+    call.out
+        .array(fields.len())
+        .put_all(fields.iter().map(|field| hash.get(field)))
 }
 
 pub(super) fn hgetall(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
@@ -23,12 +26,16 @@ pub(super) fn hgetall(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
 
 pub(super) fn hkeys(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let hash = call.state.hash(args[0], call.now)?;
-    call.out.array(hash.len()).put_all(hash.iter().map(|(field, _)| field))
+    call.out
+        .array(hash.len())
+        .put_all(hash.iter().map(|(field, _)| field))
 }
 
 pub(super) fn hvals(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let hash = call.state.hash(args[0], call.now)?;
-    call.out.array(hash.len()).put_all(hash.iter().map(|(_, value)| value))
+    call.out
+        .array(hash.len())
+        .put_all(hash.iter().map(|(_, value)| value))
 }
 
 pub(super) fn hlen(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
@@ -36,15 +43,23 @@ pub(super) fn hlen(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
 }
 
 pub(super) fn hexists(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
-    call.out.put(call.state.hexists(args[0], args[1], call.now)?)
+    call.out
+        .put(call.state.hexists(args[0], args[1], call.now)?)
 }
 
 pub(super) fn hstrlen(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
-    call.out.put(call.state.hash(args[0], call.now)?.get(args[1]).map_or(0, |value| value.len()))
+    call.out.put(
+        call.state
+            .hash(args[0], call.now)?
+            .get(args[1])
+            .map_or(0, |value| value.len()),
+    )
 }
 
 pub(super) fn hrandfield(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
-    let options = (args.len() > 1).then(|| parse_sample_args(&args[1..], "withvalues")).transpose()?;
+    let options = (args.len() > 1)
+        .then(|| parse_sample_args(&args[1..], "withvalues"))
+        .transpose()?;
     let hash = call.state.hash(args[0], call.now)?;
     let Some((count, with_values)) = options else {
         return call.out.put(hash.random(call.rng).map(|(field, _)| field));
@@ -53,7 +68,9 @@ pub(super) fn hrandfield(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     if with_values {
         call.out.put_pairs(sampled)
     } else {
-        call.out.array(sampled.len()).put_all(sampled.map(|(field, _)| field))
+        call.out
+            .array(sampled.len())
+            .put_all(sampled.map(|(field, _)| field))
     }
 }
 
@@ -72,17 +89,28 @@ fn set_fields(call: &mut WriteContext<'_>, args: Args<'_>) -> RespResult<usize> 
     if args.len().is_multiple_of(2) {
         return Err(ErrorReply::wrong_arity(call.name));
     }
-    Ok(call.state.replica.hset(Owner::SHARED, args[0], &args[1..], call.now)?)
+    Ok(call
+        .state
+        .replica
+        .hset(Owner::SHARED, args[0], &args[1..], call.now)?)
 }
 
 pub(super) fn hdel(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
-    call.out.put(call.state.replica.hdel(args[0], &args[1..], call.now)?)
+    call.out
+        .put(call.state.replica.hdel(args[0], &args[1..], call.now)?)
 }
 
 pub(super) fn hsetnx(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
-    let edit =
-        Edit::SetField { field: args[1].into(), value: Some(args[2].into()), condition: WriteCondition::IF_MISSING };
-    call.execute_atomic(AtomicCommand::Edit { key: args[0].into(), edit }, |out, previous| {
-        out.put(previous == AtomicReply::Nil)
-    })
+    let edit = Edit::SetField {
+        field: args[1].into(),
+        value: Some(args[2].into()),
+        condition: WriteCondition::IF_MISSING,
+    };
+    call.execute_atomic(
+        AtomicCommand::Edit {
+            key: args[0].into(),
+            edit,
+        },
+        |out, previous| out.put(previous == AtomicReply::Nil),
+    )
 }

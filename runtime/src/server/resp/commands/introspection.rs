@@ -10,14 +10,24 @@ use crate::server::resp::session::Session;
 
 pub(super) fn command(session: &mut Session, args: Args<'_>) -> RespResult {
     let (out, all) = (&mut session.out, COMMANDS.iter());
-    let Some((subcommand, rest)) = args.split_first() else { return out.array(all.len()).put_all(all) };
+    let Some((subcommand, rest)) = args.split_first() else {
+        return out.array(all.len()).put_all(all);
+    };
     match (Lowercase::new(subcommand).as_str(), rest) {
         ("count", []) => out.put(all.len()),
-        ("list", []) => out.array(all.len()).put_all(all.map(|command| command.name)),
+        ("list", []) => out
+            .array(all.len())
+            .put_all(all.map(|command| command.name)),
         ("info", []) => out.array(all.len()).put_all(all),
-        ("info", names) => out.array(names.len()).put_all(names.iter().map(|name| find(name))),
+        ("info", names) => out
+            .array(names.len())
+            .put_all(names.iter().map(|name| find(name))),
         // redis-cli then falls back to its built-in help.
-        _ => Err(ErrorReply::unknown_subcommand("COMMAND", subcommand, "COUNT, LIST and INFO")),
+        _ => Err(ErrorReply::unknown_subcommand(
+            "COMMAND",
+            subcommand,
+            "COUNT, LIST and INFO",
+        )),
     }
 }
 
@@ -25,15 +35,22 @@ impl ToResp for &CommandSpec {
     fn write(self, out: &mut ReplyWriter) -> RespResult {
         let flags = [
             ("readonly", matches!(self.handler, CommandHandler::Read(_))),
-            ("write", matches!(self.handler, CommandHandler::Write(_)) || self.is_atomic(&[])),
+            (
+                "write",
+                matches!(self.handler, CommandHandler::Write(_)) || self.is_atomic(&[]),
+            ),
             ("homed", self.is_atomic(&[])),
             ("loading", self.has_flag(CommandFlags::WHILE_LOADING)),
             ("no_auth", self.has_flag(CommandFlags::BEFORE_AUTH)),
         ];
-        let flags: Vec<SimpleString> =
-            flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| SimpleString(flag)).collect();
+        let flags: Vec<SimpleString> = flags
+            .into_iter()
+            .filter(|(_, is_set)| *is_set)
+            .map(|(flag, _)| SimpleString(flag))
+            .collect();
         let KeySpec(keys) = self.keys;
-        out.array(10).put_flat([(self.name, i64::from(self.arity))])?;
+        out.array(10)
+            .put_flat([(self.name, i64::from(self.arity))])?;
         out.set(flags.len()).put_all(flags)?;
         out.put_all(keys.map(i64::from))?;
         // ACL categories, tips, key specifications and subcommands.

@@ -1,4 +1,5 @@
-//! List commands that run on the local replica: reads, pushes, and removals of locally visible elements.
+//! List commands that run on the local replica: reads, pushes, and removals of locally visible
+//! elements.
 
 use std::ops::Range;
 
@@ -11,11 +12,19 @@ use crate::server::resp::context::{Args, ReadContext, WriteContext};
 use crate::server::resp::error::{ErrorReply, RespResult};
 
 pub(super) fn push(call: WriteContext<'_>, args: Args<'_>, end: End) -> RespResult {
-    call.out.put(call.state.replica.push(Owner::SHARED, end, args[0], &args[1..], call.now)?)
+    call.out.put(
+        call.state
+            .replica
+            .push(Owner::SHARED, end, args[0], &args[1..], call.now)?,
+    )
 }
 
 pub(super) fn pushx(call: WriteContext<'_>, args: Args<'_>, end: End) -> RespResult {
-    if call.state.llen(args[0], call.now)? == 0 { call.out.put(0_usize) } else { push(call, args, end) }
+    if call.state.llen(args[0], call.now)? == 0 {
+        call.out.put(0_usize)
+    } else {
+        push(call, args, end)
+    }
 }
 
 pub(super) fn llen(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
@@ -25,13 +34,24 @@ pub(super) fn llen(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
 pub(super) fn lrange(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let (start, stop) = (parse_integer(args[1])?, parse_integer(args[2])?);
     let len = call.state.llen(args[0], call.now)?;
-    call.out.put(values_in_range(call.state.elements(args[0], call.now)?, index_range(start, stop, len), len))
+    call.out.put(values_in_range(
+        call.state.elements(args[0], call.now)?,
+        index_range(start, stop, len),
+        len,
+    ))
 }
 
 pub(super) fn lindex(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let len = call.state.llen(args[0], call.now)?;
     let index = if len == 0 { 0 } else { parse_integer(args[1])? };
-    call.out.put(values_in_range(call.state.elements(args[0], call.now)?, index_range(index, index, len), len).pop())
+    call.out.put(
+        values_in_range(
+            call.state.elements(args[0], call.now)?,
+            index_range(index, index, len),
+            len,
+        )
+        .pop(),
+    )
 }
 
 /// The values in an index range of a list of length `len`, traversed from the nearer end.
@@ -44,7 +64,11 @@ fn values_in_range<'a>(
     if range.start <= len - range.end {
         return values.skip(range.start).take(range.len()).collect();
     }
-    let mut found: Vec<_> = values.rev().skip(len - range.end).take(range.len()).collect();
+    let mut found: Vec<_> = values
+        .rev()
+        .skip(len - range.end)
+        .take(range.len())
+        .collect();
     found.reverse();
     found
 }
@@ -54,28 +78,42 @@ pub(super) fn lpos(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     while let Some(option) = options.next() {
         match option.as_str() {
             "rank" => rank = parse_integer(options.value()?)?,
-            "count" => count = Some(parse_at_least(0, options.value()?, "ERR COUNT can't be negative")?),
-            "maxlen" => max_len = parse_at_least(0, options.value()?, "ERR MAXLEN can't be negative")?,
+            "count" => {
+                count = Some(parse_at_least(
+                    0,
+                    options.value()?,
+                    "ERR COUNT can't be negative",
+                )?)
+            }
+            "maxlen" => {
+                max_len = parse_at_least(0, options.value()?, "ERR MAXLEN can't be negative")?
+            }
             _ => return Err(ErrorReply::SYNTAX),
         }
         if rank == i64::MIN {
             return Err("ERR value is out of range for RANK".into());
         }
         if rank == 0 {
-            return Err("ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \
-                        negative to start from the end of the list"
-                .into());
+            return Err(
+                "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second \
+                 ... or use negative to start from the end of the list"
+                    .into(),
+            );
         }
     }
     let len = call.state.llen(args[0], call.now)?;
-    let elements =
-        directed(call.state.elements(args[0], call.now)?, rank < 0).enumerate().take(zero_as_unlimited(max_len));
-    let positions =
-        elements.filter(|(_, (_, value))| *value == args[1]).map(|(at, _)| if rank < 0 { len - 1 - at } else { at });
+    let elements = directed(call.state.elements(args[0], call.now)?, rank < 0)
+        .enumerate()
+        .take(zero_as_unlimited(max_len));
+    let positions = elements
+        .filter(|(_, (_, value))| *value == args[1])
+        .map(|(at, _)| if rank < 0 { len - 1 - at } else { at });
     let mut positions = positions.skip(rank.unsigned_abs() as usize - 1);
     match count {
         None => call.out.put(positions.next()),
-        Some(count) => call.out.put(positions.take(zero_as_unlimited(count)).collect::<Vec<_>>()),
+        Some(count) => call
+            .out
+            .put(positions.take(zero_as_unlimited(count)).collect::<Vec<_>>()),
     }
 }
 
@@ -88,22 +126,39 @@ pub(super) fn ltrim(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         return call.out.put(());
     }
     let head = call.state.elements(key, call.now)?.take(kept.start);
-    let tail = call.state.elements(key, call.now)?.rev().take(len - kept.end);
+    let tail = call
+        .state
+        .elements(key, call.now)?
+        .rev()
+        .take(len - kept.end);
     let to_remove: Vec<ElementKey> = head.chain(tail).map(|(name, _)| name).collect();
-    call.out.put(call.state.remove_elements(key, &to_remove, call.now))
+    call.out
+        .put(call.state.remove_elements(key, &to_remove, call.now))
 }
 
 pub(super) fn lrem(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let count = parse_integer(args[1])?;
-    let equal = directed(call.state.elements(args[0], call.now)?, count < 0).filter(|(_, value)| *value == args[2]);
-    let to_remove: Vec<ElementKey> =
-        equal.map(|(name, _)| name).take(zero_as_unlimited(count.unsigned_abs() as usize)).collect();
+    let equal = directed(call.state.elements(args[0], call.now)?, count < 0)
+        .filter(|(_, value)| *value == args[2]);
+    let to_remove: Vec<ElementKey> = equal
+        .map(|(name, _)| name)
+        .take(zero_as_unlimited(count.unsigned_abs() as usize))
+        .collect();
     call.state.remove_elements(args[0], &to_remove, call.now);
     call.out.put(to_remove.len())
 }
 
-fn directed<T>(mut all: impl DoubleEndedIterator<Item = T>, is_from_tail: bool) -> impl Iterator<Item = T> {
-    std::iter::from_fn(move || if is_from_tail { all.next_back() } else { all.next() })
+fn directed<T>(
+    mut all: impl DoubleEndedIterator<Item = T>,
+    is_from_tail: bool,
+) -> impl Iterator<Item = T> {
+    std::iter::from_fn(move || {
+        if is_from_tail {
+            all.next_back()
+        } else {
+            all.next()
+        }
+    })
 }
 
 /// A count of zero means all.

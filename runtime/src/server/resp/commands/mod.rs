@@ -1,11 +1,17 @@
-//! The Redis commands. `table` lists each with its arity and handler, `unsupported` suggests alternatives to
-//! unsupported ones, and `arguments` parses arguments. Every other file is a command family.
+//! The Redis commands. `table` lists each with its arity and handler, `unsupported` suggests
+//! alternatives to unsupported ones, and `arguments` parses arguments. Every other file is a
+//! command family.
 //!
-//! A new command needs a function in its family, an entry in `table` and in `docs/redis-commands.md`, and a line in
-//! `runtime/tests/differential/redis_port/templates.rs`. The console then has it too, unless its row is marked `CONNECTION`.
+//! A new command needs a function in its family, an entry in `table` and in
+//! `docs/redis-commands.md`, and a line in `runtime/tests/differential/redis_port/templates.rs`.
+//! The console then has it too, unless its row is marked `CONNECTION`.
 
 // The table gives all functions one signature, and `()` is the reply OK.
-#![allow(clippy::needless_pass_by_value, clippy::unnecessary_wraps, clippy::unit_arg)]
+#![allow(
+    clippy::needless_pass_by_value,
+    clippy::unnecessary_wraps,
+    clippy::unit_arg
+)]
 
 mod arguments;
 mod client;
@@ -113,7 +119,10 @@ impl CommandSpec {
 
     /// The variant that is queued inside `MULTI`.
     pub(super) fn in_transaction(&'static self) -> &'static Self {
-        table::NON_BLOCKING.iter().find(|variant| variant.name == self.name).unwrap_or(self)
+        table::NON_BLOCKING
+            .iter()
+            .find(|variant| variant.name == self.name)
+            .unwrap_or(self)
     }
 
     pub(super) fn is_atomic(&self, args: Args<'_>) -> bool {
@@ -125,15 +134,23 @@ impl CommandSpec {
 #[inline]
 pub(super) fn find(name: &[u8]) -> Option<&'static CommandSpec> {
     static BY_NAME: LazyLock<Vec<(u128, &CommandSpec)>> = LazyLock::new(|| {
-        let mut all: Vec<_> = COMMANDS.iter().map(|command| (pack_name(command.name.as_bytes()), command)).collect();
+        let mut all: Vec<_> = COMMANDS
+            .iter()
+            .map(|command| (pack_name(command.name.as_bytes()), command))
+            .collect();
         all.sort_unstable_by_key(|(name, _)| *name);
         all
     });
     let target = (name.len() <= size_of::<u128>()).then(|| pack_name(name))?;
-    BY_NAME.binary_search_by_key(&target, |(name, _)| *name).ok().map(|at| BY_NAME[at].1)
+    BY_NAME
+        .binary_search_by_key(&target, |(name, _)| *name)
+        .ok()
+        .map(|at| BY_NAME[at].1)
 }
 
-/// Packs a name into one number. Setting bit 0x20 lowercases a letter, and never turns another byte into a letter.
+/// Packs a name into one number. Setting bit 0x20 lowercases a letter, and never turns another byte
+/// into a letter.
 fn pack_name(name: &[u8]) -> u128 {
-    name.iter().fold(0, |packed, byte| packed << 8 | u128::from(byte | 0x20))
+    name.iter()
+        .fold(0, |packed, byte| packed << 8 | u128::from(byte | 0x20))
 }

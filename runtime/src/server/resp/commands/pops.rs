@@ -1,9 +1,9 @@
 //! Pops from lists, sets and sorted sets. The key's home node gives each element to one client.
 //!
-//! A pop with a count is a sequence of single pops, so another client may take elements in between. The client receives
-//! what was popped even if a later pop fails. The exception is a pop with an unknown outcome: the client must learn
-//! that members may be lost, so it gets the error, and the members that this node holds are put back. List elements are
-//! requeued automatically.
+//! A pop with a count is a sequence of single pops, so another client may take elements in between.
+//! The client receives what was popped even if a later pop fails. The exception is a pop with an
+//! unknown outcome: the client must learn that members may be lost, so it gets the error, and the
+//! members that this node holds are put back. List elements are requeued automatically.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -46,7 +46,11 @@ pub(super) fn pop(call: WriteContext<'_>, args: Args<'_>, end: End) -> RespResul
     let key_exists = count == 0 && call.state.llen(args[0], call.now)? > 0;
     call.deferred(async move |server, out| {
         let popped = pop_many(server, count, || command.clone()).await?;
-        if popped.is_empty() && !key_exists { out.put(NullArray) } else { out.put(popped) }
+        if popped.is_empty() && !key_exists {
+            out.put(NullArray)
+        } else {
+            out.put(popped)
+        }
     })
 }
 
@@ -54,7 +58,10 @@ pub(super) fn spop(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let (key, mut seed): (Blob, u64) = (args[0].into(), call.rng.random());
     let mut command = move || {
         seed = seed.wrapping_add(1);
-        AtomicCommand::Edit { key: key.clone(), edit: Edit::PopMember { seed } }
+        AtomicCommand::Edit {
+            key: key.clone(),
+            edit: Edit::PopMember { seed },
+        }
     };
     let count = match args {
         [_] => return call.execute_atomic(command(), ReplyWriter::put),
@@ -83,7 +90,13 @@ pub(super) fn lmpop(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
 
 pub(super) fn blocking_pop(session: &mut Session, args: Args<'_>, end: End) -> RespResult {
     let (keys, timeout) = args.split_at(args.len() - 1);
-    block(session, copy_keys(keys), end, parse_timeout(timeout[0])?, None);
+    block(
+        session,
+        copy_keys(keys),
+        end,
+        parse_timeout(timeout[0])?,
+        None,
+    );
     Ok(())
 }
 
@@ -93,7 +106,13 @@ pub(super) fn blmpop(session: &mut Session, args: Args<'_>) -> RespResult {
     Ok(())
 }
 
-fn block(session: &mut Session, keys: Vec<Bytes>, end: End, timeout: Duration, count: Option<usize>) {
+fn block(
+    session: &mut Session,
+    keys: Vec<Bytes>,
+    end: End,
+    timeout: Duration,
+    count: Option<usize>,
+) {
     let client = Arc::clone(&session.client);
     client.is_blocked.store(true, Ordering::Relaxed);
     session.defer(async move |server, out| {
@@ -102,17 +121,23 @@ fn block(session: &mut Session, keys: Vec<Bytes>, end: End, timeout: Duration, c
             End::Right => server.presence.brpop(keys, timeout).await,
         };
         client.is_blocked.store(false, Ordering::Relaxed);
-        let Some((key, first)) = popped? else { return out.put(NullArray) };
-        let Some(count) = count else { return out.put((key, first)) };
+        let Some((key, first)) = popped? else {
+            return out.put(NullArray);
+        };
+        let Some(count) = count else {
+            return out.put((key, first));
+        };
         // The client must get the first element even if the other pops fail.
-        let mut popped = pop_many(server, count - 1, || list_pop(&key, end)).await.unwrap_or_default();
+        let mut popped = pop_many(server, count - 1, || list_pop(&key, end))
+            .await
+            .unwrap_or_default();
         popped.insert(0, (*first).into());
         out.put((key, popped))
     });
 }
 
-/// The home node has no sorted index, so this node chooses the member, and the home node pops it if its score is
-/// unchanged.
+/// The home node has no sorted index, so this node chooses the member, and the home node pops it if
+/// its score is unchanged.
 pub(super) fn zpop(call: WriteContext<'_>, args: Args<'_>, is_highest: bool) -> RespResult {
     let count = match args {
         [_] => None,
@@ -123,9 +148,17 @@ pub(super) fn zpop(call: WriteContext<'_>, args: Args<'_>, is_highest: bool) -> 
     let key = Blob::from(args[0]);
     call.deferred(async move |server, out| {
         let (mut popped, mut bytes): (Vec<(Bytes, Score)>, _) = (Vec::new(), 0);
-        while popped.len() < count.unwrap_or(1) && (popped.is_empty() || can_pop_more(server, bytes).await) {
+        while popped.len() < count.unwrap_or(1)
+            && (popped.is_empty() || can_pop_more(server, bytes).await)
+        {
             let result = pop_min_or_max(server, &key, is_highest).await;
-            match result.or_else(|rejection| if popped.is_empty() { Err(rejection) } else { Ok(Ok(None)) })? {
+            match result.or_else(|rejection| {
+                if popped.is_empty() {
+                    Err(rejection)
+                } else {
+                    Ok(Ok(None))
+                }
+            })? {
                 Ok(Some(member)) => {
                     bytes += member.0.len();
                     popped.push(member);
@@ -139,25 +172,51 @@ pub(super) fn zpop(call: WriteContext<'_>, args: Args<'_>, is_highest: bool) -> 
                 Ok(None) | Err(_) => break,
             }
         }
-        if count.is_some() { out.put_pairs(popped.into_iter()) } else { out.array(2 * popped.len()).put_flat(popped) }
+        if count.is_some() {
+            out.put_pairs(popped.into_iter())
+        } else {
+            out.array(2 * popped.len()).put_flat(popped)
+        }
     })
 }
 
-/// Pops the highest or lowest member. The outer error comes from the sorted index, the inner one from the home node.
+/// Pops the highest or lowest member. The outer error comes from the sorted index, the inner one
+/// from the home node.
 async fn pop_min_or_max(
     server: &ServerState,
     key: &Blob,
     is_highest: bool,
 ) -> RespResult<Result<Option<(Bytes, Score)>, Error>> {
     let (deadline, mut backoff) = (Instant::now() + server.limits.home_wait, RETRY_BACKOFF);
-    let min_or_max =
-        |index: &SortedScores| index.get_ascending(if is_highest { index.len().checked_sub(1)? } else { 0 });
+    let min_or_max = |index: &SortedScores| {
+        index.get_ascending(if is_highest {
+            index.len().checked_sub(1)?
+        } else {
+            0
+        })
+    };
     while Instant::now() < deadline {
-        let found = server.node.shared.read(|state, now| server.indexes.read(state, key, now, min_or_max))?;
-        let Some((score, member)) = found else { return Ok(Ok(None)) };
+        let found = server
+            .node
+            .shared
+            .read(|state, now| server.indexes.read(state, key, now, min_or_max))?;
+        let Some((score, member)) = found else {
+            return Ok(Ok(None));
+        };
         let condition = WriteCondition::if_equal(score.to_string().as_bytes());
-        let edit = Edit::SetField { field: (*member).into(), value: None, condition: condition.clone() };
-        match server.presence.execute_atomic(AtomicCommand::Edit { key: key.clone(), edit }).await {
+        let edit = Edit::SetField {
+            field: (*member).into(),
+            value: None,
+            condition: condition.clone(),
+        };
+        match server
+            .presence
+            .execute_atomic(AtomicCommand::Edit {
+                key: key.clone(),
+                edit,
+            })
+            .await
+        {
             Ok(previous) if condition.allows(previous.value().map(|previous| &**previous)) => {
                 return Ok(Ok(Some((member, Score(score)))));
             }
@@ -169,18 +228,34 @@ async fn pop_min_or_max(
 }
 
 /// Pops up to `count` elements from a list or a set.
-async fn pop_many(server: &ServerState, count: usize, mut pop: impl FnMut() -> AtomicCommand) -> RespResult<Vec<Blob>> {
+async fn pop_many(
+    server: &ServerState,
+    count: usize,
+    mut pop: impl FnMut() -> AtomicCommand,
+) -> RespResult<Vec<Blob>> {
     let (mut popped, mut requested, mut bytes): (Vec<Blob>, _, _) = (Vec::new(), 0, 0);
     let is_set = matches!(pop(), AtomicCommand::Edit { .. });
-    while popped.len() == requested && requested < count && (requested == 0 || can_pop_more(server, bytes).await) {
-        let more = (count - requested).min(MAX_POPS_IN_FLIGHT).min(4 * requested + 1);
+    while popped.len() == requested
+        && requested < count
+        && (requested == 0 || can_pop_more(server, bytes).await)
+    {
+        let more = (count - requested)
+            .min(MAX_POPS_IN_FLIGHT)
+            .min(4 * requested + 1);
         requested += more;
         let results = join_all((0..more).map(|_| server.presence.execute_atomic(pop()))).await;
         popped.extend(
-            results.iter().flatten().filter_map(AtomicReply::value).inspect(|value| bytes += value.len()).cloned(),
+            results
+                .iter()
+                .flatten()
+                .filter_map(AtomicReply::value)
+                .inspect(|value| bytes += value.len())
+                .cloned(),
         );
         let mut errors = results.into_iter().filter_map(Result::err);
-        if let Some(error) = errors.find(|error| popped.is_empty() || is_set && may_have_popped(error)) {
+        if let Some(error) =
+            errors.find(|error| popped.is_empty() || is_set && may_have_popped(error))
+        {
             for member in popped {
                 server.presence.sadd(&**pop().key(), &*member).await?;
             }
@@ -190,7 +265,8 @@ async fn pop_many(server: &ServerState, count: usize, mut pop: impl FnMut() -> A
     Ok(popped)
 }
 
-/// Yields to other clients, then checks whether to continue. A leaving node stops, as it has little time to reply.
+/// Yields to other clients, then checks whether to continue. A leaving node stops, as it has little
+/// time to reply.
 async fn can_pop_more(server: &ServerState, bytes: usize) -> bool {
     tokio::task::coop::consume_budget().await;
     bytes < MAX_POPPED_BYTES && !server.is_leaving.load(Ordering::Relaxed)
@@ -202,13 +278,19 @@ fn may_have_popped(error: &Error) -> bool {
 }
 
 fn list_pop(key: &[u8], end: End) -> AtomicCommand {
-    AtomicCommand::Pop { end, key: key.into(), wait: None }
+    AtomicCommand::Pop {
+        end,
+        key: key.into(),
+        wait: None,
+    }
 }
 
 /// `numkeys key.. LEFT|RIGHT [COUNT count]`
 fn parse_lmpop_args(args: Args<'_>) -> RespResult<(Vec<Bytes>, End, usize)> {
     let keys = parse_at_least(1, args[0], "ERR numkeys should be greater than 0")?;
-    let Some((keys, [end, rest @ ..])) = args[1..].split_at_checked(keys) else { return Err(ErrorReply::SYNTAX) };
+    let Some((keys, [end, rest @ ..])) = args[1..].split_at_checked(keys) else {
+        return Err(ErrorReply::SYNTAX);
+    };
     let end = match Lowercase::new(end).as_str() {
         "left" => End::Left,
         "right" => End::Right,
@@ -230,12 +312,15 @@ fn copy_keys(keys: Args<'_>) -> Vec<Bytes> {
 
 /// Parses a timeout in seconds. Zero means no timeout.
 fn parse_timeout(arg: &[u8]) -> RespResult<Duration> {
-    let ms = (parse_float(arg).ok_or("ERR timeout is not a float or out of range")? * 1000.0).ceil();
+    let ms =
+        (parse_float(arg).ok_or("ERR timeout is not a float or out of range")? * 1000.0).ceil();
     if ms < 0.0 {
         return Err("ERR timeout is negative".into());
     }
     if ms >= i64::MAX as f64 {
         return Err("ERR timeout is out of range".into());
     }
-    Ok(Some(Duration::from_millis(ms as u64)).filter(|wait| *wait <= MAX_BLOCK_TIMEOUT).unwrap_or_default())
+    Ok(Some(Duration::from_millis(ms as u64))
+        .filter(|wait| *wait <= MAX_BLOCK_TIMEOUT)
+        .unwrap_or_default())
 }

@@ -14,12 +14,21 @@ use crate::server::resp::subscriptions::ChannelKind;
 
 pub(super) fn publish(call: WriteContext<'_>, args: Args<'_>, kind: ChannelKind) -> RespResult {
     kind.check(args[0])?;
-    call.out.put(call.state.publish(&kind.topic(args[0]), args[1])?)
+    call.out
+        .put(call.state.publish(&kind.topic(args[0]), args[1])?)
 }
 
 pub(super) fn subscribe(session: &mut Session, names: Args<'_>, kind: ChannelKind) -> RespResult {
-    // A reconnecting client resubscribes to all its channels at once, so allow up to the subscription limit.
-    check_arg_count(names, session.server.limits.max_arguments.max(session.server.limits.max_subscriptions))?;
+    // A reconnecting client resubscribes to all its channels at once, so allow up to the
+    // subscription limit.
+    check_arg_count(
+        names,
+        session
+            .server
+            .limits
+            .max_arguments
+            .max(session.server.limits.max_subscriptions),
+    )?;
     let version = session.subscriptions.add(kind, names, &mut session.out)?;
     let server = Arc::clone(&session.server);
     session.pending_subscribe = Some(Box::pin(async move {
@@ -28,7 +37,9 @@ pub(super) fn subscribe(session: &mut Session, names: Args<'_>, kind: ChannelKin
             server
                 .node
                 .shared
-                .wait_until(server.limits.subscribe_wait, |state| state.acked_interest_version() >= version)
+                .wait_until(server.limits.subscribe_wait, |state| {
+                    state.acked_interest_version() >= version
+                })
                 .await;
         }
     }));
@@ -46,7 +57,11 @@ pub(super) fn pubsub(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
         ("shardchannels", pattern @ ([] | [_])) => channels(call, pattern, ChannelKind::Shard),
         ("numsub", names) => numsub(call, names, ChannelKind::Channel),
         ("shardnumsub", names) => numsub(call, names, ChannelKind::Shard),
-        ("numpat", []) => call.out.put(call.state.subscribed(SubscriptionKind::Pattern, |_| true).len()),
+        ("numpat", []) => call.out.put(
+            call.state
+                .subscribed(SubscriptionKind::Pattern, |_| true)
+                .len(),
+        ),
         _ => Err(ErrorReply::unknown_subcommand(
             "PUBSUB",
             args[0],
@@ -60,14 +75,19 @@ fn channels(call: ReadContext<'_>, pattern: Args<'_>, kind: ChannelKind) -> Resp
     call.server.limits.check_topic_bytes(pattern)?;
     let prefix = kind.topic(b"").len();
     let is_listed = |topic: &[u8]| {
-        topic.starts_with(SHARD_PREFIX) == (kind == ChannelKind::Shard) && glob_matches(pattern, &topic[prefix..])
+        topic.starts_with(SHARD_PREFIX) == (kind == ChannelKind::Shard)
+            && glob_matches(pattern, &topic[prefix..])
     };
     let topics = call.state.subscribed(SubscriptionKind::Topic, is_listed);
-    call.out.array(topics.len()).put_all(topics.into_iter().map(|topic| &topic[prefix..]))
+    call.out
+        .array(topics.len())
+        .put_all(topics.into_iter().map(|topic| &topic[prefix..]))
 }
 
 fn numsub(call: ReadContext<'_>, names: Args<'_>, kind: ChannelKind) -> RespResult {
-    call.out
-        .array(2 * names.len())
-        .put_flat(names.iter().map(|name| (*name, call.state.subscribers(&kind.topic(name)))))
+    call.out.array(2 * names.len()).put_flat(
+        names
+            .iter()
+            .map(|name| (*name, call.state.subscribers(&kind.topic(name)))),
+    )
 }

@@ -1,7 +1,7 @@
 //! `SCAN`, `SSCAN`, `HSCAN`, `ZSCAN`, and random sampling of members.
 //!
-//! Each node stores its entries in a different order. A cursor therefore identifies its node, so a client that has
-//! reconnected to another node gets an error instead of silently missing keys.
+//! Each node stores its entries in a different order. A cursor therefore identifies its node, so a
+//! client that has reconnected to another node gets an error instead of silently missing keys.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,8 @@ use super::arguments::Options;
 use crate::server::resp::context::{Args, ReadContext};
 use crate::server::resp::error::{ErrorReply, RespResult};
 
-/// The cursor bits that identify the node. With the 32 position bits, a cursor fits in a JavaScript number.
+/// The cursor bits that identify the node. With the 32 position bits, a cursor fits in a JavaScript
+/// number.
 const NODE_BITS: u32 = 20;
 
 /// The maximum number of members that one command may sample with replacement.
@@ -22,12 +23,21 @@ const MAX_SAMPLE_COUNT: u64 = 1_000_000;
 
 pub(super) fn scan_keys(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let (cursor, found) = scan(&call, call.state.keys(call.now), args)?;
-    call.out.put((cursor, found.into_iter().map(|(key, _)| key).collect::<Vec<_>>()))
+    call.out.put((
+        cursor,
+        found.into_iter().map(|(key, _)| key).collect::<Vec<_>>(),
+    ))
 }
 
 pub(super) fn sscan(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let (cursor, found) = scan(&call, call.state.members_of(args[0], call.now)?, &args[1..])?;
-    call.out.put((cursor, found.into_iter().map(|(member, _)| member).collect::<Vec<_>>()))
+    call.out.put((
+        cursor,
+        found
+            .into_iter()
+            .map(|(member, _)| member)
+            .collect::<Vec<_>>(),
+    ))
 }
 
 pub(super) fn hscan(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
@@ -36,10 +46,20 @@ pub(super) fn hscan(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     call.out.array(2 * found.len()).put_flat(found)
 }
 
-fn scan<'a>(call: &ReadContext<'_>, table: Table<'a>, args: Args<'_>) -> RespResult<(String, Vec<NamedValue<'a>>)> {
-    let cursor = std::str::from_utf8(args[0]).ok().and_then(|cursor| cursor.parse::<u64>().ok());
-    let (cursor, node) = (cursor.ok_or("ERR invalid cursor")?, call.state.origin().0 % (1 << NODE_BITS));
-    let (mut options, mut pattern, mut count, mut key_type) = (Options(&args[1..]), &b"*"[..], 10, None);
+fn scan<'a>(
+    call: &ReadContext<'_>,
+    table: Table<'a>,
+    args: Args<'_>,
+) -> RespResult<(String, Vec<NamedValue<'a>>)> {
+    let cursor = std::str::from_utf8(args[0])
+        .ok()
+        .and_then(|cursor| cursor.parse::<u64>().ok());
+    let (cursor, node) = (
+        cursor.ok_or("ERR invalid cursor")?,
+        call.state.origin().0 % (1 << NODE_BITS),
+    );
+    let (mut options, mut pattern, mut count, mut key_type) =
+        (Options(&args[1..]), &b"*"[..], 10, None);
     while let Some(option) = options.next() {
         match option.as_str() {
             "match" => pattern = options.value()?,
@@ -55,14 +75,27 @@ fn scan<'a>(call: &ReadContext<'_>, table: Table<'a>, args: Args<'_>) -> RespRes
         return Err("ERR a sorted set is a hash in headcount; use TYPE hash".into());
     }
     if cursor != 0 && cursor >> u32::BITS != node {
-        return Err("ERR invalid cursor: it is from another node, or from before a restart; start again with 0".into());
+        return Err(
+            "ERR invalid cursor: it is from another node, or from before a restart; start again \
+             with 0"
+                .into(),
+        );
     }
     call.server.limits.check_key(pattern)?;
     let (mut found, next) = table.scan(cursor as u32, count);
     found.retain(|(name, value)| {
-        glob_matches(pattern, name) && key_type.is_none_or(|key_type| key_type.eq_ignore_ascii_case(value))
+        glob_matches(pattern, name)
+            && key_type.is_none_or(|key_type| key_type.eq_ignore_ascii_case(value))
     });
-    Ok(((if next == 0 { 0 } else { node << u32::BITS | u64::from(next) }).to_string(), found))
+    Ok((
+        (if next == 0 {
+            0
+        } else {
+            node << u32::BITS | u64::from(next)
+        })
+        .to_string(),
+        found,
+    ))
 }
 
 /// As in Redis, a lone star also matches the empty name.
@@ -75,13 +108,16 @@ pub(super) fn parse_sample_args(args: Args<'_>, with_option: &str) -> RespResult
     let count = parse_integer(args[0])?;
     if count < 0 && count.unsigned_abs() > MAX_SAMPLE_COUNT {
         return Err(format!(
-            "ERR value is out of range: a negative count can return at most {MAX_SAMPLE_COUNT} elements"
+            "ERR value is out of range: a negative count can return at most {MAX_SAMPLE_COUNT} \
+             elements"
         )
         .into());
     }
     match args {
         [_] => Ok((count, false)),
-        [_, option] if !with_option.is_empty() && option.eq_ignore_ascii_case(with_option.as_bytes()) => {
+        [_, option]
+            if !with_option.is_empty() && option.eq_ignore_ascii_case(with_option.as_bytes()) =>
+        {
             Ok((count, true))
         }
         _ => Err(ErrorReply::SYNTAX),
@@ -92,7 +128,9 @@ pub(super) fn parse_sample_args(args: Args<'_>, with_option: &str) -> RespResult
 pub(super) fn sample<'a>(table: Table<'a>, count: i64, rng: &mut SmallRng) -> Vec<NamedValue<'a>> {
     let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     if count < 0 {
-        return std::iter::from_fn(|| table.random(rng)).take(wanted).collect();
+        return std::iter::from_fn(|| table.random(rng))
+            .take(wanted)
+            .collect();
     }
     let mut sampled: Vec<NamedValue<'a>> = if wanted > table.len() / 8 {
         table.iter().collect()

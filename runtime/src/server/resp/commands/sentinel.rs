@@ -1,7 +1,7 @@
 //! `SENTINEL` and `ROLE`: client failover to another node.
 //!
-//! Most clients accept multiple addresses only as a list of sentinels, so each ready node acts as a sentinel that
-//! reports itself as the master.
+//! Most clients accept multiple addresses only as a list of sentinels, so each ready node acts as a
+//! sentinel that reports itself as the master.
 
 use super::arguments::Lowercase;
 use crate::server::resp::context::Args;
@@ -15,11 +15,30 @@ pub(super) fn role(session: &mut Session, _: Args<'_>) -> RespResult {
 }
 
 pub(super) fn sentinel(session: &mut Session, args: Args<'_>) -> RespResult {
-    let Session { out, server, client, .. } = session;
-    let local_addr = client.local_addr.ok_or("ERR a Unix socket has no address to report; connect over TCP")?;
-    let (ip, port) = (local_addr.ip().to_canonical().to_string(), local_addr.port().to_string());
+    let Session {
+        out,
+        server,
+        client,
+        ..
+    } = session;
+    let local_addr = client
+        .local_addr
+        .ok_or("ERR a Unix socket has no address to report; connect over TCP")?;
+    let (ip, port) = (
+        local_addr.ip().to_canonical().to_string(),
+        local_addr.port().to_string(),
+    );
     let describe = |out: &mut ReplyWriter| {
-        let names = ["name", "ip", "port", "flags", "role-reported", "num-slaves", "num-other-sentinels", "quorum"];
+        let names = [
+            "name",
+            "ip",
+            "port",
+            "flags",
+            "role-reported",
+            "num-slaves",
+            "num-other-sentinels",
+            "quorum",
+        ];
         out.map(names.len()).put_flat(names.into_iter().zip([
             &*server.cluster,
             &ip,
@@ -36,8 +55,12 @@ pub(super) fn sentinel(session: &mut Session, args: Args<'_>) -> RespResult {
         ("get-master-addr-by-name" | "master" | "sentinels" | "replicas" | "slaves", [name])
             if *name != server.cluster.as_bytes() =>
         {
-            Err(format!("ERR No such master with that name: it is '{}', not '{}'", server.cluster, excerpt(name))
-                .into())
+            Err(format!(
+                "ERR No such master with that name: it is '{}', not '{}'",
+                server.cluster,
+                excerpt(name)
+            )
+            .into())
         }
         ("get-master-addr-by-name", [_]) => out.put((&*ip, &*port)),
         ("master", [_]) => describe(out),

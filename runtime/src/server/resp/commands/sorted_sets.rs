@@ -1,11 +1,13 @@
-//! Score commands of sorted sets, which are stored as hashes of integers. Commands that need the order are in
-//! `sorted_set_ranges`.
+//! Score commands of sorted sets, which are stored as hashes of integers. Commands that need the
+//! order are in `sorted_set_ranges`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use headcount_presence::Owner;
-use headcount_presence::internal::{AtomicCommand, AtomicReply, Blob, Edit, ReplacePolicy, WriteCondition};
+use headcount_presence::internal::{
+    AtomicCommand, AtomicReply, Blob, Edit, ReplacePolicy, WriteCondition,
+};
 
 use super::arguments::{Lowercase, parse_float};
 use super::scan::{parse_sample_args, sample};
@@ -72,7 +74,10 @@ impl ZaddFlags {
             Self { lt: true, .. } => ReplacePolicy::IfAbove(score),
             Self { .. } => ReplacePolicy::Always,
         };
-        WriteCondition { if_missing: !self.xx, replace }
+        WriteCondition {
+            if_missing: !self.xx,
+            replace,
+        }
     }
 
     /// Whether the reply counts a member that was written.
@@ -89,42 +94,84 @@ pub(super) fn is_conditional(args: Args<'_>) -> bool {
 
 pub(super) fn zadd(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let (key, (flags, pairs)) = (args[0], ZaddFlags::parse(&args[1..]));
-    let (pairs @ [_, ..], []) = pairs.as_chunks() else { return Err(ErrorReply::SYNTAX) };
+    let (pairs @ [_, ..], []) = pairs.as_chunks() else {
+        return Err(ErrorReply::SYNTAX);
+    };
     flags.check(pairs.len())?;
     if flags.incr {
         return zincrby(call, &[key, pairs[0][0], pairs[0][1]]);
     }
-    let scores = pairs.iter().map(|[score, _]| parse_score_arg(score)).collect::<RespResult<Vec<i64>>>()?;
+    let scores = pairs
+        .iter()
+        .map(|[score, _]| parse_score_arg(score))
+        .collect::<RespResult<Vec<i64>>>()?;
     let texts: Vec<String> = scores.iter().map(i64::to_string).collect();
-    let fields: Vec<&[u8]> =
-        pairs.iter().zip(&texts).flat_map(|([_, member], text)| [member, text.as_bytes()]).collect();
+    let fields: Vec<&[u8]> = pairs
+        .iter()
+        .zip(&texts)
+        .flat_map(|([_, member], text)| [member, text.as_bytes()])
+        .collect();
     call.server.limits.check_values("zadd", &fields)?;
     if flags.has_condition() {
-        let members = pairs.iter().map(|[_, member]| Blob::from(*member)).zip(scores).collect();
+        let members = pairs
+            .iter()
+            .map(|[_, member]| Blob::from(*member))
+            .zip(scores)
+            .collect();
         return zadd_atomic(call, key.into(), flags, members);
     }
     let (hash, mut written, mut counted) = (call.state.hash(key, call.now)?, BTreeMap::new(), 0);
     for [member, score] in fields.as_chunks().0 {
-        let previous = written.insert(member, *score).map(Cow::Borrowed).or_else(|| hash.get(member));
+        let previous = written
+            .insert(member, *score)
+            .map(Cow::Borrowed)
+            .or_else(|| hash.get(member));
         counted += usize::from(flags.is_counted(previous.as_deref(), score));
     }
-    call.state.replica.hset(Owner::SHARED, key, &fields, call.now)?;
+    call.state
+        .replica
+        .hset(Owner::SHARED, key, &fields, call.now)?;
     call.out.put(counted)
 }
 
-fn zadd_atomic(call: WriteContext<'_>, key: Blob, flags: ZaddFlags, members: Vec<(Blob, i64)>) -> RespResult {
+fn zadd_atomic(
+    call: WriteContext<'_>,
+    key: Blob,
+    flags: ZaddFlags,
+    members: Vec<(Blob, i64)>,
+) -> RespResult {
     call.deferred(async move |server, out| {
         let mut counted = 0;
         for (done, (field, score)) in members.into_iter().enumerate() {
-            let (condition, value) = (flags.condition(score), Blob::from(score.to_string().as_bytes()));
-            let edit = Edit::SetField { field, value: Some(value.clone()), condition: condition.clone() };
-            let previous = match server.presence.execute_atomic(AtomicCommand::Edit { key: key.clone(), edit }).await {
+            let (condition, value) = (
+                flags.condition(score),
+                Blob::from(score.to_string().as_bytes()),
+            );
+            let edit = Edit::SetField {
+                field,
+                value: Some(value.clone()),
+                condition: condition.clone(),
+            };
+            let previous = match server
+                .presence
+                .execute_atomic(AtomicCommand::Edit {
+                    key: key.clone(),
+                    edit,
+                })
+                .await
+            {
                 Ok(previous) => previous,
                 Err(error) if done == 0 => return Err(error.into()),
-                Err(error) => return Err(format!("ERR ZADD processed only its first {done} members: {error}").into()),
+                Err(error) => {
+                    return Err(format!(
+                        "ERR ZADD processed only its first {done} members: {error}"
+                    )
+                    .into());
+                }
             };
             let previous = previous.value().map(|previous| &**previous);
-            counted += usize::from(condition.allows(previous) && flags.is_counted(previous, &value));
+            counted +=
+                usize::from(condition.allows(previous) && flags.is_counted(previous, &value));
             tokio::task::coop::consume_budget().await;
         }
         out.put(counted)
@@ -139,26 +186,46 @@ pub(super) fn zincrby(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         seconds: None,
     };
     call.execute_atomic(increment, |out, sum| {
-        out.put(if let AtomicReply::Number(sum) = sum { Some(Score(sum)) } else { None })
+        out.put(if let AtomicReply::Number(sum) = sum {
+            Some(Score(sum))
+        } else {
+            None
+        })
     })
 }
 
 pub(super) fn zscore(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
-    call.out.put(call.state.hash(args[0], call.now)?.get(args[1]).as_deref().map(stored_score).transpose()?)
+    call.out.put(
+        call.state
+            .hash(args[0], call.now)?
+            .get(args[1])
+            .as_deref()
+            .map(stored_score)
+            .transpose()?,
+    )
 }
 
 pub(super) fn zmscore(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let hash = call.state.hash(args[0], call.now)?;
-    let scores = args[1..].iter().map(|member| hash.get(member).as_deref().map(stored_score).transpose());
+    let scores = args[1..]
+        .iter()
+        .map(|member| hash.get(member).as_deref().map(stored_score).transpose());
     call.out.put(scores.collect::<RespResult<Vec<_>>>()?)
 }
 
 pub(super) fn zrandmember(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
-    let options = (args.len() > 1).then(|| parse_sample_args(&args[1..], "withscores")).transpose()?;
-    let Some((count, true)) = options else { return super::hashes::hrandfield(call, args) };
+    let options = (args.len() > 1)
+        .then(|| parse_sample_args(&args[1..], "withscores"))
+        .transpose()?;
+    let Some((count, true)) = options else {
+        return super::hashes::hrandfield(call, args);
+    };
     let drawn = sample(call.state.hash(args[0], call.now)?, count, call.rng).into_iter();
     call.out.put_pairs(
-        drawn.map(|(member, value)| Ok((member, stored_score(&value)?))).collect::<RespResult<Vec<_>>>()?.into_iter(),
+        drawn
+            .map(|(member, value)| Ok((member, stored_score(&value)?)))
+            .collect::<RespResult<Vec<_>>>()?
+            .into_iter(),
     )
 }
 
@@ -168,12 +235,18 @@ fn stored_score(value: &[u8]) -> RespResult<Score> {
 
 /// Parses an integer score, written as `5`, `5.0` or `5e3`.
 fn parse_score_arg(arg: &[u8]) -> RespResult<i64> {
-    if let Some(score) = std::str::from_utf8(arg).ok().and_then(|text| text.parse().ok()) {
+    if let Some(score) = std::str::from_utf8(arg)
+        .ok()
+        .and_then(|text| text.parse().ok())
+    {
         return Ok(score);
     }
     let score = parse_float(arg).ok_or("ERR value is not a valid float")?;
     if score.fract() != 0.0 || score.abs() >= i64::MAX as f64 {
-        return Err("ERR scores are 64-bit integers in headcount; use a smaller unit, such as milliseconds".into());
+        return Err(
+            "ERR scores are 64-bit integers in headcount; use a smaller unit, such as milliseconds"
+                .into(),
+        );
     }
     Ok(score as i64)
 }

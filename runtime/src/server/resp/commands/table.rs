@@ -6,8 +6,9 @@ use super::expiry::TimeUnit::{AtMs, AtSeconds, Ms, Seconds};
 use super::sets::SetOp::{Difference, Intersection, Union};
 use super::sorted_set_ranges::RangeBy::{Rank, Score};
 use super::{
-    CommandFlags, CommandHandler, CommandSpec, KeySpec, client, connection, counters, expiry, hashes, introspection,
-    keys, lists, pops, pubsub, scan, sentinel, server, sets, sorted_set_ranges, sorted_sets, strings, wait,
+    CommandFlags, CommandHandler, CommandSpec, KeySpec, client, connection, counters, expiry,
+    hashes, introspection, keys, lists, pops, pubsub, scan, sentinel, server, sets,
+    sorted_set_ranges, sorted_sets, strings, wait,
 };
 use crate::server::resp::context::{Args, ReadContext, WriteContext};
 use crate::server::resp::error::RespResult;
@@ -24,14 +25,23 @@ const USES_INDEX: &[CommandFlags] = &[CommandFlags::USES_INDEX, CommandFlags::SL
 const ANY_DATABASE: &[CommandFlags] = &[CommandFlags::ANY_DATABASE];
 const CONNECTION: &[CommandFlags] = &[CommandFlags::CONNECTION];
 const LOADING: &[CommandFlags] = &[CommandFlags::WHILE_LOADING];
-const SUBSCRIBER_MODE: &[CommandFlags] = &[CommandFlags::WHILE_LOADING, CommandFlags::WHILE_SUBSCRIBED];
+const SUBSCRIBER_MODE: &[CommandFlags] =
+    &[CommandFlags::WHILE_LOADING, CommandFlags::WHILE_SUBSCRIBED];
 const UNMUTED: &[CommandFlags] = &[CommandFlags::UNMUTED];
-const SUBSCRIBING: &[CommandFlags] =
-    &[CommandFlags::WHILE_LOADING, CommandFlags::WHILE_SUBSCRIBED, CommandFlags::UNMUTED, CommandFlags::CONNECTION];
+const SUBSCRIBING: &[CommandFlags] = &[
+    CommandFlags::WHILE_LOADING,
+    CommandFlags::WHILE_SUBSCRIBED,
+    CommandFlags::UNMUTED,
+    CommandFlags::CONNECTION,
+];
 const LOGIN: &[CommandFlags] = &[CommandFlags::WHILE_LOADING, CommandFlags::BEFORE_AUTH];
 const TRANSACTION_CONTROL: &[CommandFlags] = &[CommandFlags::WHILE_LOADING, CommandFlags::UNQUEUED];
-const ALWAYS: &[CommandFlags] =
-    &[CommandFlags::WHILE_LOADING, CommandFlags::WHILE_SUBSCRIBED, CommandFlags::BEFORE_AUTH, CommandFlags::UNQUEUED];
+const ALWAYS: &[CommandFlags] = &[
+    CommandFlags::WHILE_LOADING,
+    CommandFlags::WHILE_SUBSCRIBED,
+    CommandFlags::BEFORE_AUTH,
+    CommandFlags::UNQUEUED,
+];
 
 pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     // Strings
@@ -68,12 +78,20 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     standalone("flushall", -1, keys::flush),
     read("ttl", 2, |call, args| expiry::ttl(call, args, Seconds)),
     read("pttl", 2, |call, args| expiry::ttl(call, args, Ms)),
-    read("expiretime", 2, |call, args| expiry::ttl(call, args, AtSeconds)),
+    read("expiretime", 2, |call, args| {
+        expiry::ttl(call, args, AtSeconds)
+    }),
     read("pexpiretime", 2, |call, args| expiry::ttl(call, args, AtMs)),
-    write("expire", -3, |call, args| expiry::expire(call, args, Seconds)),
+    write("expire", -3, |call, args| {
+        expiry::expire(call, args, Seconds)
+    }),
     write("pexpire", -3, |call, args| expiry::expire(call, args, Ms)),
-    write("expireat", -3, |call, args| expiry::expire(call, args, AtSeconds)),
-    write("pexpireat", -3, |call, args| expiry::expire(call, args, AtMs)),
+    write("expireat", -3, |call, args| {
+        expiry::expire(call, args, AtSeconds)
+    }),
+    write("pexpireat", -3, |call, args| {
+        expiry::expire(call, args, AtMs)
+    }),
     write("persist", 2, expiry::persist),
     // Hashes
     read("hget", 3, hashes::hget),
@@ -98,15 +116,39 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     read("scard", 2, sets::scard),
     read("srandmember", -2, sets::srandmember).with(SLOW),
     read("sscan", -3, scan::sscan).with(SLOW),
-    read("sinter", -2, |call, args| sets::set_op(call, args, Intersection)).keys(ALL).with(SLOW),
-    read("sunion", -2, |call, args| sets::set_op(call, args, Union)).keys(ALL).with(SLOW),
-    read("sdiff", -2, |call, args| sets::set_op(call, args, Difference)).keys(ALL).with(SLOW),
-    read("sintercard", -3, sets::sintercard).keys(NONE).with(SLOW),
+    read("sinter", -2, |call, args| {
+        sets::set_op(call, args, Intersection)
+    })
+    .keys(ALL)
+    .with(SLOW),
+    read("sunion", -2, |call, args| sets::set_op(call, args, Union))
+        .keys(ALL)
+        .with(SLOW),
+    read("sdiff", -2, |call, args| {
+        sets::set_op(call, args, Difference)
+    })
+    .keys(ALL)
+    .with(SLOW),
+    read("sintercard", -3, sets::sintercard)
+        .keys(NONE)
+        .with(SLOW),
     write("sadd", -3, sets::sadd),
     write("srem", -3, sets::srem),
-    write("sinterstore", -3, |call, args| sets::set_op_store(call, args, Intersection)).keys(ALL).with(SLOW),
-    write("sunionstore", -3, |call, args| sets::set_op_store(call, args, Union)).keys(ALL).with(SLOW),
-    write("sdiffstore", -3, |call, args| sets::set_op_store(call, args, Difference)).keys(ALL).with(SLOW),
+    write("sinterstore", -3, |call, args| {
+        sets::set_op_store(call, args, Intersection)
+    })
+    .keys(ALL)
+    .with(SLOW),
+    write("sunionstore", -3, |call, args| {
+        sets::set_op_store(call, args, Union)
+    })
+    .keys(ALL)
+    .with(SLOW),
+    write("sdiffstore", -3, |call, args| {
+        sets::set_op_store(call, args, Difference)
+    })
+    .keys(ALL)
+    .with(SLOW),
     atomic("spop", -2, pops::spop),
     // Lists
     read("llen", 2, lists::llen),
@@ -122,12 +164,16 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     atomic("lpop", -2, |call, args| pops::pop(call, args, Left)),
     atomic("rpop", -2, |call, args| pops::pop(call, args, Right)),
     atomic("lmpop", -4, pops::lmpop).keys(NONE),
-    standalone("blpop", -3, |session, args| pops::blocking_pop(session, args, Left))
-        .keys(KeySpec([1, -2, 1]))
-        .atomic_if(|_| true),
-    standalone("brpop", -3, |session, args| pops::blocking_pop(session, args, Right))
-        .keys(KeySpec([1, -2, 1]))
-        .atomic_if(|_| true),
+    standalone("blpop", -3, |session, args| {
+        pops::blocking_pop(session, args, Left)
+    })
+    .keys(KeySpec([1, -2, 1]))
+    .atomic_if(|_| true),
+    standalone("brpop", -3, |session, args| {
+        pops::blocking_pop(session, args, Right)
+    })
+    .keys(KeySpec([1, -2, 1]))
+    .atomic_if(|_| true),
     standalone("blmpop", -5, pops::blmpop).atomic_if(|_| true),
     // Sorted sets
     read("zscore", 3, sorted_sets::zscore),
@@ -136,46 +182,122 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     read("zrandmember", -2, sorted_sets::zrandmember).with(SLOW),
     read("zscan", -3, scan::hscan).with(SLOW),
     read("zcount", 4, sorted_set_ranges::zcount).with(USES_INDEX),
-    read("zrank", -3, |call, args| sorted_set_ranges::zrank(call, args, false)).with(USES_INDEX),
-    read("zrevrank", -3, |call, args| sorted_set_ranges::zrank(call, args, true)).with(USES_INDEX),
-    read("zrange", -4, |call, args| sorted_set_ranges::zrange(call, args, None)).with(USES_INDEX),
-    read("zrevrange", -4, |call, args| sorted_set_ranges::zrange(call, args, Some((Rank, true)))).with(USES_INDEX),
-    read("zrangebyscore", -4, |call, args| sorted_set_ranges::zrange(call, args, Some((Score, false))))
-        .with(USES_INDEX),
-    read("zrevrangebyscore", -4, |call, args| sorted_set_ranges::zrange(call, args, Some((Score, true))))
-        .with(USES_INDEX),
+    read("zrank", -3, |call, args| {
+        sorted_set_ranges::zrank(call, args, false)
+    })
+    .with(USES_INDEX),
+    read("zrevrank", -3, |call, args| {
+        sorted_set_ranges::zrank(call, args, true)
+    })
+    .with(USES_INDEX),
+    read("zrange", -4, |call, args| {
+        sorted_set_ranges::zrange(call, args, None)
+    })
+    .with(USES_INDEX),
+    read("zrevrange", -4, |call, args| {
+        sorted_set_ranges::zrange(call, args, Some((Rank, true)))
+    })
+    .with(USES_INDEX),
+    read("zrangebyscore", -4, |call, args| {
+        sorted_set_ranges::zrange(call, args, Some((Score, false)))
+    })
+    .with(USES_INDEX),
+    read("zrevrangebyscore", -4, |call, args| {
+        sorted_set_ranges::zrange(call, args, Some((Score, true)))
+    })
+    .with(USES_INDEX),
     write("zadd", -4, sorted_sets::zadd).atomic_if(sorted_sets::is_conditional),
     write("zrem", -3, hashes::hdel),
-    write("zremrangebyrank", 4, |call, args| sorted_set_ranges::zremrange(call, args, Rank)).with(USES_INDEX),
-    write("zremrangebyscore", 4, |call, args| sorted_set_ranges::zremrange(call, args, Score)).with(USES_INDEX),
+    write("zremrangebyrank", 4, |call, args| {
+        sorted_set_ranges::zremrange(call, args, Rank)
+    })
+    .with(USES_INDEX),
+    write("zremrangebyscore", 4, |call, args| {
+        sorted_set_ranges::zremrange(call, args, Score)
+    })
+    .with(USES_INDEX),
     atomic("zincrby", 4, sorted_sets::zincrby),
     atomic("zpopmin", -2, |call, args| pops::zpop(call, args, false)).with(USES_INDEX),
     atomic("zpopmax", -2, |call, args| pops::zpop(call, args, true)).with(USES_INDEX),
     // Topics
-    write("publish", 3, |call, args| pubsub::publish(call, args, Channel)).keys(NONE).with(ANY_DATABASE),
-    write("spublish", 3, |call, args| pubsub::publish(call, args, Shard)).keys(NONE).with(ANY_DATABASE),
-    read("pubsub", -2, pubsub::pubsub).keys(NONE).with(SLOW).with(ANY_DATABASE),
-    standalone("subscribe", -2, |session, args| pubsub::subscribe(session, args, Channel)).with(SUBSCRIBING),
-    standalone("psubscribe", -2, |session, args| pubsub::subscribe(session, args, Pattern)).with(SUBSCRIBING),
-    standalone("ssubscribe", -2, |session, args| pubsub::subscribe(session, args, Shard)).with(SUBSCRIBING),
-    standalone("unsubscribe", -1, |session, args| pubsub::unsubscribe(session, args, Channel)).with(SUBSCRIBING),
-    standalone("punsubscribe", -1, |session, args| pubsub::unsubscribe(session, args, Pattern)).with(SUBSCRIBING),
-    standalone("sunsubscribe", -1, |session, args| pubsub::unsubscribe(session, args, Shard)).with(SUBSCRIBING),
+    write("publish", 3, |call, args| {
+        pubsub::publish(call, args, Channel)
+    })
+    .keys(NONE)
+    .with(ANY_DATABASE),
+    write("spublish", 3, |call, args| {
+        pubsub::publish(call, args, Shard)
+    })
+    .keys(NONE)
+    .with(ANY_DATABASE),
+    read("pubsub", -2, pubsub::pubsub)
+        .keys(NONE)
+        .with(SLOW)
+        .with(ANY_DATABASE),
+    standalone("subscribe", -2, |session, args| {
+        pubsub::subscribe(session, args, Channel)
+    })
+    .with(SUBSCRIBING),
+    standalone("psubscribe", -2, |session, args| {
+        pubsub::subscribe(session, args, Pattern)
+    })
+    .with(SUBSCRIBING),
+    standalone("ssubscribe", -2, |session, args| {
+        pubsub::subscribe(session, args, Shard)
+    })
+    .with(SUBSCRIBING),
+    standalone("unsubscribe", -1, |session, args| {
+        pubsub::unsubscribe(session, args, Channel)
+    })
+    .with(SUBSCRIBING),
+    standalone("punsubscribe", -1, |session, args| {
+        pubsub::unsubscribe(session, args, Pattern)
+    })
+    .with(SUBSCRIBING),
+    standalone("sunsubscribe", -1, |session, args| {
+        pubsub::unsubscribe(session, args, Shard)
+    })
+    .with(SUBSCRIBING),
     // The connection
-    standalone("hello", -1, connection::hello).with(LOGIN).with(UNMUTED).with(CONNECTION),
-    unlocked("auth", -2, connection::auth).with(LOGIN).with(CONNECTION),
+    standalone("hello", -1, connection::hello)
+        .with(LOGIN)
+        .with(UNMUTED)
+        .with(CONNECTION),
+    unlocked("auth", -2, connection::auth)
+        .with(LOGIN)
+        .with(CONNECTION),
     unlocked("ping", -1, connection::ping).with(SUBSCRIBER_MODE),
     unlocked("echo", 2, |session, args| session.out.put(args[0])).with(LOADING),
-    unlocked("select", 2, connection::select).with(LOADING).with(CONNECTION),
-    unlocked("client", -2, client::client).with(LOADING).with(CONNECTION),
-    unlocked("acl", -2, connection::acl).with(LOADING).with(CONNECTION),
-    unlocked("quit", -1, connection::quit).with(ALWAYS).with(CONNECTION),
-    standalone("reset", 1, connection::reset).with(ALWAYS).with(UNMUTED).with(CONNECTION),
-    unlocked("multi", 1, transaction::multi).with(TRANSACTION_CONTROL).with(CONNECTION),
-    standalone("exec", 1, transaction::exec).with(TRANSACTION_CONTROL).with(CONNECTION),
-    unlocked("discard", 1, transaction::discard).with(TRANSACTION_CONTROL).with(CONNECTION),
-    unlocked("unwatch", 1, transaction::unwatch).with(LOADING).with(CONNECTION),
-    // The server. ioredis asks a subscribed connection for INFO, and without it never restores its subscriptions.
+    unlocked("select", 2, connection::select)
+        .with(LOADING)
+        .with(CONNECTION),
+    unlocked("client", -2, client::client)
+        .with(LOADING)
+        .with(CONNECTION),
+    unlocked("acl", -2, connection::acl)
+        .with(LOADING)
+        .with(CONNECTION),
+    unlocked("quit", -1, connection::quit)
+        .with(ALWAYS)
+        .with(CONNECTION),
+    standalone("reset", 1, connection::reset)
+        .with(ALWAYS)
+        .with(UNMUTED)
+        .with(CONNECTION),
+    unlocked("multi", 1, transaction::multi)
+        .with(TRANSACTION_CONTROL)
+        .with(CONNECTION),
+    standalone("exec", 1, transaction::exec)
+        .with(TRANSACTION_CONTROL)
+        .with(CONNECTION),
+    unlocked("discard", 1, transaction::discard)
+        .with(TRANSACTION_CONTROL)
+        .with(CONNECTION),
+    unlocked("unwatch", 1, transaction::unwatch)
+        .with(LOADING)
+        .with(CONNECTION),
+    // The server. ioredis asks a subscribed connection for INFO, and without it never restores its
+    // subscriptions.
     standalone("info", -1, server::info).with(SUBSCRIBER_MODE),
     unlocked("config", -2, server::config).with(LOADING),
     unlocked("command", -1, introspection::command).with(LOADING),
@@ -188,20 +310,34 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
 ];
 
 /// The non-blocking variants that replace blocking commands inside `MULTI`.
-pub(super) static NON_BLOCKING: &[CommandSpec] =
-    &[write("wait", 3, wait::wait_in_transaction), write("waitaof", 4, wait::waitaof_in_transaction)];
+pub(super) static NON_BLOCKING: &[CommandSpec] = &[
+    write("wait", 3, wait::wait_in_transaction),
+    write("waitaof", 4, wait::waitaof_in_transaction),
+];
 
 type SessionHandler = fn(&mut Session, Args<'_>) -> RespResult;
 
-const fn read(name: &'static str, arity: i8, handler: fn(ReadContext<'_>, Args<'_>) -> RespResult) -> CommandSpec {
+const fn read(
+    name: &'static str,
+    arity: i8,
+    handler: fn(ReadContext<'_>, Args<'_>) -> RespResult,
+) -> CommandSpec {
     CommandSpec::new(name, arity, FIRST, CommandHandler::Read(handler))
 }
 
-const fn write(name: &'static str, arity: i8, handler: fn(WriteContext<'_>, Args<'_>) -> RespResult) -> CommandSpec {
+const fn write(
+    name: &'static str,
+    arity: i8,
+    handler: fn(WriteContext<'_>, Args<'_>) -> RespResult,
+) -> CommandSpec {
     CommandSpec::new(name, arity, FIRST, CommandHandler::Write(handler))
 }
 
-const fn atomic(name: &'static str, arity: i8, handler: fn(WriteContext<'_>, Args<'_>) -> RespResult) -> CommandSpec {
+const fn atomic(
+    name: &'static str,
+    arity: i8,
+    handler: fn(WriteContext<'_>, Args<'_>) -> RespResult,
+) -> CommandSpec {
     write(name, arity, handler).atomic_if(|_| true)
 }
 
@@ -215,7 +351,14 @@ const fn standalone(name: &'static str, arity: i8, handler: SessionHandler) -> C
 
 impl CommandSpec {
     const fn new(name: &'static str, arity: i8, keys: KeySpec, handler: CommandHandler) -> Self {
-        Self { name, arity, keys, flags: CommandFlags(0), atomic_when: |_| false, handler }
+        Self {
+            name,
+            arity,
+            keys,
+            flags: CommandFlags(0),
+            atomic_when: |_| false,
+            handler,
+        }
     }
 
     const fn keys(self, keys: KeySpec) -> Self {
@@ -223,7 +366,10 @@ impl CommandSpec {
     }
 
     const fn atomic_if(self, atomic_when: fn(Args<'_>) -> bool) -> Self {
-        Self { atomic_when, ..self }
+        Self {
+            atomic_when,
+            ..self
+        }
     }
 
     const fn with(mut self, mut flags: &[CommandFlags]) -> Self {

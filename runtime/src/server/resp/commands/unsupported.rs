@@ -10,26 +10,46 @@ use crate::server::resp::error_log::ARGS_SEPARATOR;
 const UNSUPPORTED: &[(&str, &str)] = &[
     (
         "eval* script fcall* function",
-        "headcount does not run Lua. For a lock use SET key token NX PX ms, renew it with SET key token IFEQ token PX \
-         ms, and release it with DELEX key IFEQ token. For a rate limit use INCR and EXPIRE inside MULTI",
+        "headcount does not run Lua. For a lock use SET key token NX PX ms, renew it with SET key \
+         token IFEQ token PX ms, and release it with DELEX key IFEQ token. For a rate limit use \
+         INCR and EXPIRE inside MULTI",
     ),
-    ("watch", "other nodes write concurrently. Use SET key new IFEQ old, which runs atomically on the key's home node"),
     (
-        "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread* xrevrange xsetid xtrim",
+        "watch",
+        "other nodes write concurrently. Use SET key new IFEQ old, which runs atomically on the \
+         key's home node",
+    ),
+    (
+        "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread* xrevrange \
+         xsetid xtrim",
         "headcount has no streams. Use RPUSH and BLPOP for a queue, or PUBLISH",
     ),
-    ("move swapdb", "headcount has one database. Give the keys a prefix"),
+    (
+        "move swapdb",
+        "headcount has one database. Give the keys a prefix",
+    ),
     (
         "rename* copy smove msetnx lmove blmove rpoplpush brpoplpush",
-        "two keys can have different home nodes, so they cannot be changed atomically. Use two commands",
+        "two keys can have different home nodes, so they cannot be changed atomically. Use two \
+         commands",
     ),
-    ("incrbyfloat hincrbyfloat", "counters are integers. Count in a smaller unit with INCRBY or HINCRBY"),
-    ("lset linsert", "a list grows only at its ends. Use a hash, or a sorted set"),
     (
-        "zunion* zinter* zdiff* zrangestore zlexcount zrangebylex zrevrangebylex zremrangebylex sort sort_ro",
+        "incrbyfloat hincrbyfloat",
+        "counters are integers. Count in a smaller unit with INCRBY or HINCRBY",
+    ),
+    (
+        "lset linsert",
+        "a list grows only at its ends. Use a hash, or a sorted set",
+    ),
+    (
+        "zunion* zinter* zdiff* zrangestore zlexcount zrangebylex zrevrangebylex zremrangebylex \
+         sort sort_ro",
         "a sorted set is read by rank or score, one key at a time. Use ZRANGE",
     ),
-    ("zmpop bzmpop bzpopmin bzpopmax", "only list commands can block. Use ZPOPMIN or ZPOPMAX, or a list with BLPOP"),
+    (
+        "zmpop bzmpop bzpopmin bzpopmax",
+        "only list commands can block. Use ZPOPMIN or ZPOPMAX, or a list with BLPOP",
+    ),
     (
         "setbit getbit bitcount bitpos bitop bitfield* pfadd pfcount pfmerge",
         "headcount has no bitmaps and no HyperLogLog. Use a set",
@@ -38,12 +58,18 @@ const UNSUPPORTED: &[(&str, &str)] = &[
         "geo* json.* ft.* ts.* bf.* module lcs",
         "headcount has strings, hashes, sets, lists and sorted sets. Use Redis for this",
     ),
-    ("hexpire* hpexpire* httl hpttl hpersist hgetex hsetex", "only whole keys expire. Use a key for each field"),
+    (
+        "hexpire* hpexpire* httl hpttl hpersist hgetex hsetex",
+        "only whole keys expire. Use a key for each field",
+    ),
     (
         "dump restore migrate sync psync replicaof slaveof failover",
         "nodes replicate automatically. Copy data from Redis with `headcount import`",
     ),
-    ("bgsave bgrewriteaof lastsave", "a node with data_dir writes its data file automatically. SAVE waits for it"),
+    (
+        "bgsave bgrewriteaof lastsave",
+        "a node with data_dir writes its data file automatically. SAVE waits for it",
+    ),
     ("shutdown", "send SIGTERM to stop a node"),
     (
         "monitor debug object memory slowlog latency stats members",
@@ -55,12 +81,21 @@ const UNSUPPORTED: &[(&str, &str)] = &[
 pub(in crate::server::resp) fn unknown_command(name: &[u8], args: Args<'_>) -> ErrorReply {
     let lower = excerpt(name).to_ascii_lowercase();
     if matches!(&*lower, "cluster" | "readonly" | "readwrite" | "asking") {
-        return "ERR This instance has cluster support disabled. Every node has all keys, so use a plain client".into();
+        return "ERR This instance has cluster support disabled. Every node has all keys, so use \
+                a plain client"
+            .into();
     }
     // Clients recognize this prefix and fall back to working without the command.
     let mut message = format!("ERR unknown command '{}'", excerpt(name));
-    let is_match = |known: &str| known.strip_suffix('*').map_or(known == lower, |start| lower.starts_with(start));
-    if let Some((_, advice)) = UNSUPPORTED.iter().find(|(names, _)| names.split(' ').any(is_match)) {
+    let is_match = |known: &str| {
+        known
+            .strip_suffix('*')
+            .map_or(known == lower, |start| lower.starts_with(start))
+    };
+    if let Some((_, advice)) = UNSUPPORTED
+        .iter()
+        .find(|(names, _)| names.split(' ').any(is_match))
+    {
         return format!("{message}: {advice}").into();
     }
     message += ARGS_SEPARATOR;

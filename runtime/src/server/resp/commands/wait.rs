@@ -1,7 +1,8 @@
-//! `WAIT` and `WAITAOF`: the other nodes are the replicas, and the file in `data_dir` is the append-only file.
+//! `WAIT` and `WAITAOF`: the other nodes are the replicas, and the file in `data_dir` is the
+//! append-only file.
 //!
-//! Both cover all earlier writes through this node, so also those of the connection. A timeout is no error: the reply
-//! says how many nodes have acknowledged, and never counts one that has not.
+//! Both cover all earlier writes through this node, so also those of the connection. A timeout is
+//! no error: the reply says how many nodes have acknowledged, and never counts one that has not.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,11 +21,19 @@ use crate::server::resp::session::Session;
 
 pub(super) fn wait(session: &mut Session, args: Args<'_>) -> RespResult {
     let (wanted, time_limit) = parse_wait_args(args)?;
-    let mark = session.server.node.shared.write(|state, _| state.mark_writes());
+    let mark = session
+        .server
+        .node
+        .shared
+        .write(|state, _| state.mark_writes());
     let client = Arc::clone(&session.client);
     session.defer(async move |server, out| {
         let shared = &server.node.shared;
-        while_blocked(&client, shared.wait_until(time_limit, |state| state.count_replicas(&mark) >= wanted)).await;
+        while_blocked(
+            &client,
+            shared.wait_until(time_limit, |state| state.count_replicas(&mark) >= wanted),
+        )
+        .await;
         out.put(shared.read(|state, _| state.count_replicas(&mark)))
     });
     Ok(())
@@ -44,14 +53,17 @@ pub(super) fn waitaof(session: &mut Session, args: Args<'_>) -> RespResult {
         let mut is_local_saved = false;
         let mut peers_saved = 0;
         let local = async {
-            let Some(saver) = server.node.disk.as_ref().filter(|_| wants_local) else { return };
+            let Some(saver) = server.node.disk.as_ref().filter(|_| wants_local) else {
+                return;
+            };
             let mut backoff = RETRY_BACKOFF;
             while saver.sync().await.is_err() {
                 sleep(backoff.next_span()).await;
             }
             is_local_saved = true;
         };
-        let both = futures::future::join(local, server.node.save_on_peers(wanted, &mut peers_saved));
+        let both =
+            futures::future::join(local, server.node.save_on_peers(wanted, &mut peers_saved));
         let _ = while_blocked(&client, timeout(time_limit, both)).await;
         out.put((is_local_saved, peers_saved))
     });
@@ -74,7 +86,10 @@ async fn while_blocked<T>(client: &Client, wait: impl Future<Output = T>) -> T {
 
 /// `numreplicas timeout`
 fn parse_wait_args(args: Args<'_>) -> RespResult<(usize, Duration)> {
-    Ok((usize::try_from(parse_integer(args[0])?).unwrap_or(0), parse_timeout(args[1])?))
+    Ok((
+        usize::try_from(parse_integer(args[0])?).unwrap_or(0),
+        parse_timeout(args[1])?,
+    ))
 }
 
 /// `numlocal numreplicas timeout`
@@ -88,7 +103,8 @@ fn parse_waitaof_args(server: &ServerState, args: Args<'_>) -> RespResult<(bool,
     let time_limit = parse_timeout(args[2])?;
     if wants_local && server.node.disk.is_none() {
         return Err(
-            "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled. Give this node a `data_dir`"
+            "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled. Give \
+             this node a `data_dir`"
                 .into(),
         );
     }
@@ -99,5 +115,9 @@ fn parse_waitaof_args(server: &ServerState, args: Args<'_>) -> RespResult<(bool,
 fn parse_timeout(arg: &[u8]) -> RespResult<Duration> {
     let ms = parse_integer(arg).map_err(|_| "ERR timeout is not an integer or out of range")?;
     let ms = u64::try_from(ms).map_err(|_| "ERR timeout is negative")?;
-    Ok(if ms == 0 { Duration::MAX } else { Duration::from_millis(ms) })
+    Ok(if ms == 0 {
+        Duration::MAX
+    } else {
+        Duration::from_millis(ms)
+    })
 }

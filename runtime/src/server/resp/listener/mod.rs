@@ -23,7 +23,8 @@ use crate::node::{NodeError, Tls};
 
 mod unix;
 
-/// The idle time before TCP keepalive probes begin. They detect a dead client machine, ending its subscriptions.
+/// The idle time before TCP keepalive probes begin. They detect a dead client machine, ending its
+/// subscriptions.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(15);
 
 const MAX_CLIENTS_REPLY: &[u8] = b"-ERR max number of clients reached (resp.max_connections)\r\n";
@@ -54,22 +55,35 @@ impl RespListener {
         let (node, settings) = (server.node.me().node, &server.settings);
         let to_error = |setting, reason| NodeError::Resp { setting, reason };
         let tls = Tls::load(&node, settings)?.map(|tls| server.node.resp.tls.get_or_init(|| tls));
-        let tcp = (!addrs.is_empty()).then(|| crate::server::tcp::bind_first_free(addrs)).transpose();
+        let tcp = (!addrs.is_empty())
+            .then(|| crate::server::tcp::bind_first_free(addrs))
+            .transpose();
         let tcp = tcp.map_err(|cause| {
             to_error(
                 "resp.listen",
-                format!("this node cannot listen on {}: {cause}; a Redis server may be using the port", addrs[0]),
+                format!(
+                    "this node cannot listen on {}: {cause}; a Redis server may be using the port",
+                    addrs[0]
+                ),
             )
         })?;
         let unix = settings.unix_socket.as_deref().map(|path| {
-            let describe = |cause| format!("this node cannot listen on {}: {cause}", path.display());
+            let describe =
+                |cause| format!("this node cannot listen on {}: {cause}", path.display());
             UnixSocket::bind(path).map_err(|cause| to_error("resp.unix_socket", describe(cause)))
         });
         let unix = unix.transpose()?;
         let address = tcp.as_ref().and_then(|tcp| tcp.local_addr().ok());
         let scheme = if tls.is_some() { "rediss" } else { "redis" };
-        let urls = address.map(|address| format!("{scheme}://{address}")).into_iter();
-        for url in urls.chain(settings.unix_socket.iter().map(|path| format!("unix://{}", path.display()))) {
+        let urls = address
+            .map(|address| format!("{scheme}://{address}"))
+            .into_iter();
+        for url in urls.chain(
+            settings
+                .unix_socket
+                .iter()
+                .map(|path| format!("unix://{}", path.display())),
+        ) {
             tracing::info!(%node, "listening for Redis clients on {url}");
         }
         address.inspect(|address| _ = server.node.resp.address.set(*address));
@@ -81,7 +95,8 @@ impl RespListener {
                  `resp.max_connections`"
             );
         }
-        let workers = (std::thread::available_parallelism().map_or(1, NonZeroUsize::get) / 2).max(1);
+        let workers =
+            (std::thread::available_parallelism().map_or(1, NonZeroUsize::get) / 2).max(1);
         Ok(Self {
             server,
             tcp,
@@ -94,8 +109,13 @@ impl RespListener {
 
     pub(super) async fn run(mut self) {
         loop {
-            if let Err(error) = self.accept().await.and_then(|accepted| self.spawn_connection(accepted)) {
-                self.server.record_dropped("a client", &format!("could not be accepted: {error}"));
+            if let Err(error) = self
+                .accept()
+                .await
+                .and_then(|accepted| self.spawn_connection(accepted))
+            {
+                self.server
+                    .record_dropped("a client", &format!("could not be accepted: {error}"));
                 // If file descriptors have run out, an immediate retry would fail too.
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
@@ -117,11 +137,18 @@ impl RespListener {
             Accepted::Tcp(stream) => (stream.peer_addr().ok(), stream.local_addr().ok()),
             Accepted::Unix(_) => (None, None),
         };
-        let client =
-            Client::new(self.server.clients.next_id(), peer_addr, local_addr, self.server.settings.max_unread_bytes);
+        let client = Client::new(
+            self.server.clients.next_id(),
+            peer_addr,
+            local_addr,
+            self.server.settings.max_unread_bytes,
+        );
         let tls = self.server.node.resp.tls.get().map(Tls::acceptor);
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
-            self.server.record_dropped(&client.peer_addr(), "exceeded the connection limit (resp.max_connections)");
+            self.server.record_dropped(
+                &client.peer_addr(),
+                "exceeded the connection limit (resp.max_connections)",
+            );
             let _ = match &mut accepted {
                 Accepted::Tcp(_) if tls.is_some() => Ok(()),
                 Accepted::Tcp(stream) => stream.write_all(MAX_CLIENTS_REPLY),
@@ -132,7 +159,10 @@ impl RespListener {
         let index = client.id as usize % self.workers.len();
         let worker = match &mut self.workers[index] {
             Some(worker) => worker,
-            none => none.insert(Spawner::on_new_thread("headcount-resp", self.shutdown.clone())?),
+            none => none.insert(Spawner::on_new_thread(
+                "headcount-resp",
+                self.shutdown.clone(),
+            )?),
         };
         let server = Arc::clone(&self.server);
         let guard = super::clients::ClientGuard::new(&server, client);
@@ -140,9 +170,10 @@ impl RespListener {
             match accepted.into_stream(tls).await {
                 Ok(stream) => serve(stream, guard).await,
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {} // a probe of the port
-                Err(error) => {
-                    server.record_dropped(&guard.peer_addr(), &format!("failed during connection setup: {error}"))
-                }
+                Err(error) => server.record_dropped(
+                    &guard.peer_addr(),
+                    &format!("failed during connection setup: {error}"),
+                ),
             }
             drop(permit);
         });
@@ -157,12 +188,20 @@ impl Accepted {
             Self::Unix(stream) => return unix::into_stream(stream),
         };
         stream.set_nodelay(true)?;
-        SockRef::from(&stream)
-            .set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_IDLE / 5))?;
-        let Some(tls) = tls else { return Ok(Box::new(stream)) };
+        SockRef::from(&stream).set_tcp_keepalive(
+            &TcpKeepalive::new()
+                .with_time(KEEPALIVE_IDLE)
+                .with_interval(KEEPALIVE_IDLE / 5),
+        )?;
+        let Some(tls) = tls else {
+            return Ok(Box::new(stream));
+        };
         let stream = tokio::time::timeout(CLIENT_TIMEOUT, Box::pin(tls.accept(stream))).await?;
         Ok(Box::new(stream.map_err(|error| {
-            io::Error::new(error.kind(), format!("this port accepts only TLS, and the handshake failed: {error}"))
+            io::Error::new(
+                error.kind(),
+                format!("this port accepts only TLS, and the handshake failed: {error}"),
+            )
         })?))
     }
 }

@@ -17,7 +17,8 @@ mod supported {
 
     use crate::server::resp::connection::Stream;
 
-    /// File descriptors reserved for links, HTTP and the embedding program, if the limit is at least twice this number.
+    /// File descriptors reserved for links, HTTP and the embedding program, if the limit is at
+    /// least twice this number.
     const RESERVED_FILES: u64 = 1024;
 
     /// A listening socket that removes its file on drop.
@@ -27,13 +28,22 @@ mod supported {
     }
 
     impl UnixSocket {
-        /// Binds the socket. Replaces a stale socket left by a dead process, but never any other file.
+        /// Binds the socket. Replaces a stale socket left by a dead process, but never any other
+        /// file.
         pub(crate) fn bind(path: &Path) -> io::Result<Self> {
-            let is_socket = path.symlink_metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
-            if is_socket && Accepted::connect(path).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
+            let is_socket = path
+                .symlink_metadata()
+                .is_ok_and(|metadata| metadata.file_type().is_socket());
+            if is_socket
+                && Accepted::connect(path)
+                    .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+            {
                 std::fs::remove_file(path)?;
             }
-            Ok(Self { listener: UnixListener::bind(path)?, path: path.to_owned() })
+            Ok(Self {
+                listener: UnixListener::bind(path)?,
+                path: path.to_owned(),
+            })
         }
 
         pub(crate) async fn accept(&self) -> io::Result<Accepted> {
@@ -52,12 +62,23 @@ mod supported {
         Ok(Box::new(UnixStream::from_std(stream)?))
     }
 
-    /// Raises the open file limit to fit `clients` connections, as Redis does. Returns how many clients fit.
+    /// Raises the open file limit to fit `clients` connections, as Redis does. Returns how many
+    /// clients fit.
     pub(crate) fn raise_file_limit(clients: usize) -> usize {
-        let (Rlimit { current, maximum }, wanted) = (getrlimit(Resource::Nofile), clients as u64 + RESERVED_FILES);
-        let Some(current) = current.filter(|current| *current < wanted) else { return clients };
+        let (Rlimit { current, maximum }, wanted) =
+            (getrlimit(Resource::Nofile), clients as u64 + RESERVED_FILES);
+        let Some(current) = current.filter(|current| *current < wanted) else {
+            return clients;
+        };
         let raised = maximum.map_or(wanted, |maximum| maximum.min(wanted));
-        let files = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).map_or(current, |()| raised);
+        let files = setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: Some(raised),
+                maximum,
+            },
+        )
+        .map_or(current, |()| raised);
         clients.min((files - RESERVED_FILES.min(files / 2)) as usize)
     }
 }
@@ -74,7 +95,10 @@ mod unsupported {
 
     impl UnixSocket {
         pub(crate) fn bind(_: &Path) -> io::Result<Self> {
-            Err(io::Error::new(ErrorKind::Unsupported, "this system has no Unix sockets"))
+            Err(io::Error::new(
+                ErrorKind::Unsupported,
+                "this system has no Unix sockets",
+            ))
         }
 
         pub(crate) async fn accept(&self) -> io::Result<Accepted> {

@@ -8,20 +8,30 @@ use super::encode_request;
 use crate::server::resp::error::ErrorReply;
 use crate::server::resp::parser::{ParseLimits, RequestParser};
 
-const LIMITS: ParseLimits = ParseLimits { requests: 3, args: 100, bytes: 10_000, description: "here" };
+const LIMITS: ParseLimits = ParseLimits {
+    requests: 3,
+    args: 100,
+    bytes: 10_000,
+    description: "here",
+};
 
 type Request = Vec<Vec<u8>>;
 
-/// Parses input that arrives in pieces of these lengths. Returns the requests and the final error, if any.
+/// Parses input that arrives in pieces of these lengths. Returns the requests and the final error,
+/// if any.
 fn parse_in_chunks(mut bytes: &[u8], sizes: &[usize]) -> (Vec<Request>, Option<ErrorReply>) {
     let (mut requests, mut found) = (RequestParser::default(), Vec::new());
     for size in sizes.iter().cycle() {
-        requests.read_buffer().extend_from_slice(bytes.split_off(..bytes.len().min(*size)).unwrap());
+        requests
+            .read_buffer()
+            .extend_from_slice(bytes.split_off(..bytes.len().min(*size)).unwrap());
         if let Err(malformed) = requests.parse(LIMITS) {
             return (found, Some(malformed));
         }
         // One at a time, so that bytes also arrive while requests wait.
-        let next = requests.front().map(|args| args.iter().map(|arg| arg.to_vec()).collect());
+        let next = requests
+            .front()
+            .map(|args| args.iter().map(|arg| arg.to_vec()).collect());
         if next.is_none() && bytes.is_empty() {
             break;
         }
@@ -33,11 +43,18 @@ fn parse_in_chunks(mut bytes: &[u8], sizes: &[usize]) -> (Vec<Request>, Option<E
 
 fn oracle(mut bytes: &[u8]) -> Vec<Request> {
     let mut parser = redis::Parser::new();
-    std::iter::from_fn(|| redis::from_redis_value(parser.parse_value(&mut bytes).ok()?).ok()).collect()
+    std::iter::from_fn(|| redis::from_redis_value(parser.parse_value(&mut bytes).ok()?).ok())
+        .collect()
 }
 
 fn requests() -> impl Strategy<Value = Vec<Request>> {
-    vec(vec(vec(prop_oneof![any::<u8>(), select(b"\r\n*$0")], 0..40), 1..12), 0..12)
+    vec(
+        vec(
+            vec(prop_oneof![any::<u8>(), select(b"\r\n*$0")], 0..40),
+            1..12,
+        ),
+        0..12,
+    )
 }
 
 fn chunk_sizes() -> impl Strategy<Value = Vec<usize>> {
@@ -71,7 +88,11 @@ proptest! {
 #[test]
 fn inline_commands_support_quotes_and_mix_with_array_requests() {
     let bytes = b"SET \"a b\" '\\x' \"\\x00\"\r\n\r\n*0\r\n*-1\r\n*1\r\n$4\r\nPING\r\nECHO  x\n";
-    let expected: [&[&[u8]]; 3] = [&[b"SET", b"a b", b"\\x", b"\0"], &[b"PING"], &[b"ECHO", b"x"]];
+    let expected: [&[&[u8]]; 3] = [
+        &[b"SET", b"a b", b"\\x", b"\0"],
+        &[b"PING"],
+        &[b"ECHO", b"x"],
+    ];
     let (found, malformed) = parse_in_chunks(bytes, &[1]);
     assert_eq!(found, expected);
     assert_eq!(malformed, None);
@@ -80,15 +101,29 @@ fn inline_commands_support_quotes_and_mix_with_array_requests() {
 #[test]
 fn a_declared_length_allocates_nothing_before_its_bytes_arrive() {
     let mut requests = RequestParser::default();
-    requests.read_buffer().extend_from_slice(b"*1000000\r\n$60000000\r\nab");
-    assert_eq!(requests.parse(ParseLimits { args: 1 << 20, bytes: 1 << 26, ..LIMITS }), Ok(()));
+    requests
+        .read_buffer()
+        .extend_from_slice(b"*1000000\r\n$60000000\r\nab");
+    assert_eq!(
+        requests.parse(ParseLimits {
+            args: 1 << 20,
+            bytes: 1 << 26,
+            ..LIMITS
+        }),
+        Ok(())
+    );
     assert!(requests.read_buffer().capacity() < 10_000);
 }
 
 #[test]
 fn the_buffer_stays_small_when_bytes_only_arrive_while_requests_wait() {
-    let (mut requests, request) = (RequestParser::default(), encode_request(&[b"PING".to_vec()]));
-    requests.read_buffer().extend_from_slice(&request.repeat(10));
+    let (mut requests, request) = (
+        RequestParser::default(),
+        encode_request(&[b"PING".to_vec()]),
+    );
+    requests
+        .read_buffer()
+        .extend_from_slice(&request.repeat(10));
     for _ in 0..10_000 {
         requests.parse(LIMITS).unwrap();
         requests.read_buffer().extend_from_slice(&request);
