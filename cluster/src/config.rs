@@ -420,30 +420,30 @@ mod tests {
             ("seeds", |c| c.seeds = vec!["http://a:80".into()]),
             ("seeds", |c| c.seeds = vec!["a:1".into(); 65]),
             ("advertise", |c| {
-                c.advertise = "0.0.0.0:7946".parse().unwrap()
+                c.advertise = "0.0.0.0:7946".parse().unwrap();
             }),
             ("advertise", |c| c.advertise = "[::]:7946".parse().unwrap()),
             ("advertise", |c| c.spare_ports = 1),
             ("listen", |c| c.spare_ports = 64),
             ("listen", |c| {
-                (c.listen, c.spare_ports) = ("127.0.0.1:65535".parse().unwrap(), 1)
+                (c.listen, c.spare_ports) = ("127.0.0.1:65535".parse().unwrap(), 1);
             }),
             ("seeds", |c| c.seeds = vec!["a:1-64".into(), "b:1".into()]),
             ("seeds", |c| c.seeds = vec!["a:7955-7946".into()]),
             ("node", |c| {
-                (c.node, c.is_named_by_port) = (NodeId::new("x".repeat(58)).unwrap(), true)
+                (c.node, c.is_named_by_port) = (NodeId::new("x".repeat(58)).unwrap(), true);
             }),
             ("gossip_interval", |c| c.gossip_interval = Duration::ZERO),
             ("gossip_interval", |c| c.gossip_interval = Duration::MAX),
             ("heartbeat_interval", |c| {
-                c.heartbeat_interval = Duration::MAX
+                c.heartbeat_interval = Duration::MAX;
             }),
             ("phi_threshold", |c| c.phi_threshold = f64::NAN),
             ("read_timeout", |c| c.read_timeout = c.heartbeat_interval),
             ("backoff_max", |c| c.backoff_max = Duration::ZERO),
             ("grace", |c| c.grace = Duration::ZERO),
             ("max_frame_bytes", |c| {
-                c.max_frame_bytes = MAX_FRAME_BYTES + 1
+                c.max_frame_bytes = MAX_FRAME_BYTES + 1;
             }),
             ("outbox_bulk_bytes", |c| c.outbox_bulk_bytes = 0),
         ];

@@ -95,7 +95,7 @@ fn a_stalled_peer_fills_the_outbox_and_writability_is_reported_later() {
                     Ok(()) => sent += 1,
                     Err(LinkSendError::Full(_)) if sent > MAX_QUEUED_EVENTS => return,
                     Err(LinkSendError::Full(_)) => {
-                        tokio::time::sleep(Duration::from_millis(1)).await
+                        tokio::time::sleep(Duration::from_millis(1)).await;
                     }
                     Err(other) => panic!("{other}"),
                 }

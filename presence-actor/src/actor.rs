@@ -205,7 +205,7 @@ impl PresenceActor {
             match event {
                 StateEvent::Ready(by) => self.notify(PresenceEvent::Ready(by)),
                 StateEvent::DeclareGone(origin, reason) => {
-                    self.notify(PresenceEvent::DeclareGone(origin, reason))
+                    self.notify(PresenceEvent::DeclareGone(origin, reason));
                 }
                 StateEvent::ClockTrusted => self.notify(PresenceEvent::ClockAssumed),
                 StateEvent::ClockAhead { peer, ahead_ms } => {

@@ -154,6 +154,7 @@ impl Command {
     /// # Errors
     /// [`Error::UnknownCommand`], [`Error::WrongArity`], [`Error::NotAnInteger`],
     /// [`Error::Syntax`].
+    #[allow(clippy::too_many_lines)] // one arm for each command
     pub fn parse(tokens: &[Bytes]) -> Result<Self> {
         let Some((name, args)) = tokens.split_first() else {
             return Err(Error::Syntax);

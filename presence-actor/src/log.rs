@@ -126,7 +126,7 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
              it with a higher limits.snapshot_bytes, or delete data"
         ),
         StateEvent::ReplicasAgree => {
-            info!(%node, "the replica comparison no longer finds differences")
+            info!(%node, "the replica comparison no longer finds differences");
         }
         StateEvent::TombstonesEvicted { count } => warn!(
             %node,
@@ -173,7 +173,7 @@ fn log_absent_persistent_nodes(node: &str, absent: &[NodeId]) {
 fn log_memory(node: &str, memory: MemoryPressure, used: usize, limit: usize) {
     match memory {
         MemoryPressure::Normal => {
-            info!(%node, used, limit, "data uses {used} bytes; memory is available again")
+            info!(%node, used, limit, "data uses {used} bytes; memory is available again");
         }
         MemoryPressure::High => info!(
             %node,

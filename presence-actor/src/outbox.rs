@@ -175,7 +175,7 @@ impl Outbox {
                 *count += 1;
             }
             Some(OutboxItem::Missed { topic, count }) if is_at_limit => {
-                (*topic, *count) = (None, *count + 1)
+                (*topic, *count) = (None, *count + 1);
             }
             _ => {
                 self.messages += 1;

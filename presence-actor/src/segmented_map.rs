@@ -716,7 +716,7 @@ mod tests {
     fn apply(entries: &mut SegmentedMap<u32>, model: &mut BTreeMap<Vec<u8>, u32>, step: &Step) {
         match step {
             Step::Insert(n) => {
-                assert_eq!(entries.insert(&name(*n), *n), model.insert(name(*n), *n))
+                assert_eq!(entries.insert(&name(*n), *n), model.insert(name(*n), *n));
             }
             Step::Remove(n) => {
                 assert_eq!(
@@ -854,7 +854,7 @@ mod tests {
         let by_one = |entries: &mut SegmentedMap<u32>| {
             (0..100_000)
                 .filter(|n| n % 1_000 != 0)
-                .for_each(|n| drop(entries.remove(&name(n))))
+                .for_each(|n| drop(entries.remove(&name(n))));
         };
         let at_once =
             |entries: &mut SegmentedMap<u32>| entries.retain(|_, n| n.is_multiple_of(1_000));

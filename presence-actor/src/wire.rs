@@ -549,6 +549,7 @@ mod tests {
     }
 
     #[test]
+    #[allow(clippy::too_many_lines)] // one case for each frame
     fn the_numbers_on_the_wire_stay() {
         let element = ElementKey {
             position: 0,

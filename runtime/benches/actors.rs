@@ -230,7 +230,7 @@ async fn bench_leaderboard() {
     };
     time_each("place", &|player| drop(black_box(wins.place(player))));
     time_each("around, 5 on each side", &|player| {
-        drop(black_box(wins.around(player, 5)))
+        drop(black_box(wins.around(player, 5)));
     });
     time_each("hincrby, then place", &|player| {
         measure::expect_ready(node.presence().hincrby("wins", player, 1)).expect("a write");

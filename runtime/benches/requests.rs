@@ -40,7 +40,7 @@ fn main() {
         println!("  one at a time                                      median   99th percentile");
         let mut echo = connect_echo().await;
         print_latency("bare TCP echo, both ends on one runtime", async || {
-            exchange(&mut echo).await
+            exchange(&mut echo).await;
         })
         .await;
 
@@ -57,11 +57,11 @@ fn main() {
             .expect("served");
         let requests = a.requests();
         print_latency("ask_bytes, another node", async || {
-            ask(&requests, "b").await
+            ask(&requests, "b").await;
         })
         .await;
         print_latency("ask_bytes, the local node", async || {
-            ask(&requests, "a").await
+            ask(&requests, "a").await;
         })
         .await;
         let (presence, mut replies) = (

@@ -280,7 +280,7 @@ impl Core {
         match refusal {
             Refusal::Gone => self.request_reincarnation(identity.incarnation, identity.incarnation),
             Refusal::StaleIncarnation { known } => {
-                self.request_reincarnation(*known, identity.incarnation)
+                self.request_reincarnation(*known, identity.incarnation);
             }
             Refusal::NameInUse { addr, incarnation } => {
                 let by = Member {

@@ -101,7 +101,7 @@ impl LinkHealth {
         match self.heartbeat {
             Some((last, _)) if last == number => return,
             Some((_, arrived_at)) if now >= arrived_at + config.read_timeout / 2 => {
-                self.resumed_at = now
+                self.resumed_at = now;
             }
             Some(_) | None => {}
         }

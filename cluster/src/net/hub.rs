@@ -122,10 +122,10 @@ impl Hub {
     fn execute(self: &Rc<Self>, output: Output) {
         match output {
             Output::Resolve { seed, name } => {
-                self.spawn(dialer::resolve(Rc::clone(self), seed, name))
+                self.spawn(dialer::resolve(Rc::clone(self), seed, name));
             }
             Output::Dial { number, to, hello } => {
-                self.spawn(dialer::dial(Rc::clone(self), number, to, hello))
+                self.spawn(dialer::dial(Rc::clone(self), number, to, hello));
             }
             Output::GossipWith(addr) => self.gossip_with(addr),
             Output::StartGossip => {

@@ -118,13 +118,13 @@ async fn deliver(
                         class,
                         payload,
                     })
-                    .await
+                    .await;
             }
             Class::Control => match ControlFrame::parse(&payload)? {
                 ControlFrame::Heartbeat => {}
                 ControlFrame::Ping(number) => {
                     hub.drive(|core, now| {
-                        core.handle_ping(now, link, number, hub.world.clock.now())
+                        core.handle_ping(now, link, number, hub.world.clock.now());
                     });
                 }
                 ControlFrame::Gossip(message) => {
@@ -138,7 +138,13 @@ async fn deliver(
                     correction,
                 } => {
                     hub.drive(|core, now| {
-                        core.handle_pong(now, link, ping, (wall, correction), hub.world.clock.now())
+                        core.handle_pong(
+                            now,
+                            link,
+                            ping,
+                            (wall, correction),
+                            hub.world.clock.now(),
+                        );
                     });
                 }
                 ControlFrame::Leave => return Ok(true),

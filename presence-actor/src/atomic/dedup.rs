@@ -136,7 +136,7 @@ impl ReplyCache {
     /// Drops a caller's records, except those of pops.
     pub(crate) fn retain_pops(&mut self, caller: Origin) {
         self.update(caller, |records| {
-            records.retain(|_, record| record.popped.is_some())
+            records.retain(|_, record| record.popped.is_some());
         });
     }
 
@@ -144,7 +144,7 @@ impl ReplyCache {
     /// acknowledgement.
     pub(crate) fn remove(&mut self, caller: Origin, number: u64, dot: Dot) {
         self.update(caller, |records| {
-            drop(records.remove(&(number, dot.origin)))
+            drop(records.remove(&(number, dot.origin)));
         });
     }
 

@@ -17,7 +17,7 @@ impl State {
             ClusterEvent::MemberUp(member) => self.handle_member_up(member, now),
             ClusterEvent::MemberDown(member) => self.handle_member_down(member, now),
             ClusterEvent::MemberGone(member, reason) => {
-                self.handle_member_gone(member, *reason, now)
+                self.handle_member_gone(member, *reason, now);
             }
             ClusterEvent::LinkUp { peer, link } => self.handle_link_up(peer, link.version()),
             ClusterEvent::LinkDown {

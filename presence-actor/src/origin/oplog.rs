@@ -173,7 +173,7 @@ mod tests {
         let mut log = Oplog::default();
         for seq in from..=to {
             log.append(seq, seq / 50, |bytes| {
-                bytes.extend(std::iter::repeat_n(seq as u8, size))
+                bytes.extend(std::iter::repeat_n(seq as u8, size));
             });
         }
         log

@@ -167,7 +167,7 @@ mod tests {
         let abandoned = Arc::new(Mutex::new(Vec::new()));
         let recorded = Arc::clone(&abandoned);
         let registry = Subscribers::new(Limits::default(), 0, move |kind, name| {
-            recorded.lock().push((kind, name.to_vec()))
+            recorded.lock().push((kind, name.to_vec()));
         });
         let (mut first, is_first) = registry
             .subscribe(SubscriptionKind::Topic, b"t", 1, 0, |is_first| is_first)

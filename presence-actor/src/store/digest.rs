@@ -69,7 +69,7 @@ impl<'a> Digest<'a> {
         match item {
             ScanItem::String(entry) => visit(&entry.tag, self.hash_entry(0, key, &[], entry)),
             ScanItem::Field(field, entry) => {
-                visit(&entry.tag, self.hash_entry(2, key, field, entry))
+                visit(&entry.tag, self.hash_entry(2, key, field, entry));
             }
             ScanItem::Member(member, tags) => tags
                 .iter()

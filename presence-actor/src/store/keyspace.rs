@@ -142,7 +142,7 @@ impl Keyspace {
             }
             Action::Del { key, .. } => {
                 self.update(key.0, authors, |state, ledger, tombstones| {
-                    state.erase_all(key.0, erase, ledger, tombstones)
+                    state.erase_all(key.0, erase, ledger, tombstones);
                 });
             }
             Action::Sadd {
@@ -205,7 +205,7 @@ impl Keyspace {
                 }
             }
             Action::Expire { key, deadline, .. } => {
-                self.expire(key.0, *deadline, op.stamp, erase, mode, authors)
+                self.expire(key.0, *deadline, op.stamp, erase, mode, authors);
             }
             Action::Push {
                 key,
@@ -256,7 +256,7 @@ impl Keyspace {
                 };
                 hash.update(field, |register| match tag {
                     Some(tag) => {
-                        register.replace(erase, tag, value, ValueExpiry::Never, &mut context)
+                        register.replace(erase, tag, value, ValueExpiry::Never, &mut context);
                     }
                     None => register.erase(erase, &mut context),
                 });
@@ -349,7 +349,7 @@ impl Keyspace {
             match field {
                 None => state.string_mut().apply_step(tag, step, &mut context),
                 Some(field) => state.hash_or_insert(seed).update(field, |register| {
-                    register.apply_step(tag, step, &mut context)
+                    register.apply_step(tag, step, &mut context);
                 }),
             }
         });
@@ -397,7 +397,7 @@ impl Keyspace {
                         tombstones,
                     };
                     hash.update(field, |register| {
-                        register.drop_entries(should_remove, &mut context)
+                        register.drop_entries(should_remove, &mut context);
                     });
                 }
             }

@@ -463,9 +463,9 @@ impl Register {
             erased_through: 0,
             erased: 0,
         };
+        // If earlier steps were applied here and have been erased since, this step was concurrent
+        // with the erasure and survives alone.
         if step.epoch < tag.seq {
-            // The earlier steps were applied here and erased since; this one had not seen that and
-            // survives alone.
             count.erased_through = tag.seq - 1;
             count.erased = step.total.wrapping_sub(step.delta);
         }

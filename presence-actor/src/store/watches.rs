@@ -295,10 +295,10 @@ impl Watches {
                 authors,
             ),
             OwnedSlot::Field(field) => {
-                self.touch(keys, key, Some(WatchedSlot::Field(field.clone())), authors)
+                self.touch(keys, key, Some(WatchedSlot::Field(field.clone())), authors);
             }
             OwnedSlot::Element(name) => {
-                self.touch(keys, key, Some(WatchedSlot::Element(**name)), authors)
+                self.touch(keys, key, Some(WatchedSlot::Element(**name)), authors);
             }
         }
     }
@@ -315,7 +315,7 @@ impl Watches {
         let mut touch = |key: &[u8], slot| self.touch(keys, key, Some(slot), authors);
         match action {
             Action::Set { key, .. } | Action::Del { key, .. } => {
-                self.touch_all(keys, key.0, authors)
+                self.touch_all(keys, key.0, authors);
             }
             Action::Sadd { key, members, .. } | Action::Srem { key, members, .. } => {
                 members

@@ -301,7 +301,7 @@ impl Worker {
         let count = count as usize;
         match operation {
             Operation::Hset => {
-                repeat(count, async |n| presence.hset(room, name(n), "lobby").await).await
+                repeat(count, async |n| presence.hset(room, name(n), "lobby").await).await;
             }
             Operation::Hget => repeat(count, async |n| presence.hget(room, name(n)).await).await,
             Operation::Incr => repeat(count, async |n| presence.incr(key(n)).await).await,
@@ -309,7 +309,7 @@ impl Worker {
             Operation::Get => repeat(count, async |n| presence.get(key(n)).await).await,
             Operation::Sadd => repeat(count, async |n| presence.sadd(room, name(n)).await).await,
             Operation::SaddSmall => {
-                repeat(count, async |n| presence.sadd(room, few(n)).await).await
+                repeat(count, async |n| presence.sadd(room, few(n)).await).await;
             }
             Operation::Smembers => {
                 repeat(count, async |_| {

@@ -56,7 +56,7 @@ pub(crate) async fn watch_file(node: NodeId, file: String, keyring: Arc<Keyring>
                 keyring.fingerprints().join(", ")
             ),
             Err(why) => {
-                tracing::warn!(%node, file, "this node keeps its current keys: it cannot use {file:?}, {why}")
+                tracing::warn!(%node, file, "this node keeps its current keys: it cannot use {file:?}, {why}");
             }
         }
         warn_if_public(&node, &file);

@@ -218,7 +218,7 @@ fn collect(table: &DeTable<'_>, prefix: &str, found: &mut Vec<TomlEntry>) {
         let dotted = format!("{prefix}{}", key.get_ref());
         match value.get_ref() {
             DeValue::Table(inner) if is_table(&dotted) => {
-                collect(inner, &format!("{dotted}."), found)
+                collect(inner, &format!("{dotted}."), found);
             }
             other => found.push(TomlEntry {
                 key: dotted,

@@ -836,25 +836,25 @@ mod tests {
             ("listen", |c| c.listen = "127.0.0.1:7946-8010".into()),
             ("http", |c| c.http = Some("127.0.0.1:7955-7946".into())),
             ("advertise", |c| {
-                c.advertise = Some("game-1.internal".into())
+                c.advertise = Some("game-1.internal".into());
             }),
             ("advertise", |c| {
-                (c.listen, c.advertise) = ("127.0.0.1:1-2".into(), Some("127.0.0.1:1".into()))
+                (c.listen, c.advertise) = ("127.0.0.1:1-2".into(), Some("127.0.0.1:1".into()));
             }),
             ("seeds", |c| c.seeds = vec!["game-1:7955-7946".into()]),
             ("name", |c| {
-                (c.listen, c.name) = ("127.0.0.1:1-2".into(), Some("x".repeat(58)))
+                (c.listen, c.name) = ("127.0.0.1:1-2".into(), Some("x".repeat(58)));
             }),
             ("advertise", |c| c.listen = "0.0.0.0:7946".into()),
             ("advertise", |c| c.advertise = Some("0.0.0.0:7946".into())),
             ("seeds", |c| c.seeds = vec!["no-port".into()]),
             ("detection_time", |c| {
-                c.detection_time = Duration::from_millis(399)
+                c.detection_time = Duration::from_millis(399);
             }),
             ("grace", |c| c.grace = Duration::ZERO),
             ("voters", |c| c.voters = vec!["a".into()]),
             ("voters", |c| {
-                (c.home_requires, c.voters) = (HomeRequires::Majority, vec!["with space".into()])
+                (c.home_requires, c.voters) = (HomeRequires::Majority, vec!["with space".into()]);
             }),
             ("voters", |c| {
                 (c.home_requires, c.voters) = (
@@ -866,7 +866,7 @@ mod tests {
                 c.gossip_interval = Duration::from_millis(49);
             }),
             ("limits.max_key_bytes", |c| {
-                c.limits.max_key_bytes = 64 * 1024 + 1
+                c.limits.max_key_bytes = 64 * 1024 + 1;
             }),
         ];
         for (key, break_it) in table {

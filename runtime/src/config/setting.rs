@@ -374,13 +374,13 @@ impl Setting {
         let invalid = |allowed: &str| ConfigError::bad_value(self.key, value.describe(), allowed);
         match self.field {
             Field::Text(field) => {
-                *field(config) = parse_text(value).ok_or_else(|| invalid("a string"))?
+                *field(config) = parse_text(value).ok_or_else(|| invalid("a string"))?;
             }
             Field::OptionalText(field) => {
-                *field(config) = Some(parse_text(value).ok_or_else(|| invalid("a string"))?)
+                *field(config) = Some(parse_text(value).ok_or_else(|| invalid("a string"))?);
             }
             Field::Path(field) => {
-                *field(config) = Some(parse_text(value).ok_or_else(|| invalid("a path"))?.into())
+                *field(config) = Some(parse_text(value).ok_or_else(|| invalid("a path"))?.into());
             }
             Field::Keys(field) => {
                 let redacted = |why: &str| {
@@ -443,7 +443,7 @@ impl Setting {
                 };
             }
             Field::Bool(field) => {
-                *field(config) = parse_bool(value).ok_or_else(|| invalid("true or false"))?
+                *field(config) = parse_bool(value).ok_or_else(|| invalid("true or false"))?;
             }
             Field::Duration(field, _) => {
                 *field(config) = parse_duration(value).ok_or_else(|| {
@@ -456,7 +456,7 @@ impl Setting {
                     Some(number.ok_or_else(|| invalid("a whole number from 0 to 65535"))?);
             }
             Field::Count(field, _) => {
-                *field(config) = parse_count(value).ok_or_else(|| invalid("a whole number"))?
+                *field(config) = parse_count(value).ok_or_else(|| invalid("a whole number"))?;
             }
             Field::Bytes(field, _) => {
                 *field(config) = parse_bytes(value).ok_or_else(|| {

@@ -63,11 +63,11 @@ fn publish(node: &Node, me: &str, before: &MemberSeries) -> MemberSeries {
     {
         match values {
             MetricValues::Single(value) if is_counter => {
-                counter!(name, "node" => me.to_owned()).absolute(value as u64)
+                counter!(name, "node" => me.to_owned()).absolute(value as u64);
             }
             MetricValues::Single(value) => gauge!(name, "node" => me.to_owned()).set(value),
             MetricValues::Version => {
-                gauge!(name, "node" => me.to_owned(), "version" => VERSION).set(1.0)
+                gauge!(name, "node" => me.to_owned(), "version" => VERSION).set(1.0);
             }
             MetricValues::PerMember(values) => {
                 for (member, value) in values {

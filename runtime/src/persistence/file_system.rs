@@ -45,7 +45,7 @@ impl FileStorage {
         while let Err(error) = lock.try_lock() {
             match error {
                 TryLockError::WouldBlock if Instant::now() < deadline => {
-                    sleep(LOCK_TIMEOUT / 100).await
+                    sleep(LOCK_TIMEOUT / 100).await;
                 }
                 TryLockError::WouldBlock => return Err(DiskError::InUse { path }),
                 TryLockError::Error(error) => return Err(unusable(error)),

@@ -178,7 +178,7 @@ impl RedisLink {
                 let fault = RedisFault::classify(&error);
                 match fault {
                     RedisFault::Disconnected(_) | RedisFault::UnexpectedReply(_) => {
-                        self.report_broken(generation)
+                        self.report_broken(generation);
                     }
                     RedisFault::Rejected { .. } => {
                         *self.last_reply.lock() = Instant::now();

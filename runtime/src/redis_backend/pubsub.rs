@@ -157,7 +157,7 @@ impl PubSubTask {
                         its subscribers of a gap");
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "the pub/sub connection is not established yet")
+                    tracing::debug!(%error, "the pub/sub connection is not established yet");
                 }
             }
             let delay = tokio::time::sleep(backoff.next_delay());

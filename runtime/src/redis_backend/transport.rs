@@ -198,7 +198,7 @@ impl RedisTransport {
                 // The node may have been forgotten after a long silence, so exchange served names
                 // again.
                 MemberState::Up if !is_known && node != transport.me => {
-                    drop(transport.announce().await)
+                    drop(transport.announce().await);
                 }
                 _ => {}
             }

@@ -246,7 +246,7 @@ impl Dispatcher {
     pub(crate) fn dispatch(self: &Arc<Self>, event: DirectEvent) {
         match event {
             DirectEvent::Lost { peer, losses } => {
-                self.pending.lock().handle_peer_lost(peer, losses)
+                self.pending.lock().handle_peer_lost(peer, losses);
             }
             DirectEvent::Gap => self.notify_gap(),
             DirectEvent::Message {
@@ -260,7 +260,7 @@ impl Dispatcher {
                 } else {
                     let opened = envelope::decode(&payload);
                     opened.map(|(header, value)| {
-                        self.handle_request(node.clone(), Some(from), &topic, header, value)
+                        self.handle_request(node.clone(), Some(from), &topic, header, value);
                     })
                 };
                 if let Err(error) = handled {

@@ -141,7 +141,7 @@ async fn run(
     );
     let receiver = Arc::clone(&exchange);
     PresenceActor::new(Arc::clone(&shared), events, event_tx, move |direct_event| {
-        receiver.dispatch(direct_event)
+        receiver.dispatch(direct_event);
     })
     .start();
     shared.wake();

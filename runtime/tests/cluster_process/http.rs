@@ -79,10 +79,13 @@ fn probes_metrics_and_json_routes_report_the_node_state() {
         ),
         (&"b".into(), &"a".into(), &"up".into())
     );
-    let stats: serde_json::Value =
+    let counters: serde_json::Value =
         serde_json::from_str(&get(&http_address, "/stats", "").1).unwrap();
     assert_eq!(
-        (&stats["presence"]["rows"], &stats["presence"]["owned_rows"]),
+        (
+            &counters["presence"]["rows"],
+            &counters["presence"]["owned_rows"]
+        ),
         (&2.into(), &0.into())
     );
     let (status, message) = get(&http_address, "/metric", "");

@@ -207,7 +207,7 @@ async fn atomic_increments_return_unique_values<B: Backend>() {
                 own.incr("n").await,
                 Err(Error::HomedOwned),
                 "it cannot also be owned"
-            )
+            );
         }
         AtomicMode::NoEffect | AtomicMode::AlreadyAtomic => {}
     }

@@ -331,7 +331,7 @@ async fn concurrent_writes_converge<B: Backend>() {
         Writes::Merged => {
             fixture
                 .until_on_all_nodes("all writes are replicated", is_complete)
-                .await
+                .await;
         }
     }
     let list = nodes[0].lrange("list", 0, -1).await.unwrap();

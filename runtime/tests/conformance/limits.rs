@@ -379,7 +379,7 @@ async fn above_the_memory_limit_only_writes_that_add_data_are_refused<B: Backend
                 limit: 1_048_576,
                 ..
             })
-        ))
+        ));
     };
     assert_out_of_memory(fixture.any().set("k", "w").await);
     assert_out_of_memory(fixture.any().sadd("t", "m").await.map(drop));

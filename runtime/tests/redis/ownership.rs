@@ -204,13 +204,13 @@ async fn removed_entries_leave_no_records_and_are_not_restored() {
     b.srem("lobby", "by-other").await.unwrap();
     b.del("h").await.unwrap();
     until("only one entry is owned", || async {
-        let owned = server
+        let record = server
             .ownership_keys()
             .await
             .into_iter()
             .find(|key| key.starts_with("headcount:owned:"));
         server
-            .other(&["HLEN", &owned.expect("a owns something")])
+            .other(&["HLEN", &record.expect("a owns something")])
             .await
             == redis::Value::Int(1)
     })

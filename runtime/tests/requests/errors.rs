@@ -285,7 +285,7 @@ async fn a_node_that_has_left_cannot_send_or_serve_requests() {
     let _serving = a
         .requests()
         .serve("here", async |_: Asked<()>| {
-            std::future::pending::<()>().await
+            std::future::pending::<()>().await;
         })
         .await
         .unwrap();

@@ -185,7 +185,7 @@ fn an_unusable_certificate_or_key_is_reported_with_its_setting_and_the_remedy() 
             .zip(contents)
             .for_each(|(path, content)| std::fs::write(path, content).unwrap());
         let started = try_start("a", |config| {
-            [config.resp.tls_certificate, config.resp.tls_key] = paths.clone().map(Some)
+            [config.resp.tls_certificate, config.resp.tls_key] = paths.clone().map(Some);
         });
         let error = started.unwrap_err().to_string();
         assert!(
@@ -202,7 +202,7 @@ fn a_unix_socket_replaces_only_a_stale_one_and_is_removed_on_leave() {
     let files = tempfile::tempdir().unwrap();
     let path = files.path().join("socket");
     let use_socket = |config: &mut Config| {
-        (config.resp.listen, config.resp.unix_socket) = (None, Some(path.clone()))
+        (config.resp.listen, config.resp.unix_socket) = (None, Some(path.clone()));
     };
     std::fs::write(&path, "precious").unwrap();
     assert!(try_start("a", use_socket).is_err());
@@ -227,7 +227,7 @@ fn a_unix_socket_replaces_only_a_stale_one_and_is_removed_on_leave() {
 fn a_port_that_is_taken_stops_the_start() {
     let first = single_node();
     let error = try_start("b", |config| {
-        config.resp.listen = first.resp_address().map(|at| at.to_string())
+        config.resp.listen = first.resp_address().map(|at| at.to_string());
     })
     .unwrap_err();
     assert!(
@@ -261,7 +261,7 @@ fn a_connection_over_the_limit_is_rejected_until_another_closes() {
 #[test]
 fn an_idle_client_is_disconnected_unless_it_is_subscribed_or_blocked() {
     let node = start_with("a", |config| {
-        config.resp.idle_timeout = Duration::from_secs(2)
+        config.resp.idle_timeout = Duration::from_secs(2);
     });
     let [mut subscriber, mut popper] = [connect(&node), connect(&node)];
     subscriber.call("SUBSCRIBE news");

@@ -114,7 +114,7 @@ fn a_subscriber_that_never_reads_is_disconnected_and_the_other_misses_nothing() 
 #[test]
 fn a_command_over_a_limit_names_the_limit_and_writes_nothing() {
     let node = start_with("a", |config| {
-        (config.limits.max_arguments, config.limits.max_value_bytes) = (4, 8)
+        (config.limits.max_arguments, config.limits.max_value_bytes) = (4, 8);
     });
     assert_replies(
         &mut connect(&node),

@@ -9,7 +9,7 @@ use super::*;
 #[test]
 fn the_crate_redis_works_over_both_versions_of_the_protocol() -> redis::RedisResult<()> {
     let node = start_with("a", |config| {
-        config.resp.users = vec!["web:secret".to_owned()]
+        config.resp.users = vec!["web:secret".to_owned()];
     });
     for protocol in ["resp2", "resp3"] {
         let client = redis::Client::open(format!(

@@ -175,7 +175,7 @@ impl CoreWorld {
                 if machine
                     .process
                     .as_ref()
-                    .is_none_or(|process| process.process_id() != process_id)
+                    .is_none_or(|process| process.id() != process_id)
                 {
                     return;
                 }
@@ -202,7 +202,7 @@ impl CoreWorld {
             return;
         }
         self.net.record_segment(to, &segment);
-        let running_id = machine.process.as_ref().map(|process| process.process_id());
+        let running_id = machine.process.as_ref().map(|process| process.id());
         let is_known =
             is_open && (process_id == running_id || process_id.is_none()) && running_id.is_some();
         match (is_known, is_end) {
@@ -217,13 +217,13 @@ impl CoreWorld {
         match input {
             Input::Datagram { from, message } => {
                 self.run_turn(node, |process, net| {
-                    process.handle_datagram(net, from, &message)
+                    process.handle_datagram(net, from, &message);
                 });
             }
             Input::Segment { to, segment } => {
                 self.net.release_window(to, wire_size(&segment));
                 self.run_turn(node, |process, net| {
-                    process.handle_segment(net, to, segment)
+                    process.handle_segment(net, to, segment);
                 });
             }
         }
@@ -307,7 +307,7 @@ impl CoreWorld {
         };
         machine.is_paused = false;
         machine.take_inbox();
-        for end in self.net.endpoints_of(node, process.process_id()) {
+        for end in self.net.endpoints_of(node, process.id()) {
             disconnect(&mut self.net, end);
         }
         self.jobs.cancel_all(node);
@@ -338,7 +338,7 @@ impl CoreWorld {
         let Some(process) = &machine.process else {
             return false;
         };
-        let process_id = process.process_id();
+        let process_id = process.id();
         let inbox = machine.take_inbox();
         for input in inbox.input {
             let is_open = match &input {

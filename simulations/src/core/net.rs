@@ -268,7 +268,7 @@ impl Net {
         let (from, at) = (from.node, at.node);
         match segment {
             Segment::Frame(Class::Control, payload) => {
-                self.trace.record(self.now, from, at, "control", payload)
+                self.trace.record(self.now, from, at, "control", payload);
             }
             Segment::Frame(Class::Stream | Class::Bulk, payload) => {
                 self.traffic.frames += 1;
@@ -281,15 +281,15 @@ impl Net {
             }
             Segment::Hello(hello) => {
                 self.trace
-                    .record(self.now, from, at, "hello", &encode(&**hello))
+                    .record(self.now, from, at, "hello", &encode(&**hello));
             }
             Segment::Answer(answer) => {
                 self.trace
-                    .record(self.now, from, at, "answer", &encode(&**answer))
+                    .record(self.now, from, at, "answer", &encode(&**answer));
             }
             Segment::Close(reason) => {
                 self.trace
-                    .record(self.now, from, at, "end", reason.as_bytes())
+                    .record(self.now, from, at, "end", reason.as_bytes());
             }
         }
     }
@@ -522,7 +522,7 @@ impl Net {
                 }
             }
             Some(wire) => wire.send_segment(*now, bytes, *latency, rng, |kind| {
-                *fault_counts.entry(kind).or_default() += 1
+                *fault_counts.entry(kind).or_default() += 1;
             }),
         }
     }

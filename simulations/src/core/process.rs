@@ -34,7 +34,7 @@ use super::shell::{Scheduler, Shell};
 pub(crate) struct Process {
     node: u32,
     /// The process's unique id in the world.
-    process_id: u32,
+    id: u32,
     config: Rc<ClusterConfig>,
     limits: Limits,
     machine_clock: Arc<MachineClock>,
@@ -96,7 +96,7 @@ impl Process {
         core.start();
         Self {
             node,
-            process_id,
+            id: process_id,
             config,
             limits,
             clock: Arc::new(ClusterClock::new(Arc::clone(&clock) as _)),
@@ -118,8 +118,8 @@ impl Process {
     }
 
     /// The process's unique id in the world.
-    pub(crate) fn process_id(&self) -> u32 {
-        self.process_id
+    pub(crate) fn id(&self) -> u32 {
+        self.id
     }
 
     /// A presence handle, from when the node is listening until it starts to leave.
@@ -232,7 +232,7 @@ impl Process {
         }
         if let Some(shell) = &mut self.shell {
             shell.schedule_timers(&mut |after, timer| {
-                net.schedule_timer(net.now + micros(after), self.node, self.process_id, timer)
+                net.schedule_timer(net.now + micros(after), self.node, self.id, timer);
             });
         }
         if matches!(self.leaving, Some(LeavePhase::Announcing))
@@ -265,12 +265,7 @@ impl Process {
         match output {
             Output::Resolve { name, .. } => unreachable!("{name} is not an IP address"),
             Output::Dial { number, to, hello } => {
-                let end = net.dial(
-                    self.node,
-                    self.process_id,
-                    node_at(to),
-                    Segment::Hello(hello),
-                );
+                let end = net.dial(self.node, self.id, node_at(to), Segment::Hello(hello));
                 self.dials.insert(end, number);
                 self.schedule_after(net, self.config.connect_timeout, Timer::ConnectTimeout(end));
             }
@@ -306,7 +301,7 @@ impl Process {
     }
 
     fn schedule_at(&self, net: &mut Net, at: u64, timer: Timer) {
-        net.schedule_timer(at, self.node, self.process_id, timer);
+        net.schedule_timer(at, self.node, self.id, timer);
     }
 
     fn schedule_after(&self, net: &mut Net, span: Duration, timer: Timer) {
@@ -388,7 +383,7 @@ impl Process {
     /// Replies to a hello, and starts a link if the peer requested one and is accepted.
     fn handle_hello(&mut self, net: &mut Net, end: Endpoint, hello: &Hello) {
         if let Some(half) = net.connections.half_mut(end) {
-            half.process_id = Some(self.process_id);
+            half.process_id = Some(self.id);
         }
         let reply = self.core.handle_hello(hello, PROTOCOL_MAX);
         let accepted_as = match &reply {
@@ -461,7 +456,7 @@ impl Process {
                 Ok(ControlFrame::Heartbeat | ControlFrame::Gossip(_)) => {}
                 Ok(ControlFrame::Ping(number)) => {
                     self.core
-                        .handle_ping(now, &link, number, self.machine_clock.now())
+                        .handle_ping(now, &link, number, self.machine_clock.now());
                 }
                 Ok(ControlFrame::Pong {
                     ping,
@@ -534,7 +529,7 @@ impl Process {
     fn run_shell(&mut self, net: &mut Net, work: fn(&mut Shell, Scheduler<'_>)) {
         if let Some(shell) = &mut self.shell {
             work(shell, &mut |after, timer| {
-                net.schedule_timer(net.now + micros(after), self.node, self.process_id, timer)
+                net.schedule_timer(net.now + micros(after), self.node, self.id, timer);
             });
         }
     }

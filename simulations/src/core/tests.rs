@@ -325,7 +325,7 @@ fn a_ttl_lasts_equally_long_on_all_nodes_despite_one_skewed_clock() {
         for _ in 0..2 {
             world.run_for(1_000);
             world.on(1, async |presence| {
-                presence.setex("lock", "mine", 15).await.unwrap()
+                presence.setex("lock", "mine", 15).await.unwrap();
             });
             for (after, expected) in [(13_000, true), (3_000, false)] {
                 world.run_for(after);
@@ -448,7 +448,7 @@ fn throttled_data_arrives_soon_after_the_bandwidth_limit_is_removed() {
             bytes_per_second: 200,
         });
         world.on(0, async |presence| {
-            presence.set("k", &vec![b'x'; 50_000]).await.unwrap()
+            presence.set("k", &vec![b'x'; 50_000]).await.unwrap();
         });
         world.sadd(0, "lobby", "alice");
         world.run_for(3_000);
@@ -532,7 +532,7 @@ fn a_blocked_pop_waits_in_virtual_time_and_gets_what_another_node_pushes() {
 fn jobs_pause_with_their_process_and_are_dropped_when_it_ends() {
     let mut world = world(2);
     let slept = world.start_job(0, async |_| {
-        tokio::time::sleep(Duration::from_secs(1)).await
+        tokio::time::sleep(Duration::from_secs(1)).await;
     });
     let kept = Rc::new(());
     let held = Rc::clone(&kept);

@@ -154,10 +154,10 @@ impl World {
         match *fault {
             Fault::Cut { from, to } => drop(fabric.set_cut(from, to, true)),
             Fault::Lose { from, to, percent } => {
-                fabric.update_route(from, to, |route| route.set_loss(percent))
+                fabric.update_route(from, to, |route| route.set_loss(percent));
             }
             Fault::Repeat { from, to, percent } => {
-                fabric.update_route(from, to, |route| route.set_duplication(percent))
+                fabric.update_route(from, to, |route| route.set_duplication(percent));
             }
             Fault::Delay {
                 from,
@@ -166,7 +166,7 @@ impl World {
                 max_ms,
             } => {
                 fabric.update_route(from, to, |route| {
-                    route.set_latency(Some((ms(min_ms), ms(max_ms))))
+                    route.set_latency(Some((ms(min_ms), ms(max_ms))));
                 });
             }
             Fault::Clog {
@@ -186,7 +186,7 @@ impl World {
                 });
             }
             Fault::BreakSnapshot { from, to } => {
-                fabric.update_route(from, to, Route::break_snapshot)
+                fabric.update_route(from, to, Route::break_snapshot);
             }
             Fault::Start { .. }
             | Fault::Crash { .. }

@@ -30,16 +30,16 @@ impl Value {
             Command::Del { .. } => *self = Self::Missing,
             Command::Incrby { by, .. } => self.increment(*by),
             Command::Sadd { members, .. } => {
-                self.with_set(|set| set.extend(members.iter().cloned()))
+                self.with_set(|set| set.extend(members.iter().cloned()));
             }
             Command::Srem { members, .. } => {
-                self.with_set(|set| set.retain(|member| !members.contains(member)))
+                self.with_set(|set| set.retain(|member| !members.contains(member)));
             }
             Command::Hset { pairs, .. } => {
-                self.with_hash(|hash| hash.extend(pairs.iter().cloned()))
+                self.with_hash(|hash| hash.extend(pairs.iter().cloned()));
             }
             Command::Hdel { fields, .. } => {
-                self.with_hash(|hash| hash.retain(|field, _| !fields.contains(field)))
+                self.with_hash(|hash| hash.retain(|field, _| !fields.contains(field)));
             }
             Command::Hincrby { field, by, .. } => self.with_hash(|hash| {
                 if let Some(sum) = sum(hash.get(field), *by) {
@@ -47,13 +47,13 @@ impl Value {
                 }
             }),
             Command::Rpush { values, .. } => {
-                self.with_list(|list| list.extend(values.iter().cloned()))
+                self.with_list(|list| list.extend(values.iter().cloned()));
             }
             Command::Lpush { values, .. } => {
                 self.with_list(|list| {
-                    values
-                        .iter()
-                        .for_each(|value| list.insert(0, value.clone()))
+                    for value in values {
+                        list.insert(0, value.clone());
+                    }
                 });
             }
             // Other commands are reads, or are checked elsewhere.

@@ -407,10 +407,10 @@ impl Client {
             abort,
         });
         let (shared, recorder) = (Arc::clone(self.base.shared()), Rc::clone(&self.recorder));
-        let recorded = run_recorded(shared, Rc::clone(&self.clock), recorder, index, future);
+        let running = run_recorded(shared, Rc::clone(&self.clock), recorder, index, future);
         let (recorder, clock) = (Rc::clone(&self.recorder), Rc::clone(&self.clock));
         let job = async move {
-            let Ok(outcome) = Abortable::new(recorded, registration).await else {
+            let Ok(outcome) = Abortable::new(running, registration).await else {
                 return;
             };
             is_done.set(true);

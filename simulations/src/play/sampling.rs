@@ -39,10 +39,10 @@ impl PlanKeys {
         for request in planned.chain(closing) {
             match &request {
                 ClientRequest::CompareAndSet { key, .. } | ClientRequest::Watch { key } => {
-                    drop(keys.all.insert(key.clone()))
+                    keys.all.insert(key.clone());
                 }
                 ClientRequest::Track { topic, .. } | ClientRequest::Follow { topic } => {
-                    drop(keys.all.insert(presence_key(topic)))
+                    keys.all.insert(presence_key(topic));
                 }
                 ClientRequest::Command { .. }
                 | ClientRequest::Untrack

@@ -348,7 +348,7 @@ fn in_request(request: &RequestRecord) -> Vec<Occurrence> {
             .and_then(|(_, result)| result.as_ref().ok());
         match (&request.ask, result) {
             (ClientRequest::CompareAndSet { .. }, Some(Reply::Integer(0))) => {
-                occurred.push(Occurrence::ExchangeRefused)
+                occurred.push(Occurrence::ExchangeRefused);
             }
             (ClientRequest::CompareAndSet { .. }, Some(_)) => occurred.push(Occurrence::Exchanged),
             (ClientRequest::Track { .. }, Some(_)) => occurred.push(Occurrence::Tracked),

@@ -94,7 +94,7 @@ fn a_restarted_sole_seed_is_found_by_survivors_before_it_is_ready() {
             .run(|world| {
                 world.start_all();
                 world.on("b", async |presence| {
-                    assert!(presence.set_nx("lock", "b").await.unwrap())
+                    assert!(presence.set_nx("lock", "b").await.unwrap());
                 });
                 world.settle();
                 world.crash("a");
@@ -103,7 +103,7 @@ fn a_restarted_sole_seed_is_found_by_survivors_before_it_is_ready() {
                 let how = world.node("a").ready().now_or_never().unwrap().unwrap().how;
                 assert!(matches!(how, ReadyBy::Synchronised { .. }), "{how:?}");
                 world.on("a", async |presence| {
-                    assert!(!presence.set_nx("lock", "a").await.unwrap())
+                    assert!(!presence.set_nx("lock", "a").await.unwrap());
                 });
             });
     }
@@ -147,12 +147,12 @@ fn clocks_that_differ_by_seconds_do_not_keep_nodes_apart() {
             world.set_clock("b", -20_000);
             world.start_all();
             world.on("a", async |presence| {
-                presence.set("title", "a's").await.unwrap()
+                presence.set("title", "a's").await.unwrap();
             });
             world.settle();
             // b has seen a's write, so its own is later, whatever its wall clock says.
             world.on("b", async |presence| {
-                presence.set("title", "b's").await.unwrap()
+                presence.set("title", "b's").await.unwrap();
             });
             world.settle();
             for node in ["a", "b", "c"] {

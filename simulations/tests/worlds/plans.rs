@@ -93,7 +93,7 @@ fn write(world: &mut World, ms: u64) {
                             .presence
                             .sadd("set", format!("{node} {round}"))
                             .await,
-                    )
+                    );
                 }),
             );
         }
@@ -292,7 +292,7 @@ fn a_one_way_cut_is_detected_and_heals() {
                         .any(|(_, state)| *state == MemberState::Down)
             });
             world.on("n0", async |presence| {
-                presence.set("key", "by way of n2").await.unwrap()
+                presence.set("key", "by way of n2").await.unwrap();
             });
             world.until("n1 receives it from n2", TIMEOUT, |world| {
                 value(world, "n1", "key").is_some()

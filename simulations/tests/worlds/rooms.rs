@@ -189,7 +189,7 @@ fn when_a_join_has_returned_the_packets_of_every_node_reach_the_socket() {
                     .to("b")
                     .join(room())
                     .await
-                    .unwrap()
+                    .unwrap();
             });
             world.on("c", async move |_| {
                 sender
@@ -199,7 +199,7 @@ fn when_a_join_has_returned_the_packets_of_every_node_reach_the_socket() {
                     .to(room())
                     .broadcast(caller)
                     .await
-                    .unwrap()
+                    .unwrap();
             });
         }
         world.until("both have arrived", secs(2), |world| {

@@ -315,7 +315,7 @@ impl State {
                 });
             }
             Err(error) if !matches!(error, Error::TryAgain(_)) => {
-                drop(self.finish_blocking_pop(number, Err(error)))
+                drop(self.finish_blocking_pop(number, Err(error)));
             }
             Ok(_) | Err(_) if timed_out => drop(self.finish_blocking_pop(number, Ok(None))),
             // A non-blocking pop took the element, or another home node executed the claim.

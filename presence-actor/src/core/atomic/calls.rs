@@ -876,7 +876,7 @@ impl State {
             match requeue_at {
                 RequeueAt::End => self.requeue_at_end(end, key, value),
                 RequeueAt::Nowhere | RequeueAt::Position(_) => {
-                    self.requeue_in_place(number, key, value, requeue_at, in_doubt)
+                    self.requeue_in_place(number, key, value, requeue_at, in_doubt);
                 }
             }
         }
@@ -974,7 +974,7 @@ impl State {
         match error {
             Error::TryAgain(_) => self.stats.calls_to_try_again += 1,
             Error::OutcomeUnknown | Error::NotConfirmed { .. } => {
-                self.stats.calls_of_unknown_outcome += 1
+                self.stats.calls_of_unknown_outcome += 1;
             }
             _ => {}
         }

@@ -122,10 +122,10 @@ impl State {
         };
         let voters = &self.limits.voters;
         if voters.is_empty() {
-            let votes = usize::from(!self.is_vote_pending())
+            let granted = usize::from(!self.is_vote_pending())
                 + agreeing().filter(|peer| !peer.vote.is_abstaining()).count();
             return Quorum {
-                votes,
+                votes: granted,
                 total: self.cluster_size(),
                 voters_only: false,
             };

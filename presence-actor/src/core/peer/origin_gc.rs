@@ -145,7 +145,7 @@ impl State {
         match self.origin_gc.batch.take() {
             None => self.begin_gc_batch(now),
             Some(batch) if self.has_logs_covered_by(&batch.vector) => {
-                self.origin_gc.batch = Some(batch)
+                self.origin_gc.batch = Some(batch);
             }
             Some(batch) => self.finish_gc_batch(batch),
         }

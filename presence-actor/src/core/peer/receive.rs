@@ -110,13 +110,13 @@ impl State {
                 count,
             } => self.handle_interest(from, version, reset, count, tail)?,
             Frame::Messages { after, .. } => {
-                self.handle_messages(from, after, payload.slice(start(tail)..))?
+                self.handle_messages(from, after, payload.slice(start(tail)..))?;
             }
             Frame::MessagePart { after, is_last } => {
-                self.handle_part(from, after, is_last, tail)?
+                self.handle_part(from, after, is_last, tail)?;
             }
             Frame::Snapshot { id, last, .. } => {
-                self.handle_snapshot(from, id, last, payload.slice(start(tail)..))
+                self.handle_snapshot(from, id, last, payload.slice(start(tail)..));
             }
             frame => self.dispatch_frame(from, frame, now),
         }
@@ -241,10 +241,10 @@ impl State {
             Frame::Fetch { first, last } => return self.handle_fetch(from, first, last),
             Frame::AtomicReply { number, outcome } => self.handle_reply(from, number, outcome),
             Frame::Confirmed { number } => {
-                self.handle_confirm_status(from, number, ConfirmStatus::Confirmed)
+                self.handle_confirm_status(from, number, ConfirmStatus::Confirmed);
             }
             Frame::LeaseExpired { number } => {
-                self.handle_confirm_status(from, number, ConfirmStatus::Lapsed)
+                self.handle_confirm_status(from, number, ConfirmStatus::Lapsed);
             }
             Frame::Cancel { number } => self.handle_cancel(from, number),
             Frame::PopsRequest { element, by } => self.handle_pop_query(from, element, by),
@@ -649,10 +649,10 @@ impl State {
             } = codec::decode_next(&mut tail)?;
             match kind {
                 SubscriptionKind::Topic if direct::is_direct(name) => {
-                    self.direct.set_receiver(&peer.member, name, count > 0)
+                    self.direct.set_receiver(&peer.member, name, count > 0);
                 }
                 SubscriptionKind::Topic | SubscriptionKind::Pattern => {
-                    self.interest.set(from, kind, name, count)
+                    self.interest.set(from, kind, name, count);
                 }
             }
         }

@@ -293,26 +293,26 @@ impl State {
             match part {
                 SnapshotPart::Key(key) => merge.key = key.0.into(),
                 SnapshotPart::String(tag, content) => {
-                    self.replica.merge_register_entry(merge, None, tag, content)
+                    self.replica.merge_register_entry(merge, None, tag, content);
                 }
                 SnapshotPart::Field(field, tag, content) => {
                     self.replica
-                        .merge_register_entry(merge, Some(field.0), tag, content)
+                        .merge_register_entry(merge, Some(field.0), tag, content);
                 }
                 SnapshotPart::Member(member, tag) => {
-                    self.replica.merge_member(merge, member.0, tag)
+                    self.replica.merge_member(merge, member.0, tag);
                 }
                 SnapshotPart::Expiry(tag, deadline) => {
-                    self.replica.merge_expiry(merge, tag, deadline)
+                    self.replica.merge_expiry(merge, tag, deadline);
                 }
                 SnapshotPart::ResultsAcked(caller, through) => {
-                    self.handle_replies_acked(caller, through)
+                    self.handle_replies_acked(caller, through);
                 }
                 SnapshotPart::CallResult(caller, number, record) => {
-                    self.merge_reply_record(caller, number, record)
+                    self.merge_reply_record(caller, number, record);
                 }
                 SnapshotPart::Element(name, owner, value) => {
-                    self.replica.merge_element(merge, name, owner, value.0)
+                    self.replica.merge_element(merge, name, owner, value.0);
                 }
             }
         }

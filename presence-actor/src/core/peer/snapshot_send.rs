@@ -300,10 +300,10 @@ impl State {
         let tag = |tag: &Tag| wire_tag(tag, &self.origins);
         match item {
             ScanItem::String(entry) => {
-                chunk.push(&SnapshotPart::String(tag(&entry.tag), wire_content(entry)))
+                chunk.push(&SnapshotPart::String(tag(&entry.tag), wire_content(entry)));
             }
             ScanItem::Expiry(entries) => entries.iter().for_each(|entry| {
-                chunk.push(&SnapshotPart::Expiry(tag(&entry.tag), entry.deadline))
+                chunk.push(&SnapshotPart::Expiry(tag(&entry.tag), entry.deadline));
             }),
             ScanItem::Member(member, tags) => {
                 for entry in tags {

@@ -167,10 +167,10 @@ impl Replica {
     ) {
         match content {
             WireContent::Value { .. } => {
-                merge.mark_seen(&EntryId::Value(field, wire.origin.0, wire.seq))
+                merge.mark_seen(&EntryId::Value(field, wire.origin.0, wire.seq));
             }
             WireContent::Count { .. } => {
-                merge.mark_seen(&EntryId::Count(field, wire.origin.0, wire.owner.0))
+                merge.mark_seen(&EntryId::Count(field, wire.origin.0, wire.owner.0));
             }
             WireContent::Tombstone { .. } => {}
         }

@@ -163,7 +163,7 @@ impl Replica {
         fields.dedup();
         let names: Vec<&[u8]> = fields.iter().map(|field| &**field).collect();
         self.in_bulk(key, names.len(), now, |replica| {
-            replica.remove_fields(key, &names, now)
+            replica.remove_fields(key, &names, now);
         });
         // What remains are values, which need no list, and contributions to a string, of which each
         // origin has one.

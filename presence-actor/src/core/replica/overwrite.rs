@@ -140,7 +140,7 @@ impl Replica {
                         action: action(),
                     },
                     bytes,
-                )
+                );
             });
         }
         done

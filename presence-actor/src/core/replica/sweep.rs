@@ -80,7 +80,7 @@ impl Sweep<'_> {
                 }
             }
             ScanPosition::Expiry => {
-                key_state.drop_expiry(key, |entry| self.should_remove_expiry(key, entry), ledger)
+                key_state.drop_expiry(key, |entry| self.should_remove_expiry(key, entry), ledger);
             }
             ScanPosition::Member(member) => {
                 if let Some(set) = key_state.set_mut() {

@@ -140,11 +140,11 @@ impl Replica {
             .advance(author, seq)
             .log
             .append(seq, self.uptime.round(), |bytes| {
-                bytes.extend_from_slice(raw)
+                bytes.extend_from_slice(raw);
             });
         if let Some(journal) = &mut self.journal {
             journal.add_op(self.origins.name(author), seq, |bytes| {
-                bytes.extend_from_slice(raw)
+                bytes.extend_from_slice(raw);
             });
         }
         self.publish_applied(
@@ -202,7 +202,7 @@ impl Replica {
             let op = journal.add_op(me.origin, seq, encode);
             if has_peers {
                 me.log.append(seq, self.uptime.round(), |bytes| {
-                    bytes.extend_from_slice(op)
+                    bytes.extend_from_slice(op);
                 });
             }
         } else if has_peers {

@@ -59,7 +59,7 @@ fn corrupt(world: &mut World, node: usize, key: &str) {
     replica
         .keyspace
         .update(key, &replica.origins, |entry, ledger, _| {
-            entry.erase_all(key, &erase, ledger, None)
+            entry.erase_all(key, &erase, ledger, None);
         });
 }
 
@@ -79,12 +79,12 @@ fn a_missing_entry_of_any_type_is_reported_once_and_repaired() {
         |world| {
             _ = world.nodes[0]
                 .replica
-                .hset(Owner::SHARED, b"k", &[b"f", b"v"], world.now)
+                .hset(Owner::SHARED, b"k", &[b"f", b"v"], world.now);
         },
         |world| {
             _ = world.nodes[0]
                 .replica
-                .push(Owner::SHARED, End::Left, b"k", &[b"v"], world.now)
+                .push(Owner::SHARED, End::Left, b"k", &[b"v"], world.now);
         },
         |world| {
             world.sadd(1, "k", "m");

@@ -92,9 +92,9 @@ const SLOW_PATH_CASES: &[(&str, Action, [bool; 3])] = &[
     (
         "a deadline",
         |s, n| {
-            [b"s", b"h", b"m"]
-                .iter()
-                .for_each(|key| assert!(s.replica.expire(*key, 1000, n).unwrap()))
+            for key in [b"s", b"h", b"m"] {
+                assert!(s.replica.expire(key, 1000, n).unwrap());
+            }
         },
         [true; 3],
     ),
@@ -132,7 +132,7 @@ const SLOW_PATH_CASES: &[(&str, Action, [bool; 3])] = &[
                 s.replica
                     .watch(&Selector::Prefix(b""[..].into()), n)
                     .unwrap(),
-            )
+            );
         },
         [true; 3],
     ),

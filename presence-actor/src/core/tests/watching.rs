@@ -133,7 +133,7 @@ const CASES: &[(&str, Action, Action, &[&str])] = &[
         |s, n| {
             s.replica
                 .set(SHARED, b"k", b"w", Some(1_000_000), n)
-                .unwrap()
+                .unwrap();
         },
         &["Set v>w by n0", "Deadline ->2000 by n0"],
     ),
@@ -142,7 +142,7 @@ const CASES: &[(&str, Action, Action, &[&str])] = &[
         |s, n| {
             s.replica
                 .set(SHARED, b"k", b"v", Some(1_000_000), n)
-                .unwrap()
+                .unwrap();
         },
         |s, n| s.replica.set(SHARED, b"k", b"w", None, n).unwrap(),
         &["Set v>w by n0", "Deadline 2000>- by n0"],
@@ -171,7 +171,7 @@ const CASES: &[(&str, Action, Action, &[&str])] = &[
         |s, n| {
             s.replica
                 .set(SHARED, b"k", b"v", Some(1_000_000), n)
-                .unwrap()
+                .unwrap();
         },
         &[
             "Removed f 1>- by n0",

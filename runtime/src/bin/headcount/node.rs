@@ -166,10 +166,10 @@ async fn run_until_shutdown(
 fn reload(node: &impl CliNode) {
     match node.reload_tls() {
         Ok(true) => {
-            info!("SIGHUP: the TLS certificate was reloaded, and new Redis connections use it")
+            info!("SIGHUP: the TLS certificate was reloaded, and new Redis connections use it");
         }
         Ok(false) => {
-            info!("SIGHUP: this node has no TLS certificate to reload; send SIGTERM to stop it")
+            info!("SIGHUP: this node has no TLS certificate to reload; send SIGTERM to stop it");
         }
         Err(error) => warn!("SIGHUP: the node keeps its current TLS certificate: {error}"),
     }
@@ -241,7 +241,7 @@ async fn serve(node: &impl CliNode, with_console: bool, output: &Output) -> Shut
                     info!(
                         "the console's input has ended; the node keeps running until it receives \
                          a signal"
-                    )
+                    );
                 }
             }
         }

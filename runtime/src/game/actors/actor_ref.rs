@@ -48,7 +48,7 @@ impl<A: Hosted> ActorRef<A> {
             let (reply, replied) = oneshot::channel();
             cell.push(Box::new(move |turn| match turn {
                 Ok(turn) if !reply.is_closed() => {
-                    turn.handle(message, |value| drop(reply.send(Ok(value))))
+                    turn.handle(message, |value| drop(reply.send(Ok(value))));
                 }
                 Ok(_) | Err(_) => drop(reply.send(Err(message))),
             }));
@@ -101,7 +101,7 @@ impl<A: Hosted> ActorRef<A> {
             return self.tell_by_name(name, &message);
         };
         cell.push(Box::new(move |turn| {
-            drop(turn.map(|turn| turn.handle(message, drop)))
+            drop(turn.map(|turn| turn.handle(message, drop)));
         }));
         Ok(())
     }

@@ -93,7 +93,7 @@ where
             Ok(json) => CallStatus::Done.send(responder, &json),
             Err(error) => {
                 CallStatus::Failed(format!("its reply cannot be serialized as JSON: {error}"))
-                    .send(responder, &[])
+                    .send(responder, &[]);
             }
         }),
         Err(error) => turn.here.0.cell.kind.reject_invalid(

@@ -111,7 +111,7 @@ impl ActorRouter {
         loop {
             match self.lookup_claim(id, deadline).await {
                 Err(ActorError::NotReached { .. }) if Instant::now() < deadline => {
-                    sleep(backoff.next_span()).await
+                    sleep(backoff.next_span()).await;
                 }
                 outcome => return outcome,
             }

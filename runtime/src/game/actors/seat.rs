@@ -83,7 +83,7 @@ impl<A: Hosted> Drop for Seat<A> {
                     router
                         .call(&id, ActorCall::Seat(SeatCall::Leave, &player), &[])
                         .await,
-                )
+                );
             });
         }
     }

@@ -68,7 +68,7 @@ impl AckRounds {
             match envelope::decode(&value) {
                 Ok((number, reply)) => self.push_reply(number, reply),
                 Err(error) => {
-                    tracing::warn!(peer = %from, "a socket's reply from {from} was ignored: {error}")
+                    tracing::warn!(peer = %from, "a socket's reply from {from} was ignored: {error}");
                 }
             }
         })

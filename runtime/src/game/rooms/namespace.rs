@@ -340,7 +340,7 @@ impl Namespace {
                 Err(RoomsError::Disconnected { .. }) => {}
                 // Report only the first failure: the others usually have the same cause.
                 Err(error) if result.failures.is_empty() => {
-                    result.failures.push(format!("{}: {error}", socket.id))
+                    result.failures.push(format!("{}: {error}", socket.id));
                 }
                 Err(_) => {}
             }

@@ -29,7 +29,7 @@ impl<E: SocketEmitter> Stream for Acknowledgements<E> {
             match codec::decode_user(&ack) {
                 Ok(ack) => return Poll::Ready(Some(ack)),
                 Err(error) => {
-                    tracing::warn!("an acknowledgement from another server was ignored: {error}")
+                    tracing::warn!("an acknowledgement from another server was ignored: {error}");
                 }
             }
         }

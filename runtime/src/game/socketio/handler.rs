@@ -138,7 +138,7 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
                 }
                 Ok(ack) => {
                     self.dispatcher
-                        .send_one_way(&to, &name, &[&envelope::encode(&round), &ack])
+                        .send_one_way(&to, &name, &[&envelope::encode(&round), &ack]);
                 }
                 Err(error) => tracing::warn!(name, "an acknowledgement was dropped: {error}"),
             }

@@ -111,7 +111,7 @@ impl RequestParser {
                 Ok(true) => self.end_request(),
                 Ok(false) => break,
                 Err(reason) => {
-                    self.malformed = Some(format!("ERR Protocol error: {reason}").into())
+                    self.malformed = Some(format!("ERR Protocol error: {reason}").into());
                 }
             }
         }
@@ -189,7 +189,7 @@ impl RequestParser {
         for (digits, byte) in self.buffer[first..].iter().enumerate() {
             match (byte, self.buffer.get(first + digits + 1)) {
                 (b'0'..=b'9', _) if digits < MAX_DIGITS => {
-                    number = number * 10 + i64::from(byte - b'0')
+                    number = number * 10 + i64::from(byte - b'0');
                 }
                 (b'\r', None) => break,
                 (b'\r', Some(b'\n')) if digits > 0 => {

@@ -252,7 +252,7 @@ impl Session {
                 self.prepare(command, args);
                 match command.handler {
                     CommandHandler::Read(_) => {
-                        shared.read(|state, now| self.run_read(command, args, state, now))
+                        shared.read(|state, now| self.run_read(command, args, state, now));
                     }
                     CommandHandler::Write(_) => shared.write_and_send(|state, now| {
                         self.run(command, args, state, now);
@@ -404,7 +404,7 @@ impl Session {
                 |command: &CommandSpec| matches!(command.handler, CommandHandler::Read(_));
             return shared.read(|state, now| {
                 self.run_batch(first, parser, is_read, |session, command, args| {
-                    session.run_read(command, args, state, now)
+                    session.run_read(command, args, state, now);
                 })
             });
         }

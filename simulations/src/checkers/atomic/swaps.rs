@@ -18,7 +18,7 @@ pub(super) fn check(anomalies: &Anomalies, key: &KeyRequests, verdict: &mut Verd
     for (request, parsed) in &key.requests {
         match parsed {
             ParsedRequest::Command(Command::Getset { value, .. }) => {
-                written.entry(value.clone()).or_default().push(request)
+                written.entry(value.clone()).or_default().push(request);
             }
             ParsedRequest::CompareAndSet {
                 new: Some(new),

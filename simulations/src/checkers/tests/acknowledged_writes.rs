@@ -20,13 +20,13 @@ fn acknowledged_writes_must_survive() {
         }
     };
     assert_rejects(durability::check, "SADD set after", |history| {
-        lose(history, "SADD set after")
+        lose(history, "SADD set after");
     });
     assert_rejects(durability::check, "SADD set of-most", |history| {
-        lose(history, "SADD set of-most")
+        lose(history, "SADD set of-most");
     });
     assert_rejects(durability::check, "SADD set of-all", |history| {
-        lose(history, "SADD set of-all")
+        lose(history, "SADD set of-all");
     });
 }
 
@@ -120,7 +120,7 @@ fn requests_in_a_healthy_cluster_must_complete_in_time() {
             .answer
             .as_mut()
             .unwrap()
-            .0 += 2_000
+            .0 += 2_000;
     });
     assert_rejects(check, "subscribe calm:topic", |history| {
         let mut subscriptions = history
@@ -150,7 +150,7 @@ fn requests_in_a_healthy_cluster_must_complete_in_time() {
         .iter_mut()
         .filter(|sample| sample.at <= at && at < sample.at + 1_000);
     around.for_each(|sample| {
-        node_mut(sample, 2).stats.memory_bytes = history.plan.settings.max_memory_bytes
+        node_mut(sample, 2).stats.memory_bytes = history.plan.settings.max_memory_bytes;
     });
     let verdict = liveness::check(&history);
     assert!(
@@ -221,7 +221,7 @@ fn a_write_with_two_replicas_must_survive_unless_both_died_or_left() {
             .until = Some((at + 1_000, ProcessEnd::Died));
     };
     assert_rejects(durability::check, "2 nodes had to have", |history| {
-        left_before(history, LEAVE_TIMEOUT_MS + 1)
+        left_before(history, LEAVE_TIMEOUT_MS + 1);
     });
     // A leaving node accepts writes until its goodbye.
     let mut history = real_history();
@@ -310,7 +310,7 @@ fn a_leaving_node_must_be_gone_promptly_and_its_writes_must_survive() {
         after.for_each(|sample| {
             node_mut(sample, 0)
                 .members
-                .extend([(leaver, MemberState::Up)])
+                .extend([(leaver, MemberState::Up)]);
         });
         assert_eq!(leave::check(&history).is_kept(), passes, "{down_from}");
     }

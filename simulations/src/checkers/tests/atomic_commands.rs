@@ -58,20 +58,20 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
         );
     }
     assert_rejects(check, "was never pushed", |history| {
-        set_reply(history, "LPOP queue", Reply::Bulk("e9".into()))
+        set_reply(history, "LPOP queue", Reply::Bulk("e9".into()));
     });
     assert_rejects(check, "sees less than", |history| {
-        set_reply(history, "GET tickets", Reply::Bulk("1".into()))
+        set_reply(history, "GET tickets", Reply::Bulk("1".into()));
     });
     assert_rejects(check, "neither popped nor left", |history| {
         set_final_value(history, "queue", |visible| {
-            *visible = KeyContents::List(vec!["e3".into()])
+            *visible = KeyContents::List(vec!["e3".into()]);
         });
     });
     assert_rejects(check, "is still in", |history| {
         history.plan.settings.home_requires = HomeRequires::Majority;
         set_final_value(history, "queue", |visible| {
-            *visible = KeyContents::List(["e0", "e2", "e3"].map(Bytes::from).to_vec())
+            *visible = KeyContents::List(["e0", "e2", "e3"].map(Bytes::from).to_vec());
         });
     });
 }
@@ -127,7 +127,7 @@ fn a_cancelled_pop_has_an_unknown_outcome_if_its_process_dies_soon_after() {
             add_partition(&mut history, 14_100);
         }
         set_final_value(&mut history, "queue", |visible| {
-            *visible = KeyContents::List(vec!["e2".into(), "e3".into()])
+            *visible = KeyContents::List(vec!["e2".into(), "e3".into()]);
         });
         let pop = find_request(&mut history, "BLPOP queue more 1");
         (pop.answer, pop.given_up) = (None, Some(14_000));
@@ -336,12 +336,12 @@ fn a_lock_has_one_holder_until_it_is_released() {
     );
     for other in [Reply::Nil, Reply::Bulk("other".into())] {
         assert_rejects(check, "does not see the lock", |history| {
-            set_reply(history, "GET lock", other)
+            set_reply(history, "GET lock", other);
         });
     }
     assert_rejects(check, "at the end n0 shows", |history| {
         set_final_value(history, "lock", |visible| {
-            *visible = KeyContents::Value("other".into())
+            *visible = KeyContents::Value("other".into());
         });
     });
 }
@@ -374,7 +374,7 @@ fn elements_pushed_by_a_session_may_disappear_when_it_ends() {
     ] {
         let mut history = real_history();
         set_final_value(&mut history, "queue", |visible| {
-            *visible = KeyContents::List(vec!["e3".into()])
+            *visible = KeyContents::List(vec!["e3".into()]);
         });
         let push = find_request(&mut history, "RPUSH queue e2");
         push.ask = ClientRequest::Command {
@@ -405,7 +405,7 @@ fn lost_elements_must_not_outnumber_pops_with_unknown_outcomes() {
     let lost = |errors: [headcount::Error; 2]| {
         let mut history = real_history();
         set_final_value(&mut history, "queue", |visible| {
-            *visible = KeyContents::List(vec!["e3".into()])
+            *visible = KeyContents::List(vec!["e3".into()]);
         });
         for (words, error) in ["BLPOP queue more 1", "LPOP queue"].into_iter().zip(errors) {
             find_request(&mut history, words).answer.as_mut().unwrap().1 = Err(error);

@@ -5,10 +5,10 @@ use super::*;
 #[test]
 fn messages_must_arrive_once_and_in_order_or_be_counted_as_lost() {
     assert_rejects(topics::check, "published later", |history| {
-        history.heard.swap(1, 3)
+        history.heard.swap(1, 3);
     });
     assert_rejects(topics::check, "2 times", |history| {
-        history.heard.insert(2, history.heard[1].clone())
+        history.heard.insert(2, history.heard[1].clone());
     });
     assert_rejects(topics::check, "was never published there", |history| {
         let Event::Message { payload, .. } = &mut history.heard[0].event else {
@@ -17,23 +17,23 @@ fn messages_must_arrive_once_and_in_order_or_be_counted_as_lost() {
         *payload = "other".into();
     });
     assert_rejects(topics::check, "was never published there", |history| {
-        history.heard[0].at = 1_000
+        history.heard[0].at = 1_000;
     });
     assert_rejects(topics::check, "was never published there", |history| {
-        history.heard[0].topic = "olds".to_owned()
+        history.heard[0].topic = "olds".to_owned();
     });
     assert_rejects(topics::check, "missed `PUBLISH news m2`", |history| {
-        drop(history.heard.remove(2))
+        drop(history.heard.remove(2));
     });
     assert_rejects(topics::check, "missed `PUBLISH news late`", |history| {
-        history.heard.clear()
+        history.heard.clear();
     });
 }
 
 #[test]
 fn a_subscriber_must_see_the_writes_that_preceded_a_message() {
     assert_rejects(causality::check, "but sees only 0 of them", |history| {
-        history.heard[3].saw.clear()
+        history.heard[3].saw.clear();
     });
     assert_rejects(causality::check, "received b\"m4\"", |history| {
         let author = history.heard[4].process;
@@ -182,7 +182,7 @@ fn faults_of_a_third_node_do_not_excuse_a_lost_message() {
                 .for_each(|sample| sample.nodes[2] = None);
         }),
         ("leaves", |history| {
-            add_fault(history, 14_000, Fault::Leave { node: 2 })
+            add_fault(history, 14_000, Fault::Leave { node: 2 });
         }),
         ("loads a snapshot that breaks", |history| {
             add_fault(history, 13_000, Fault::BreakSnapshot { from: 0, to: 2 });
@@ -442,24 +442,24 @@ fn messages_unread_by_a_process_paused_until_its_death_are_not_missed() {
 fn watchers_and_presence_trackers_must_match_the_stored_state() {
     let check = watchers::check;
     assert_rejects(check, "but the node shows", |history| {
-        history.copied[0].known = KeyContents::Missing
+        history.copied[0].known = KeyContents::Missing;
     });
     assert_rejects(check, "but the node shows", |history| {
-        set_final_value(history, "set", |visible| *visible = KeyContents::Missing)
+        set_final_value(history, "set", |visible| *visible = KeyContents::Missing);
     });
     assert_rejects(check, "an inconsistent change", |history| {
-        history.copied[0].misfit = Some((9_000, "a change".to_owned()))
+        history.copied[0].misfit = Some((9_000, "a change".to_owned()));
     });
     let key = "headcount:presence:room";
     assert_rejects(check, "the tracked sessions are", |history| {
-        set_final_value(history, key, |visible| *visible = KeyContents::Missing)
+        set_final_value(history, key, |visible| *visible = KeyContents::Missing);
     });
     assert_rejects(check, "the tracked sessions are", |history| {
         let is_untrack = |request: &RequestRecord| request.ask == ClientRequest::Untrack;
         history.asked.retain(|request| !is_untrack(request));
     });
     assert_rejects(leaks::check, "watches is", |history| {
-        drop(history.copied.pop())
+        drop(history.copied.pop());
     });
 }
 

@@ -35,16 +35,16 @@ fn the_final_state_must_follow_from_the_merge_rules() {
     });
     assert_rejects(check, "may only be", |history| {
         set_final_value(history, "sum", |visible| {
-            *visible = KeyContents::Value("8".into())
-        })
+            *visible = KeyContents::Value("8".into());
+        });
     });
     assert_rejects(check, "may only be", |history| {
         set_final_value(history, "text", |visible| {
-            *visible = KeyContents::Value("x".into())
-        })
+            *visible = KeyContents::Value("x".into());
+        });
     });
     assert_rejects(check, "is missing", |history| {
-        set_final_value(history, "text", |visible| *visible = KeyContents::Missing)
+        set_final_value(history, "text", |visible| *visible = KeyContents::Missing);
     });
     assert_rejects(check, "should not exist", |history| {
         set_final_value(history, "hash", |visible| {
@@ -53,18 +53,18 @@ fn the_final_state_must_follow_from_the_merge_rules() {
     });
     let list = |elements: [&'static str; 4]| {
         move |visible: &mut KeyContents| {
-            *visible = KeyContents::List(elements.map(Bytes::from).to_vec())
+            *visible = KeyContents::List(elements.map(Bytes::from).to_vec());
         }
     };
     assert_rejects(check, "on the wrong side", |history| {
-        set_final_value(history, "list", list(["p", "q", "r", "o"]))
+        set_final_value(history, "list", list(["p", "q", "r", "o"]));
     });
     assert_rejects(check, "not adjacent", |history| {
-        set_final_value(history, "list", list(["o", "q", "p", "r"]))
+        set_final_value(history, "list", list(["o", "q", "p", "r"]));
     });
     assert_rejects(check, "is only used as", |history| {
         set_final_value(history, "list", |visible| {
-            *visible = KeyContents::Set(Vec::new())
+            *visible = KeyContents::Set(Vec::new());
         });
     });
 }
@@ -76,7 +76,7 @@ fn the_final_state_must_match_a_serial_order_on_one_redis() {
         "no serial order on a single Redis",
         |history| {
             set_final_value(history, "sum", |visible| {
-                *visible = KeyContents::Value("4".into())
+                *visible = KeyContents::Value("4".into());
             });
         },
     );
@@ -85,7 +85,7 @@ fn the_final_state_must_match_a_serial_order_on_one_redis() {
         "no serial order on a single Redis",
         |history| {
             set_final_value(history, "list", |visible| {
-                *visible = KeyContents::List(["r", "o", "p", "q"].map(Bytes::from).to_vec())
+                *visible = KeyContents::List(["r", "o", "p", "q"].map(Bytes::from).to_vec());
             });
         },
     );
@@ -94,7 +94,7 @@ fn the_final_state_must_match_a_serial_order_on_one_redis() {
         "no serial order on a single Redis",
         |history| {
             set_final_value(history, "hash", |visible| {
-                *visible = KeyContents::Hash(vec![("f".into(), "4".into())])
+                *visible = KeyContents::Hash(vec![("f".into(), "4".into())]);
             });
         },
     );
@@ -133,7 +133,7 @@ fn replies_must_follow_from_what_the_node_had_observed() {
         ),
     ] {
         assert_rejects(witness::check, command, |history| {
-            set_reply(history, command, reply)
+            set_reply(history, command, reply);
         });
     }
 }
@@ -154,7 +154,7 @@ fn writes_made_during_a_snapshot_load_are_also_checked() {
     assert_rejects(witness::check, "may only be", |history| {
         find_request(history, "INCRBY sum 4").loading = true;
         set_final_value(history, "sum", |visible| {
-            *visible = KeyContents::Value("8".into())
+            *visible = KeyContents::Value("8".into());
         });
     });
     assert_rejects(

@@ -27,10 +27,10 @@ fn entries_of_dead_owners_must_be_hidden() {
         });
     });
     assert_rejects(orphans::check, "whose owner has ended", |history| {
-        add_member(final_node_mut(history, 1), "own", "mortal")
+        add_member(final_node_mut(history, 1), "own", "mortal");
     });
     assert_rejects(orphans::check, "whose owner has ended", |history| {
-        add_member(final_node_mut(history, 2), "own", "brief")
+        add_member(final_node_mut(history, 2), "own", "brief");
     });
     assert_rejects(orphans::check, "whose owner has ended", |history| {
         *final_node_mut(history, 0).keys.get_mut("fields").unwrap() = KeyContents::Hash(vec![
@@ -45,7 +45,7 @@ fn entries_of_live_owners_must_be_visible() {
     let forget =
         |observed: &mut NodeSample| members_mut(observed, "own").retain(|member| member != "alive");
     assert_rejects(false_death::check, "alive", |history| {
-        forget(final_node_mut(history, 0))
+        forget(final_node_mut(history, 0));
     });
     assert_rejects(false_death::check, "considers the owner Up", |history| {
         // This also holds for an owner that dies later.
@@ -54,7 +54,7 @@ fn entries_of_live_owners_must_be_visible() {
             .iter_mut()
             .filter(|sample| sample.at > 12_000 && sample.at < 20_000);
         before.for_each(|sample| {
-            members_mut(node_mut(sample, 0), "own").retain(|member| member != "mortal")
+            members_mut(node_mut(sample, 0), "own").retain(|member| member != "mortal");
         });
     });
     assert_rejects(false_death::check, "considers the owner Up", |history| {
@@ -92,7 +92,7 @@ fn an_earlier_removal_does_not_excuse_a_missing_entry() {
         members_mut(final_node_mut(history, 0), "own").retain(|member| member != "alive");
     };
     assert_rejects(false_death::check, "alive", |history| {
-        removed_at(history, 8_150)
+        removed_at(history, 8_150);
     });
     let mut history = real_history();
     removed_at(&mut history, 8_300);
@@ -102,7 +102,7 @@ fn an_earlier_removal_does_not_excuse_a_missing_entry() {
 #[test]
 fn a_member_with_two_owners_must_be_visible_while_either_lives() {
     let forget = |history: &mut History| {
-        members_mut(final_node_mut(history, 0), "own").retain(|member| member != "both")
+        members_mut(final_node_mut(history, 0), "own").retain(|member| member != "both");
     };
     assert_rejects(false_death::check, "both", forget);
     // If the ended session was the only owner, the member may be gone.

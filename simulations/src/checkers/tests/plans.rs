@@ -3,6 +3,7 @@
 use crate::plan::{self, ClientRequest, Fault, HandleKind, Plan, Settings, Step};
 
 /// A plan that exercises every guarantee, with three nodes, the last of which crashes and restarts.
+#[allow(clippy::too_many_lines)] // a list of steps
 pub(super) fn plan() -> Plan {
     let settings = Settings {
         grace_ms: 4_000,

@@ -16,7 +16,7 @@ fn diverged_or_disconnected_nodes_violate_convergence() {
             observed
                 .members
                 .values_mut()
-                .for_each(|state| *state = MemberState::Down)
+                .for_each(|state| *state = MemberState::Down);
         });
     });
     assert_rejects(convergence::check, "still not fully connected", |history| {
@@ -59,7 +59,7 @@ fn sequence_numbers_must_not_decrease_or_exceed_what_was_written() {
         },
     );
     assert_rejects(monotonicity::check, "that origin wrote only", |history| {
-        *final_node_mut(history, 1).vector.get_mut(&author).unwrap() += 1
+        *final_node_mut(history, 1).vector.get_mut(&author).unwrap() += 1;
     });
     assert_rejects(monotonicity::check, "that origin wrote only", |history| {
         let after = history

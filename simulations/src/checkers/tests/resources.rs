@@ -5,25 +5,25 @@ use super::*;
 #[test]
 fn an_idle_cluster_must_not_leak_resources() {
     assert_rejects(leaks::check, "open_calls is 1", |history| {
-        final_node_mut(history, 0).stats.open_calls = 1
+        final_node_mut(history, 0).stats.open_calls = 1;
     });
     assert_rejects(leaks::check, "unconfirmed_ops is 2", |history| {
-        final_node_mut(history, 1).stats.unconfirmed_ops = 2
+        final_node_mut(history, 1).stats.unconfirmed_ops = 2;
     });
     assert_rejects(leaks::check, "oplog_bytes is 9", |history| {
-        final_node_mut(history, 2).stats.oplog_bytes = 9
+        final_node_mut(history, 2).stats.oplog_bytes = 9;
     });
     assert_rejects(leaks::check, "subscriptions is 0, not 3", |history| {
-        final_node_mut(history, 1).stats.subscriptions = 0
+        final_node_mut(history, 1).stats.subscriptions = 0;
     });
     assert_rejects(leaks::check, "topics is {}", |history| {
-        final_node_mut(history, 2).topics.clear()
+        final_node_mut(history, 2).topics.clear();
     });
     assert_rejects(leaks::check, "ghost", |history| {
-        final_node_mut(history, 2).topics.push("ghost".into())
+        final_node_mut(history, 2).topics.push("ghost".into());
     });
     assert_rejects(leaks::check, "watches is 1", |history| {
-        final_node_mut(history, 2).stats.watches = 1
+        final_node_mut(history, 2).stats.watches = 1;
     });
 }
 
@@ -60,7 +60,7 @@ fn an_unsubscribe_cancelled_before_it_starts_keeps_the_subscription() {
 #[test]
 fn exceeding_a_gauge_or_backlog_limit_is_a_violation() {
     assert_rejects(limits::check, "memory_bytes", |history| {
-        final_node_mut(history, 0).stats.memory_bytes = usize::MAX
+        final_node_mut(history, 0).stats.memory_bytes = usize::MAX;
     });
     assert_rejects(limits::check, "oplog_bytes", |history| {
         recovery_samples(history, 0, 10_000)
@@ -86,7 +86,7 @@ fn exceeding_a_gauge_or_backlog_limit_is_a_violation() {
         limits::check(&history)
     );
     assert_rejects(limits::check, "garbage_frames", |history| {
-        final_node_mut(history, 1).stats.garbage_frames = 1
+        final_node_mut(history, 1).stats.garbage_frames = 1;
     });
     assert_rejects(limits::check, "over the limit of 1", |history| {
         history.plan.settings.subscriber_queue = 1;
@@ -101,7 +101,7 @@ fn exceeding_a_gauge_or_backlog_limit_is_a_violation() {
 #[test]
 fn exceeding_a_limit_on_pending_work_or_memory_is_a_violation() {
     assert_rejects(limits::check, "queued_bytes", |history| {
-        final_node_mut(history, 0).stats.queued_bytes = usize::MAX
+        final_node_mut(history, 0).stats.queued_bytes = usize::MAX;
     });
     assert_rejects(
         limits::check,
@@ -111,7 +111,7 @@ fn exceeding_a_limit_on_pending_work_or_memory_is_a_violation() {
         },
     );
     assert_rejects(limits::check, "origins", |history| {
-        final_node_mut(history, 1).stats.origins += 10
+        final_node_mut(history, 1).stats.origins += 10;
     });
     assert_rejects(
         limits::check,
@@ -195,7 +195,7 @@ fn an_idle_cluster_must_forget_dead_origins_without_entries() {
 #[test]
 fn an_idle_cluster_must_not_store_invisible_keys() {
     assert_rejects(leaks::check, "of which readers saw", |history| {
-        final_node_mut(history, 0).stats.keys += 1
+        final_node_mut(history, 0).stats.keys += 1;
     });
     // A node with a data file is absent.
     let mut history = real_history();
@@ -205,7 +205,7 @@ fn an_idle_cluster_must_not_store_invisible_keys() {
     // The key expires at the very end.
     let mut history = real_history();
     set_final_value(&mut history, "set", |visible| {
-        *visible = KeyContents::Missing
+        *visible = KeyContents::Missing;
     });
     assert!(leaks::check(&history).is_kept());
     // A second sample at the same time does not cover all keys.

@@ -11,14 +11,14 @@ fn a_lock_with_a_ttl_has_one_holder_until_it_expires() {
     // The first client acquired the lock at 18 s and renewed it at 20 s, for 5 s each time.
     for at in [22_000, 24_000] {
         assert_rejects(atomic::check, "two clients acquired", |history| {
-            wins(history, at)
+            wins(history, at);
         });
     }
     let mut history = real_history();
     wins(&mut history, 25_500);
     assert!(atomic::check(&history).is_kept());
     assert_rejects(atomic::check, "does not see the lock", |history| {
-        set_reply(history, "GET lease", Reply::Nil)
+        set_reply(history, "GET lease", Reply::Nil);
     });
 }
 
@@ -32,10 +32,10 @@ fn a_key_with_a_ttl_must_be_visible_exactly_until_its_deadline() {
         reads.for_each(|request| request.answer.as_mut().unwrap().1 = Ok(reply.clone()));
     };
     assert_rejects(expiry::check, "at 15000 ms", |history| {
-        reads(history, Reply::Bulk("v".into()))
+        reads(history, Reply::Bulk("v".into()));
     });
     assert_rejects(expiry::check, "at 10000 ms", |history| {
-        reads(history, Reply::Nil)
+        reads(history, Reply::Nil);
     });
 }
 
@@ -51,14 +51,14 @@ fn the_later_of_two_concurrent_expiries_wins() {
     let check = concurrent_expiry::check;
     for wrong in [5, -1, 8] {
         assert_rejects(check, "should have a TTL of (9, 9) s", |history| {
-            set_reply(history, "TTL mortal", Reply::Integer(wrong))
+            set_reply(history, "TTL mortal", Reply::Integer(wrong));
         });
     }
     assert_rejects(check, "should still exist:", |history| {
-        set_reply(history, "TTL mortal", Reply::Integer(-2))
+        set_reply(history, "TTL mortal", Reply::Integer(-2));
     });
     assert_rejects(check, "should have expired", |history| {
-        set_reply(history, "EXISTS mortal", Reply::Integer(1))
+        set_reply(history, "EXISTS mortal", Reply::Integer(1));
     });
     // A command that had seen the later deadline replaces it.
     let mut history = real_history();

@@ -89,14 +89,14 @@ fn a_host_with_blocked_streams_is_not_a_home_node_and_delays_no_peer() {
     let blocks: [Block; 3] = [
         |world| world.partition(&[HOST], &OTHERS, block_streams),
         |world| {
-            OTHERS
-                .iter()
-                .for_each(|other| world.inject(&block_streams(HOST, *other)))
+            for other in OTHERS {
+                world.inject(&block_streams(HOST, other));
+            }
         },
         |world| {
-            OTHERS
-                .iter()
-                .for_each(|other| world.inject(&block_streams(*other, HOST)))
+            for other in OTHERS {
+                world.inject(&block_streams(other, HOST));
+            }
         },
     ];
     for block in blocks {
@@ -108,7 +108,7 @@ fn a_host_with_blocked_streams_is_not_a_home_node_and_delays_no_peer() {
             assert!(took < 500, "{took} ms on n{node}");
             let began = world.now_ms();
             world.on(node, async |presence| {
-                drop(presence.subscribe("topic").await.unwrap())
+                drop(presence.subscribe("topic").await.unwrap());
             });
             assert!(world.now_ms() - began < 500);
         }

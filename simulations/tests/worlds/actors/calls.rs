@@ -248,7 +248,7 @@ fn full_memory_stops_no_actor_and_only_delays_its_snapshot() {
         |world| {
             let [host, other, _] = create(world, "a");
             world.on(host, async |presence| {
-                presence.set("ballast", vec![0_u8; 1 << 20]).await.unwrap()
+                presence.set("ballast", vec![0_u8; 1 << 20]).await.unwrap();
             });
             world.run_for(secs(8));
             assert_eq!(ask(world, other, "a", TallyCommand::Add(1)), Ok(1));

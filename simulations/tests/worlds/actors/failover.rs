@@ -35,7 +35,7 @@ fn only_a_dead_hosts_actors_move_and_they_resume_from_their_snapshots() {
             });
             assert_eq!(ask(world, other, "a", TallyCommand::Add(1)), Ok(8));
             on(world, other, async |tallies| {
-                tallies.get("a").tell(TallyCommand::Stop).unwrap()
+                tallies.get("a").tell(TallyCommand::Stop).unwrap();
             });
             assert!(wait_for_task(world, follower).ends_with(&["gap".into(), "8".into()]));
             assert_eq!(log_count("started"), 13 + colocated + 1);
@@ -53,7 +53,7 @@ fn a_resumed_host_runs_no_timers_or_messages_of_an_actor_that_has_moved() {
                 tallies
                     .get("a")
                     .tell(TallyCommand::Mark("waiting".into()))
-                    .unwrap()
+                    .unwrap();
             });
             world.run_for(secs(14));
             assert_eq!(ask(world, other, "a", TallyCommand::Add(1)), Ok(1));
@@ -272,9 +272,9 @@ fn persisted_actors_resume_after_a_full_cluster_shutdown() {
                     }
                     for node in NODES {
                         if count % 2 == 0 {
-                            world.power_off(node)
+                            world.power_off(node);
                         } else {
-                            drop(world.leave(node))
+                            drop(world.leave(node));
                         }
                     }
                     world.start_all();

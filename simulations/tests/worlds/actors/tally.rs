@@ -64,7 +64,7 @@ impl Tally {
                 id: self.here.id().to_owned(),
                 instance,
                 event: event.to_owned(),
-            })
+            });
         });
     }
 
@@ -134,7 +134,7 @@ impl Handler<TallyCommand> for Tally {
                 self.add(1);
             }
             TallyCommand::AddAfter(ms) => {
-                wait = sleep(Duration::from_millis(ms)).map(|()| 1).boxed_local()
+                wait = sleep(Duration::from_millis(ms)).map(|()| 1).boxed_local();
             }
             TallyCommand::Forward(mut ids) => {
                 let next = self
@@ -150,7 +150,7 @@ impl Handler<TallyCommand> for Tally {
                 wait = async move { next.ask(command).await.unwrap_or(1) }.boxed_local();
             }
             TallyCommand::Award => {
-                wait = self.here.award("wins", "ann", 3).map(|_| 0).boxed_local()
+                wait = self.here.award("wins", "ann", 3).map(|_| 0).boxed_local();
             }
             TallyCommand::Close => self.here.set_open(false),
             TallyCommand::Panic => {

@@ -253,7 +253,7 @@ impl ChaosRun {
             ChaosEvent::Deliver { from, to, frames } => self.deliver(&[(from, to)], frames),
             ChaosEvent::DeliverAll => self.deliver_all(3),
             ChaosEvent::SetStatus { node, other, up } => {
-                self.with_clock_of(node, |world| world.set_status(node, other, up))
+                self.with_clock_of(node, |world| world.set_status(node, other, up));
             }
             ChaosEvent::Cut { a, b } => {
                 self.world.cut(a, b);

@@ -864,7 +864,7 @@ fn run(
             }
             Step::Pop(node) => calls.push(world.call(*node, pop("q"))),
             Step::Blpop(node) => {
-                waits.extend(world.try_blpop(*node, &["q"]).map(|(_, outcome)| outcome))
+                waits.extend(world.try_blpop(*node, &["q"]).map(|(_, outcome)| outcome));
             }
             Step::Transmit(node, max_frames) => world.transmit(*node, *max_frames),
             Step::Deliver(from, to) => drop(world.deliver(*from, *to, false)),

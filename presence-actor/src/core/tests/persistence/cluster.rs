@@ -100,7 +100,7 @@ impl PersistentCluster {
         match file.rewrite.take() {
             None => {
                 file.rewrite =
-                    Checkpoint::begin(state).map(|checkpoint| (checkpoint, vec![], vec![]))
+                    Checkpoint::begin(state).map(|checkpoint| (checkpoint, vec![], vec![]));
             }
             Some((mut checkpoint, mut pages, journal)) => match checkpoint.next_records(state) {
                 Some(page) => {

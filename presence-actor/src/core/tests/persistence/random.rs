@@ -77,7 +77,7 @@ fn run(oplog_bytes: usize, steps: &[Step]) {
                 counted += 1;
             }
             Step::Rewrite(node, pages) if is_running(node) => {
-                (0..pages).for_each(|_| _ = cluster.rewrite_page(node))
+                (0..pages).for_each(|_| _ = cluster.rewrite_page(node));
             }
             Step::Reset(node) => _ = cluster.del(node, "reset"),
             Step::Crash(node) => cluster.crash(node),

@@ -38,7 +38,7 @@ impl Input {
         let read = move || {
             read_all(&mut io::stdin().lock(), MAX_LINE_BYTES, |line| {
                 sender.blocking_send(line).is_ok()
-            })
+            });
         };
         if let Err(reason) = std::thread::Builder::new()
             .name("console-input".to_owned())

@@ -49,7 +49,7 @@ pub(super) fn receiver<A: Hosted>(
         match call {
             ActorCall::Message(name) => match cells.calls.by_name(name) {
                 Ok(serve) => enqueue(&cells, id, responder, deadline, move |turn, responder| {
-                    serve(turn, &value, responder)
+                    serve(turn, &value, responder);
                 }),
                 Err(reason) => kind.reject_invalid(responder, reason),
             },

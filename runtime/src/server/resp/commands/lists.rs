@@ -83,10 +83,10 @@ pub(super) fn lpos(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
                     0,
                     options.value()?,
                     "ERR COUNT can't be negative",
-                )?)
+                )?);
             }
             "maxlen" => {
-                max_len = parse_at_least(0, options.value()?, "ERR MAXLEN can't be negative")?
+                max_len = parse_at_least(0, options.value()?, "ERR MAXLEN can't be negative")?;
             }
             _ => return Err(ErrorReply::SYNTAX),
         }

@@ -72,17 +72,17 @@ pub(super) fn set(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
                     .as_ref()
                     .is_none_or(|condition| *condition == WriteCondition::IF_MISSING) =>
             {
-                condition = Some(WriteCondition::IF_MISSING)
+                condition = Some(WriteCondition::IF_MISSING);
             }
             ("xx", _)
                 if condition
                     .as_ref()
                     .is_none_or(|condition| *condition == WriteCondition::IF_PRESENT) =>
             {
-                condition = Some(WriteCondition::IF_PRESENT)
+                condition = Some(WriteCondition::IF_PRESENT);
             }
             ("ifeq", _) if condition.is_none() => {
-                condition = Some(WriteCondition::if_equal(options.value()?))
+                condition = Some(WriteCondition::if_equal(options.value()?));
             }
             ("get", _) => get = true,
             ("keepttl", _) if time.is_none() => keep_ttl = true,
