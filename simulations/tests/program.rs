@@ -91,6 +91,10 @@ fn invalid_usage_is_reported_with_the_remedy() {
              file, so pass a seed as `--seed 7`",
         ),
         (
+            "swarm --from 18446744073709551615 --seeds 2",
+            "lower --from or --seeds",
+        ),
+        (
             "swarm --seeds 0",
             "'0' for '--seeds <SEEDS>': expected an integer, 1 or more",
         ),

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Sender};
@@ -192,11 +191,6 @@ fn progress_bar(count: u64) -> ProgressBar {
     bar
 }
 
-/// The numbers of the seeds.
-fn seed_range(args: &SwarmArgs) -> Range<u64> {
-    args.from..args.from.saturating_add(args.seeds)
-}
-
 /// Maps an index in the swarm to that seed's plan.
 type SeedSource = Arc<dyn Fn(usize) -> SeedRun + Send + Sync>;
 
@@ -215,11 +209,17 @@ fn seed_source(args: &SwarmArgs) -> Result<SeedSource, ErrorMessage> {
     }
     let only = args.scenario.as_deref().map(find_scenario).transpose()?;
     let (minutes, world) = (args.minutes, WorldKind::from(args.world));
-    let numbers: Vec<u64> = seed_range(args).collect();
+    let first = args.from;
+    if first.checked_add(args.seeds - 1).is_none() {
+        return Err(format!(
+            "the last seed is {}; lower --from or --seeds",
+            u64::MAX
+        ));
+    }
     let nodes = args.nodes.map(|nodes| nodes as usize);
     check_nodes(nodes.unwrap_or_default(), world)?;
     Ok(Arc::new(move |index| {
-        let seed = numbers[index];
+        let seed = first + index as u64;
         let scenario = only.unwrap_or_else(|| scenarios::of_seed(seed));
         let plan = scenario.plan(
             seed,
