@@ -78,7 +78,7 @@ impl Network for CutNetwork {
 
     fn connect(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
         async move {
-            if self.0.is_cut() {
+            if self.0.is_cut() || !addr.ip().is_loopback() {
                 return Err(io::ErrorKind::HostUnreachable.into());
             }
             Ok(CutStream::boxed(TokioNetwork.connect(addr).await?, &self.0))
@@ -138,7 +138,7 @@ impl Datagrams for CutDatagrams {
 
     fn send_to<'a>(&'a self, bytes: &'a [u8], to: SocketAddr) -> BoxFuture<'a, io::Result<()>> {
         async move {
-            if self.1.is_cut() {
+            if self.1.is_cut() || !to.ip().is_loopback() {
                 Ok(())
             } else {
                 self.0.send_to(bytes, to).await
