@@ -1,5 +1,5 @@
-//! Holds the manual to the tree: each link leads to a file and a heading, each page is listed in
-//! the README, and the log lines that `docs/log.md` explains exist in the code.
+//! Checks the manual against the repository: each link leads to a file and a heading, each page is
+//! listed in the README, and the log lines that `docs/log.md` explains exist in the code.
 
 #![allow(clippy::unwrap_used)] // all of this is a test
 
@@ -14,7 +14,7 @@ fn root() -> PathBuf {
         .to_owned()
 }
 
-/// All files below a folder whose names end so.
+/// All files below a folder whose names have the given suffix.
 fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
     let entries =
         fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
@@ -44,7 +44,7 @@ fn pages() -> Vec<PathBuf> {
         .collect()
 }
 
-/// A page without its blocks of code.
+/// A page without its code blocks.
 fn prose(page: &Path) -> String {
     let text =
         fs::read_to_string(page).unwrap_or_else(|error| panic!("{}: {error}", page.display()));
@@ -67,7 +67,7 @@ fn anchors(page: &Path) -> BTreeSet<String> {
     headings.map(anchor).collect()
 }
 
-/// Targets of links to files of this project: page, as written.
+/// Links to files of this project, each as its page and its target as written.
 fn links() -> Vec<(PathBuf, String)> {
     let mut links = Vec::new();
     for page in pages() {
@@ -129,7 +129,7 @@ fn every_page_is_listed_where_readers_look_for_it() {
     }
 }
 
-/// The code's text without the line breaks that a string continues over.
+/// The source code, with continued string literals joined into one line.
 fn sources() -> String {
     let folders =
         ["cluster/src", "presence-actor/src", "runtime/src"].map(|folder| root().join(folder));

@@ -1,9 +1,9 @@
 //! The cost of an uncontended atomic command, in this build and in another one.
 //!
-//! `cargo bench --bench atomic -- OTHER [THIS]` takes the paths of `headcount` programs. Each runs
-//! as three nodes on loopback. One Redis client sends one command at a time, on keys with all three
-//! home nodes. The clusters take short turns, so that both see the same load on the machine, and
-//! the median of the turns is shown. Needs Linux.
+//! `cargo bench --bench atomic -- OTHER [THIS]` takes the paths of `headcount` executables. Each
+//! runs as three nodes on loopback. One Redis client sends one command at a time, on keys with all
+//! three home nodes. The clusters take short turns, so that both see the same load on the machine,
+//! and the median of the turns is shown. Needs Linux.
 
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)] // it measures real time, and shares the tests' client
 

@@ -1,5 +1,5 @@
 //! What a deploy costs: how long calls wait while nodes are restarted, and how long a node takes to
-//! load much data.
+//! load a large data set.
 //!
 //! `cargo bench -p headcount --bench deploy` prints two tables. There are no timing assertions.
 

@@ -1,8 +1,6 @@
-//! Holds the list "Layout" in a crate's `lib.rs` to its word: a part uses only parts that stand
-//! before it there.
+//! Checks the "Layout" list in a crate's `lib.rs`: a module may use only those listed before it.
 //!
-//! A part is a folder or a file below `src/`. Tests may use what they like, and a re-export is no
-//! use.
+//! Each item names a folder or a file below `src/`. Tests and re-exports are exempt.
 
 #![allow(clippy::unwrap_used)] // all of this is a test
 
@@ -105,7 +103,7 @@ fn src(folder: &str) -> PathBuf {
         .join("src")
 }
 
-/// The arrows that point against a layout.
+/// Returns the dependencies that violate a layout.
 fn upwards(src: &Path, layout: &str) -> Vec<String> {
     let list = layout
         .lines()

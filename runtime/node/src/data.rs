@@ -67,8 +67,8 @@ impl FromNapiValue for Data {
     }
 }
 
-/// Copies a short string into `short` and returns its length. Returns `Disconnected` for a longer
-/// string or another type. `env` and `value` must belong to a call that has not returned.
+/// Copies a short string into `buffer` and returns its length. Returns `None` for a longer string
+/// or another type. `env` and `value` must belong to a call that has not returned.
 #[inline]
 pub(crate) unsafe fn read_inline(
     env: sys::napi_env,
@@ -76,7 +76,7 @@ pub(crate) unsafe fn read_inline(
     buffer: &mut [u8; INLINE_BYTES],
 ) -> Option<usize> {
     let mut length = 0;
-    // SAFETY: Node writes at most `SHORT` bytes, including the terminating zero.
+    // SAFETY: Node writes at most `INLINE_BYTES` bytes, including the terminating zero.
     let status = unsafe {
         sys::napi_get_value_string_utf8(
             env,

@@ -90,7 +90,7 @@ pub fn serve(node: u32, name: String, is_raw: bool, stream: CallId) -> Result<()
     Ok(())
 }
 
-/// Replies to a request. `Disconnected` reports that the handler failed.
+/// Replies to a request. `None` reports that the handler failed.
 #[napi]
 pub fn reply(request_id: u32, value: Option<Data>) {
     let sender = PENDING_REPLIES.lock().senders.remove(&request_id);

@@ -1,4 +1,5 @@
-//! The node builder, with one method per setting. [`start`](crate::start) starts the node from it.
+//! The node builder, with one method per setting. The [`start`](crate::start) module starts the
+//! node from it.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -28,8 +28,8 @@ pub struct Members {
 }
 
 impl Members {
-    /// Receives the next change, or `Disconnected` once the node has stopped. Cancel safe: dropping
-    /// the future loses no event.
+    /// Receives the next change, or `None` once the node has stopped. Cancel safe: dropping the
+    /// future loses no event.
     pub async fn recv(&mut self) -> Option<MemberEvent> {
         self.next().await
     }

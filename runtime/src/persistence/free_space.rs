@@ -1,15 +1,15 @@
-//! The reserve of free space.
+//! Free space reserve.
 //!
-//! A file shrinks only when a shorter one is written beside it. A file that had filled its volume
-//! could therefore never shrink, however much data is deleted. So appends stop while a quarter of
-//! the space is still free. Truncating the old file to make room would be simpler, but a crash
-//! would then lose saved writes.
+//! The data file shrinks only through a rewrite, which needs space for a second file. A file that
+//! had filled its volume could therefore never shrink, however much data is deleted. So appends
+//! stop while a quarter of the space is still free. Truncating the old file to make room would be
+//! simpler, but a crash would then lose saved writes.
 
 /// The measured capacity of the data volume.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct DiskSpace {
-    /// The length of the file plus the free bytes, or `Disconnected` if the operating system does
-    /// not report free space.
+    /// The length of the file plus the free bytes, or `None` if the operating system does not
+    /// report free space.
     total_bytes: Option<u64>,
     /// Half of what was free when the file was opened or rewritten, so that a node on a tight
     /// volume can append at all.

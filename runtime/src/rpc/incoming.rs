@@ -28,7 +28,7 @@ pub(crate) struct IncomingRequest {
 #[derive(Debug)]
 pub(crate) struct Responder {
     dispatcher: Arc<Dispatcher>,
-    /// The requesting peer, or `Disconnected` for this node.
+    /// The requesting peer, or `None` for this node.
     peer: Option<Origin>,
     /// The request number. Zero if no reply is expected or it has been sent.
     number: u64,

@@ -51,7 +51,7 @@ async fn a_dead_nodes_entries_are_removed_and_other_entries_stay() {
     owner.hset("clients", "r1", "4").await.unwrap();
     b.hincrby("clients", "r1", 2).await.unwrap();
     a.sadd("lobby", "shared").await.unwrap();
-    drop((a, owner)); // without a word, as a crash
+    drop((a, owner)); // without leaving, as in a crash
     wait_for_sweep(&server, 1).await;
     assert_eq!(
         sorted_members(&b, "lobby").await,

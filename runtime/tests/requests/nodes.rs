@@ -1,4 +1,4 @@
-//! Nodes on loopback that know each other.
+//! Nodes on loopback that form a cluster.
 
 use std::time::Duration;
 

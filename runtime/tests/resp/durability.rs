@@ -1,4 +1,4 @@
-//! What a client can learn about the safety of its writes.
+//! Commands with which a client confirms that its writes are replicated or on disk.
 
 use std::fs;
 use std::path::Path;

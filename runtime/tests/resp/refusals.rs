@@ -1,4 +1,4 @@
-//! Clients that ignore a refusal, or never see it.
+//! Clients that ignore an error reply, or never see it.
 
 use super::*;
 

@@ -92,7 +92,7 @@ impl<S: Read + Write> Client<S> {
             .map_or_else(|| "closed".to_owned(), |frame| frame.to_string())
     }
 
-    /// The next reply; `Disconnected` when the connection has ended.
+    /// The next reply; `None` when the connection has ended.
     pub(crate) fn read_frame(&mut self) -> Option<Frame> {
         let mut line = Vec::new();
         if let Err(error) = self.0.read_until(b'\n', &mut line) {

@@ -30,8 +30,7 @@ pub trait Hosted: Actor<Context = Context<Self>> {
     /// Registers the messages that callers may send.
     fn calls(calls: &mut Calls<Self>);
 
-    /// Constructs the actor on a host. `saved` is its latest snapshot, or `Disconnected` if there
-    /// is none.
+    /// Constructs the actor on a host. `saved` is its latest snapshot, or `None` if there is none.
     #[doc(alias("restore", "activate"))]
     fn begin(here: Here<Self>, saved: Option<Self::Saved>) -> Self;
 

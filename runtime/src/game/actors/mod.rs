@@ -6,11 +6,11 @@
 //!
 //! # Layout
 //! - public API: `hosted`, `context`, `handle`, `actor_ref`, `updates`, `seat`, `error`
-//! - shared by all nodes: `kind` (key layout), `placement_record` (placement records), `wire` (wire
-//!   format), `router` (routing)
+//! - shared by all nodes: `kind` (key layout), `placement_record` (which node runs an actor),
+//!   `wire` (wire format), `router` (routing)
 //! - on a host: `host/` (placement), `cell` (the mailbox), `task` and `driver` (the actor's task),
-//!   `registry` (the message registry), `seat_assignment` (seat assignment)
-//! - `matchmaking/`: matchmaking
+//!   `registry` (the message registry), `seat_assignment` (a match's players)
+//! - `matchmaking/`: pools, queues and the matchmaker
 
 mod actor_ref;
 mod cell;

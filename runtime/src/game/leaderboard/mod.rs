@@ -86,8 +86,7 @@ impl Leaderboard {
         self.read(|scores| scores.range(0, count))
     }
 
-    /// Returns a player's rank and points, or `Disconnected` if the player is not on the
-    /// leaderboard.
+    /// Returns a player's rank and points, or `None` if the player is not on the leaderboard.
     #[doc(alias = "rank")]
     pub fn place(&self, player: &str) -> Option<LeaderboardEntry> {
         self.read(|scores| {

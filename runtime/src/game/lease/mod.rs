@@ -1,4 +1,4 @@
-//! Node services shared by hosted actors, locks and leaderboards.
+//! Node leases and other services shared by hosted actors, locks and leaderboards.
 //!
 //! These features are built on presence commands, on requests, and on internals of the presence
 //! crate: its shared state (readiness, links, limits), waiting for replication, and watches with

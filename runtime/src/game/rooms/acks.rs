@@ -20,7 +20,7 @@ use crate::rpc::{Responder, envelope};
 #[derive(Debug)]
 pub(super) struct AckForwarder {
     pub(super) namespace: Arc<Namespace>,
-    /// The requesting node, or `Disconnected` for this node.
+    /// The requesting node, or `None` for this node.
     pub(super) requester: Option<NodeId>,
     pub(super) number: u64,
     /// The responder for the final response.
@@ -80,8 +80,8 @@ impl Acks {
         self.round.nodes.missing()
     }
 
-    /// Returns the next reply with its socket's id, or `Disconnected` after the last. Cancel safe:
-    /// no reply is lost.
+    /// Returns the next reply with its socket's id, or `None` after the last. Cancel safe: no reply
+    /// is lost.
     pub async fn recv(&mut self) -> Option<(String, Bytes)> {
         loop {
             match envelope::decode(

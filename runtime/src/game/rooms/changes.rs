@@ -67,8 +67,8 @@ impl RoomChanges {
         Ok(changes)
     }
 
-    /// Returns the next change, or `Disconnected` once the node has stopped. Cancel safe: no change
-    /// is lost.
+    /// Returns the next change, or `None` once the node has stopped. Cancel safe: no change is
+    /// lost.
     pub async fn recv(&mut self) -> Option<RoomChange> {
         loop {
             if let Some(change) = self.pending.pop_front() {

@@ -12,7 +12,7 @@ use crate::rpc::{Replies, RequestError, envelope};
 /// A filter that selects sockets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SocketFilter {
-    /// Selects the sockets in any of these rooms, or all sockets if `Disconnected`.
+    /// Selects the sockets in any of these rooms, or all sockets if `None`.
     pub(crate) to: Option<Vec<String>>,
     /// Excludes the sockets in any of these rooms.
     pub(crate) except: Vec<String>,

@@ -38,8 +38,8 @@ impl<T> CommandQueue<T> {
         )
     }
 
-    /// Returns the next command and the number dropped since the previous one, or `Disconnected`
-    /// once the queue is closed.
+    /// Returns the next command and the number dropped since the previous one, or `None` once the
+    /// queue is closed.
     pub(crate) async fn next(&mut self) -> Option<(T, u64)> {
         let command = self.queued.recv().await?;
         let missed = self.dropped.swap(0, Ordering::Relaxed);

@@ -69,7 +69,7 @@ impl MailboxEvent for SocketEvent {
 pub struct Packet {
     /// The packet's content.
     pub payload: Bytes,
-    /// The id of the sending socket, or `Disconnected` if a server sent the packet.
+    /// The id of the sending socket, or `None` if a server sent the packet.
     pub from: Option<Arc<str>>,
     pub(super) round: Option<(Arc<str>, Arc<AckForwarder>)>,
 }
@@ -121,8 +121,8 @@ impl Socket {
         &self.id
     }
 
-    /// Returns the next event, or `Disconnected` once the socket is disconnected or the node has
-    /// stopped. Cancel safe: no event is lost.
+    /// Returns the next event, or `None` once the socket is disconnected or the node has stopped.
+    /// Cancel safe: no event is lost.
     pub async fn recv(&mut self) -> Option<SocketEvent> {
         self.next().await
     }

@@ -74,8 +74,8 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
     }
 }
 
-/// Converts a selection for `socketioxide`. Returns `Disconnected` for an empty room list, which it
-/// would treat as all clients.
+/// Converts a selection for `socketioxide`. Returns `None` for an empty room list, which it would
+/// treat as all clients.
 fn broadcast_options(filter: &SocketFilter) -> Option<BroadcastOptions> {
     let mut options = BroadcastOptions::default();
     options.add_flag(BroadcastFlags::Broadcast);

@@ -12,8 +12,8 @@ const MAX_EXAMPLES: usize = 10;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ImportReport {
-    /// The number of keys in Redis at the start. `Disconnected` with a pattern or key prefix, for
-    /// which Redis has no count.
+    /// The number of keys in Redis at the start. `None` with a pattern or key prefix, for which
+    /// Redis has no count.
     pub total: Option<u64>,
     /// Keys that were copied, by type.
     pub copied: BTreeMap<Type, u64>,

@@ -151,8 +151,8 @@ impl Client {
         inbox.protocol = out.protocol;
     }
 
-    /// Like [`collect`](Self::collect), and registers `waker` for the next message or a request to
-    /// close the connection.
+    /// Like [`drain_messages`](Self::drain_messages), and registers `waker` for the next message or
+    /// a request to close the connection.
     pub(super) fn poll(&self, out: &mut OutputBuffer, waker: &Waker) -> Option<DisconnectReason> {
         let mut inbox = self.inbox.lock();
         if !inbox.output.is_empty() {

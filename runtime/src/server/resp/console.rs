@@ -1,9 +1,9 @@
 //! Console access to the command table, whether or not the Redis port is open.
 //!
 //! Each command runs in a session of its own, on a worker thread that starts with the first
-//! command. The session needs no password, because whoever reaches the console already has full
-//! access to the data. It is not a Redis client, so it appears neither in `CLIENT LIST` nor in the
-//! port's metrics.
+//! command. The session needs no password, because any user of the console already has full access
+//! to the data. It is not a Redis client, so it appears neither in `CLIENT LIST` nor in the port's
+//! metrics.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use super::session::Session;
 use crate::game::lease::Spawner;
 use crate::node::{Node, TableCommand};
 
-/// What the command table says about a command line.
+/// The command table's information about a command line.
 pub(crate) struct Entry {
     /// Whether the number of arguments is valid.
     pub(crate) takes_arguments: bool,

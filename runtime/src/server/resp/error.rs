@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use headcount_presence::Error;
 
 /// The result of a command. A successful reply is written to the
-/// [`Replies`](super::replies::Replies).
+/// [`ReplyWriter`](super::replies::ReplyWriter).
 pub(super) type RespResult<T = ()> = Result<T, ErrorReply>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

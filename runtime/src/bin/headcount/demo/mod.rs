@@ -5,7 +5,7 @@
 //! communicate only through those sockets. The demo records what its players did, and finally
 //! compares that with every node's state. The exit code is 0 only if all match.
 //!
-//! - `scenario`: the scenario
+//! - `scenario`: the sequence of steps
 //! - `runner`: running the players until a time or a condition
 //! - `cluster`: the nodes; `chat`: the chat messages that each receives
 //! - `players`: the simulated players; `totals`: the expected counter totals

@@ -4,8 +4,7 @@
 //! The CLI runs a console on standard input, and every node accepts the same commands over a link
 //! ([`RemoteConsole`](crate::RemoteConsole)).
 //!
-//! - `line`: tokenizer; `request`: command parser; `table`: fall-through to the Redis port's
-//!   commands
+//! - `request`: command parser; `table`: fall-through to the Redis port's commands
 //! - `reply`: reply formatting; `report`: `MEMBERS`, `STATS`, `HELP`
 //! - `subscriptions`: subscriptions and message forwarding; `session`: the server side of a remote
 //!   console

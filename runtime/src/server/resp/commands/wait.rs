@@ -1,8 +1,9 @@
 //! `WAIT` and `WAITAOF`: the other nodes are the replicas, and the file in `data_dir` is the
 //! append-only file.
 //!
-//! Both cover all earlier writes through this node, so also those of the connection. A timeout is
-//! no error: the reply says how many nodes have acknowledged, and never counts one that has not.
+//! Both cover all earlier writes through this node, including those of the connection. A timeout is
+//! not an error: the reply reports how many nodes have acknowledged, and never counts one that has
+//! not.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
