@@ -6,7 +6,7 @@ pub trait Names {
     fn names(self) -> Vec<String>;
 }
 
-macro_rules! one {
+macro_rules! impl_single_name {
     ($($type:ty),*) => {$(
         impl Names for $type {
             fn names(self) -> Vec<String> {
@@ -16,7 +16,7 @@ macro_rules! one {
     )*};
 }
 
-one!(&str, &String, String);
+impl_single_name!(&str, &String, String);
 
 impl<T: AsRef<str>, const N: usize> Names for [T; N] {
     fn names(self) -> Vec<String> {

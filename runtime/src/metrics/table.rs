@@ -10,14 +10,14 @@ use crate::NodeStats;
 /// The name in `STATS`, the value, and the metric's name and help text if it is exported.
 pub(crate) type StatEntry = (&'static str, u64, Option<(&'static str, &'static str)>);
 
-macro_rules! counts {
+macro_rules! stat_entries {
     ($($name:ident = $value:expr $(=> $metric:ident $help:literal)?,)*) => {
         vec![$((stringify!($name), $value as u64, None$(.or(Some((stringify!($metric), $help))))?)),*]
     };
 }
 
 pub(crate) fn entries(NodeStats { presence, cluster }: &NodeStats) -> Vec<StatEntry> {
-    counts! {
+    stat_entries! {
         keys = presence.keys => headcount_keys "Non-empty keys, including hidden ones.",
         rows = presence.rows => headcount_rows "Entries in all keys, including hidden ones.",
         memory_bytes = presence.memory_bytes => headcount_memory_bytes

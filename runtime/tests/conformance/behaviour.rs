@@ -4,23 +4,23 @@
 //! cannot be tested.
 
 /// Defines an enum for each aspect, with the manual's text for each variant.
-macro_rules! answers {
-    ($($(#[$about:meta])* $question:ident { $($answer:ident => $words:literal),+ $(,)? })+) => {$(
+macro_rules! aspects {
+    ($($(#[$about:meta])* $aspect:ident { $($variant:ident => $text:literal),+ $(,)? })+) => {$(
         $(#[$about])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[cfg_attr(not(feature = "redis"), allow(dead_code))] // some variants are only for Redis
-        pub(crate) enum $question { $($answer),+ }
+        pub(crate) enum $aspect { $($variant),+ }
 
         #[cfg(feature = "redis")]
-        impl $question {
-            pub(crate) fn told(self) -> &'static str {
-                match self { $(Self::$answer => $words),+ }
+        impl $aspect {
+            pub(crate) fn doc(self) -> &'static str {
+                match self { $(Self::$variant => $text),+ }
             }
         }
     )+};
 }
 
-answers! {
+aspects! {
     /// How concurrent writes are resolved.
     Writes { Serialized => "yes", Merged => "yes, merged" }
     /// What an increment returns.

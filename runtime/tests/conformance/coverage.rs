@@ -55,45 +55,45 @@ const fn row(methods: &'static str, cell: fn(&Behaviour) -> &'static str) -> Row
 
 const TABLE: [Row; 14] = [
     row("exists del expire persist ttl", |behaviour| {
-        behaviour.writes.told()
+        behaviour.writes.doc()
     }),
-    row("set setex get", |behaviour| behaviour.writes.told()),
+    row("set setex get", |behaviour| behaviour.writes.doc()),
     row("sadd srem smembers sismember scard sinter", |behaviour| {
-        behaviour.writes.told()
+        behaviour.writes.doc()
     }),
     row(
         "hset hset_multiple hget hgetall hexists hdel hlen",
-        |behaviour| behaviour.writes.told(),
+        |behaviour| behaviour.writes.doc(),
     ),
     row("rpush lpush llen lrange", |behaviour| {
-        behaviour.writes.told()
+        behaviour.writes.doc()
     }),
     row("incr decr incrby hincrby hincrbyex", |behaviour| {
-        behaviour.increments.told()
+        behaviour.increments.doc()
     }),
-    row("homed", |behaviour| behaviour.atomic_mode.told()),
+    row("homed", |behaviour| behaviour.atomic_mode.doc()),
     row(
         "rpop lpop set_nx set_nx_ex getset compare_and_set compare_and_set_ex",
-        |behaviour| behaviour.atomic_commands.told(),
+        |behaviour| behaviour.atomic_commands.doc(),
     ),
-    row("brpop blpop", |behaviour| behaviour.blocking_pops.told()),
-    row("acknowledged", |behaviour| behaviour.ack_levels.told()),
+    row("brpop blpop", |behaviour| behaviour.blocking_pops.doc()),
+    row("acknowledged", |behaviour| behaviour.ack_levels.doc()),
     row("subscribe psubscribe unsubscribe channels", |_| "yes"),
-    row("publish", |behaviour| behaviour.publish_count.told()),
+    row("publish", |behaviour| behaviour.publish_count.doc()),
     Row {
         methods: "owned session",
         qualifier: "on strings, sets, hashes, counters",
-        cell: |behaviour| behaviour.owned.told(),
+        cell: |behaviour| behaviour.owned.doc(),
     },
     Row {
         methods: "owned session",
         qualifier: "on elements of lists",
-        cell: |behaviour| behaviour.owned_elements.told(),
+        cell: |behaviour| behaviour.owned_elements.doc(),
     },
 ];
 
 /// The row for methods outside the `Presence` trait.
-const WATCH_ROW: Row = row("track watch", |behaviour| behaviour.watches.told());
+const WATCH_ROW: Row = row("track watch", |behaviour| behaviour.watches.doc());
 
 /// The methods that a trait's source declares.
 fn methods(source: &str) -> BTreeSet<&str> {

@@ -30,8 +30,8 @@ fn small_limits() -> Limits {
 
 /// Asserts that each command fails with `Error::TooLarge`.
 macro_rules! too_large {
-    ($stage:ident, $what:literal, $bytes:literal, $name:literal, $($command:ident($($arg:expr),*)),+ $(,)?) => {$(
-        let refused = $stage.any().$command($($arg),*).await.unwrap_err();
+    ($fixture:ident, $what:literal, $bytes:literal, $name:literal, $($command:ident($($arg:expr),*)),+ $(,)?) => {$(
+        let refused = $fixture.any().$command($($arg),*).await.unwrap_err();
         let limit = match $name { "max_key_bytes" => 3, "max_command_bytes" => 8, _ => 4 };
         let expected = Error::TooLarge { what: $what, bytes: $bytes, limit, name: $name };
         assert_eq!(refused, expected, "{}", stringify!($command));

@@ -42,15 +42,15 @@ async fn assert_unchanged<B: Backend>(fixture: &Fixture<B>) {
 /// Asserts that each command fails on a key of every other type, with an error that names both
 /// types.
 macro_rules! refused {
-    ($stage:ident, $needed:expr, $key:ident, $($command:ident($($arg:expr),*)),+ $(,)?) => {
+    ($fixture:ident, $needed:expr, $key:ident, $($command:ident($($arg:expr),*)),+ $(,)?) => {
         for ($key, found) in KEYS_BY_TYPE.into_iter().filter(|(_, found)| *found != $needed) {
             let wrong = Error::WrongType { key: $key.into(), found, needed: $needed };
             $(
-                let refused = $stage.any().$command($($arg),*).await.unwrap_err();
+                let refused = $fixture.any().$command($($arg),*).await.unwrap_err();
                 assert_eq!(refused, wrong, "{} on a {found}", stringify!($command));
             )+
         }
-        assert_unchanged(&$stage).await;
+        assert_unchanged(&$fixture).await;
     };
 }
 

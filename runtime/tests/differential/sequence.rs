@@ -201,9 +201,9 @@ fn several(what: impl Strategy<Value = Bytes>) -> impl Strategy<Value = Vec<Byte
 }
 
 /// A command with a name and fixed parts.
-macro_rules! words {
+macro_rules! args {
     ($name:literal $(, $part:expr)*) => {
-        words!(@ $name, (), $($part,)*)
+        args!(@ $name, (), $($part,)*)
     };
     (@ $name:literal, (),) => { Just(vec![arg($name)]).boxed() };
     (@ $name:literal, (), $($part:expr,)+) => {
@@ -247,11 +247,11 @@ fn command() -> BoxedStrategy<Vec<Bytes>> {
 
 fn strings() -> BoxedStrategy<Vec<Bytes>> {
     prop_oneof![
-        words!("SET", key(), value()),
-        words!("SET", key(), value(), literal("EX"), seconds()),
-        words!("SETEX", key(), seconds(), value()),
-        words!("SET", key(), value(), literal("NX")),
-        words!(
+        args!("SET", key(), value()),
+        args!("SET", key(), value(), literal("EX"), seconds()),
+        args!("SETEX", key(), seconds(), value()),
+        args!("SET", key(), value(), literal("NX")),
+        args!(
             "SET",
             key(),
             value(),
@@ -259,7 +259,7 @@ fn strings() -> BoxedStrategy<Vec<Bytes>> {
             literal("EX"),
             seconds()
         ),
-        words!(
+        args!(
             "SET",
             key(),
             value(),
@@ -267,25 +267,25 @@ fn strings() -> BoxedStrategy<Vec<Bytes>> {
             seconds(),
             literal("NX")
         ),
-        words!("SETNX", key(), value()),
-        words!("GETSET", key(), value()),
-        words!("GET", key()),
-        words!("INCR", key()),
-        words!("DECR", key()),
-        words!("INCRBY", key(), number()),
-        words!("DECRBY", key(), number()),
+        args!("SETNX", key(), value()),
+        args!("GETSET", key(), value()),
+        args!("GET", key()),
+        args!("INCR", key()),
+        args!("DECR", key()),
+        args!("INCRBY", key(), number()),
+        args!("DECRBY", key(), number()),
     ]
     .boxed()
 }
 
 fn sets() -> BoxedStrategy<Vec<Bytes>> {
     prop_oneof![
-        3 => words!("SADD", key(), several(value())),
-        2 => words!("SREM", key(), several(value())),
-        1 => words!("SMEMBERS", key()),
-        1 => words!("SISMEMBER", key(), value()),
-        1 => words!("SCARD", key()),
-        1 => words!("SINTER", several(key())),
+        3 => args!("SADD", key(), several(value())),
+        2 => args!("SREM", key(), several(value())),
+        1 => args!("SMEMBERS", key()),
+        1 => args!("SISMEMBER", key(), value()),
+        1 => args!("SCARD", key()),
+        1 => args!("SINTER", several(key())),
     ]
     .boxed()
 }
@@ -299,40 +299,40 @@ fn hashes() -> BoxedStrategy<Vec<Bytes>> {
             .collect::<Vec<Bytes>>()
     });
     prop_oneof![
-        3 => words!("HSET", key(), pairs),
-        2 => words!("HINCRBY", key(), value(), number()),
-        2 => words!("HDEL", key(), several(value())),
-        1 => words!("HGET", key(), value()),
-        1 => words!("HGETALL", key()),
-        1 => words!("HEXISTS", key(), value()),
-        1 => words!("HLEN", key()),
+        3 => args!("HSET", key(), pairs),
+        2 => args!("HINCRBY", key(), value(), number()),
+        2 => args!("HDEL", key(), several(value())),
+        1 => args!("HGET", key(), value()),
+        1 => args!("HGETALL", key()),
+        1 => args!("HEXISTS", key(), value()),
+        1 => args!("HLEN", key()),
     ]
     .boxed()
 }
 
 fn lists() -> BoxedStrategy<Vec<Bytes>> {
     prop_oneof![
-        4 => words!("RPUSH", key(), several(value())),
-        4 => words!("LPUSH", key(), several(value())),
-        3 => words!("RPOP", key()),
-        3 => words!("LPOP", key()),
-        2 => words!("LLEN", key()),
-        4 => words!("LRANGE", key(), position(), position()),
-        1 => words!("BRPOP", several(key()), timeout()),
-        1 => words!("BLPOP", several(key()), timeout()),
+        4 => args!("RPUSH", key(), several(value())),
+        4 => args!("LPUSH", key(), several(value())),
+        3 => args!("RPOP", key()),
+        3 => args!("LPOP", key()),
+        2 => args!("LLEN", key()),
+        4 => args!("LRANGE", key(), position(), position()),
+        1 => args!("BRPOP", several(key()), timeout()),
+        1 => args!("BLPOP", several(key()), timeout()),
     ]
     .boxed()
 }
 
 fn generic_commands() -> BoxedStrategy<Vec<Bytes>> {
     prop_oneof![
-        3 => words!("DEL", several(key())),
-        4 => words!("EXPIRE", key(), seconds()),
-        2 => words!("PERSIST", key()),
-        3 => words!("TTL", key()),
-        2 => words!("EXISTS", several(key())),
-        1 => words!("PUBLISH", value(), value()),
-        1 => words!("PUBSUB", literal("CHANNELS")),
+        3 => args!("DEL", several(key())),
+        4 => args!("EXPIRE", key(), seconds()),
+        2 => args!("PERSIST", key()),
+        3 => args!("TTL", key()),
+        2 => args!("EXISTS", several(key())),
+        1 => args!("PUBLISH", value(), value()),
+        1 => args!("PUBSUB", literal("CHANNELS")),
     ]
     .boxed()
 }

@@ -42,12 +42,12 @@ pub(super) struct Directory {
 }
 
 /// Runs a query on the directory's store, whichever type it has.
-macro_rules! ask {
-    ($directory:expr, $presence:ident => $question:expr) => {
+macro_rules! query {
+    ($directory:expr, $presence:ident => $query:expr) => {
         match &$directory.store {
-            DirectoryStore::Cluster($presence) => $question.await,
+            DirectoryStore::Cluster($presence) => $query.await,
             #[cfg(feature = "redis")]
-            DirectoryStore::Redis($presence, _) => $question.await,
+            DirectoryStore::Redis($presence, _) => $query.await,
         }
     };
 }
@@ -208,7 +208,7 @@ impl Directory {
 
     /// The node that a socket is connected to.
     pub(super) async fn node_of(&self, id: &str) -> Result<Option<String>, Error> {
-        let entry = ask!(self, presence => presence.hget(&self.keys.sockets, id))?;
+        let entry = query!(self, presence => presence.hget(&self.keys.sockets, id))?;
         Ok(entry.map(|value| split_node(&value).0))
     }
 
@@ -232,7 +232,7 @@ impl Directory {
     }
 
     async fn all_ids(&self) -> Result<BTreeSet<String>, Error> {
-        let entries = ask!(self, presence => presence.hgetall(&self.keys.sockets))?;
+        let entries = query!(self, presence => presence.hgetall(&self.keys.sockets))?;
         Ok(entries.iter().map(|(id, _)| lossy_string(id)).collect())
     }
 
@@ -250,7 +250,7 @@ impl Directory {
     }
 
     async fn read_set(&self, key: String) -> Result<Vec<String>, Error> {
-        let members = ask!(self, presence => presence.smembers(&key))?;
+        let members = query!(self, presence => presence.smembers(&key))?;
         Ok(members.iter().map(|member| lossy_string(member)).collect())
     }
 
@@ -261,9 +261,9 @@ impl Directory {
         if is_socket && self.keys.has_shared_prefix() {
             return Ok(1);
         }
-        let joined = ask!(self, presence => presence.scard(&key))?;
+        let joined = query!(self, presence => presence.scard(&key))?;
         // A socket is in its own room without an entry, but may also have joined it explicitly.
-        let is_implicit = is_socket && !ask!(self, presence => presence.sismember(&key, room))?;
+        let is_implicit = is_socket && !query!(self, presence => presence.sismember(&key, room))?;
         Ok(joined + usize::from(is_implicit))
     }
 
@@ -326,7 +326,7 @@ impl Directory {
     }
 
     async fn info(&self, id: &str) -> Result<Option<SocketInfo>, Error> {
-        let Some(value) = ask!(self, presence => presence.hget(&self.keys.sockets, id))? else {
+        let Some(value) = query!(self, presence => presence.hget(&self.keys.sockets, id))? else {
             return Ok(None);
         };
         let (node, data) = split_node(&value);
