@@ -63,8 +63,7 @@ fn commit() -> Option<String> {
     })
 }
 
-/// Runs git and returns its output, or `Disconnected` if git is missing or this is not a
-/// repository.
+/// Runs git and returns its output, or `None` if git is missing or this is not a repository.
 fn git(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git")
         .args(arguments)

@@ -8,18 +8,19 @@
 //!
 //! # Layout
 //! - [`full`]: complete nodes on a simulated network; use this for your own simulations
-//! - [`core`]: the nodes' state machines without sockets or tasks, driven by an event queue; it is fast and scales to
-//!   hundreds of nodes
-//! - [`plan`]: a simulation's faults and commands as data, generated from a seed or read from a file
+//! - [`core`]: the nodes' state machines without sockets or tasks, driven by an event queue; it is
+//!   fast and scales to hundreds of nodes
+//! - [`plan`]: a simulation's faults and commands as data, generated from a seed or read from a
+//!   file
 //! - [`stage`]: the interface that both worlds offer to [`play`], which executes a plan
 //! - [`history`]: the commands, replies, messages and states recorded during a run
 //! - [`generator`]: generates plans from seeds; [`scenarios`]: the named kinds of plan
-//! - [`checkers`]: the guarantees that every history must satisfy; [`model`]: a reference model of a single Redis
-//!   server
-//! - [`trial`]: runs one plan on a dedicated thread ([`isolation`]) and checks it; [`sometimes`]: events that must occur in
-//!   some runs; [`shrinking`]: minimizes failing plans; [`regressions`]: seeds that once violated a
-//!   guarantee;
-//!   [`report`]: an HTML report of a run
+//! - [`checkers`]: the guarantees that every history must satisfy
+//! - [`model`]: the reference models that the checkers use: a single Redis server, and the CRDTs
+//! - [`trial`]: runs one plan on a dedicated thread ([`isolation`]) and checks it
+//! - [`sometimes`]: events that must occur in some runs
+//! - [`shrinking`]: minimizes failing plans; [`regressions`]: seeds that once violated a guarantee
+//! - [`report`]: an HTML report of a run
 //! - [`entropy`]: seeded randomness; `knobs`: the internal limits that a seed shrinks
 //!
 //! # Example

@@ -36,10 +36,10 @@ pub trait Stage {
     /// clocks. Stopped processes are not restarted.
     fn heal(&mut self);
 
-    /// Returns a node's current state, or `Disconnected` if its process is not running.
+    /// Returns a node's current state, or `None` if its process is not running.
     fn look(&self, node: usize) -> Option<NodeProbe>;
 
-    /// Returns a node's current origin, or `Disconnected` if its process is not running.
+    /// Returns a node's current origin, or `None` if its process is not running.
     fn origin(&self, node: usize) -> Option<Origin>;
 
     /// Spawns a job in a node's process. The job does not run while the process is paused, and is

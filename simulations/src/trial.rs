@@ -1,8 +1,9 @@
 //! Trials: running one plan and checking its history.
 //!
-//! Each trial has its own thread (see [`alone`]). A panic on that thread, whether from an invariant
-//! in a core or from a node's task, is reported like any other violation. Violations are identified
-//! by their guarantee, so shrinking can test whether a smaller plan violates the same one.
+//! Each trial has its own thread (see [`run_isolated`]). A panic on that thread, whether from an
+//! invariant in a core or from a node's task, is reported like any other violation. Violations are
+//! identified by their guarantee, so shrinking can test whether a smaller plan violates the same
+//! one.
 
 use std::fmt;
 
@@ -115,7 +116,8 @@ fn play(plan: &Plan, world: WorldKind) -> History {
     }
 }
 
-/// Whether whole nodes have disks: for every third seed, and in the scenario that is about them.
+/// Whether the nodes of the full world have disks: for every third seed, and in the scenario that
+/// is about them.
 fn has_disks(plan: &Plan) -> bool {
     plan.seed % 3 == 2 || scenarios::base_name(&plan.scenario) == scenarios::FULL_SHUTDOWN
 }

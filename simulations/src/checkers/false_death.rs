@@ -59,9 +59,9 @@ pub(super) fn check(history: &History) -> Verdict {
     verdict
 }
 
-/// Checks that a live node is declared Gone only by a node that has not heard from it for the whole
-/// grace period. Suspicion hides entries but never deletes them. The first node to time out
-/// decides, and notifies the others.
+/// Checks that a live node is declared Gone only by a node that has received nothing from it for
+/// the whole grace period. Suspicion hides entries but never deletes them. The first node to time
+/// out decides, and notifies the others.
 fn check_grace_period<'a>(history: &'a History, process: &Process, verdict: &mut Verdict) {
     if matches!(process.until, Some((_, ProcessEnd::Left))) {
         return;

@@ -1,10 +1,10 @@
 //! Graceful leave checker: a node that leaves is Gone promptly, and none of its completed writes is
 //! lost.
 //!
-//! It checks leaves from a connected cluster with no other faults. The leaving node sends a goodbye
-//! on each link after all of its writes, and its peers drop its ephemeral entries. (A node that is
-//! merely silent stays Down for the whole grace period instead.) A node that may have been given an
-//! element by a home node that is Down waits for that node, and is not checked.
+//! It checks leaves from a connected cluster with no other faults. The leaving node sends a leave
+//! message on each link after all of its writes, and its peers drop its ephemeral entries. (A node
+//! that is merely silent stays Down for the whole grace period instead.) A node that may have been
+//! given an element by a home node that is Down waits for that node, and is not checked.
 
 use headcount::MemberState;
 use headcount_cluster::Origin;
@@ -14,8 +14,8 @@ use super::stability::Stability;
 use crate::history::{History, NodeSample, Process, ProcessEnd, RequestRecord, Sample};
 use crate::model::commands;
 
-/// The time limit for a leave. It covers flushing writes, their acknowledgement and the goodbye, at
-/// up to half a second for each message, plus the delay until the next sample.
+/// The time limit for a leave. It covers flushing writes, their acknowledgement and the leave
+/// message, at up to half a second for each message, plus the delay until the next sample.
 const LEAVE_TIMEOUT_MS: u64 = 2_500;
 
 /// No other node may have started or stopped within this time before a checked leave.

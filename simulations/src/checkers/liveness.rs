@@ -1,10 +1,10 @@
 //! Liveness checker: in a healthy cluster, every command completes without waiting for a failure
 //! timeout.
 //!
-//! It checks the probes that `play::calm` sends to every node while the cluster is stable, as G1
-//! requires it to be by then: a write at each acknowledgement level, an atomic increment, a lock, a
-//! pop, a subscription, messages and reads. Subscriptions and home nodes wait up to two seconds for
-//! silent nodes. No node is silent here, so neither may wait.
+//! It checks the requests that `play::final_requests` sends to every node while the cluster is
+//! stable, as G1 requires it to be by then: a write at each acknowledgement level, an atomic
+//! increment, a lock, a pop, a subscription, messages and reads. Subscriptions and home nodes wait
+//! up to two seconds for silent nodes. No node is silent here, so neither may wait.
 //!
 //! Legitimate rejections are excluded: commands that need more nodes than remain after permanent
 //! failures, writes that add data when memory is full, and subscriptions beyond their limit.

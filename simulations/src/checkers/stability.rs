@@ -85,7 +85,7 @@ fn are_connected<'a, I: Iterator<Item = &'a NodeSample>>(included: impl Fn() -> 
 
 impl Process {
     /// Whether it could still receive data at `at` or later. A leaving process does so until its
-    /// goodbye, although it is no longer sampled.
+    /// leave message, although it is no longer sampled.
     pub(super) fn could_receive(&self, at: u64) -> bool {
         self.until.is_none_or(|(until, end)| {
             at <= until

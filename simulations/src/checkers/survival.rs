@@ -1,7 +1,7 @@
 //! Determines whether the nodes that are running at the end have a write.
 //!
 //! The evidence is the version vectors and, for dead origins that were dropped from them, the
-//! records of forgotten origins. If no surviving node ever heard of the author, the write was lost
+//! records of forgotten origins. If no surviving node ever knew of the author, the write was lost
 //! with the nodes that had it. Entries from an unfinished snapshot may then remain, but the history
 //! cannot show which.
 

@@ -4,7 +4,7 @@
 //!
 //! The history records which operations each operation's author had seen. Three things are checked:
 //! (a) the final state, exactly for sets, lists and increments, and up to the choice of winner for
-//! values ([`crate::model::rows`]); (b) for each entry with at most [`MAX_PERMUTED_OPS`]
+//! values ([`crate::model::crdt`]); (b) for each entry with at most [`MAX_PERMUTED_OPS`]
 //! operations, that some causal order produces the final state on the Redis model
 //! ([`crate::model::redis`]); (c) replies, by applying (a) to what the node knew at the time.
 //!

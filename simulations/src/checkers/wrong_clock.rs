@@ -1,4 +1,4 @@
-//! Finds how long the cluster's time must be the true time, because at most one clock is wrong.
+//! Tolerance of one wrong clock: finds until when the cluster's time must equal the true time.
 //!
 //! The guarantee ends for the rest of the run when a second clock is wrong, or when a node with a
 //! wrong clock may have had no established peers to compare it with: its time may then spread to

@@ -16,7 +16,7 @@ const EXIT_WRITE_ERROR: i32 = 2;
 
 /// Prints a line. Unlike `println!`, it does not panic if the pipe is closed.
 macro_rules! outln {
-    ($($words:tt)*) => { $crate::cli::stdout::print_line(format_args!($($words)*)) };
+    ($($args:tt)*) => { $crate::cli::stdout::print_line(format_args!($($args)*)) };
 }
 pub(super) use outln;
 

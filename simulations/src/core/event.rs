@@ -59,6 +59,6 @@ pub(crate) enum Timer {
     ConnectTimeout(Endpoint),
     /// A link that was full may send again.
     Writable(Endpoint),
-    /// A leaving process checks whether it can send its goodbye.
+    /// A leaving process checks whether it can send its leave message.
     Leave,
 }

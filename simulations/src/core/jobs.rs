@@ -124,7 +124,7 @@ impl Jobs {
         }
     }
 
-    /// The node on which a job runs; `Disconnected` when it has ended.
+    /// The node on which a job runs; `None` when it has ended.
     pub(crate) fn node_of(&self, id: u64) -> Option<u32> {
         self.running.get(&id).map(|job| job.node)
     }

@@ -12,6 +12,7 @@
 //! - `gossip`: the model of chitchat
 //! - `machine`, `process`: hosts and the nodes on them; `shell`: drives a process's presence state
 //! - `jobs`: client futures; `clock`: wall time; `trace`: the record of deliveries
+//! - `stage`: executes the steps of a plan
 
 mod clock;
 mod connection;

@@ -66,7 +66,7 @@ enum LeavePhase {
     Finishing { since: u64 },
     /// Flushing writes to peers.
     Flushing { until: u64 },
-    /// Sending goodbyes.
+    /// Sending leave messages.
     Announcing,
 }
 
@@ -481,7 +481,7 @@ impl Process {
     }
 
     /// Sends a link's queued frames while the window allows, and closes the connection after a
-    /// confirmed goodbye.
+    /// confirmed leave message.
     fn write(&mut self, net: &mut Net, end: Endpoint) {
         let Some(link) = self.links.get(&end) else {
             return;

@@ -13,8 +13,8 @@ use headcount_cluster::link::handshake::{PREFIX_BYTES, decode_prefix};
 /// The counts for a range of bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct FrameCounts {
-    /// The frames that start in the range, excluding control frames such as heartbeats and
-    /// goodbyes.
+    /// The frames that start in the range, excluding control frames such as heartbeats and leave
+    /// messages.
     pub(crate) frames: u64,
     /// Bytes of those frames, with their headers.
     pub(crate) frame_bytes: u64,

@@ -1,5 +1,5 @@
-//! Generates ordinary events of operating a cluster: a reboot with a wrong clock, a full shutdown,
-//! and links of unequal speed.
+//! Generates routine operational events: a reboot with a wrong clock, a full shutdown, and links of
+//! unequal speed.
 
 use super::PlanBuilder;
 use crate::plan::Fault;

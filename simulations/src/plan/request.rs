@@ -20,10 +20,9 @@ pub enum ClientRequest {
     CompareAndSet {
         /// The key.
         key: String,
-        /// The expected value. If `Disconnected`, the client uses the value that it reads on its
-        /// node.
+        /// The expected value. If `None`, the client uses the value that it reads on its node.
         expected: Option<String>,
-        /// The new value. `Disconnected` deletes the key.
+        /// The new value. `None` deletes the key.
         new: Option<String>,
         /// The TTL of the new value, in seconds.
         seconds: Option<i64>,

@@ -1,5 +1,5 @@
-//! Counters are deleted while a node that keeps incrementing them is away, and both sides then
-//! merge snapshots. Only the counters' tombstones say how much was deleted.
+//! Counters are deleted while a node that keeps incrementing them is partitioned, and both sides
+//! then merge snapshots. Only the counters' tombstones say how much was deleted.
 
 use super::Scenario;
 use crate::generator::{Activity, PlanBuilder, Workload};
@@ -7,12 +7,12 @@ use crate::plan::HandleKind;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "deleted-counters",
-    about: "counters are deleted while a node that increments them is away",
+    about: "counters are deleted while a node that increments them is partitioned",
     nodes: 5,
     generate,
 };
 
-/// The first of the clients that count, one on each node.
+/// The first of the clients that increment and delete counters, one on each node.
 const CLIENTS: u32 = 900;
 const COUNTERS: u64 = 12;
 

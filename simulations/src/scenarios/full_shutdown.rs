@@ -1,8 +1,8 @@
 //! All nodes stop cleanly, one by one, and start again in some order while atomic commands
 //! continue.
 //!
-//! Whole nodes always have disks here, so the nodes that stopped first return with files that are
-//! out of date.
+//! In the full world, nodes always have disks in this scenario, so the nodes that stopped first
+//! return with files that are out of date.
 
 use super::Scenario;
 use crate::generator::{PlanBuilder, Workload};
@@ -15,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     generate,
 };
 
-/// The first of the clients that draw tickets, one on each node.
+/// The first of the clients that increment the ticket counter, one on each node.
 const CLIENTS: u32 = 900;
 
 fn generate(builder: &mut PlanBuilder) {

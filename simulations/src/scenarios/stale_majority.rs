@@ -12,7 +12,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     generate,
 };
 
-/// The first of the clients that draw tickets, one on each node.
+/// The first of the clients that increment the ticket counter, one on each node.
 const CLIENTS: u32 = 900;
 
 /// The first nodes are the seeds. Restarted nodes must reach one, or they form a cluster of their

@@ -1,8 +1,8 @@
-//! Small simulations of whole nodes, one file for each topic.
+//! Small simulations in the full world, one file for each topic.
 //!
-//! - `determinism`, `getrandom`: one seed, one history
+//! - `determinism`, `getrandom`: the same seed gives the same history
 //! - `joining`, `leaving`, `crashes`, `partition`: membership changes, and their effect on entries
-//! - `deploy`: starts and rolling restarts
+//! - `deploy`: starts and rolling restarts; `cold_seeds`: all seed nodes restart together
 //! - `persistence`: clusters that lose power
 //! - `clocks`: wrong clocks; `log`: what the warnings blame
 //! - `actors`: hosted actors, matchmaking, locks and leaderboards

@@ -59,7 +59,7 @@ pub(in crate::checkers) fn check(history: &History) -> Verdict {
             })
         }));
     }
-    // The `found` checker compares the vectors of messages.
+    // The `causality` checker compares the vectors of messages.
     judge_vectors(history, &handoffs, &mut verdict);
     handoffs.extend(messages(history));
     for requests in keys.values() {

@@ -223,7 +223,7 @@ fn a_write_with_two_replicas_must_survive_unless_both_died_or_left() {
     assert_rejects(durability::check, "2 nodes had to have", |history| {
         left_before(history, LEAVE_TIMEOUT_MS + 1);
     });
-    // A leaving node accepts writes until its goodbye.
+    // A leaving node accepts writes until it sends its leave message.
     let mut history = real_history();
     left_before(&mut history, LEAVE_TIMEOUT_MS);
     let verdict = durability::check(&history);
@@ -314,7 +314,7 @@ fn a_leaving_node_must_be_gone_promptly_and_its_writes_must_survive() {
         });
         assert_eq!(leave::check(&history).is_kept(), passes, "{down_from}");
     }
-    // A paused node has not received the goodbye.
+    // A paused node has not received the leave message.
     let excused = with(&|observed| {
         observed.paused = true;
         observed.members.insert(leaver, MemberState::Down);

@@ -1,4 +1,4 @@
-//! The scenarios from which the falsified histories are derived.
+//! The handwritten plans from which the falsified histories are derived.
 
 use crate::plan::{self, ClientRequest, Fault, HandleKind, Plan, Settings, Step};
 
@@ -197,7 +197,7 @@ pub(super) fn plan() -> Plan {
     builder.command(30_500, 1, 1, HandleKind::Homed, "INCRBY spanning 3");
     builder.0.sort_by_key(|step| step.at_ms);
     Plan {
-        scenario: "told".to_owned(),
+        scenario: "handwritten".to_owned(),
         seed: 7,
         nodes: 3,
         settings,
@@ -221,7 +221,7 @@ pub(super) fn leave_plan() -> Plan {
     });
     let calm_ms = 36_000;
     Plan {
-        scenario: "told".to_owned(),
+        scenario: "handwritten".to_owned(),
         seed: 7,
         nodes: 3,
         settings,

@@ -155,7 +155,8 @@ fn a_live_node_must_not_be_declared_gone_before_the_grace_period_ends() {
             node_mut(sample, 0).members.remove(&alive);
         });
     });
-    // A leaving node had not heard from that member for the grace period, and notified the others.
+    // A leaving node had received nothing from that member for the grace period, and notified the
+    // others.
     for (left_at, passes) in [(18_000, true), (9_000, false)] {
         let mut history = real_history();
         let (alive, leaver) = (history.processes[1].origin, history.processes[2].origin);
