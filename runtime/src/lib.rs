@@ -125,12 +125,16 @@
 //!   Redis
 //! - [`config`]: settings from a file, the environment and flags
 //! - `persistence/`: the data file in the node's data directory
-//! - `game/`: game features - `game/rooms`: [`Rooms`], which groups the sockets of all nodes, and
-//!   [`Emitter`], which reaches them from other processes - `game/socketio`: the adapter for
-//!   socketioxide servers - `game/lease`: a node's lease and worker threads - `game/lock`:
-//!   [`Lock`], distributed locks - `game/leaderboard`: [`Leaderboard`], players ranked by points -
-//!   `game/actors`: hosted [actors] and matchmaking
-//! - [`node`]: [`Node`] and its builder; `redis_backend/node.rs`: their equivalents for the Redis backend
+//! - `game/`: game features
+//!   - `game/rooms`: [`Rooms`], which groups the sockets of all nodes, and [`Emitter`], which
+//!     reaches them from other processes
+//!   - `game/socketio`: the adapter for socketioxide servers
+//!   - `game/lease`: a node's lease and worker threads
+//!   - `game/lock`: [`Lock`], distributed locks
+//!   - `game/leaderboard`: [`Leaderboard`], players ranked by points
+//!   - `game/actors`: hosted [actors] and matchmaking
+//! - [`node`]: [`Node`] and its builder; `redis_backend/node.rs`: their equivalents for the Redis
+//!   backend
 //! - `metrics/`: counters and gauges, and their export
 //! - `server/`: servers for processes that are not cluster members
 //!   - `server/tcp`: listening sockets; `server/tokenizer`: splits a command line into arguments
