@@ -37,7 +37,7 @@ impl NodeBuilder {
     ///
     /// # async fn start() -> Result<(), Box<dyn std::error::Error>> {
     /// let node = Node::builder("game-1").redis("redis://127.0.0.1:6379/0").start().await?;
-    /// node.presence().owned().sadd("lobby", "alice").await?; // goes when game-1 has been silent for its lease
+    /// node.presence().owned().sadd("lobby", "alice").await?; // removed when the lease expires
     /// node.leave().await?;
     /// # Ok(())
     /// # }

@@ -1,6 +1,6 @@
 //! Invalid settings and arguments, and the standard streams.
 //!
-//! An invalid setting exits with 1 and one line that locates the mistake; invalid usage exits with 2.
+//! An invalid setting exits with 1 and one line that locates it; invalid usage exits with 2.
 //! Closed input, unread output and garbage from the network do not stop a node.
 
 use std::fs::File;

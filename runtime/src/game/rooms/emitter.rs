@@ -30,7 +30,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 /// # let mut alice = node.rooms("/").await?.connect("alice", "").await?;
 /// # alice.join("game-1").await?;
 /// # let address = node.me().addr.to_string();
-/// // Addresses of some nodes, such as "127.0.0.1:7946". The first that answers is used, and another one when it dies.
+/// // Addresses of some nodes, such as "127.0.0.1:7946". The emitter fails over between them.
 /// let emitter = Emitter::connect([address]).await?;
 /// emitter.to("game-1").except("afk").broadcast("hello").await?;
 /// # let Some(SocketEvent::Packet(packet)) = alice.recv().await else { panic!("the node runs") };
