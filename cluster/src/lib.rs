@@ -7,15 +7,17 @@
 //! # Layout
 //! Each module may depend only on the modules listed before it. Pure logic, without IO or tasks:
 //! - [`limits`], [`timing`], [`backoff`]: fixed limits, intervals and timeouts, and retry delays
+//! - [`knobs`]: internal limits that simulations shrink
 //! - [`id`], [`clock`]: the origin and the timestamp of a write
 //! - [`codec`]: binary serialization; [`ports`]: port ranges
 //! - [`rendezvous`]: the choice of a key's home node
 //! - [`member`]: a member's identity and state
 //! - [`keyring`]: cluster keys; [`config`]: settings
 //! - [`link`]: frames, handshake decisions and the bounded outbox
-//! - [`event`]: the events reported to the layer above; `error`: startup errors; [`counters`]: metrics
-//! - [`core`]: the protocol state machine: which nodes are alive, which are linked and which must be dialed
-//! - [`knobs`]: internal limits that simulations shrink
+//! - [`event`]: the events reported to the layer above; `error`: startup errors
+//! - [`counters`]: metrics
+//! - [`core`]: the protocol state machine: which nodes are alive, which are linked and which must
+//! be   dialed
 //!
 //! Shells, which perform IO and supply time for the core:
 //! - `network`: the network abstraction

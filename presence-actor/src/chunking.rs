@@ -2,7 +2,7 @@
 //!
 //! Other pending data is sent between parts, so small messages on other topics overtake a large
 //! one. Later messages on the large message's own topic queue here behind it, which preserves the
-//! invariant that each topic stays in order. Only [`REPLY_TOPIC`] are unordered.
+//! invariant that each topic stays in order. Only messages on [`REPLY_TOPIC`] are unordered.
 
 use std::collections::{BTreeMap, VecDeque};
 

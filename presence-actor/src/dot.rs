@@ -1,7 +1,7 @@
 //! Write identifiers: an entry's dot (origin and sequence number), timestamp and owner.
 //!
-//! An origin is 64 bits on the wire and an index of 32 in memory ([`OriginIx`]), because every
-//! entry carries one. Invariant: an index is only meaningful inside the state that gave it; it
+//! An origin is 64 bits on the wire and a 32-bit index in memory ([`OriginIx`]), because every
+//! entry carries one. Invariant: an index is only meaningful inside the state that assigned it; it
 //! never leaves the node.
 
 use std::num::NonZeroU32;

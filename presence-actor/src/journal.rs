@@ -4,8 +4,9 @@
 //! node therefore replays its file just as it processes a peer's data, and entries keep their dots.
 //! The shell handles checksums and file I/O.
 //!
-//! This is a stored format, together with [`Op`](crate::op::Op) and [`Part`](crate::wire::Part):
-//! only append variants, never reorder them, and increase the file version with each addition.
+//! This is a stored format, together with [`Op`](crate::op::Op) and
+//! [`SnapshotPart`](crate::wire::SnapshotPart): only append variants, never reorder them, and
+//! increase the file version with each addition.
 
 use bytes::Bytes;
 use headcount_cluster::knobs::Knob;

@@ -16,14 +16,15 @@
 //! - `hot_names`: the most frequently used names
 //! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
 //!   they may carry
-//! - [`pubsub`]: topics, patterns, interest, subscriptions; [`checks`]: command validation that needs no stored data
+//! - [`pubsub`]: topics, patterns, interest, subscriptions
+//! - [`checks`]: command validation that needs no stored data
 //! - `wire`: frames; `chunking`: chunking of large messages; `outbox`: the send queue for each peer
 //! - `journal`: the records that a node persists
 //! - `store/`: keys and entries, their visibility to readers, and change notifications
 //! - `origin/`: per-origin operation streams, their logs, and causal buffering
 //! - `presences/`: how tracked sessions are stored as entries
 //! - [`core`]: the state machine that combines the above
-//! - [`api`]: the trait [`Presence`]; [`command`]: commands parsed from argument lists
+//! - [`api`]: the command trait; [`command`]: commands parsed from argument lists
 //! - `log`: log messages
 //! - [`handle`], [`local`], [`actor`], [`watch`], [`track`]: the shells
 

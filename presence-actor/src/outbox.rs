@@ -2,7 +2,7 @@
 //!
 //! Operations are not queued: they stay in this node's log, and each message records the operation
 //! after which it was published. A large message that reaches the front moves to the
-//! [chunk queue](crate::parcels). Messages are bounded in bytes, with a separate budget for large
+//! [chunk queue](crate::chunking). Messages are bounded in bytes, with a separate budget for large
 //! ones so that they cannot crowd out small ones. Where messages were dropped, the peer is sent
 //! their number at that position. Invariant: the queue is private to this module, so its counters
 //! always match its contents.

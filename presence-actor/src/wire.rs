@@ -28,7 +28,7 @@ pub(crate) const LINK_PROTOCOL_WITH_PARTS: u16 = 3;
 /// them.
 pub(crate) const LINK_PROTOCOL_WITH_AWAITS: u16 = 4;
 
-/// The first link protocol version in which home nodes execute [`Edit`](crate::answers::Edit)s.
+/// The first link protocol version in which home nodes execute [`Edit`](crate::atomic::Edit)s.
 pub(crate) const LINK_PROTOCOL_WITH_EDITS: u16 = 5;
 
 /// The first link protocol version in which atomic commands and their replies list their causal
@@ -121,8 +121,8 @@ pub(crate) enum Frame {
     SnapshotRequest { id: u64 },
     /// The snapshot cannot be served or finished now.
     SnapshotRefused { id: u64 },
-    /// A snapshot chunk; [`Part`]s follow. The last chunk carries the version vector, which was
-    /// captured before the first.
+    /// A snapshot chunk; [`SnapshotPart`]s follow. The last chunk carries the version vector, which
+    /// was captured before the first.
     Snapshot {
         id: u64,
         parts: u64,

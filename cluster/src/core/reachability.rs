@@ -3,8 +3,8 @@
 //! A firewall may allow a node's UDP traffic but block TCP. The node is then alive, but no other
 //! node can exchange data with it. Each node publishes by gossip the live nodes to which it has had
 //! no link for a while. From these reports, all nodes compute the same set of excluded nodes:
-//! [`left_out`]. A broken link counts as repaired once it has stayed up for the detection time.
-//! Nodes of version 0.1.0 report nothing, and no node is excluded while one of them is Up.
+//! [`choose_excluded`]. A broken link counts as repaired once it has stayed up for the detection
+//! time. Nodes of version 0.1.0 report nothing, and no node is excluded while one of them is Up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -3,8 +3,8 @@
 //!
 //! The link's task lends out the writer when it has written everything, and takes it back together
 //! with any bytes that the socket did not accept. Invariant: a thread takes frames from the layer
-//! above only while it holds the open line or has [shut](super::Link::disable_direct_writes) it.
-//! Frames therefore reach the socket in the order in which they were taken.
+//! above only while it holds the lent writer, or has [disabled](super::Link::disable_direct_writes)
+//! direct writes. Frames therefore reach the socket in the order in which they were taken.
 //!
 //! The writer also stays here while the link's task waits for the socket, so that
 //! [`DirectWriter::keep_alive`] can always use it.
@@ -80,7 +80,7 @@ impl LoanState {
     }
 }
 
-/// Drops the writer if the link's task is cancelled while the line has it.
+/// Drops the writer if the link's task is cancelled while the writer is lent out.
 struct LoanGuard<'a>(&'a Mutex<LoanState>);
 
 impl Drop for LoanGuard<'_> {

@@ -1,6 +1,6 @@
 //! The link handshake: its two messages, and the decision to accept or refuse a node.
 //!
-//! The dialer sends a [`Hello`], and the acceptor replies with an [`HelloReply`]. Both begin with a
+//! The dialer sends a [`Hello`], and the acceptor replies with a [`HelloReply`]. Both begin with a
 //! magic number, the range of protocol versions and a length. No later version may change this
 //! prefix, only the body after it. The decision is pure: [`check_hello`] compares the hello with
 //! this node's state. Invariants: a node never accepts a node of another cluster, a second process

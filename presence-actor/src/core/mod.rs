@@ -219,7 +219,7 @@ impl State {
         self.snapshot_loader.is_active()
     }
 
-    /// Allocates the identifier of a new handle family.
+    /// Allocates the identifier that a new handle shares with its clones.
     pub(crate) fn open_family(&mut self) -> HandleId {
         self.topics.next_handle_id()
     }

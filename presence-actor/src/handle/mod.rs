@@ -1,6 +1,6 @@
 //! Handles. Each one determines the owner and the acknowledgement level of its writes.
 //!
-//! `shared` has the state lock, `commands` the public methods, and `homed` the waits for atomic
+//! `shared` has the state lock, `commands` the public methods, and `atomic` the waits for atomic
 //! commands.
 
 mod atomic;
@@ -149,7 +149,7 @@ impl ClusterPresence {
     pub(crate) async fn confirm<R>(&self, written: Result<PendingWrite<R>>) -> Result<R> {
         let PendingWrite { value, wanted, seq } = written?;
         if wanted > 0 {
-            // Boxed, so that the future of a write that waits for nobody is small.
+            // Boxed, so that the future of a write that waits for no peer is small.
             Box::pin(self.wait_for_acks(wanted, seq)).await?;
         }
         Ok(value)

@@ -23,7 +23,7 @@ const LOCK_ATTEMPTS: u32 = 4;
 /// Spin-loop iterations between two attempts: a microsecond or two.
 const SPINS_PER_ATTEMPT: u32 = 64;
 /// How long a direct write waits for the lock before it leaves the data to the actor. It holds the
-/// line meanwhile, which must stay available for heartbeats during a long command.
+/// link's writer meanwhile, which must stay available for heartbeats during a long command.
 const SEND_LOCK_WAIT: Duration = Duration::from_millis(5);
 
 /// The state, with the lock, clock and signals needed to use it from any thread.
@@ -36,7 +36,7 @@ pub struct Shared {
     /// Whether the actor has a pending wake-up.
     awake: AtomicBool,
     wake: Notify,
-    /// Direct writers for the links that the state knows. Lock order: a line before the state,
+    /// Direct writers for the links that the state knows. Lock order: a writer before the state,
     /// never after.
     pub(crate) direct_writers: Mutex<BTreeMap<Origin, Arc<DirectWriter>>>,
     /// Changes whenever peers may have confirmed something.

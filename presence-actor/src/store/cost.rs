@@ -18,7 +18,7 @@ const KEY_BYTES: usize = 62;
 const MEMBER_BYTES: usize = 64;
 const FIELD_BYTES: usize = 72;
 const ELEMENT_BYTES: usize = 110;
-/// The row of an `EXPIRE` or `PERSIST`, with the larger representation of its key.
+/// The entry of an `EXPIRE` or `PERSIST`, with the larger representation of its key.
 const EXPIRY_BYTES: usize = 112;
 /// A key's entries in the two indexes of the deadline queue.
 const DEADLINE: usize = 85;
@@ -28,7 +28,7 @@ const BOXED: usize = 48;
 const TABLE: usize = 128;
 /// An empty list.
 const LIST: usize = 64;
-/// The vector of a string that has several rows, and each row in it.
+/// The vector of a string that has several entries, and each entry in it.
 const ROW_VECTOR: usize = 64;
 const ROW: usize = 40;
 const TOMBSTONE_BYTES: usize = 53;
@@ -67,7 +67,7 @@ pub(super) fn of_entry(key: &[u8], slot: Slot<'_>, is_owned: bool, value: usize)
     entry + name + of_value(value) + owned
 }
 
-/// What the content of a string's or field's row costs in addition to [`of_entry`].
+/// What the content of a string's or field's entry costs in addition to [`of_entry`].
 pub(super) fn of_content(key: &[u8], content: Content<'_>) -> usize {
     match content {
         Content::Value {
@@ -86,7 +86,7 @@ pub(super) fn of_content(key: &[u8], content: Content<'_>) -> usize {
     }
 }
 
-/// The cost of a key's containers, without the rows in them.
+/// The cost of a key's containers, without the entries in them.
 pub(crate) fn of_containers(entry: &KeyState) -> usize {
     let rows = entry.string().entries.len();
     let string = if rows > 1 { ROW_VECTOR + rows * ROW } else { 0 };

@@ -1,4 +1,4 @@
-//! Counter tombstones: contributions that were erased whole, and how far.
+//! Counter tombstones: records of contributions that were erased completely, and up to which step.
 //!
 //! A node that has 6 of origin A's contribution may load a snapshot from a node that had seen 5 and
 //! deleted them. The snapshot has no entry and its vector covers the deletion, so only the

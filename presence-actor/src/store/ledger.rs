@@ -67,7 +67,7 @@ impl Ledger {
         self.bytes
     }
 
-    /// The bytes accounted to keys, rows and this node's sorted indexes.
+    /// The bytes accounted to keys, entries and this node's sorted indexes.
     pub(crate) fn bytes_with_indexes(&self) -> usize {
         self.bytes + self.index_bytes.load(Ordering::Relaxed)
     }
@@ -76,7 +76,7 @@ impl Ledger {
         IndexMemory::new(&self.index_bytes)
     }
 
-    /// Records that something other than a row or a key has changed its [`cost`].
+    /// Records that something other than an entry or a key has changed its [`cost`].
     pub(crate) fn cost_changed(&mut self, before: usize, after: usize) {
         self.bytes = self.bytes + after - before;
     }
@@ -183,8 +183,8 @@ impl Ledger {
             .flat_map(|(_, locations)| locations.keys())
     }
 
-    /// The keys in which the selected origins have ephemeral rows, once for each owner. Does not
-    /// visit every row.
+    /// The keys in which the selected origins have ephemeral entries, once for each owner. Does not
+    /// visit every entry.
     pub(crate) fn keys_owned_by(
         &self,
         is_selected: impl Fn(OriginIx) -> bool,

@@ -1,9 +1,10 @@
 //! Incremental scan of all entries, which tolerates changes between its steps.
 //!
 //! It visits keys, and the items of each key, in hash order
-//! ([`Rows::after`](crate::rows::Rows::after)) or list order. The cursor identifies the last item
-//! visited, so every item that exists throughout the scan is visited once, whatever else is added,
-//! removed or moved. Values are yielded one at a time, because each may fill a frame.
+//! ([`SegmentedMap::after`](crate::segmented_map::SegmentedMap::after)) or list order. The cursor
+//! identifies the last item visited, so every item that exists throughout the scan is visited once,
+//! whatever else is added, removed or moved. Values are yielded one at a time, because each may
+//! fill a frame.
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,4 @@
-//! Garbage collection of [counter tombstones](crate::store::tombstones).
+//! Garbage collection of [counter tombstones](crate::store::counter_tombstones).
 //!
 //! The tombstones of a peer's contributions are dropped once that peer has applied the erasures and
 //! all its earlier increments are applied here, even if other nodes are absent. A Gone origin

@@ -104,7 +104,7 @@ impl Replica {
     }
 }
 
-/// The pieces of a key that may contain an entry.
+/// The items of a key that may contain an entry.
 fn candidate_items<'a>(key_state: &'a KeyState, entry: &'a EntryDigest) -> Vec<ScanItem<'a>> {
     let entries_of = |field| {
         let entries = key_state

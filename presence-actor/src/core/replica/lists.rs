@@ -1,7 +1,7 @@
 //! List commands: `RPUSH`, `LPUSH`, `RPOP`, `LPOP`, `LLEN`, `LRANGE`.
 //!
 //! A pop here acts immediately on the local replica. The key's home node ensures that no other node
-//! pops the same element: see [`crate::core::homed`].
+//! pops the same element: see [`crate::core::atomic`].
 
 use bytes::Bytes;
 use headcount_cluster::{WallMs, codec};
@@ -118,8 +118,8 @@ impl Replica {
         self.clear_expiry_if_empty(key, now);
     }
 
-    /// Removes stored elements with the same operations as [`take`](Self::take), at a fraction of
-    /// its cost: the list is modified once, and neither watchers nor home nodes are notified of
+    /// Removes stored elements with the same operations as [`Self::remove_element`], at a fraction
+    /// of its cost: the list is modified once, and neither watchers nor home nodes are notified of
     /// individual elements.
     pub(crate) fn remove_elements_in_bulk(
         &mut self,

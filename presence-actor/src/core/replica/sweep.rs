@@ -1,7 +1,8 @@
 //! The sweep of a snapshot merge: removes local entries that the snapshot lacks although its
 //! version vector covers them.
 //!
-//! Each piece is checked first and modified only if it contains such an entry, which is rare.
+//! Each scanned item is checked first and modified only if it contains such an entry, which is
+//! rare.
 
 use headcount_cluster::Origin;
 
@@ -25,7 +26,7 @@ pub(super) struct Sweep<'a> {
 }
 
 impl Sweep<'_> {
-    /// Whether any entry of a piece must be removed.
+    /// Whether any entry of an item must be removed.
     pub(super) fn should_remove(&self, key: &[u8], item: ScanItem<'_>) -> bool {
         match item {
             ScanItem::String(entry) => self.should_remove_entry(key, None, entry),
@@ -42,7 +43,7 @@ impl Sweep<'_> {
         }
     }
 
-    /// Removes those entries of a piece that must be removed, if any.
+    /// Removes those entries of an item that must be removed, if any.
     pub(super) fn remove(&self, keyspace: &mut Keyspace, key: &Blob, position: &ScanPosition) {
         let slot = match position {
             ScanPosition::String(_) => Some(WatchedSlot::String),

@@ -235,7 +235,7 @@ fn recorded_frames() -> Vec<Bytes> {
             .push(Owner::SHARED, End::Left, b"l", &[b"a", b"b"], now)
             .unwrap();
     }
-    // The interest has to be known before the message is published, or nobody is sent it.
+    // The interest has to be known before the message is published, or no peer is sent it.
     world.nodes[0]
         .subscribe(SubscriptionKind::Topic, b"chat", family, Owner::SHARED)
         .unwrap();

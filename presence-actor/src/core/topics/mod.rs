@@ -73,7 +73,7 @@ impl State {
         }
     }
 
-    /// Ends a family's subscriptions to a topic.
+    /// Ends the subscriptions of a handle and its clones to a topic.
     pub(crate) fn unsubscribe_family(&mut self, topic: &[u8], family: HandleId) -> Result<usize> {
         self.check_open()?;
         let ended = self

@@ -790,7 +790,7 @@ fn the_reply_to_an_earlier_withdrawal_does_not_end_a_resent_call() {
     assert_eq!(world.elements(0, &name), ["a"]);
 }
 
-/// A home that has not popped says so, also where it knows that another has.
+/// A home that has not popped the element reports that, even if it knows that another home has.
 #[test]
 fn a_home_that_never_received_the_request_is_not_waited_for() {
     let mut world = World::new(3);

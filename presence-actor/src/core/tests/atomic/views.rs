@@ -353,7 +353,7 @@ fn a_call_that_was_never_executed_fails_when_the_majority_is_lost() {
     let mut world = with_majority(3);
     for home in [0, 1] {
         let name = world.key_with_home(home);
-        // Both others are dead, and nobody has noticed.
+        // Both others are dead, and no node has detected it yet.
         world.isolate(0);
         let mut call = world.call(0, incr(&name));
         world.run_rounds_on(&[0], 3);
