@@ -17,7 +17,7 @@
 //! - [`event`]: the events reported to the layer above; `error`: startup errors
 //! - [`counters`]: metrics
 //! - [`core`]: the protocol state machine: which nodes are alive, which are linked and which must
-//! be   dialed
+//!   be dialed
 //!
 //! Shells, which perform IO and supply time for the core:
 //! - `network`: the network abstraction
