@@ -127,8 +127,9 @@ impl Core {
         {
             warn!(
                 node = %self.me.node,
-                "this process was paused for {pause:.1?} (it was stopped or swapped out, or its machine was \
-                 suspended); peers may have marked it Down in the meantime"
+                "this process was paused for {pause:.1?} (it was stopped, swapped out or busy with \
+                 a long-running command, or its machine was suspended); peers may have marked it \
+                 Down in the meantime"
             );
         }
     }
