@@ -169,12 +169,12 @@ impl<'a> Table<'a> {
         let (mut found, mut passed) = (Vec::new(), 0);
         loop {
             cursor = with_entries!(self, 0, |entries, visible| {
-                let (stretch, next) = entries.segment_entries(cursor);
-                passed += stretch.len().max(1);
+                let (segment, next) = entries.segment_entries(cursor);
+                passed += segment.len().max(1);
                 found.extend(
-                    stretch
+                    segment
                         .iter()
-                        .filter_map(|(name, row)| visible((name, row))),
+                        .filter_map(|(name, stored)| visible((name, stored))),
                 );
                 next
             });
