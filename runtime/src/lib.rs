@@ -131,9 +131,10 @@
 //!   - `game/socketio`: the adapter for socketioxide servers
 //!   - `game/lease`: a node's lease and worker threads
 //!   - `game/lock`: [`Lock`], distributed locks
-//!   - `game/leaderboard`: [`Leaderboard`], leaderboards
+//!   - `game/leaderboard`: [`Leaderboard`], players ranked by points
 //!   - `game/actors`: hosted [actors] and matchmaking
-//! - [`node`]: [`Node`] and its builder; `redis_backend/node.rs`: their equivalents for the Redis backend
+//! - [`node`]: [`Node`] and its builder; `redis_backend/node.rs`: their equivalents for the Redis
+//!   backend
 //! - `metrics/`: counters and gauges, and their export
 //! - `server/`: servers for processes that are not cluster members
 //!   - `server/tcp`: listening sockets; `server/tokenizer`: splits a command line into arguments
