@@ -44,7 +44,7 @@ pub enum Knob {
     TombstoneBytes,
     UncountedEntries,
     UnsummarizedEntries,
-    // `KNOBS` relies on this being the last variant.
+    // Add new knobs at the end, and update `KNOBS`: a knob's number selects its random values.
     WatchedEntries,
 }
 

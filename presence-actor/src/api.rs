@@ -118,7 +118,7 @@ pub trait Presence: Clone + Send + Sync + 'static {
 
     /// Ends all subscriptions to a topic that were made through this handle or its clones, and
     /// returns their number. A [`Subscription`] still yields the messages that it has queued, then
-    /// `Disconnected`. Pattern subscriptions are not affected.
+    /// `None`. Pattern subscriptions are not affected.
     ///
     /// # Errors
     /// [`Error::Closed`].
@@ -186,7 +186,7 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// [`Error::Closed`].
     fn ttl(&self, key: impl Arg) -> impl Future<Output = Result<Ttl>> + Send;
 
-    /// Returns the value of a string, or `Disconnected` if the key does not exist.
+    /// Returns the value of a string, or `None` if the key does not exist.
     ///
     /// # Errors
     /// [`Error::WrongType`], [`Error::Closed`].
@@ -292,7 +292,7 @@ pub trait Presence: Clone + Send + Sync + 'static {
         seconds: i64,
     ) -> impl Future<Output = Result<i64>> + Send;
 
-    /// Returns the value of a hash field, or `Disconnected` if the field or key does not exist.
+    /// Returns the value of a hash field, or `None` if the field or key does not exist.
     ///
     /// # Errors
     /// [`Error::WrongType`], [`Error::Closed`].
@@ -383,7 +383,7 @@ pub trait Presence: Clone + Send + Sync + 'static {
     fn lpop(&self, key: impl Arg) -> impl Future<Output = Result<Option<Bytes>>> + Send;
 
     /// Pops the last element of the first non-empty list, waiting while all are empty. Returns the
-    /// key and the element, or `Disconnected` after `timeout`; a timeout of zero waits
+    /// key and the element, or `None` after `timeout`; a timeout of zero waits
     /// indefinitely. The longest-waiting pop in the cluster is served first.
     ///
     /// If a pop is in progress when the timeout expires, the call waits for its result for at most
@@ -461,8 +461,8 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// Sets a string if it has the expected value, and returns whether it did. This is an [atomic
     /// command](Self#commands-at-a-keys-home).
     ///
-    /// `Disconnected` means a missing key, so a `new` of `Disconnected` deletes the key:
-    /// `compare_and_set(lock, Some(mine), Disconnected)` releases a lock if the caller still holds
+    /// `None` means a missing key, so a `new` of `None` deletes the key:
+    /// `compare_and_set(lock, Some(mine), None)` releases a lock if the caller still holds
     /// it. As with `SET`, any previous expiry is cleared.
     ///
     /// # Errors

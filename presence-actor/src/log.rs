@@ -43,7 +43,7 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             %node,
             known = total,
             "no majority: at most half of the {total} nodes are up as seen from this node, and home_requires is majority. \
-             Atomic commands (pops, SET NX, GETSET and homed counters) fail with TRYAGAIN until enough of these nodes \
+             Atomic commands (pops, SET NX, GETSET and atomic increments) fail with TRYAGAIN until enough of these nodes \
              are back: {}. Use FORGET to remove a node whose process has stopped permanently, but never one that may \
              still be running behind a partition",
             join_names(absent)
@@ -58,7 +58,7 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             %node,
             voters = total,
             "no majority: at most half of the {total} voters are up and have caught up, and home_requires is majority. \
-             Atomic commands (pops, SET NX, GETSET and homed counters) fail with TRYAGAIN. Not up: {}. Up, but waiting \
+             Atomic commands (pops, SET NX, GETSET and atomic increments) fail with TRYAGAIN. Not up: {}. Up, but waiting \
              for data that only other nodes have: {}. To replace a permanently lost voter, start a process under its \
              name",
             join_names(absent),

@@ -148,7 +148,7 @@ fn upwards(src: &Path, layout: &str) -> Vec<String> {
 }
 
 #[test]
-fn parts_use_only_what_stands_before_them() {
+fn modules_use_only_those_listed_before_them() {
     for src in ["cluster", "presence-actor", "runtime"].map(src) {
         let arrows = upwards(&src, &fs::read_to_string(src.join("lib.rs")).unwrap());
         assert!(
@@ -160,7 +160,7 @@ fn parts_use_only_what_stands_before_them() {
 }
 
 #[test]
-fn an_arrow_through_the_root_of_the_crate_is_seen() {
+fn an_import_through_the_crate_root_is_checked() {
     let layout = format!("//! - `metrics/table`\n{}", include_str!("../src/lib.rs"));
     let file = Path::new("metrics").join("table.rs");
     assert_eq!(
@@ -192,7 +192,11 @@ fn nested_and_relative_imports_are_resolved() {
 #[test]
 fn the_replica_knows_no_other_part_of_the_core() {
     for (file, code) in sources(&src("presence-actor").join("core/replica")) {
-        let beyond = words(&code).find(|word| ["State", "homed", "peer", "topics"].contains(word));
+        let beyond = words(&code).find(|word| ["State", "peer", "topics"].contains(word));
         assert_eq!(beyond, None, "{}", file.display());
+        let module = file.strip_prefix(src("presence-actor")).unwrap();
+        let paths = named(module, &code);
+        let atomic = paths.iter().find(|path| path.starts_with(&["core", "atomic"]));
+        assert_eq!(atomic, None, "{}", file.display());
     }
 }

@@ -61,7 +61,7 @@ pub(crate) fn of(plan: &Plan) -> Vec<(Knob, usize)> {
     let share = stream("share").one(&SHARES);
     let mut knobs = Vec::new();
     for (knob, least, most) in RANGES {
-        let mut dice = stream(&format!("{knob:?}"));
+        let mut dice = SeededRng::new(plan.seed).fork(knob as u64);
         if dice.percent(share) {
             // In the end all nodes call one home node at once, and none of those calls may be
             // refused.

@@ -167,7 +167,7 @@ impl MembershipLog {
         }
     }
 
-    /// `clocks` is the number of clocks whose median is the cluster's time; `Disconnected` when
+    /// `clocks` is the number of clocks whose median is the cluster's time; `None` when
     /// they have no majority.
     pub(super) fn warn_clock_skew(&self, member: &Member, ahead_ms: i64, clocks: Option<usize>) {
         let seconds = ahead_ms.unsigned_abs() as f64 / 1000.0;

@@ -57,7 +57,7 @@ impl EncryptedNetwork {
 
 impl fmt::Debug for EncryptedNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sealed")
+        f.debug_struct("EncryptedNetwork")
             .field("inner", &self.inner)
             .finish_non_exhaustive()
     }

@@ -253,7 +253,7 @@ pub enum LinkSendError {
         payload: Bytes,
     },
     /// The control class is reserved for this crate.
-    #[error("the control class is reserved for heartbeats and goodbyes")]
+    #[error("the control class is reserved for heartbeats and leave notices")]
     Reserved(Bytes),
 }
 

@@ -175,14 +175,14 @@ impl State {
 
     fn check_ledger(&self, expected: &Ledger) {
         let ledger = &self.keyspace.ledger;
-        assert_eq!(ledger.entries(), expected.entries(), "(1) rows");
+        assert_eq!(ledger.entries(), expected.entries(), "(1) entries");
         assert_eq!(ledger.bytes(), expected.bytes(), "(1) bytes");
-        assert_eq!(ledger.owned(), expected.owned(), "(1) owned rows");
+        assert_eq!(ledger.owned(), expected.owned(), "(1) owned entries");
         for ix in indices(&self.origins) {
             assert_eq!(
                 ledger.entries_of(ix),
                 expected.entries_of(ix),
-                "(1) rows of {ix:?}"
+                "(1) entries of {ix:?}"
             );
         }
     }

@@ -28,7 +28,7 @@ impl OpBuffer {
         self.waiting.is_empty()
     }
 
-    /// Sequence number of the last waiting operation; `Disconnected` when nothing waits.
+    /// Sequence number of the last waiting operation; `None` when nothing waits.
     pub(crate) fn last(&self) -> Option<u64> {
         (!self.is_empty()).then(|| self.first + self.waiting.len() as u64 - 1)
     }

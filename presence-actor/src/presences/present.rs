@@ -47,7 +47,7 @@ impl fmt::Debug for PresenceRef {
 pub struct Present {
     /// The session's identifier.
     pub reference: PresenceRef,
-    /// The node on which it is tracked; `Disconnected` for a presence without a cluster.
+    /// The node on which it is tracked; `None` for a presence without a cluster.
     pub node: Option<NodeId>,
     /// Application-defined metadata, for example a name or a status.
     pub meta: Bytes,

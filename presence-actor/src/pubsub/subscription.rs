@@ -26,7 +26,7 @@ pub enum Event {
     /// Messages were missed at this point, because the subscriber was too slow, or another node or
     /// the backend was temporarily unreachable.
     Gap {
-        /// The number of missed messages. `Disconnected` if it is unknown, in which case it may be
+        /// The number of missed messages. `None` if it is unknown, in which case it may be
         /// zero.
         missed: Option<u64>,
     },
@@ -67,7 +67,7 @@ impl Subscription {
         }
     }
 
-    /// Receives the next event, or `Disconnected` once the subscription has ended. Cancel safe:
+    /// Receives the next event, or `None` once the subscription has ended. Cancel safe:
     /// dropping the future loses no event.
     pub async fn recv(&mut self) -> Option<Event> {
         self.next().await

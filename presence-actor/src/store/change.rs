@@ -10,7 +10,7 @@ use crate::reply::Type;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum ChangeKind {
-    /// A string or hash field was set to `new`. `old` is `Disconnected` if it did not exist.
+    /// A string or hash field was set to `new`. `old` is `None` if it did not exist.
     Set,
     /// The member `field` was added to a set.
     Added,
@@ -21,7 +21,7 @@ pub enum ChangeKind {
     /// As [`Removed`](Self::Removed), because the key's deadline has passed.
     Expired,
     /// The key's expiry changed. `new` is the Unix time in decimal milliseconds, as returned by
-    /// Redis's `PEXPIRETIME`, or `Disconnected` if the key no longer expires. Removing a key does
+    /// Redis's `PEXPIRETIME`, or `None` if the key no longer expires. Removing a key does
     /// not produce this change.
     Deadline,
 }
@@ -31,7 +31,7 @@ pub enum ChangeKind {
 pub struct Author {
     /// The node's origin, which is different after each start.
     pub origin: Origin,
-    /// The node's name. `Disconnected` if this node no longer knows it, or if there is no cluster.
+    /// The node's name. `None` if this node no longer knows it, or if there is no cluster.
     pub node: Option<NodeId>,
 }
 
@@ -45,13 +45,13 @@ pub struct Change {
     pub kind: ChangeKind,
     /// The type of the entry, or of the key for an expiry change.
     pub shape: Type,
-    /// A hash's field or a set's member; `Disconnected` for strings, elements and deadlines.
+    /// A hash's field or a set's member; `None` for strings, elements and deadlines.
     pub field: Option<Bytes>,
     /// The previous value or deadline.
     pub old: Option<Bytes>,
     /// The new value or deadline.
     pub new: Option<Bytes>,
-    /// The node that wrote the change. `Disconnected` if no write caused it (a key expired, or a
+    /// The node that wrote the change. `None` if no write caused it (a key expired, or a
     /// node failed or returned), or if it arrived in a snapshot, which does not identify authors.
     pub author: Option<Author>,
 }

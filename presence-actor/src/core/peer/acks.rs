@@ -23,7 +23,7 @@ pub(crate) struct LinkAcks {
     /// The peer's last applied operation, if it has not been acknowledged yet.
     pub(crate) pending: Option<u64>,
     sent: u64,
-    /// Acknowledgements up to this sequence number are not delayed. `Disconnected` for a peer that
+    /// Acknowledgements up to this sequence number are not delayed. `None` for a peer that
     /// neither delays nor requests acknowledgements.
     urgent_through: Option<u64>,
     /// The local operation for which a request for acknowledgement still has to be sent.

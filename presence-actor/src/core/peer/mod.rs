@@ -96,7 +96,7 @@ pub(crate) struct PeerLink {
     /// The peer's version vector when it first reported being ready. This node must catch up with
     /// it to become ready.
     pub(crate) sync_target: Option<WireVector>,
-    /// The next local operation to push. `Disconnected` until the peer reports its position, or
+    /// The next local operation to push. `None` until the peer reports its position, or
     /// while that position is older than the log.
     pub(crate) cursor: Option<u64>,
     /// What to send next when both local operations and repairs are pending.

@@ -17,7 +17,7 @@ use crate::store::key_state::{Fields, KeyState};
 use crate::store::register::VisibleValue;
 
 impl Replica {
-    /// The fields of a hash; `Disconnected` when there is no such key.
+    /// The fields of a hash; `None` when there is no such key.
     pub(crate) fn fields(&self, key: &[u8], now: WallMs) -> Result<Option<&Fields>> {
         self.check_open()?;
         Ok(self

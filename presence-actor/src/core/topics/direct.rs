@@ -56,7 +56,7 @@ impl State {
         self.direct.receiver(topic, node)
     }
 
-    /// Whether the named peer is linked, or `Disconnected` if there is no such peer. Scans all
+    /// Whether the named peer is linked, or `None` if there is no such peer. Scans all
     /// peers.
     pub fn is_linked(&self, node: &NodeId) -> Option<bool> {
         self.peers
