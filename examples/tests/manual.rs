@@ -153,11 +153,11 @@ fn the_log_lines_that_operators_look_up_exist() {
             .lines()
             .skip(2)
             .take_while(|line| line.starts_with('|'));
-        for words in rows.filter_map(|row| row.split('`').nth(1)) {
+        for log_text in rows.filter_map(|row| row.split('`').nth(1)) {
             looked_up += 1;
             assert!(
-                sources.contains(words),
-                "docs/log.md explains a log line that is not in the code: {words}"
+                sources.contains(log_text),
+                "docs/log.md explains a log line that is not in the code: {log_text}"
             );
         }
     }

@@ -28,11 +28,11 @@ pub(crate) struct BatchSizes {
 impl Default for BatchSizes {
     fn default() -> Self {
         Self {
-            frame_bytes: Knob::FrameBytes.cap(FRAME_TARGET_BYTES),
+            frame_bytes: Knob::FrameTargetBytes.cap(FRAME_TARGET_BYTES),
             part_bytes: Knob::PartBytes.cap(PART_BYTES),
-            chunk_entries: Knob::ChunkEntries.cap(SNAPSHOT_CHUNK_ENTRIES),
+            chunk_entries: Knob::SnapshotChunkEntries.cap(SNAPSHOT_CHUNK_ENTRIES),
             slice_entries: Knob::SliceEntries.cap(SLICE_ENTRIES),
-            resweep_bytes: Knob::SweptAgainBytes.cap(MAX_RESWEEP_BYTES),
+            resweep_bytes: Knob::ResweepBytes.cap(MAX_RESWEEP_BYTES),
         }
     }
 }

@@ -69,7 +69,7 @@ impl ChunkQueue {
     /// Whether enough bytes have overtaken the queue that a part must be sent, however busy the
     /// link is.
     pub(crate) fn is_due(&self) -> bool {
-        self.overtaking_bytes >= Knob::PartTurnBytes.cap(MAX_OVERTAKING_BYTES)
+        self.overtaking_bytes >= Knob::OvertakingBytes.cap(MAX_OVERTAKING_BYTES)
     }
 
     /// Returns the next frame, and the item if that frame completes it.

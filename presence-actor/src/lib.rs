@@ -79,7 +79,7 @@ pub mod internal {
     pub use crate::core::replica::table::{NamedValue, Table};
     pub use crate::element::{ElementKey, End};
     pub use crate::pubsub::glob::matches;
-    pub use crate::pubsub::listener::{Listener, ListenerMessage, SHARD_PREFIX};
+    pub use crate::pubsub::listener::{ListenerMessage, MessageListener, SHARD_PREFIX};
     pub use crate::pubsub::topics::SubscriptionId;
     pub use crate::store::index_memory::IndexMemory;
 }

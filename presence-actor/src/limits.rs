@@ -103,7 +103,7 @@ pub const MAX_OP_BATCH_BYTES: usize = 1024 * 1024;
 /// Timeout in gossip rounds. A snapshot transfer is abandoned after this many rounds without a
 /// chunk. A stream that is blocked this long on a dependency that no peer seems to have triggers a
 /// snapshot request to its author.
-pub const TIMEOUT_ROUNDS: u64 = 25;
+pub const STALL_TIMEOUT_ROUNDS: u64 = 25;
 
 /// Gossip rounds without any peer after which a node whose seeds had responded considers itself
 /// alone. Ten seconds at the default interval.

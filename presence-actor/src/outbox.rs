@@ -26,7 +26,7 @@ const MAX_MISSED_TOPICS: usize = 64;
 
 /// A queue to one peer.
 #[derive(Debug)]
-pub(crate) struct Outbox {
+pub(crate) struct PeerOutbox {
     items: VecDeque<OutboxItem>,
     chunks: ChunkQueue,
     /// Bytes beyond which a message travels in parts. A peer older than 0.1.2 accepts none.
@@ -40,7 +40,7 @@ pub(crate) struct Outbox {
     dropped: u64,
 }
 
-impl Default for Outbox {
+impl Default for PeerOutbox {
     fn default() -> Self {
         Self {
             items: VecDeque::new(),
@@ -98,7 +98,7 @@ pub(crate) enum Due {
     After(u64),
 }
 
-impl Outbox {
+impl PeerOutbox {
     pub(crate) fn send(&mut self, frame: &Frame) {
         self.send_encoded(wire::encode(frame));
     }
@@ -162,12 +162,12 @@ impl Outbox {
 
     /// Queues a notice that a message on a topic was dropped at this position.
     pub(crate) fn enqueue_missed(&mut self, topic: &[u8]) {
-        let most_notes = Knob::MissedTopics.cap(MAX_MISSED_TOPICS);
-        let recent = self.items.iter().rev().take(most_notes);
+        let max_topics = Knob::MissedTopics.cap(MAX_MISSED_TOPICS);
+        let recent = self.items.iter().rev().take(max_topics);
         let is_at_limit = recent
             .take_while(|item| matches!(item, OutboxItem::Missed { .. }))
             .count()
-            == most_notes;
+            == max_topics;
         match self.items.back_mut() {
             Some(OutboxItem::Missed { topic: same, count })
                 if same.as_ref().is_none_or(|same| **same == *topic) =>

@@ -144,13 +144,13 @@ fn main() {
             };
             let turns: Vec<[[f64; 2]; 2]> = (0..TURNS).map(turn).collect();
             print!("{home_requires:<10}{command:<18}");
-            for figure in 0..2 {
+            for metric in 0..2 {
                 let [other, this] = [0, 1]
-                    .map(|build| median(turns.iter().map(|turn| turn[build][figure]).collect()));
+                    .map(|build| median(turns.iter().map(|turn| turn[build][metric]).collect()));
                 let ratio = median(
                     turns
                         .iter()
-                        .map(|[other, this]| this[figure] / other[figure])
+                        .map(|[other, this]| this[metric] / other[metric])
                         .collect(),
                 );
                 print!("{other:>8.1}{this:>8.1}{ratio:>8.2}");

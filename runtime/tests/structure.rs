@@ -29,7 +29,7 @@ fn sources(path: &Path) -> Vec<(PathBuf, String)> {
     )]
 }
 
-fn words(code: &str) -> impl Iterator<Item = &str> {
+fn identifiers(code: &str) -> impl Iterator<Item = &str> {
     code.split(|c: char| !c.is_alphanumeric() && c != '_')
         .filter(|word| !word.is_empty())
 }
@@ -68,7 +68,7 @@ fn expand<'a>(text: &mut &'a str, mut path: Vec<&'a str>) -> Vec<Vec<&'a str>> {
 
 /// The paths that a source names with `crate::` or `super::`, each relative to the root of the
 /// crate.
-fn named<'a>(file: &'a Path, code: &'a str) -> Vec<Vec<&'a str>> {
+fn referenced_paths<'a>(file: &'a Path, code: &'a str) -> Vec<Vec<&'a str>> {
     let module = file
         .iter()
         .map(|name| name.to_str().unwrap().trim_end_matches(".rs"))
@@ -104,7 +104,7 @@ fn src(folder: &str) -> PathBuf {
 }
 
 /// Returns the dependencies that violate a layout.
-fn upwards(src: &Path, layout: &str) -> Vec<String> {
+fn layout_violations(src: &Path, layout: &str) -> Vec<String> {
     let list = layout
         .lines()
         .filter(|line| line.starts_with("//! - ") || line.starts_with("//!   "));
@@ -112,12 +112,12 @@ fn upwards(src: &Path, layout: &str) -> Vec<String> {
     let parts: Vec<PathBuf> = names
         .map(|name| src.join(name).with_extension(""))
         .collect();
-    let place_of = |file: &Path| {
-        let place = file
+    let position_of = |file: &Path| {
+        let position = file
             .with_extension("")
             .ancestors()
             .find_map(|path| parts.iter().position(|part| part == path));
-        place.unwrap_or_else(|| panic!("{} is missing in the layout of lib.rs", file.display()))
+        position.unwrap_or_else(|| panic!("{} is missing in the layout of lib.rs", file.display()))
     };
     let mut sources = sources(src);
     sources.retain(|(file, _)| *file != src.join("lib.rs") && !file.starts_with(src.join("bin")));
@@ -126,34 +126,35 @@ fn upwards(src: &Path, layout: &str) -> Vec<String> {
         let definitions = ["pub struct ", "pub enum ", "pub trait "]
             .into_iter()
             .flat_map(|head| code.split(head).skip(1));
-        for name in definitions.filter_map(|definition| words(definition).next()) {
-            types.entry(name).or_insert_with(|| place_of(file));
+        for name in definitions.filter_map(|definition| identifiers(definition).next()) {
+            types.entry(name).or_insert_with(|| position_of(file));
         }
     }
-    let home_of = |path: &[&str]| match *path.first()? {
+    let definition_position = |path: &[&str]| match *path.first()? {
         module if module.starts_with(char::is_lowercase) => {
-            Some(place_of(&src.join(path.join("/"))))
+            Some(position_of(&src.join(path.join("/"))))
         }
         name => types.get(name).copied(),
     };
-    let mut arrows = Vec::new();
+    let mut violations = Vec::new();
     for (file, code) in &sources {
         let relative = file.strip_prefix(src).unwrap();
-        let later = named(relative, code)
+        let later = referenced_paths(relative, code)
             .into_iter()
-            .filter(|path| home_of(path) > Some(place_of(file)));
-        arrows.extend(later.map(|path| format!("{} uses {}", relative.display(), path.join("::"))));
+            .filter(|path| definition_position(path) > Some(position_of(file)));
+        violations
+            .extend(later.map(|path| format!("{} uses {}", relative.display(), path.join("::"))));
     }
-    arrows
+    violations
 }
 
 #[test]
 fn modules_use_only_those_listed_before_them() {
     for src in ["cluster", "presence-actor", "runtime"].map(src) {
-        let arrows = upwards(&src, &fs::read_to_string(src.join("lib.rs")).unwrap());
+        let violations = layout_violations(&src, &fs::read_to_string(src.join("lib.rs")).unwrap());
         assert!(
-            arrows.is_empty(),
-            "against the layout of lib.rs in {}: {arrows:#?}",
+            violations.is_empty(),
+            "against the layout of lib.rs in {}: {violations:#?}",
             src.display()
         );
     }
@@ -164,7 +165,7 @@ fn an_import_through_the_crate_root_is_checked() {
     let layout = format!("//! - `metrics/table`\n{}", include_str!("../src/lib.rs"));
     let file = Path::new("metrics").join("table.rs");
     assert_eq!(
-        upwards(&src("runtime"), &layout),
+        layout_violations(&src("runtime"), &layout),
         [format!("{} uses NodeStats", file.display())]
     );
 }
@@ -173,7 +174,7 @@ fn an_import_through_the_crate_root_is_checked() {
 fn nested_and_relative_imports_are_resolved() {
     let code = "use crate::{Node, game::{rooms::Rooms as R, lease,}};\nuse \
                 super::super::rpc::*;\nsuper::actors::f();\n";
-    let paths: Vec<String> = named(Path::new("game/lock.rs"), code)
+    let paths: Vec<String> = referenced_paths(Path::new("game/lock.rs"), code)
         .iter()
         .map(|path| path.join("::"))
         .collect();
@@ -192,11 +193,13 @@ fn nested_and_relative_imports_are_resolved() {
 #[test]
 fn the_replica_knows_no_other_part_of_the_core() {
     for (file, code) in sources(&src("presence-actor").join("core/replica")) {
-        let beyond = words(&code).find(|word| ["State", "peer", "topics"].contains(word));
+        let beyond = identifiers(&code).find(|word| ["State", "peer", "topics"].contains(word));
         assert_eq!(beyond, None, "{}", file.display());
         let module = file.strip_prefix(src("presence-actor")).unwrap();
-        let paths = named(module, &code);
-        let atomic = paths.iter().find(|path| path.starts_with(&["core", "atomic"]));
+        let paths = referenced_paths(module, &code);
+        let atomic = paths
+            .iter()
+            .find(|path| path.starts_with(&["core", "atomic"]));
         assert_eq!(atomic, None, "{}", file.display());
     }
 }

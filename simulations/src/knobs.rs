@@ -15,54 +15,54 @@ use crate::scenarios;
 const RANGES: [(Knob, u64, u64); 31] = [
     // Longer than the generated partitions, because the guarantees exclude partitions that outlast
     // it.
-    (Knob::AbsenceSeconds, 240, 480),
+    (Knob::TombstoneRetentionSeconds, 240, 480),
     (Knob::BulkQueueBytes, 64, 4_096),
     (Knob::CallDependencies, 1, 2),
     (Knob::CausalityBuckets, 1, 8),
-    (Knob::ChunkEntries, 2, 64),
+    (Knob::SnapshotChunkEntries, 2, 64),
     (Knob::ComparisonPauseRounds, 5, 100),
     (Knob::FallbackMessages, 2, 16),
     (Knob::FencedOrigins, 16, 64),
-    (Knob::FoldedEntries, 1, 4),
-    (Knob::FrameBytes, 40, 4_096),
-    (Knob::InboxBytes, 32, 4_096),
+    (Knob::FoldedContributions, 1, 4),
+    (Knob::FrameTargetBytes, 40, 4_096),
+    (Knob::OpBufferBytes, 32, 4_096),
     (Knob::JournalPageBytes, 32, 4_096),
-    (Knob::KeptListMembers, 1, 8),
+    (Knob::CachedMembers, 1, 8),
     (Knob::LogRetentionRounds, 2, 20),
     (Knob::LogSegmentBytes, 32, 4_096),
     (Knob::MissedTopics, 1, 4),
     (Knob::ParkedCommands, 2, 16),
     (Knob::PartBytes, 8, 64),
-    (Knob::PartTurnBytes, 32, 4_096),
+    (Knob::OvertakingBytes, 32, 4_096),
     (Knob::QueuedEvents, 1, 16),
     (Knob::QueuedFrames, 64, 1_024),
-    (Knob::RunBytes, 4, 256),
-    (Knob::SeenCounts, 1, 4),
+    (Knob::OpBatchBytes, 4, 256),
+    (Knob::ObservedCounts, 1, 4),
     (Knob::SliceEntries, 2, 32),
     (Knob::StreamQueueBytes, 128, 4_096),
     (Knob::StreamTurnBytes, 32, 4_096),
-    (Knob::SweptAgainBytes, 64, 4_096),
-    (Knob::PopRecords, 16, 128),
-    (Knob::UncountedEntries, 1, 8),
-    (Knob::UnsummarizedEntries, 1, 4),
+    (Knob::ResweepBytes, 64, 4_096),
+    (Knob::PoppedElements, 16, 128),
+    (Knob::UncountedItems, 1, 8),
+    (Knob::UncachedEntries, 1, 4),
     (Knob::WatchedEntries, 1, 8),
 ];
 
 /// The share of knobs that a seed sets, in percent. Some seeds keep all production limits.
-const SHARES: [u64; 5] = [0, 10, 25, 50, 75];
+const SHARES_PERCENT: [u64; 5] = [0, 10, 25, 50, 75];
 
 /// The knobs of a plan. There are none unless its scenario is a `+knobs` variant.
-pub(crate) fn of(plan: &Plan) -> Vec<(Knob, usize)> {
+pub(crate) fn for_plan(plan: &Plan) -> Vec<(Knob, usize)> {
     let scenario = scenarios::base_name(&plan.scenario);
     if scenario == plan.scenario {
         return Vec::new();
     }
     let stream = |name: &str| SeededRng::new(plan.seed).fork(xxh3_64(name.as_bytes()));
-    let share = stream("share").one(&SHARES);
+    let share = stream("share").one(&SHARES_PERCENT);
     let mut knobs = Vec::new();
-    for (knob, least, most) in RANGES {
-        let mut dice = SeededRng::new(plan.seed).fork(knob as u64);
-        if dice.percent(share) {
+    for (knob, min, max) in RANGES {
+        let mut rng = stream("knobs").fork(knob as u64);
+        if rng.percent(share) {
             // In the end all nodes call one home node at once, and none of those calls may be
             // refused.
             let floor = if knob == Knob::ParkedCommands {
@@ -70,23 +70,23 @@ pub(crate) fn of(plan: &Plan) -> Vec<(Knob, usize)> {
             } else {
                 0
             };
-            knobs.push((knob, floor.max(dice.spread(least, most) as usize)));
+            knobs.push((knob, floor.max(rng.spread(min, max) as usize)));
         }
     }
     // Evicting tombstones suspends guarantees, so it is confined to one scenario. The comparison
     // must then repair the differences before the run ends.
-    let mut dice = stream("tombstones");
-    if scenario == scenarios::DELETED_COUNTERS && dice.percent(50) {
+    let mut rng = stream("tombstones");
+    if scenario == scenarios::DELETED_COUNTERS && rng.percent(50) {
         knobs.retain(|(knob, _)| {
             ![
                 Knob::ComparisonPauseRounds,
-                Knob::ChunkEntries,
-                Knob::FrameBytes,
+                Knob::SnapshotChunkEntries,
+                Knob::FrameTargetBytes,
             ]
             .contains(knob)
         });
         knobs.push((Knob::ComparisonPauseRounds, 10));
-        knobs.push((Knob::TombstoneBytes, dice.spread(64, 400) as usize));
+        knobs.push((Knob::TombstoneBytes, rng.spread(64, 400) as usize));
     }
     knobs
 }
@@ -94,7 +94,7 @@ pub(crate) fn of(plan: &Plan) -> Vec<(Knob, usize)> {
 /// Whether a plan's nodes have so little room for counter tombstones that they evict some that are
 /// still needed.
 pub(crate) fn evicts_tombstones(plan: &Plan) -> bool {
-    of(plan)
+    for_plan(plan)
         .iter()
         .any(|(knob, _)| *knob == Knob::TombstoneBytes)
 }
@@ -120,8 +120,8 @@ mod tests {
 
     #[test]
     fn only_variants_have_knobs_and_a_swarm_sets_each_of_them() {
-        assert!((0..50).all(|seed| of(&plan("deleted-counters", seed)).is_empty()));
-        let set = (0..50).flat_map(|seed| of(&plan("deleted-counters+knobs", seed)));
+        assert!((0..50).all(|seed| for_plan(&plan("deleted-counters", seed)).is_empty()));
+        let set = (0..50).flat_map(|seed| for_plan(&plan("deleted-counters+knobs", seed)));
         let set: BTreeSet<Knob> = set.map(|(knob, _)| knob).collect();
         assert_eq!(set.len(), Knob::WatchedEntries as usize + 1);
     }
@@ -142,7 +142,7 @@ mod tests {
         let errors: Vec<Error> = history
             .asked
             .into_iter()
-            .filter_map(|asked| asked.answer?.1.err())
+            .filter_map(|request| request.answer?.1.err())
             .collect();
         assert!(errors.len() > 1, "{errors:?}");
         assert!(
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn knobs_reach_the_nodes_in_both_worlds() {
         let has_small_parts = |seed: &u64| {
-            of(&plan("storm+knobs", *seed))
+            for_plan(&plan("storm+knobs", *seed))
                 .iter()
                 .any(|(knob, value)| *knob == Knob::PartBytes && *value < 16)
         };

@@ -81,7 +81,7 @@ impl Trial {
 
     /// The internal limits that were shrunk, as `name=value`.
     pub fn knobs(&self) -> Vec<String> {
-        knobs::of(&self.plan)
+        knobs::for_plan(&self.plan)
             .iter()
             .map(|(knob, value)| format!("{knob:?}={value}"))
             .collect()

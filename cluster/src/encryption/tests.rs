@@ -161,12 +161,15 @@ fn plaintext_hello() -> Vec<u8> {
 /// first gains nothing.
 #[tokio::test]
 async fn a_replayed_connection_delivers_no_data() {
-    let seal = crypto(&[&key(1)], KeyMode::Require, "a");
+    let shared_crypto = crypto(&[&key(1)], KeyMode::Require, "a");
     let (here, mut wire) = duplex(1 << 16);
     let (mut wire_on, there) = duplex(1 << 16);
     let mut recorded = Vec::new();
     let talking = async {
-        let (mut dialled, mut accepted) = (dialer(here, &seal), acceptor(there, &seal));
+        let (mut dialled, mut accepted) = (
+            dialer(here, &shared_crypto),
+            acceptor(there, &shared_crypto),
+        );
         let sent = async {
             dialled.write_all(b"secret").await.unwrap();
             dialled.flush().await.unwrap();
@@ -196,7 +199,7 @@ async fn a_replayed_connection_delivers_no_data() {
     let (mut again, there) = duplex(1 << 16);
     again.write_all(&recorded).await.unwrap();
     let mut received = [0; 6];
-    let error = acceptor(there, &seal)
+    let error = acceptor(there, &shared_crypto)
         .read_exact(&mut received)
         .await
         .unwrap_err();
@@ -283,9 +286,9 @@ proptest! {
         parts in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..3000), 0..8),
         large in 0_usize..300_000,
     ) {
-        let seal = crypto(&[&key(1)], KeyMode::Require, "a");
+        let shared_crypto = crypto(&[&key(1)], KeyMode::Require, "a");
         let parts: Vec<Vec<u8>> = parts.into_iter().chain([vec![7; large]]).collect();
-        let (frames, stream, wire) = write_encrypted(&parts, &seal);
+        let (frames, stream, wire) = write_encrypted(&parts, &shared_crypto);
         prop_assert_eq!(read_encrypted(&frames, stream, wire), (parts.concat(), true));
     }
 
@@ -295,9 +298,9 @@ proptest! {
     fn tampered_frames_end_the_connection(
         count in 2_usize..6, which in any::<prop::sample::Index>(), at in any::<prop::sample::Index>(), kind in 0..5,
     ) {
-        let seal = crypto(&[&key(1)], KeyMode::Require, "a");
+        let shared_crypto = crypto(&[&key(1)], KeyMode::Require, "a");
         let parts: Vec<Vec<u8>> = (0..count as u8).map(|n| vec![n; 50]).collect();
-        let (bytes, stream, wire) = write_encrypted(&parts, &seal);
+        let (bytes, stream, wire) = write_encrypted(&parts, &shared_crypto);
         let mut frames: Vec<Vec<u8>> = bytes.chunks(2 + 50 + 16).map(<[u8]>::to_vec).collect();
         let which = which.index(count - 1);
         match kind {
@@ -321,13 +324,13 @@ proptest! {
 
     #[test]
     fn random_bytes_are_rejected(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-        let seal = crypto(&[&key(1)], KeyMode::Require, "a");
-        prop_assert_eq!(seal.decrypt(&bytes), None);
+        let shared_crypto = crypto(&[&key(1)], KeyMode::Require, "a");
+        prop_assert_eq!(shared_crypto.decrypt(&bytes), None);
         let (mut here, there) = duplex(1 << 16);
         let work = async {
             here.write_all(&bytes).await.unwrap();
             drop(here);
-            acceptor(there, &seal).read_u8().await.is_err()
+            acceptor(there, &shared_crypto).read_u8().await.is_err()
         };
         prop_assert!(block_on(work));
     }

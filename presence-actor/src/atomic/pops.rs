@@ -95,7 +95,8 @@ impl RecentPops {
         }
         // Try two evictions for each insertion, to catch up on elements that were kept temporarily.
         for _ in 0..2 {
-            let is_full = self.insertion_order.len() > Knob::PopRecords.cap(MAX_POPPED_ELEMENTS);
+            let is_full =
+                self.insertion_order.len() > Knob::PoppedElements.cap(MAX_POPPED_ELEMENTS);
             let Some(oldest) = self.insertion_order.pop_front_if(|_| is_full) else {
                 break;
             };

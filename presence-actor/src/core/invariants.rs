@@ -117,11 +117,11 @@ impl State {
         {
             assert!(!register.is_empty(), "(2) field {field:?}");
             self.check_summary(key, register);
-            for row in register.entries.iter() {
-                if let Content::Count(count) = row.content() {
+            for entry in register.entries.iter() {
+                if let Content::Count(count) = entry.content() {
                     assert!(
-                        count.erased_through < row.tag.seq,
-                        "(4) {key:?} {field:?} {row:?}"
+                        count.erased_through < entry.tag.seq,
+                        "(4) {key:?} {field:?} {entry:?}"
                     );
                 }
             }
@@ -254,7 +254,7 @@ fn add_register_to_ledger(
     field: Option<&[u8]>,
     register: &Register,
 ) {
-    let mut desk = RegisterContext {
+    let mut context = RegisterContext {
         key,
         field,
         ledger: expected,
@@ -263,5 +263,5 @@ fn add_register_to_ledger(
     register
         .entries
         .iter()
-        .for_each(|entry| desk.entry_added(entry));
+        .for_each(|entry| context.entry_added(entry));
 }

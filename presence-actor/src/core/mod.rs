@@ -220,7 +220,7 @@ impl State {
     }
 
     /// Allocates the identifier that a new handle shares with its clones.
-    pub(crate) fn open_family(&mut self) -> HandleId {
+    pub(crate) fn new_handle_id(&mut self) -> HandleId {
         self.topics.next_handle_id()
     }
 

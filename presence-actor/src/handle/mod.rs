@@ -30,7 +30,7 @@ struct HandleScope {
 
 impl HandleScope {
     fn new(shared: &Arc<Shared>, owner: impl FnOnce(&mut State) -> Owner) -> Arc<Self> {
-        let (owner, handle_id) = shared.write(|state, _| (owner(state), state.open_family()));
+        let (owner, handle_id) = shared.write(|state, _| (owner(state), state.new_handle_id()));
         Arc::new(Self {
             owner,
             handle_id,

@@ -35,7 +35,8 @@ impl OpBuffer {
 
     /// Keeps operation `seq`, which follows the last one. Returns whether there was room.
     pub(crate) fn push(&mut self, seq: u64, op: &[u8]) -> bool {
-        if self.bytes + op.len() > Knob::InboxBytes.cap(MAX_OP_BUFFER_BYTES) && !self.is_empty() {
+        if self.bytes + op.len() > Knob::OpBufferBytes.cap(MAX_OP_BUFFER_BYTES) && !self.is_empty()
+        {
             return false;
         }
         if self.is_empty() {

@@ -13,7 +13,7 @@ pub const SHARD_PREFIX: &[u8] = b"\0shard:";
 
 /// A callback subscriber. It is called under the state lock, so it must not block or access the
 /// state.
-pub trait Listener: Debug + Send + Sync {
+pub trait MessageListener: Debug + Send + Sync {
     /// Receives a message.
     fn on_message(&self, message: &mut ListenerMessage<'_>);
 

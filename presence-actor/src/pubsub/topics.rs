@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::interest::SubscriptionKind;
-use super::listener::{Listener, ListenerMessage};
+use super::listener::{ListenerMessage, MessageListener};
 use super::topic_map::TopicMap;
 use super::{Event, Mailbox};
 use crate::blob::Blob;
@@ -34,7 +34,7 @@ struct SubscriberGroup {
     /// The name as messages carry it, copied once for all of them.
     name: Bytes,
     subscribers: Vec<Subscriber>,
-    listeners: BTreeMap<SubscriptionId, Arc<dyn Listener>>,
+    listeners: BTreeMap<SubscriptionId, Arc<dyn MessageListener>>,
 }
 
 impl SubscriberGroup {
@@ -193,7 +193,7 @@ impl Topics {
         &mut self,
         kind: SubscriptionKind,
         name: &[u8],
-        listener: Arc<dyn Listener>,
+        listener: Arc<dyn MessageListener>,
     ) -> SubscriptionId {
         self.last_id += 1;
         self.count += 1;
@@ -384,7 +384,7 @@ mod tests {
         #[derive(Debug, Default)]
         struct GapListener(AtomicBool);
 
-        impl Listener for GapListener {
+        impl MessageListener for GapListener {
             fn on_message(&self, _: &mut ListenerMessage<'_>) {}
 
             fn on_gap(&self) {

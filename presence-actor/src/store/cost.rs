@@ -29,8 +29,8 @@ const TABLE: usize = 128;
 /// An empty list.
 const LIST: usize = 64;
 /// The vector of a string that has several entries, and each entry in it.
-const ROW_VECTOR: usize = 64;
-const ROW: usize = 40;
+const VECTOR_BYTES: usize = 64;
+const VECTOR_ENTRY_BYTES: usize = 40;
 const TOMBSTONE_BYTES: usize = 53;
 /// An entry of a string beyond its key.
 const STRING_BYTES: usize = 10;
@@ -87,13 +87,17 @@ pub(super) fn of_content(key: &[u8], content: Content<'_>) -> usize {
 }
 
 /// The cost of a key's containers, without the entries in them.
-pub(crate) fn of_containers(entry: &KeyState) -> usize {
-    let rows = entry.string().entries.len();
-    let string = if rows > 1 { ROW_VECTOR + rows * ROW } else { 0 };
+pub(crate) fn of_containers(key_state: &KeyState) -> usize {
+    let entries = key_state.string().entries.len();
+    let string = if entries > 1 {
+        VECTOR_BYTES + entries * VECTOR_ENTRY_BYTES
+    } else {
+        0
+    };
     string
-        + entry.set().map_or(0, |_| TABLE)
-        + entry.hash().map_or(0, |_| TABLE)
-        + entry.list().map_or(0, |_| LIST)
+        + key_state.set().map_or(0, |_| TABLE)
+        + key_state.hash().map_or(0, |_| TABLE)
+        + key_state.list().map_or(0, |_| LIST)
 }
 
 /// Bytes beyond those that an entry has room for.

@@ -89,7 +89,7 @@ impl Members {
     /// The members that readers see, as a list to share.
     pub(crate) fn list(&self, authors: &Authors) -> Values {
         let copy = || Values::copies(self.iter(authors).map(|member| &**member));
-        if self.entries.len() > Knob::KeptListMembers.cap(MAX_CACHED_MEMBERS) {
+        if self.entries.len() > Knob::CachedMembers.cap(MAX_CACHED_MEMBERS) {
             return copy();
         }
         let mut cache = self.cache.lock();

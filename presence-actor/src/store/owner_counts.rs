@@ -54,7 +54,7 @@ impl OwnerCounts {
 
     /// Whether a key of this size needs counts and has none yet.
     pub(crate) fn needs_recount(&self, items: usize) -> bool {
-        self.0.is_none() && items > Knob::UncountedEntries.cap(MAX_UNCOUNTED_ITEMS)
+        self.0.is_none() && items > Knob::UncountedItems.cap(MAX_UNCOUNTED_ITEMS)
     }
 
     /// The counts of a key with these items.
@@ -62,7 +62,7 @@ impl OwnerCounts {
         len: usize,
         items: impl Iterator<Item = T>,
     ) -> Self {
-        if len <= Knob::UncountedEntries.cap(MAX_UNCOUNTED_ITEMS) {
+        if len <= Knob::UncountedItems.cap(MAX_UNCOUNTED_ITEMS) {
             return Self(None);
         }
         let mut counts = Self(Some(Box::default()));
@@ -82,7 +82,7 @@ impl OwnerCounts {
         }
         let Some(counts) = &self.0 else {
             debug_assert!(
-                stored <= Knob::UncountedEntries.cap(MAX_UNCOUNTED_ITEMS),
+                stored <= Knob::UncountedItems.cap(MAX_UNCOUNTED_ITEMS),
                 "a key of {stored} entries has no counts"
             );
             return scan();

@@ -325,7 +325,7 @@ impl Register {
     fn summary(&self) -> Option<&Summary> {
         self.entries
             .cache()
-            .filter(|_| self.entries.len() > Knob::UnsummarizedEntries.cap(MAX_UNCACHED_ENTRIES))
+            .filter(|_| self.entries.len() > Knob::UncachedEntries.cap(MAX_UNCACHED_ENTRIES))
     }
 
     /// The latest write that readers see; decides between types.

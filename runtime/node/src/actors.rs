@@ -66,7 +66,7 @@ impl Kind {
     fn spawn_call<F>(
         &self,
         stream: CallId,
-        work: impl FnOnce(Actors<AnyActor>, Responder) -> F,
+        work: impl FnOnce(Actors<AnyActor>, ActorResponder) -> F,
     ) -> Result<(), CodedError>
     where
         F: Future<Output = Result<(), ActorError>> + Send + 'static,
@@ -74,7 +74,7 @@ impl Kind {
         let (node, queue) = nodes::lookup(self.node)?;
         let work = work(
             self.actors()?,
-            Responder {
+            ActorResponder {
                 queue: Arc::clone(&queue),
                 stream,
             },
@@ -86,12 +86,12 @@ impl Kind {
     }
 }
 
-struct Responder {
+struct ActorResponder {
     queue: Arc<EventQueue>,
     stream: CallId,
 }
 
-impl Responder {
+impl ActorResponder {
     fn reply(&self, text: impl ToString) {
         self.queue.push(
             self.stream,

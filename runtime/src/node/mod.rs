@@ -62,9 +62,9 @@ const SAVE_REQUEST: &str = "headcount:save";
 #[derive(Clone)]
 pub struct Node {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) exchange: Arc<Dispatcher>,
+    pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) namespaces: Arc<Namespaces>,
-    pub(crate) site: Arc<NodeServices>,
+    pub(crate) services: Arc<NodeServices>,
     pub(crate) member_cache: Arc<MembershipCache>,
     pub(crate) resp: Arc<RespMetrics>,
     pub(crate) disk: Option<DiskHandle>,
@@ -109,7 +109,7 @@ impl Node {
     /// Returns a handle for sending requests to other nodes and serving theirs. It is cheap to
     /// clone and can be used from any thread.
     pub fn requests(&self) -> Requests {
-        Requests::new(&self.exchange)
+        Requests::new(&self.dispatcher)
     }
 
     /// Opens the rooms of a namespace, such as `"/"`, for grouping sockets on any node and sending
@@ -121,7 +121,7 @@ impl Node {
     pub async fn rooms(&self, namespace: impl AsRef<str>) -> Result<Rooms, RoomsError> {
         let store = DirectoryStore::Cluster(self.presence());
         self.namespaces
-            .open(namespace.as_ref(), self.me().node, store, &self.exchange)
+            .open(namespace.as_ref(), self.me().node, store, &self.dispatcher)
             .await
     }
 
@@ -129,7 +129,7 @@ impl Node {
     /// See [`HeadcountAdapter`](crate::HeadcountAdapter).
     #[cfg(feature = "socketioxide")]
     pub fn socketio(&self) -> crate::SocketIoState {
-        crate::SocketIoState::new(&self.exchange)
+        crate::SocketIoState::new(&self.dispatcher)
     }
 
     /// Returns this node as a member, with its current incarnation.
@@ -251,8 +251,8 @@ impl Node {
     /// interval old.
     pub fn stats(&self) -> NodeStats {
         let mut presence = self.shared.read(|state, _| state.stats());
-        presence.actors = self.site.actor_count.load(Ordering::Relaxed);
-        presence.actor_saved_bytes = self.site.snapshot_bytes.load(Ordering::Relaxed);
+        presence.actors = self.services.actor_count.load(Ordering::Relaxed);
+        presence.actor_saved_bytes = self.services.snapshot_bytes.load(Ordering::Relaxed);
         presence.resp_connections = self.resp.connections.load(Ordering::Relaxed);
         presence.resp_commands = self.resp.commands.load(Ordering::Relaxed);
         presence.resp_dropped = self.resp.dropped.load(Ordering::Relaxed);
@@ -273,7 +273,7 @@ impl Node {
     /// Returns a handle to the actors of one kind across the cluster. `kind` is the name under
     /// which all nodes register the actor type.
     pub fn actors<A: Hosted>(&self, kind: impl AsRef<str>) -> Actors<A> {
-        Actors::new(&self.site, kind.as_ref())
+        Actors::new(&self.services, kind.as_ref())
     }
 
     /// Opens a leaderboard over the hash at `key`. The first call sorts all fields of the hash, so
@@ -284,7 +284,7 @@ impl Node {
     /// [`Error::WrongType`], and the errors of [`watch`](headcount_presence::Watching::watch).
     #[doc(alias = "ranking")]
     pub async fn leaderboard(&self, key: impl AsRef<str>) -> Result<Leaderboard, Error> {
-        Leaderboard::open(&self.site, key.as_ref()).await
+        Leaderboard::open(&self.services, key.as_ref()).await
     }
 
     /// The former name of [`leaderboard`](Self::leaderboard).
@@ -299,7 +299,7 @@ impl Node {
     /// # Errors
     /// [`Error::Closed`], [`Error::TooLarge`], [`Error::OutOfMemory`].
     pub async fn lock(&self, name: impl AsRef<str>) -> Result<Lock, Error> {
-        Lock::acquire(&self.site, name.as_ref()).await
+        Lock::acquire(&self.services, name.as_ref()).await
     }
 
     /// Like [`lock`](Self::lock), but returns `None` if another caller holds the lock or has only
@@ -309,7 +309,7 @@ impl Node {
     /// The errors of [`set_nx`](headcount_presence::Presence::set_nx). After an error, the caller
     /// does not hold the lock.
     pub async fn try_lock(&self, name: impl AsRef<str>) -> Result<Option<Lock>, Error> {
-        Lock::try_acquire(&self.site, name.as_ref()).await
+        Lock::try_acquire(&self.services, name.as_ref()).await
     }
 
     /// Returns details of every other member that is Up or Down, sorted by name. They are at most
@@ -461,7 +461,7 @@ impl Node {
         let mut backoff = crate::game::lease::RETRY_BACKOFF;
         while confirmed.len() < wanted {
             let missing = self
-                .exchange
+                .dispatcher
                 .other_nodes(SAVE_REQUEST)
                 .into_iter()
                 .filter(|node| !confirmed.contains(node));
@@ -566,6 +566,6 @@ pub(crate) struct RespMetrics {
 #[cfg(feature = "resp")]
 #[derive(Debug)]
 pub(crate) struct TableCommand {
-    pub(crate) words: Vec<bytes::Bytes>,
+    pub(crate) argv: Vec<bytes::Bytes>,
     pub(crate) reply: oneshot::Sender<Vec<u8>>,
 }

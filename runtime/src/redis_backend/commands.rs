@@ -451,7 +451,7 @@ fn now() -> WallMs {
     SystemClock.now()
 }
 
-fn owned(values: &[&[u8]]) -> Vec<Bytes> {
+fn copy_args(values: &[&[u8]]) -> Vec<Bytes> {
     values
         .iter()
         .map(|value| Bytes::copy_from_slice(value))
@@ -532,7 +532,7 @@ impl Presence for RedisPresence {
     }
 
     async fn exists(&self, keys: impl Args) -> Result<usize> {
-        let keys = keys.with(owned);
+        let keys = keys.with(copy_args);
         let backend = self.backend();
         backend.check_open()?;
         backend.limits.check_values("exists", &slices(&keys))?;
@@ -616,7 +616,7 @@ impl Presence for RedisPresence {
     }
 
     async fn del(&self, keys: impl Args) -> Result<usize> {
-        let keys = keys.with(owned);
+        let keys = keys.with(copy_args);
         let backend = self.begin_write()?;
         backend.limits.check_values("del", &slices(&keys))?;
         let prefixed: Vec<Bytes> = keys
@@ -637,7 +637,7 @@ impl Presence for RedisPresence {
     async fn sadd(&self, key: impl Arg, members: impl Args) -> Result<usize> {
         let (key, members) = (
             Bytes::copy_from_slice(&key.arg_bytes()),
-            members.with(owned),
+            members.with(copy_args),
         );
         let (key, members) = (&key[..], slices(&members));
         let backend = self.begin_write()?;
@@ -674,7 +674,7 @@ impl Presence for RedisPresence {
     async fn srem(&self, key: impl Arg, members: impl Args) -> Result<usize> {
         let (key, members) = (
             Bytes::copy_from_slice(&key.arg_bytes()),
-            members.with(owned),
+            members.with(copy_args),
         );
         self.begin_write()?
             .limits
@@ -691,7 +691,7 @@ impl Presence for RedisPresence {
     }
 
     async fn sinter(&self, keys: impl Args) -> Result<Vec<Bytes>> {
-        let keys = keys.with(owned);
+        let keys = keys.with(copy_args);
         let backend = self.backend();
         backend.check_open()?;
         backend.limits.check_values("sinter", &slices(&keys))?;
@@ -806,7 +806,10 @@ impl Presence for RedisPresence {
     }
 
     async fn hdel(&self, key: impl Arg, fields: impl Args) -> Result<usize> {
-        let (key, fields) = (Bytes::copy_from_slice(&key.arg_bytes()), fields.with(owned));
+        let (key, fields) = (
+            Bytes::copy_from_slice(&key.arg_bytes()),
+            fields.with(copy_args),
+        );
         self.begin_write()?
             .limits
             .check_values("hdel", &slices(&fields))?;
@@ -827,12 +830,18 @@ impl Presence for RedisPresence {
     }
 
     async fn rpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
-        let (key, values) = (Bytes::copy_from_slice(&key.arg_bytes()), values.with(owned));
+        let (key, values) = (
+            Bytes::copy_from_slice(&key.arg_bytes()),
+            values.with(copy_args),
+        );
         self.push("rpush", &key, &slices(&values)).await
     }
 
     async fn lpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
-        let (key, values) = (Bytes::copy_from_slice(&key.arg_bytes()), values.with(owned));
+        let (key, values) = (
+            Bytes::copy_from_slice(&key.arg_bytes()),
+            values.with(copy_args),
+        );
         self.push("lpush", &key, &slices(&values)).await
     }
 
@@ -847,13 +856,13 @@ impl Presence for RedisPresence {
     }
 
     async fn brpop(&self, keys: impl Args, timeout: Duration) -> Result<Option<(Bytes, Bytes)>> {
-        let keys = keys.with(owned);
+        let keys = keys.with(copy_args);
         self.blocking_pop("brpop", ListEnd::Right, keys, timeout)
             .await
     }
 
     async fn blpop(&self, keys: impl Args, timeout: Duration) -> Result<Option<(Bytes, Bytes)>> {
-        let keys = keys.with(owned);
+        let keys = keys.with(copy_args);
         self.blocking_pop("blpop", ListEnd::Left, keys, timeout)
             .await
     }

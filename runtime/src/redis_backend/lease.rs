@@ -304,7 +304,7 @@ impl LeaseManager {
             Err(fault) => {
                 backend
                     .lease_check
-                    .send_modify(|met| met.failure = Some((generation, fault.clone())));
+                    .send_modify(|check| check.failure = Some((generation, fault.clone())));
                 return Err(fault);
             }
         };

@@ -89,7 +89,7 @@ impl RedisNodeBuilder {
             Arc::clone(&member_list),
             poll_interval,
         )));
-        let (transport, exchange) = RedisTransport::start(me.clone(), backend).await;
+        let (transport, dispatcher) = RedisTransport::start(me.clone(), backend).await;
         let following = AbortOnDropHandle::new(tokio::spawn(RedisTransport::follow_members(
             Arc::downgrade(&transport),
             member_list.subscribe(),
@@ -101,7 +101,7 @@ impl RedisNodeBuilder {
             presence,
             members: member_list,
             transport,
-            exchange,
+            dispatcher,
             namespaces,
             _tasks: [polling, following],
         };
@@ -148,7 +148,7 @@ struct Inner {
     presence: RedisPresence,
     members: Arc<MemberList>,
     transport: Arc<RedisTransport>,
-    exchange: Arc<Dispatcher>,
+    dispatcher: Arc<Dispatcher>,
     namespaces: Namespaces,
     _tasks: [AbortOnDropHandle<()>; 2],
 }
@@ -156,7 +156,7 @@ struct Inner {
 impl Inner {
     fn stop(&self) {
         self.presence.backend().stop();
-        self.exchange.close();
+        self.dispatcher.close();
     }
 }
 
@@ -183,7 +183,7 @@ impl RedisNode {
     /// Returns a handle for sending and serving requests. Clones are cheap and can be used from any
     /// thread.
     pub fn requests(&self) -> Requests {
-        Requests::new(&self.inner.exchange)
+        Requests::new(&self.inner.dispatcher)
     }
 
     /// Opens the rooms of a namespace, such as `"/"`. Must be called within a tokio runtime, which
@@ -196,7 +196,7 @@ impl RedisNode {
         let Inner {
             me,
             rooms_prefix,
-            exchange,
+            dispatcher,
             namespaces,
             ..
         } = &*self.inner;
@@ -205,7 +205,7 @@ impl RedisNode {
                 namespace.as_ref(),
                 me.clone(),
                 DirectoryStore::Redis(self.presence(), rooms_prefix.clone()),
-                exchange,
+                dispatcher,
             )
             .await
     }
@@ -262,7 +262,7 @@ impl RedisNode {
     /// what remains and when it will be removed.
     pub async fn leave(self) -> Result<(), Error> {
         self.inner.transport.announce_leave().await;
-        self.inner.exchange.close();
+        self.inner.dispatcher.close();
         self.presence().leave().await
     }
 

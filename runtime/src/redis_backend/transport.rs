@@ -86,7 +86,7 @@ struct Peer {
 }
 
 #[derive(Debug, Default)]
-struct Directory {
+struct DiscoveryState {
     /// The topics that this node serves.
     local_topics: BTreeSet<Vec<u8>>,
     peers: BTreeMap<NodeId, Peer>,
@@ -108,8 +108,8 @@ pub(super) struct RedisTransport {
     me: NodeId,
     origin: Origin,
     backend: Arc<Backend>,
-    exchange: OnceLock<Weak<Dispatcher>>,
-    directory: Mutex<Directory>,
+    dispatcher: OnceLock<Weak<Dispatcher>>,
+    directory: Mutex<DiscoveryState>,
     outbox: Arc<PublisherState>,
     queue: mpsc::UnboundedSender<Outgoing>,
     _publishing: AbortOnDropHandle<()>,
@@ -141,19 +141,19 @@ impl RedisTransport {
             me: me.clone(),
             origin,
             backend: Arc::clone(backend),
-            exchange: OnceLock::new(),
+            dispatcher: OnceLock::new(),
             directory: Mutex::default(),
             outbox,
             queue,
             _publishing: publishing,
         });
-        let exchange = Dispatcher::new(
+        let dispatcher = Dispatcher::new(
             me,
             backend.limits.clone(),
             Arc::clone(&transport) as Arc<dyn Transport>,
         );
         // Cannot fail: the transport was just created and nothing else sets this.
-        let _ = transport.exchange.set(Arc::downgrade(&exchange));
+        let _ = transport.dispatcher.set(Arc::downgrade(&dispatcher));
         let weak = Arc::downgrade(&transport);
         let on_message = move |message: Option<Bytes>| {
             if let Some(transport) = weak.upgrade() {
@@ -176,7 +176,7 @@ impl RedisTransport {
                 "this node cannot receive room packets or requests from other nodes: {error}"
             ),
         }
-        (transport, exchange)
+        (transport, dispatcher)
     }
 
     /// Tracks membership changes.
@@ -287,12 +287,12 @@ impl RedisTransport {
 
     /// Handles a received message, or a gap if `message` is `None`.
     fn receive(&self, message: Option<Bytes>) {
-        let exchange = self.exchange.get().and_then(Weak::upgrade);
-        let (Some(exchange), Ok(())) = (exchange, self.backend.check_open()) else {
+        let dispatcher = self.dispatcher.get().and_then(Weak::upgrade);
+        let (Some(dispatcher), Ok(())) = (dispatcher, self.backend.check_open()) else {
             return;
         };
         let Some(message) = message else {
-            exchange.notify_gap();
+            dispatcher.notify_gap();
             return self.reannounce(BROADCAST_TOPIC);
         };
         let (MessageHeader { node, origin, kind }, payload) = match envelope::decode(&message) {
@@ -306,7 +306,7 @@ impl RedisTransport {
         }
         match kind {
             MessageKind::Data { topic } => {
-                exchange.dispatch(DirectEvent::Message {
+                dispatcher.dispatch(DirectEvent::Message {
                     node,
                     from: origin,
                     topic: topic.into(),
@@ -314,7 +314,7 @@ impl RedisTransport {
                 });
             }
             MessageKind::Gap => {
-                exchange.notify_gap();
+                dispatcher.notify_gap();
                 self.reannounce(&node_topic(origin));
             }
             MessageKind::Announce { topics, round } => {
@@ -376,8 +376,8 @@ impl RedisTransport {
 
     /// Fails the requests in flight to this peer.
     fn report_loss(&self, peer: Origin) {
-        if let Some(exchange) = self.exchange.get().and_then(Weak::upgrade) {
-            exchange.dispatch(DirectEvent::Lost {
+        if let Some(dispatcher) = self.dispatcher.get().and_then(Weak::upgrade) {
+            dispatcher.dispatch(DirectEvent::Lost {
                 peer,
                 losses: LossCount(1),
             });

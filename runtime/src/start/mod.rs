@@ -134,12 +134,12 @@ async fn run(
         .map(|file| DiskWriter::spawn(me.node.clone(), Arc::clone(&shared), file))
         .unzip();
     let (event_tx, presence_events) = mpsc::unbounded_channel();
-    let exchange = Dispatcher::new(
+    let dispatcher = Dispatcher::new(
         me.node.clone(),
         limits,
         Arc::new(ClusterTransport(Arc::clone(&shared))),
     );
-    let receiver = Arc::clone(&exchange);
+    let receiver = Arc::clone(&dispatcher);
     PresenceActor::new(Arc::clone(&shared), events, event_tx, move |direct_event| {
         receiver.dispatch(direct_event);
     })
@@ -153,19 +153,19 @@ async fn run(
         ClusterPresence::new(&shared),
         Threads::new(external.is_none()),
     );
-    let site = Arc::new(NodeServices::new(
+    let services = Arc::new(NodeServices::new(
         &me,
         presence,
-        Arc::clone(&exchange),
+        Arc::clone(&dispatcher),
         threads,
         detection_time,
     ));
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {
         shared,
-        exchange,
+        dispatcher,
         disk,
-        site,
+        services,
         namespaces: Arc::default(),
         resp: Arc::default(),
         member_cache: Arc::new(MembershipCache::new(&cluster)),
@@ -206,7 +206,7 @@ async fn run(
             }
         }
     }
-    node.site.close();
-    node.exchange.close();
+    node.services.close();
+    node.dispatcher.close();
     node.shared.write(|state, _| state.close());
 }

@@ -113,11 +113,11 @@ impl Runner {
     async fn leave(mut self) -> LeaveReport {
         let Node {
             shared,
-            exchange,
-            site,
+            dispatcher,
+            services,
             ..
         } = &self.node;
-        site.leave().await;
+        services.leave().await;
         let (finished_by, flushed_by) = (
             Instant::now() + FINISH_DEADLINE,
             Instant::now() + LEAVE_DEADLINE / 2,
@@ -129,16 +129,16 @@ impl Runner {
         );
         let (withdrawn, last) = (
             shared.write_topics(State::unregister_all_receivers),
-            exchange.last_request(),
+            dispatcher.last_request(),
         );
         let is_withdrawn = || shared.read(|state, _| state.acked_interest_version() >= withdrawn);
         // Reserve some time for the calls in case a handler hangs.
         wait_until(finished_by - FINISH_DEADLINE / 4, || {
-            is_withdrawn() && exchange.has_finished(last)
+            is_withdrawn() && dispatcher.has_finished(last)
         })
         .await;
         wait_until(finished_by, || shared.write(|state, _| state.drain_calls())).await;
-        exchange.close();
+        dispatcher.close();
         shared.write(|state, _| state.close());
         wait_until(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
         let outcome = self.cluster.leave(LEAVE_DEADLINE / 2).await;

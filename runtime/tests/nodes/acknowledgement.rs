@@ -23,12 +23,12 @@ async fn start(name: &str, seeds: &[&Node]) -> Node {
 
 /// Waits until a node knows this many peers.
 async fn wait_for_peers(node: &Node, others: usize) {
-    let met = async {
+    let connected = async {
         while node.members().current().len() <= others {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, met)
+    tokio::time::timeout(TIMEOUT, connected)
         .await
         .expect("the nodes meet");
 }

@@ -25,14 +25,14 @@ async fn three_nodes(requires: HomeRequires) -> [Node; 3] {
     let a = start("a", &[], requires).await;
     let b = start("b", &[&a], requires).await;
     let c = start("c", &[&a, &b], requires).await;
-    let met = async {
+    let connected = async {
         for node in [&a, &b, &c] {
             while node.members().current().len() < 3 {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }
     };
-    tokio::time::timeout(TIMEOUT, met)
+    tokio::time::timeout(TIMEOUT, connected)
         .await
         .expect("the nodes meet");
     [a, b, c]

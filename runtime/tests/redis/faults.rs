@@ -123,7 +123,7 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
         async move {
             let mut failed = 0;
             loop {
-                let begun = Instant::now();
+                let started_at = Instant::now();
                 let result = match a.get("stop").await {
                     Ok(Some(value)) if value == "now" => break,
                     Ok(_) => a.hset("load", "f", "v").await.map(drop),
@@ -131,7 +131,7 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
                 };
                 if let Err(error) = result {
                     failed += 1;
-                    let (waited, message) = (begun.elapsed(), message(error));
+                    let (waited, message) = (started_at.elapsed(), message(error));
                     assert!(
                         message.contains("lost") || message.contains("no connection"),
                         "{message}"

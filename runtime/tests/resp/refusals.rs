@@ -7,7 +7,7 @@ fn a_client_whose_select_was_refused_reaches_no_key() {
     let node = single_node();
     let mut client = connect(&node);
     assert_replies(&mut client, "SET score 10 -> +OK\nRPUSH jobs a -> :1");
-    for way_back in ["SELECT 0 -> +OK", "RESET -> +RESET"] {
+    for recovery in ["SELECT 0 -> +OK", "RESET -> +RESET"] {
         assert_replies(
             &mut client,
             r"
@@ -35,7 +35,7 @@ fn a_client_whose_select_was_refused_reaches_no_key() {
         );
         assert_replies(
             &mut client,
-            &format!("{way_back}\nGET score -> \"10\"\nLLEN jobs -> :1"),
+            &format!("{recovery}\nGET score -> \"10\"\nLLEN jobs -> :1"),
         );
     }
 }

@@ -40,7 +40,7 @@ const SNAPSHOT_ROUNDS: u64 = 25;
 /// The number of gossip intervals allowed for the background comparison to find and repair the
 /// differences that evicted tombstones leave. The first snapshot may repair only one of two nodes,
 /// and each pauses the comparison for 25 rounds.
-const REPAIRED_ROUNDS: u64 = 200;
+const REPAIR_ROUNDS: u64 = 200;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
@@ -100,7 +100,7 @@ pub(super) fn check(history: &History) -> Verdict {
     );
     // If the run ends before the allowed time has passed, nothing is reported.
     let allowed = if evicts_tombstones {
-        REPAIRED_ROUNDS
+        REPAIR_ROUNDS
     } else {
         CONVERGENCE_ROUNDS
     } * history.plan.settings.gossip_ms;

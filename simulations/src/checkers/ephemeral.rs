@@ -218,14 +218,14 @@ fn contested_at(
 /// Whether a command ran before the entry was written and so cannot affect it. A removal affects
 /// only what it has seen, and a write replaces what it has seen.
 fn ran_before(
-    asked: &RequestRecord,
+    other: &RequestRecord,
     command: &Command,
     EphemeralEntry { entry, request, .. }: &EphemeralEntry,
 ) -> bool {
-    let is_earlier = asked
+    let is_earlier = other
         .begun
         .is_none_or(|begun| request.begun.is_some_and(|later| begun < later));
-    let is_seen = asked.wrote.is_none() || request.has_seen(asked);
+    let is_seen = other.wrote.is_none() || request.has_seen(other);
     match command {
         Command::Del { .. } | Command::Srem { .. } | Command::Hdel { .. } => is_earlier,
         // A hash under the same key hides a set's members.

@@ -34,7 +34,7 @@ pub(super) fn check(history: &History) -> Verdict {
         "a key with a TTL is visible until its deadline, and not afterwards",
     );
     let clocks = Clocks::new(history);
-    let true_until = wrong_clock::is_outvoted_until(history);
+    let true_until = wrong_clock::true_time_until(history);
     let mut keys: BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> = BTreeMap::new();
     for request in history
         .asked
@@ -152,7 +152,7 @@ fn check_read(
         write.request.ready
             && request.ready
             && request.done_at() < true_until
-            && request.done_at() + wrong_clock::ERROR_MS < write.true_deadline
+            && request.done_at() + wrong_clock::MAX_ERROR_MS < write.true_deadline
     };
     if let Some(write) = last
         && (is_truly_alive(write)

@@ -280,29 +280,29 @@ impl Silences<'_> {
 
     /// Whether a node has the writes of an origin that it never met, and no Up peer has reported
     /// that origin Gone, because none has met it or one still lists it.
-    fn is_unmet(&self, stranger: Origin, observed: &NodeSample, sample: &Sample) -> bool {
+    fn is_unmet(&self, author: Origin, observed: &NodeSample, sample: &Sample) -> bool {
         let is_up = |origin: &Origin| observed.members.get(origin) == Some(&MemberState::Up);
         let counts = |(_, other): (usize, &NodeSample)| {
-            is_up(&other.origin) && other.members.contains_key(&stranger)
+            is_up(&other.origin) && other.members.contains_key(&author)
         };
-        observed.vector.contains_key(&stranger)
-            && !self.met.contains(&(observed.origin, stranger))
+        observed.vector.contains_key(&author)
+            && !self.met.contains(&(observed.origin, author))
             && (!observed
                 .members
                 .keys()
-                .any(|one| is_up(one) && self.met.contains(&(*one, stranger)))
+                .any(|one| is_up(one) && self.met.contains(&(*one, author)))
                 || sample.running().any(counts))
     }
 }
 
 /// The number of a node's pops that a home node may have executed, but that returned no element.
 fn pops_in_doubt(history: &History, observed: &NodeSample) -> usize {
-    let is_in_doubt = |asked: &&RequestRecord| {
+    let is_in_doubt = |request: &&RequestRecord| {
         !matches!(
-            asked.answer,
+            request.answer,
             Some((_, Ok(Reply::Bulk(_) | Reply::Array(_))))
-        ) && commands::parse(&asked.ask).is_some_and(|command| commands::is_pop(&command))
-            && asked
+        ) && commands::parse(&request.ask).is_some_and(|command| commands::is_pop(&command))
+            && request
                 .process
                 .is_some_and(|process| history.lineage(process).contains(&observed.origin))
     };

@@ -52,9 +52,9 @@ pub(super) fn check(history: &History) -> Verdict {
         {
             continue;
         }
-        let answer = request.answer.as_ref();
-        let has_reply = answer.is_some_and(|(at, answer)| {
-            *at < deadline && matches!(answer, Ok(reply) if *reply != Reply::Nil)
+        let result = request.answer.as_ref();
+        let has_reply = result.is_some_and(|(at, result)| {
+            *at < deadline && matches!(result, Ok(reply) if *reply != Reply::Nil)
         });
         verdict.check(has_reply, deadline, || {
             format!(

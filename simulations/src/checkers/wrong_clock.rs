@@ -9,10 +9,10 @@ use crate::history::{History, NodeSample, Process, ProcessEnd};
 use crate::plan::Fault;
 
 /// The error of the time between a writer and a reader: each may be a second from the true time.
-pub(super) const ERROR_MS: u64 = 2_000;
+pub(super) const MAX_ERROR_MS: u64 = 2_000;
 
 /// How long peers may use the reading of a clock that has been corrected.
-const REMEMBERED_MS: u64 = 5_000;
+const STALE_READING_MS: u64 = 5_000;
 
 /// A period in which a machine's clock was wrong.
 struct Skew {
@@ -22,7 +22,7 @@ struct Skew {
 }
 
 /// The time until which every ready node must use the true time.
-pub(super) fn is_outvoted_until(history: &History) -> u64 {
+pub(super) fn true_time_until(history: &History) -> u64 {
     let skews = skews(history);
     let stability = Stability::new(history);
     let mut ends = Vec::new();
@@ -30,7 +30,7 @@ pub(super) fn is_outvoted_until(history: &History) -> u64 {
         let overlaps = |other: &Skew| {
             other.node != skew.node && (other.from..other.until).contains(&skew.from)
         };
-        if skews.iter().any(overlaps) || !has_compared(history, skew) {
+        if skews.iter().any(overlaps) || !had_peer(history, skew) {
             ends.push(skew.from);
         }
         let starts = history.processes.iter().filter(|process| {
@@ -40,14 +40,14 @@ pub(super) fn is_outvoted_until(history: &History) -> u64 {
         });
         ends.extend(
             starts
-                .filter(|process| !joins_a_cluster(&stability, process))
+                .filter(|process| !joins_established_cluster(&stability, process))
                 .map(|process| process.from),
         );
     }
     // A process is first sampled some time after it starts.
     ends.into_iter()
         .min()
-        .map_or(u64::MAX, |end| end.saturating_sub(REMEMBERED_MS))
+        .map_or(u64::MAX, |end| end.saturating_sub(STALE_READING_MS))
 }
 
 fn skews(history: &History) -> Vec<Skew> {
@@ -56,14 +56,14 @@ fn skews(history: &History) -> Vec<Skew> {
         let Fault::SetClock { node, ahead_ms } = *fault else {
             continue;
         };
-        if let Some(former) = skews.iter_mut().rfind(|skew| skew.node == node) {
-            former.until = former.until.min(at + REMEMBERED_MS);
+        if let Some(previous) = skews.iter_mut().rfind(|skew| skew.node == node) {
+            previous.until = previous.until.min(at + STALE_READING_MS);
         }
         if ahead_ms != 0 {
             skews.push(Skew {
                 node,
                 from: at,
-                until: history.calm_at + REMEMBERED_MS,
+                until: history.calm_at + STALE_READING_MS,
             });
         }
     }
@@ -72,13 +72,13 @@ fn skews(history: &History) -> Vec<Skew> {
 
 /// Whether the process whose clock is stepped, if there is one, has had a peer. A lone node follows
 /// its own clock.
-fn has_compared(history: &History, skew: &Skew) -> bool {
-    let runs = |process: &&Process| {
+fn had_peer(history: &History, skew: &Skew) -> bool {
+    let is_running = |process: &&Process| {
         process.node == skew.node && process.from <= skew.from && process.could_receive(skew.from)
     };
-    history.processes.iter().filter(runs).all(|process| {
-        let has_peer = |seen: &NodeSample| {
-            seen.origin == process.origin && seen.ready && !seen.linked.is_empty()
+    history.processes.iter().filter(is_running).all(|process| {
+        let has_peer = |observed: &NodeSample| {
+            observed.origin == process.origin && observed.ready && !observed.linked.is_empty()
         };
         history
             .samples_between(process.from, skew.from)
@@ -96,21 +96,21 @@ fn is_reincarnation(history: &History, process: &Process) -> bool {
 }
 
 /// Whether a process found established peers as it started, with no fault in between.
-fn joins_a_cluster(stability: &Stability, process: &Process) -> bool {
+fn joins_established_cluster(stability: &Stability, process: &Process) -> bool {
     let history = stability.history;
     let ready_in = history.samples.iter().find_map(|sample| {
-        let seen = sample.nodes[process.node]
+        let observed = sample.nodes[process.node]
             .as_ref()
-            .filter(|seen| seen.origin == process.origin && seen.ready)?;
-        Some((sample.at, seen))
+            .filter(|observed| observed.origin == process.origin && observed.ready)?;
+        Some((sample.at, observed))
     });
-    let (Some(before), Some((ready_at, seen))) =
+    let (Some(before), Some((ready_at, observed))) =
         (history.samples_before(process.from).last(), ready_in)
     else {
         return false;
     };
     let established = before.running().filter(|(_, other)| {
-        other.ready && !other.linked.is_empty() && seen.linked.contains(&other.origin)
+        other.ready && !other.linked.is_empty() && observed.linked.contains(&other.origin)
     });
     established.count() >= 2 && stability.is_undisturbed(before.at, ready_at)
 }

@@ -50,7 +50,7 @@ pub(crate) fn run() -> ExitCode {
         CliCommand::Shrink(args) => shrink::run(&args).map(ExitStatus::from),
         CliCommand::Meta(args) => meta::run(&args).map(ExitStatus::from),
         CliCommand::Scale(args) => scale::run(&args).map(ExitStatus::from),
-        CliCommand::Trace(story) => meta::print_trace(&story).map(ExitStatus::from),
+        CliCommand::Trace(plan_args) => meta::print_trace(&plan_args).map(ExitStatus::from),
         CliCommand::List => {
             list::print();
             Ok(ExitStatus::Passed)

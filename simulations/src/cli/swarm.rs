@@ -31,7 +31,7 @@ struct SeedRun {
 }
 
 /// The summary of one run.
-struct Outcome {
+struct RunSummary {
     virtual_ms: u64,
     requests: u64,
     occurred: BTreeMap<Occurrence, u64>,
@@ -63,7 +63,7 @@ impl From<&Verdict> for CheckCount {
 /// An event that the swarm's main thread receives.
 enum SwarmEvent {
     /// The seed at this index has finished.
-    Finished(usize, Box<Outcome>),
+    Finished(usize, Box<RunSummary>),
     /// Ctrl-C was pressed.
     Interrupted,
 }
@@ -241,7 +241,7 @@ fn run_all(
     seed: &SeedSource,
     count: usize,
     jobs: usize,
-    mut on_outcome: impl FnMut(usize, &Outcome) -> bool,
+    mut on_outcome: impl FnMut(usize, &RunSummary) -> bool,
 ) -> bool {
     let next = Arc::new(AtomicUsize::new(0));
     let (sender, receiver) = mpsc::channel();
@@ -288,7 +288,7 @@ fn forward_interrupt(sender: &Sender<SwarmEvent>) {
     }
 }
 
-fn run_seed(seed: &SeedRun) -> Outcome {
+fn run_seed(seed: &SeedRun) -> RunSummary {
     let trial = Trial::of(&seed.plan, seed.world);
     let occurred = trial
         .history
@@ -313,7 +313,7 @@ fn run_seed(seed: &SeedRun) -> Outcome {
     // After a panic, no checker ran.
     let verdicts = trial.history.iter().flat_map(|_| &trial.verdicts);
     let checked = verdicts.map(CheckCount::from).collect();
-    Outcome {
+    RunSummary {
         virtual_ms: seed.plan.storm_ms + seed.plan.calm_ms,
         requests,
         occurred,
@@ -336,7 +336,7 @@ struct Totals {
 }
 
 impl Totals {
-    fn add(&mut self, outcome: &Outcome) {
+    fn add(&mut self, outcome: &RunSummary) {
         self.runs += 1;
         self.failed += u64::from(outcome.failure.is_some());
         self.requests += outcome.requests;

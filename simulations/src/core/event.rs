@@ -34,7 +34,7 @@ pub(crate) enum Event {
 #[derive(Debug)]
 pub(crate) enum Segment {
     Hello(Box<Hello>),
-    Answer(Box<HelloReply>),
+    HelloReply(Box<HelloReply>),
     Frame(Class, Bytes),
     /// A gossip message sent over the link because datagrams do not get through.
     Gossip(Message),

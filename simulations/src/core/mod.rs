@@ -70,7 +70,7 @@ pub struct CoreWorld {
 impl CoreWorld {
     /// Creates the world for a plan and starts all of its nodes. It does not run the plan's steps.
     pub fn of(plan: &Plan) -> Self {
-        let knobs = KnobGuard::set(&knobs::of(plan));
+        let knobs = KnobGuard::set(&knobs::for_plan(plan));
         Self {
             _knobs: Some(knobs),
             ..Self::new(plan.seed, plan.nodes, &plan.settings)

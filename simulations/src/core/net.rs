@@ -283,7 +283,7 @@ impl Net {
                 self.trace
                     .record(self.now, from, at, "hello", &encode(&**hello));
             }
-            Segment::Answer(answer) => {
+            Segment::HelloReply(answer) => {
                 self.trace
                     .record(self.now, from, at, "answer", &encode(&**answer));
             }
@@ -558,7 +558,7 @@ pub(crate) fn wire_size(segment: &Segment) -> usize {
     match segment {
         Segment::Frame(_, payload) => HEADER_BYTES + payload.len(),
         Segment::Gossip(message) => HEADER_BYTES + message.bytes(),
-        Segment::Hello(_) | Segment::Answer(_) => HANDSHAKE_BYTES,
+        Segment::Hello(_) | Segment::HelloReply(_) => HANDSHAKE_BYTES,
         Segment::Close(_) => 0,
     }
 }

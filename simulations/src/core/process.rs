@@ -165,7 +165,7 @@ impl Process {
     pub(crate) fn handle_segment(&mut self, net: &mut Net, to: Endpoint, segment: Segment) {
         match segment {
             Segment::Hello(hello) => self.handle_hello(net, to, &hello),
-            Segment::Answer(reply) => {
+            Segment::HelloReply(reply) => {
                 let outcome = match *reply {
                     HelloReply::Accepted { member, version } => {
                         DialResult::Accepted(member, version)
@@ -392,7 +392,7 @@ impl Process {
             }
             HelloReply::Accepted { .. } | HelloReply::Refused(_) => None,
         };
-        net.send(end, Segment::Answer(Box::new(reply)));
+        net.send(end, Segment::HelloReply(Box::new(reply)));
         let link = accepted_as.and_then(|me| {
             self.core
                 .handle_accepted(from_micros(net.now), &me, &hello.member, PROTOCOL_MAX)

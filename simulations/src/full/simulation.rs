@@ -96,7 +96,7 @@ impl Simulation {
         simulation.config.seeds = seeds;
         simulation.keeps_trace = false;
         simulation.auto_start = true;
-        simulation.knobs = knobs::of(plan);
+        simulation.knobs = knobs::for_plan(plan);
         let (min, max) = plan.settings.latency_ms;
         let ms = |ms: u32| Duration::from_millis(u64::from(ms));
         simulation.latency(ms(min)..ms(max))

@@ -169,14 +169,14 @@ mod tests {
 
     #[test]
     fn the_first_differing_event_of_two_traces_is_found() {
-        let place = |a: &[&str], b: &[&str]| {
+        let index = |a: &[&str], b: &[&str]| {
             trace(a)
                 .first_difference(&trace(b))
-                .map(|(place, ..)| place)
+                .map(|(index, ..)| index)
         };
-        assert_eq!(place(&["a", "b"], &["a", "b"]), None);
-        assert_eq!(place(&["a", "b"], &["a", "c"]), Some(1));
-        assert_eq!(place(&["a", "b"], &["a"]), Some(1));
+        assert_eq!(index(&["a", "b"], &["a", "b"]), None);
+        assert_eq!(index(&["a", "b"], &["a", "c"]), Some(1));
+        assert_eq!(index(&["a", "b"], &["a"]), Some(1));
         assert_eq!(trace(&["a"]).hash(), trace(&["a"]).hash());
         assert_ne!(trace(&["a"]).hash(), trace(&["b"]).hash());
     }

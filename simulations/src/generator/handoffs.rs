@@ -9,12 +9,12 @@ use super::PlanBuilder;
 use crate::plan::{ClientRequest, HandleKind};
 
 /// The first client of each role. There is one of each on every node.
-const WRITERS: u32 = 10_000;
-const RECEIVERS: u32 = 20_000;
-const READERS: u32 = 30_000;
+const FIRST_WRITER: u32 = 10_000;
+const FIRST_RECEIVER: u32 = 20_000;
+const FIRST_READER: u32 = 30_000;
 
 /// When reads are issued, in milliseconds after the handoff begins.
-const READS_MS: [u64; 10] = [4, 8, 14, 24, 40, 70, 120, 200, 350, 600];
+const READ_DELAYS_MS: [u64; 10] = [4, 8, 14, 24, 40, 70, 120, 200, 350, 600];
 
 /// How long a turn waits for its first command, and for its last.
 const PAUSE_MS: u64 = 900;
@@ -50,14 +50,14 @@ impl PlanBuilder {
                 3 => turn.pass_swap(self, written_at),
                 _ => turn.pass_message(self, at, written_at),
             }
-            for after in READS_MS {
-                let words = format!("GET guarded:{number}");
+            for after in READ_DELAYS_MS {
+                let args = format!("GET guarded:{number}");
                 self.command(
                     written_at + after,
-                    READERS + turn.receiver as u32,
+                    FIRST_READER + turn.receiver as u32,
                     turn.receiver,
                     HandleKind::Shared,
-                    words,
+                    args,
                 );
             }
         }
@@ -67,26 +67,26 @@ impl PlanBuilder {
 impl Turn {
     /// Writes the data, directly or through its home node. Returns a time by which that has
     /// probably completed.
-    fn write(&self, draft: &mut PlanBuilder, at: u64) -> u64 {
+    fn write(&self, builder: &mut PlanBuilder, at: u64) -> u64 {
         let key = format!("guarded:{}", self.number);
-        let (via, words, takes_ms) = match draft.dice.below(4) {
+        let (via, args, takes_ms) = match builder.dice.below(4) {
             0 | 1 => (HandleKind::Shared, format!("SET {key} 1"), 1),
             2 => (
                 HandleKind::Shared,
                 format!("GETSET {key} 1"),
-                draft.dice.spread(5, 100),
+                builder.dice.spread(5, 100),
             ),
             _ => (
                 HandleKind::Homed,
                 format!("INCRBY {key} 1"),
-                draft.dice.spread(5, 100),
+                builder.dice.spread(5, 100),
             ),
         };
-        self.as_writer(draft, at, command(via, words));
+        self.as_writer(builder, at, command(via, args));
         at + takes_ms
     }
 
-    fn pass_lock(&self, draft: &mut PlanBuilder, at: u64, written_at: u64) {
+    fn pass_lock(&self, builder: &mut PlanBuilder, at: u64, written_at: u64) {
         let key = format!("guard:lock:{}", self.number / TURNS_PER_LOCK);
         let first = format!("first.{}", self.number);
         let second = format!("second.{}", self.number);
@@ -96,92 +96,97 @@ impl Turn {
             new: None,
             seconds: None,
         };
-        self.as_writer(draft, at, shared(format!("SET {key} {first} NX")));
-        let ask = if draft.dice.percent(50) {
+        self.as_writer(builder, at, shared(format!("SET {key} {first} NX")));
+        let request = if builder.dice.percent(50) {
             shared(format!("DEL {key}"))
         } else {
             release(&first)
         };
-        self.as_writer(draft, written_at, ask);
+        self.as_writer(builder, written_at, request);
         for after in [1, 12, 50, 250] {
             self.as_receiver(
-                draft,
+                builder,
                 written_at + after,
                 shared(format!("SET {key} {second} NX")),
             );
         }
-        self.as_receiver(draft, written_at + PAUSE_MS, release(&second));
+        self.as_receiver(builder, written_at + PAUSE_MS, release(&second));
     }
 
-    fn pass_job(&self, draft: &mut PlanBuilder, at: u64, written_at: u64) {
+    fn pass_job(&self, builder: &mut PlanBuilder, at: u64, written_at: u64) {
         let key = format!("guard:jobs:{}", self.number % 3);
         self.as_writer(
-            draft,
+            builder,
             written_at,
             shared(format!("RPUSH {key} job.{}", self.number)),
         );
-        if draft.dice.percent(50) {
-            self.as_receiver(draft, at, shared(format!("BLPOP {key} 2")));
+        if builder.dice.percent(50) {
+            self.as_receiver(builder, at, shared(format!("BLPOP {key} 2")));
         } else {
             for after in [3, 15, 250] {
-                self.as_receiver(draft, written_at + after, shared(format!("LPOP {key}")));
+                self.as_receiver(builder, written_at + after, shared(format!("LPOP {key}")));
             }
         }
     }
 
-    fn pass_swap(&self, draft: &mut PlanBuilder, written_at: u64) {
+    fn pass_swap(&self, builder: &mut PlanBuilder, written_at: u64) {
         let key = format!("guard:swap:{}", self.number % 3);
         self.as_writer(
-            draft,
+            builder,
             written_at,
             shared(format!("GETSET {key} first.{}", self.number)),
         );
-        let at = written_at + draft.dice.spread(2, 50);
+        let at = written_at + builder.dice.spread(2, 50);
         self.as_receiver(
-            draft,
+            builder,
             at,
             shared(format!("GETSET {key} second.{}", self.number)),
         );
     }
 
-    fn pass_message(&self, draft: &mut PlanBuilder, at: u64, written_at: u64) {
+    fn pass_message(&self, builder: &mut PlanBuilder, at: u64, written_at: u64) {
         let topic = "guard:news".to_owned();
         self.as_receiver(
-            draft,
+            builder,
             at,
             ClientRequest::Subscribe {
                 topic: topic.clone(),
             },
         );
         self.as_writer(
-            draft,
+            builder,
             written_at,
             shared(format!(
                 "PUBLISH {topic} {}.{}",
-                WRITERS + self.writer as u32,
+                FIRST_WRITER + self.writer as u32,
                 self.number
             )),
         );
         self.as_receiver(
-            draft,
+            builder,
             written_at + PAUSE_MS,
             ClientRequest::Unsubscribe { topic },
         );
     }
 
-    fn as_writer(&self, draft: &mut PlanBuilder, at: u64, ask: ClientRequest) {
-        draft.ask(at, WRITERS + self.writer as u32, self.writer, ask);
+    fn as_writer(&self, builder: &mut PlanBuilder, at: u64, request: ClientRequest) {
+        builder.ask(at, FIRST_WRITER + self.writer as u32, self.writer, request);
     }
 
-    fn as_receiver(&self, draft: &mut PlanBuilder, at: u64, ask: ClientRequest) {
-        draft.ask(at, RECEIVERS + self.receiver as u32, self.receiver, ask);
+    fn as_receiver(&self, builder: &mut PlanBuilder, at: u64, request: ClientRequest) {
+        builder.ask(
+            at,
+            FIRST_RECEIVER + self.receiver as u32,
+            self.receiver,
+            request,
+        );
     }
 }
 
-fn command(via: HandleKind, words: String) -> ClientRequest {
-    ClientRequest::Command { via, words }
+fn command(via: HandleKind, args: String) -> ClientRequest {
+    ClientRequest::Command { via, words: args }
 }
 
-fn shared(words: String) -> ClientRequest {
-    command(HandleKind::Shared, words)
+fn shared(args: String) -> ClientRequest {
+    command(HandleKind::Shared, args)
 }

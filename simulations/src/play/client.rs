@@ -430,8 +430,8 @@ impl Client {
 
 /// A request's future. It yields the reply and, optionally, a future that reads the resulting
 /// subscription or watch.
-type RequestFuture = LocalBoxFuture<'static, Outcome>;
-type Outcome = Result<(Reply, Option<LocalBoxFuture<'static, ()>>), Error>;
+type RequestFuture = LocalBoxFuture<'static, RequestResult>;
+type RequestResult = Result<(Reply, Option<LocalBoxFuture<'static, ()>>), Error>;
 
 /// How many nodes must have a write before the reply.
 fn required_replicas(request: &ClientRequest, probe: &NodeProbe) -> usize {
@@ -494,7 +494,7 @@ async fn execute(
     session: Rc<RefCell<Option<ClusterPresence>>>,
     via: HandleKind,
     args: String,
-) -> Outcome {
+) -> RequestResult {
     let command = Command::parse(&commands::split_args(&args))?;
     let handle = match via {
         HandleKind::Shared => base,

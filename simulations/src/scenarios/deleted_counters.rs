@@ -13,7 +13,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 /// The first of the clients that increment and delete counters, one on each node.
-const CLIENTS: u32 = 900;
+const FIRST_CLIENT: u32 = 900;
 const COUNTERS: u64 = 12;
 
 fn generate(builder: &mut PlanBuilder) {
@@ -21,28 +21,34 @@ fn generate(builder: &mut PlanBuilder) {
     Workload::of(300, &[(Activity::Rows, 1)]).draw(builder);
     for at in builder.moments(10_000, 45_000, 90_000) {
         let mut others = builder.dice.shuffled(builder.nodes);
-        let away = others.remove(0);
+        let isolated = others.remove(0);
         let until = at + builder.dice.between(10_000, 30_000);
-        builder.partition(at, until, &[away], &others);
-        let command = |builder: &mut PlanBuilder, at, node: usize, words| {
-            builder.command(at, CLIENTS + node as u32, node, HandleKind::Shared, words);
+        builder.partition(at, until, &[isolated], &others);
+        let command = |builder: &mut PlanBuilder, at, node: usize, args| {
+            builder.command(
+                at,
+                FIRST_CLIENT + node as u32,
+                node,
+                HandleKind::Shared,
+                args,
+            );
         };
         for counter in 0..COUNTERS {
             let key = format!("score:{counter}");
             command(
                 builder,
                 at - 2_000 + counter,
-                away,
+                isolated,
                 format!("INCRBY {key} 1000"),
             );
             let deleted_at = at + builder.dice.between(1_000, 5_000);
             let deleter = builder.dice.one(&others);
             command(builder, deleted_at, deleter, format!("DEL {key}"));
             let counted_at = at + builder.dice.between(1_000, 5_000);
-            command(builder, counted_at, away, format!("INCRBY {key} 1"));
+            command(builder, counted_at, isolated, format!("INCRBY {key} 1"));
         }
         // Overflow the logs of both sides.
-        for node in [away, others[0]] {
+        for node in [isolated, others[0]] {
             command(
                 builder,
                 at + 6_000,

@@ -16,7 +16,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 /// The first of the clients that increment the ticket counter, one on each node.
-const CLIENTS: u32 = 900;
+const FIRST_CLIENT: u32 = 900;
 
 fn generate(builder: &mut PlanBuilder) {
     if builder.dice.percent(75) {
@@ -27,7 +27,7 @@ fn generate(builder: &mut PlanBuilder) {
         let node = builder.dice.index(builder.nodes);
         builder.command(
             at,
-            CLIENTS + node as u32,
+            FIRST_CLIENT + node as u32,
             node,
             HandleKind::Homed,
             "INCRBY tickets 1",

@@ -13,7 +13,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 /// The first of the clients that increment the ticket counter, one on each node.
-const CLIENTS: u32 = 900;
+const FIRST_CLIENT: u32 = 900;
 
 /// The first nodes are the seeds. Restarted nodes must reach one, or they form a cluster of their
 /// own.
@@ -35,7 +35,7 @@ fn generate(builder: &mut PlanBuilder) {
         let node = builder.dice.index(builder.nodes);
         builder.command(
             at,
-            CLIENTS + node as u32,
+            FIRST_CLIENT + node as u32,
             node,
             HandleKind::Homed,
             "INCRBY tickets 1",

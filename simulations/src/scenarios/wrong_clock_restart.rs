@@ -13,7 +13,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 /// The first of the clients that write and read sessions, one on each node.
-const CLIENTS: u32 = 900;
+const FIRST_CLIENT: u32 = 900;
 const SESSIONS: u64 = 40;
 
 fn generate(builder: &mut PlanBuilder) {
@@ -29,12 +29,18 @@ fn generate(builder: &mut PlanBuilder) {
     for (number, at) in builder.moments(4_000, 50, 350).into_iter().enumerate() {
         let node = builder.dice.index(builder.nodes);
         let session = builder.dice.below(SESSIONS);
-        let words = if builder.dice.percent(if at < 15_000 { 90 } else { 10 }) {
+        let args = if builder.dice.percent(if at < 15_000 { 90 } else { 10 }) {
             format!("SETEX session:{session} 3600 {number}")
         } else {
             format!("GET session:{session}")
         };
-        builder.command(at, CLIENTS + node as u32, node, HandleKind::Shared, words);
+        builder.command(
+            at,
+            FIRST_CLIENT + node as u32,
+            node,
+            HandleKind::Shared,
+            args,
+        );
     }
     for at in builder.moments(16_000, 32_000, 50_000) {
         builder.restart_with_wrong_clock(at, at + 20_000);

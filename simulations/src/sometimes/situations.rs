@@ -13,7 +13,7 @@ use crate::knobs;
 use crate::plan::{Fault, FaultKind};
 
 /// The least error of a clock that counts as wrong.
-const WRONG_MS: u64 = 10_000;
+const MIN_SKEW_MS: u64 = 10_000;
 
 /// A situation that the simulator must generate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +54,7 @@ impl Situation {
 
     fn count(self, history: &History) -> usize {
         match self {
-            Self::ShrunkLimit => knobs::of(&history.plan).len(),
+            Self::ShrunkLimit => knobs::for_plan(&history.plan).len(),
             Self::WrongClockRestart => restarts(history)
                 .filter(|process| has_wrong_clock(history, process))
                 .count(),
@@ -75,13 +75,13 @@ impl Situation {
                     .count()
             }
             Self::NotCaughtUp => {
-                let answers = history
+                let results = history
                     .asked
                     .iter()
-                    .filter_map(|asked| asked.answer.as_ref());
-                answers
-                    .filter(|(_, answer)| {
-                        matches!(answer, Err(Error::TryAgain(TryAgain::NotCaughtUp { .. })))
+                    .filter_map(|request| request.answer.as_ref());
+                results
+                    .filter(|(_, result)| {
+                        matches!(result, Err(Error::TryAgain(TryAgain::NotCaughtUp { .. })))
                     })
                     .count()
             }
@@ -101,7 +101,7 @@ fn has_wrong_clock(history: &History, process: &Process) -> bool {
         });
     skews
         .last()
-        .is_some_and(|ahead_ms| ahead_ms.unsigned_abs() >= WRONG_MS)
+        .is_some_and(|ahead_ms| ahead_ms.unsigned_abs() >= MIN_SKEW_MS)
 }
 
 fn have_all_left(history: &History, sample: &Sample) -> bool {

@@ -401,10 +401,10 @@ impl State {
         self.atomic.has_peer_progress |= self.atomic.lease.handover.is_some();
         let age = self.uptime.uptime();
         self.atomic.timed_out.retain(|_, since| {
-            age.since(*since) < Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION)
+            age.since(*since) < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
         });
         self.atomic.restarted.retain(|_, since| {
-            age.since(*since) < Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION)
+            age.since(*since) < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
         });
     }
 

@@ -17,7 +17,7 @@ impl State {
         let (earlier, latest) = elements.split_at(
             elements
                 .len()
-                .saturating_sub(Knob::PopRecords.cap(MAX_POPPED_ELEMENTS)),
+                .saturating_sub(Knob::PoppedElements.cap(MAX_POPPED_ELEMENTS)),
         );
         if !earlier.is_empty() {
             self.replica.remove_elements_in_bulk(key, earlier, now);

@@ -123,7 +123,7 @@ impl State {
             || has_unknown_peers
             || is_incomplete
                 && self.persistent_absence()
-                    < Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION);
+                    < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION);
         if std::mem::replace(&mut self.disk.awaits_files, awaits) && !awaits {
             self.replica.keyspace.deadlines.recheck_overdue();
         }

@@ -18,7 +18,7 @@ use super::Peer;
 use crate::atomic::Dot;
 use crate::core::State;
 use crate::dot::OriginIx;
-use crate::limits::TIMEOUT_ROUNDS;
+use crate::limits::STALL_TIMEOUT_ROUNDS;
 use crate::origin::OriginState;
 use crate::wire;
 use crate::wire::{Frame, WireVector};
@@ -44,12 +44,12 @@ impl State {
         self.pull_missing();
         self.unblock_stalled_stream();
         self.compare_round();
-        let greeted = self
+        let established = self
             .peers
             .iter()
             .filter(|(_, peer)| peer.is_established())
             .map(|(origin, _)| *origin);
-        if let Some(origin) = greeted.choose(&mut self.rng) {
+        if let Some(origin) = established.choose(&mut self.rng) {
             self.send_vector(origin, false);
         }
         if !self.readiness.is_ready() {
@@ -68,10 +68,10 @@ impl State {
     /// that no peer seems to have.
     fn unblock_stalled_stream(&mut self) {
         let waiting = self.incoming.blocked().find(|ix| {
-            let inbox = &self.origins.get(*ix).buffer;
-            inbox
+            let buffer = &self.origins.get(*ix).buffer;
+            buffer
                 .waiting_since
-                .is_some_and(|since| self.uptime.round() >= since + TIMEOUT_ROUNDS)
+                .is_some_and(|since| self.uptime.round() >= since + STALL_TIMEOUT_ROUNDS)
         });
         if let Some(ix) = waiting {
             let author = self.origins.name(ix);

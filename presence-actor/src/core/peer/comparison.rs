@@ -25,7 +25,7 @@ use headcount_cluster::knobs::Knob;
 use super::Peer;
 use crate::blob::Blob;
 use crate::core::{State, StateEvent};
-use crate::limits::TIMEOUT_ROUNDS;
+use crate::limits::STALL_TIMEOUT_ROUNDS;
 use crate::store::scan::ScanCursor;
 use crate::wire::{EntryDigest, Frame, KeyDigests, LINK_PROTOCOL_WITH_DIGESTS, WireVector};
 
@@ -125,7 +125,8 @@ impl State {
             self.reachable_peers()
                 .all(|peer| self.is_caught_up_with(peer))
         };
-        let is_over = |round| self.uptime.round() >= round + TIMEOUT_ROUNDS && has_caught_up();
+        let is_over =
+            |round| self.uptime.round() >= round + STALL_TIMEOUT_ROUNDS && has_caught_up();
         if self.comparison.merged_round.is_some_and(is_over) {
             self.comparison.merged_round = None;
         }
@@ -266,7 +267,7 @@ impl State {
             .reply
             .as_ref()
             .is_some_and(|reply| reply.missing.is_empty() || self.has_applied(&reply.vector));
-        let is_over = is_decided || self.uptime.round() >= batch.sent_round + TIMEOUT_ROUNDS;
+        let is_over = is_decided || self.uptime.round() >= batch.sent_round + STALL_TIMEOUT_ROUNDS;
         let Some(batch) = self
             .comparison
             .pass

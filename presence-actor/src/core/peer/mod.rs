@@ -32,7 +32,7 @@ use self::snapshot_send::OutgoingSnapshot;
 use crate::atomic::Dot;
 use crate::core::State;
 use crate::core::atomic::quorum::PeerVote;
-use crate::outbox::{EnqueueOutcome, Outbox};
+use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::pubsub::interest::SubscriptionKind;
 use crate::wire::{
     Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_EDITS,
@@ -82,7 +82,7 @@ pub(crate) struct Peer {
     pub(crate) retired: BTreeMap<Origin, u64>,
     /// The last local operation that the peer has acknowledged.
     pub(crate) applied: u64,
-    pub(crate) outbox: Outbox,
+    pub(crate) outbox: PeerOutbox,
 }
 
 /// Per-link state of a peer. It is reset when the link closes.
@@ -142,7 +142,7 @@ impl Peer {
             vector: BTreeMap::new(),
             retired: BTreeMap::new(),
             applied: 0,
-            outbox: Outbox::default(),
+            outbox: PeerOutbox::default(),
         }
     }
 
@@ -232,15 +232,15 @@ impl Peer {
         message: &Bytes,
         queue_bytes: usize,
     ) -> EnqueueOutcome {
-        let posted = if self.is_linked() {
+        let outcome = if self.is_linked() {
             self.outbox.enqueue_message(after, message, queue_bytes)
         } else {
             EnqueueOutcome::Full
         };
-        if posted != EnqueueOutcome::Queued {
+        if outcome != EnqueueOutcome::Queued {
             self.outbox.count_dropped();
         }
-        posted
+        outcome
     }
 
     /// Notifies the peer that a message on a topic was dropped, if it is linked and supports the

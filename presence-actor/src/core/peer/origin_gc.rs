@@ -59,7 +59,7 @@ impl State {
         let until = self
             .uptime
             .uptime()
-            .plus(time.min(Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION)));
+            .plus(time.min(Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)));
         let held = self.origin_gc.holds.entry(origin).or_insert(until);
         *held = until.max(*held);
         self.origin_gc.batch = None;
@@ -249,7 +249,7 @@ impl State {
             if self.origins.get(ix).applied == *seq && !self.peers.contains_key(origin) {
                 self.replica.origins.set_status(ix, OriginStatus::Gone);
                 self.replica.origins.get_mut(ix).log.clear();
-                self.replica.pending_purge.retain(|doomed| *doomed != ix);
+                self.replica.pending_purge.retain(|pending| *pending != ix);
                 self.forget_origin(*origin);
             }
         }

@@ -484,7 +484,7 @@ impl State {
             self.apply_ops(run, &mut budget, now)?;
         }
         if self.incoming.unapplied.is_none() && std::mem::take(&mut self.incoming.draining) {
-            self.incoming.draining = !self.drain_inboxes(&mut budget, now)?;
+            self.incoming.draining = !self.drain_op_buffers(&mut budget, now)?;
         }
         self.replica.repeat_erasures();
         self.replica.notify_watchers(Some(self.origin()), now);
@@ -593,7 +593,7 @@ impl State {
 
     /// Applies blocked operations whose dependencies have arrived, within a budget. Returns whether
     /// it finished.
-    fn drain_inboxes(&mut self, budget: &mut usize, now: WallMs) -> Result<bool, CodecError> {
+    fn drain_op_buffers(&mut self, budget: &mut usize, now: WallMs) -> Result<bool, CodecError> {
         let mut progressed = !self.incoming.blocked.is_empty();
         while progressed {
             progressed = false;

@@ -13,7 +13,7 @@ use headcount_cluster::{GoneReason, Origin, WallMs};
 use crate::core::replica::merge::SnapshotMerge;
 use crate::core::{State, StateEvent};
 use crate::dot::OriginIx;
-use crate::limits::TIMEOUT_ROUNDS;
+use crate::limits::STALL_TIMEOUT_ROUNDS;
 use crate::op::Op;
 use crate::wire::{self, Frame, KnownVersions, SnapshotPart};
 
@@ -126,7 +126,8 @@ impl State {
     /// missing data.
     pub(crate) fn time_out_load(&mut self) {
         let is_slow = |load: &&SnapshotLoad| {
-            load.merge.is_none() && self.uptime.round() >= load.last_chunk_round + TIMEOUT_ROUNDS
+            load.merge.is_none()
+                && self.uptime.round() >= load.last_chunk_round + STALL_TIMEOUT_ROUNDS
         };
         if let Some(load) = self.snapshot_loader.current.as_ref().filter(is_slow) {
             tracing::warn!(node = %self.name(), peer = %load.from, "a peer has stopped sending its snapshot; \

@@ -170,7 +170,7 @@ impl Replica {
         entries
             .into_iter()
             .take_while(|(tag, _)| self.origins.is_dormant(tag.origin))
-            .take(Knob::FoldedEntries.cap(MAX_FOLDED_CONTRIBUTIONS))
+            .take(Knob::FoldedContributions.cap(MAX_FOLDED_CONTRIBUTIONS))
             .collect()
     }
 }

@@ -88,7 +88,7 @@ impl Observed {
 
     /// Whether the observations have reached the size limit for one operation.
     pub(super) fn is_full(&self) -> bool {
-        self.counts.len() >= Knob::SeenCounts.cap(MAX_OBSERVED_COUNTS)
+        self.counts.len() >= Knob::ObservedCounts.cap(MAX_OBSERVED_COUNTS)
             || self.field_bytes >= MAX_OBSERVED_BYTES
     }
 

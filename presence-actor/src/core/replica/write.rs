@@ -131,11 +131,11 @@ impl Replica {
     ) {
         self.notify_expired(now);
         let erase = self.resolve(author, seq, &op.action);
-        let rows = self.keyspace.ledger.entries();
+        let entries_before = self.keyspace.ledger.entries();
         self.keyspace
             .apply(op, &erase, ApplyMode::Full, &self.origins);
-        let is_absent =
-            matches!(op.action, Action::Pop { .. }) && self.keyspace.ledger.entries() == rows;
+        let is_absent = matches!(op.action, Action::Pop { .. })
+            && self.keyspace.ledger.entries() == entries_before;
         self.origins
             .advance(author, seq)
             .log
@@ -275,7 +275,7 @@ pub(super) fn split_into_ops<'a>(
         let mut bytes = 0;
         let beyond = names.iter().position(|name| {
             bytes += name.len() + size_of::<u32>();
-            bytes > Knob::RunBytes.cap(MAX_OP_BATCH_BYTES)
+            bytes > Knob::OpBatchBytes.cap(MAX_OP_BATCH_BYTES)
         });
         names
             .split_off(..beyond.map_or(names.len(), |beyond| beyond.max(1)))

@@ -878,17 +878,15 @@ fn a_graceful_leave_does_not_extend_a_hold() {
         "an hour is left"
     );
     leave_during_link_flap(&mut world);
-    let after_goodbye = (minutes_left(&world, 0), minutes_left(&world, 1));
+    let after_leave = (minutes_left(&world, 0), minutes_left(&world, 1));
     // After another link flap, node 1 reports the hold back to node 0.
     world.cut(0, 1);
     world.link(0, 1);
     world.flush();
     let at_last = (minutes_left(&world, 0), minutes_left(&world, 1));
     assert!(
-        [after_goodbye, at_last]
-            .iter()
-            .all(|(a, b)| a.max(b) <= &60),
-        "minutes: {after_goodbye:?} {at_last:?}"
+        [after_leave, at_last].iter().all(|(a, b)| a.max(b) <= &60),
+        "minutes: {after_leave:?} {at_last:?}"
     );
 }
 

@@ -193,9 +193,9 @@ fn a_full_subscriber_queue_drops_messages_and_reports_a_gap() {
         },
         0,
     );
-    let family = node.open_family();
+    let handle_id = node.new_handle_id();
     let (_, mailbox, _) = node
-        .subscribe(SubscriptionKind::Topic, b"t", family, SHARED)
+        .subscribe(SubscriptionKind::Topic, b"t", handle_id, SHARED)
         .unwrap();
     let waker = futures::task::noop_waker();
     for (published, gap) in [(3_u8, None), (4, Some(1))] {
@@ -223,9 +223,9 @@ fn a_full_subscriber_queue_drops_messages_and_reports_a_gap() {
 #[test]
 fn a_full_peer_queue_drops_and_counts_messages_but_no_operations() {
     let mut world = World::new(2);
-    let (family, now) = (world.nodes[1].open_family(), world.now);
+    let (handle_id, now) = (world.nodes[1].new_handle_id(), world.now);
     world.nodes[1]
-        .subscribe(SubscriptionKind::Topic, b"t", family, SHARED)
+        .subscribe(SubscriptionKind::Topic, b"t", handle_id, SHARED)
         .unwrap();
     world.flush();
     assert_eq!(world.nodes[0].publish(b"t", &[0; 100]), Ok(1));

@@ -215,7 +215,7 @@ fn recorded_frames() -> Vec<Bytes> {
         },
     );
     let now = world.now;
-    let family = world.nodes[0].open_family();
+    let handle_id = world.nodes[0].new_handle_id();
     for node in &mut world.nodes {
         node.replica
             .sadd(Owner::NODE, b"s", &[b"a", b"b"], now)
@@ -237,7 +237,7 @@ fn recorded_frames() -> Vec<Bytes> {
     }
     // The interest has to be known before the message is published, or no peer is sent it.
     world.nodes[0]
-        .subscribe(SubscriptionKind::Topic, b"chat", family, Owner::SHARED)
+        .subscribe(SubscriptionKind::Topic, b"chat", handle_id, Owner::SHARED)
         .unwrap();
     world.settle();
     world.nodes[0].replica.del(&[b"c"], now).unwrap();

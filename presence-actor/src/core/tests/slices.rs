@@ -193,14 +193,14 @@ fn an_incremental_walk_visits_the_same_pieces_as_a_full_walk() {
     world.settle();
     let keyspace = &world.nodes[0].keyspace;
     let mut at_once = Vec::new();
-    keyspace.scan(&mut ScanCursor::default(), |key, piece| {
-        at_once.push(format!("{key:?} {piece:?}"));
+    keyspace.scan(&mut ScanCursor::default(), |key, item| {
+        at_once.push(format!("{key:?} {item:?}"));
         std::ops::ControlFlow::Continue(())
     });
     let (mut one_by_one, mut cursor) = (Vec::new(), ScanCursor::default());
     while !cursor.is_at_end() {
-        keyspace.scan(&mut cursor, |key, piece| {
-            one_by_one.push(format!("{key:?} {piece:?}"));
+        keyspace.scan(&mut cursor, |key, item| {
+            one_by_one.push(format!("{key:?} {item:?}"));
             std::ops::ControlFlow::Break(())
         });
     }
@@ -212,7 +212,7 @@ fn an_incremental_walk_visits_the_same_pieces_as_a_full_walk() {
     );
     let entries: usize = at_once
         .iter()
-        .filter(|piece| piece.contains("String("))
+        .filter(|item| item.contains("String("))
         .count();
     assert_eq!(entries, 3, "all three values of one string");
 }

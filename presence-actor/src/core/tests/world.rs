@@ -366,12 +366,12 @@ impl World {
 
     /// Subscribes a node to a topic.
     pub(super) fn subscribe(&mut self, node: usize, topic: &str) -> Arc<Mailbox<Event>> {
-        let family = self.nodes[node].open_family();
+        let handle_id = self.nodes[node].new_handle_id();
         let (_, mailbox, _) = self.nodes[node]
             .subscribe(
                 SubscriptionKind::Topic,
                 topic.as_bytes(),
-                family,
+                handle_id,
                 Owner::SHARED,
             )
             .unwrap();

@@ -17,7 +17,7 @@ use crate::dot::Owner;
 use crate::error::Result;
 use crate::outbox::EnqueueOutcome;
 use crate::pubsub::interest::SubscriptionKind;
-use crate::pubsub::listener::{Listener, SHARD_PREFIX};
+use crate::pubsub::listener::{MessageListener, SHARD_PREFIX};
 use crate::pubsub::topics::{HandleId, SubscriptionId};
 use crate::pubsub::{Event, Mailbox, glob, message};
 
@@ -33,7 +33,7 @@ impl State {
         &mut self,
         kind: SubscriptionKind,
         name: &[u8],
-        family: HandleId,
+        handle_id: HandleId,
         session: Owner,
     ) -> Result<(SubscriptionId, Arc<Mailbox<Event>>, u64)> {
         self.check_topic(name)?;
@@ -41,7 +41,7 @@ impl State {
         let mailbox = Arc::new(Mailbox::new(self.limits.subscriber_queue));
         let id = self
             .topics
-            .add(kind, name, family, session, Arc::clone(&mailbox));
+            .add(kind, name, handle_id, session, Arc::clone(&mailbox));
         self.interest_changed(kind, name);
         Ok((id, mailbox, self.interest_version))
     }
@@ -52,7 +52,7 @@ impl State {
         &mut self,
         kind: SubscriptionKind,
         names: &[&[u8]],
-        listener: &Arc<dyn Listener>,
+        listener: &Arc<dyn MessageListener>,
     ) -> Result<(Vec<SubscriptionId>, u64)> {
         for (before, name) in (self.topics.count()..).zip(names) {
             self.check_topic(name)?;
@@ -74,11 +74,15 @@ impl State {
     }
 
     /// Ends the subscriptions of a handle and its clones to a topic.
-    pub(crate) fn unsubscribe_family(&mut self, topic: &[u8], family: HandleId) -> Result<usize> {
+    pub(crate) fn unsubscribe_handle(
+        &mut self,
+        topic: &[u8],
+        handle_id: HandleId,
+    ) -> Result<usize> {
         self.check_open()?;
         let ended = self
             .topics
-            .remove_by_handle(SubscriptionKind::Topic, topic, family);
+            .remove_by_handle(SubscriptionKind::Topic, topic, handle_id);
         if ended > 0 {
             self.interest_changed(SubscriptionKind::Topic, topic);
         }
@@ -145,15 +149,15 @@ impl State {
             self.replica.fence();
             let after = self.replica.last_seq();
             let message = encoded.get_or_insert_with(|| message::encode(topic, &[payload]));
-            let posted = peer.enqueue(after, message, self.replica.limits.peer_queue_bytes);
-            if posted == EnqueueOutcome::Queued {
+            let outcome = peer.enqueue(after, message, self.replica.limits.peer_queue_bytes);
+            if outcome == EnqueueOutcome::Queued {
                 self.has_output |= *self.sole_recipient.get_or_insert(origin) != origin;
                 recipients += subscribers as usize;
                 continue;
             }
             peer.report_missed(topic);
             self.stats.messages_dropped += 1;
-            if posted == EnqueueOutcome::TooLong
+            if outcome == EnqueueOutcome::TooLong
                 && !std::mem::replace(&mut peer.link.reported_too_long, true)
             {
                 let (peer, limit) = (peer.member.node.clone(), peer.outbox.max_message_bytes());

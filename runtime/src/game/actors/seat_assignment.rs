@@ -24,7 +24,7 @@ pub(super) struct Seating {
     is_closed: bool,
     /// Whether the players were chosen by a matchmaking queue.
     is_group: bool,
-    players: BTreeMap<String, Player>,
+    players: BTreeMap<String, SeatedPlayer>,
     /// Whether the snapshot and the pool's list are out of date.
     #[serde(skip)]
     pub(super) has_changed: bool,
@@ -37,7 +37,7 @@ pub(super) struct Seating {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Player {
+struct SeatedPlayer {
     has_joined: bool,
     #[serde(skip)]
     reserved_until: Option<Instant>,
@@ -48,7 +48,7 @@ impl Seating {
     pub(super) fn for_match(pool: &str, seats: usize, players: &[String], is_group: bool) -> Self {
         let players = players
             .iter()
-            .map(|player| (player.clone(), Player::default()))
+            .map(|player| (player.clone(), SeatedPlayer::default()))
             .collect();
         Self {
             pool: Some(pool.to_owned()),
@@ -122,7 +122,7 @@ impl Seating {
             SeatCall::Check => return true,
             SeatCall::Leave => player.reserved_until = Some(now),
             SeatCall::Reserve | SeatCall::Join => {
-                *player = Player {
+                *player = SeatedPlayer {
                     has_joined: player.has_joined || call == SeatCall::Join,
                     reserved_until: None,
                 };

@@ -23,12 +23,12 @@ struct BinaryHeader {
 /// A decoded event from an emitter.
 pub(super) struct EmitterEvent {
     pub(super) name: String,
-    pub(super) arguments: Arguments,
+    pub(super) arguments: EventArguments,
 }
 
 /// An event's arguments. Serialized as a tuple, because only then does the parser accept several
 /// arguments.
-pub(super) struct Arguments {
+pub(super) struct EventArguments {
     values: Vec<Value>,
     /// An object with this key is a placeholder for one of the binary parts.
     placeholder_key: String,
@@ -65,7 +65,7 @@ impl EmitterEvent {
         values.remove(0);
         Ok(Self {
             name,
-            arguments: Arguments {
+            arguments: EventArguments {
                 values,
                 placeholder_key,
                 parts,
@@ -90,7 +90,7 @@ fn parse_binary(mut payload: Bytes) -> Option<(Vec<Value>, String, Vec<Bytes>)> 
     ))
 }
 
-impl Serialize for Arguments {
+impl Serialize for EventArguments {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut tuple = serializer.serialize_tuple(self.values.len())?;
         self.values
@@ -103,7 +103,7 @@ impl Serialize for Arguments {
 /// An argument, or a value nested in one.
 struct Argument<'a> {
     value: &'a Value,
-    all: &'a Arguments,
+    all: &'a EventArguments,
 }
 
 impl Serialize for Argument<'_> {

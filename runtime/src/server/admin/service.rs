@@ -104,7 +104,7 @@ async fn serve_requests(
     mut running: watch::Receiver<()>,
 ) -> CloseReason {
     let console = Arc::new(AdminSession::new(node.clone()));
-    let relay = Relay::new(node.me().node, node.presence(), &node.exchange);
+    let relay = Relay::new(node.me().node, node.presence(), &node.dispatcher);
     let mut pending = FuturesUnordered::new();
     let mut is_leaving = false;
     loop {

@@ -33,7 +33,7 @@ pub(super) enum NodeResult {
 /// Serves status queries from other nodes until the returned set is dropped. They run on this
 /// thread, because answering is cheaper than a thread switch.
 pub(crate) fn serve_peers(node: Node) -> JoinSet<()> {
-    let (mut task, exchange) = (JoinSet::new(), Arc::clone(&node.exchange));
+    let (mut task, dispatcher) = (JoinSet::new(), Arc::clone(&node.dispatcher));
     task.spawn_local(async move {
         let receiver = move |event| {
             let ReceiverEvent::Request(request) = event else {
@@ -48,7 +48,7 @@ pub(crate) fn serve_peers(node: Node) -> JoinSet<()> {
                 .reply(query.map(|query| query.execute(&node)).unwrap_or_default());
         };
         // This fails only if the node is stopping.
-        if let Ok(_serving) = exchange.serve(STATUS_REQUEST, Arc::new(receiver)).await {
+        if let Ok(_serving) = dispatcher.serve(STATUS_REQUEST, Arc::new(receiver)).await {
             std::future::pending::<()>().await;
         }
     });

@@ -111,7 +111,7 @@ fn overview(node: &Node) -> Bytes {
     to_json(&Overview {
         address: me.addr.to_string(),
         is_ready: node.is_ready(),
-        fleet_size: node.exchange.limits().fleet_size,
+        fleet_size: node.dispatcher.limits().fleet_size,
         waits_for_fleet: node.quorum_shortfall().is_some(),
         lacks_majority: node.shared.read(|state, _| state.lacks_majority()),
         refused_seconds_ago: node

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
 use bytes::Bytes;
-use headcount_presence::internal::{Listener, ListenerMessage, SHARD_PREFIX};
+use headcount_presence::internal::{ListenerMessage, MessageListener, SHARD_PREFIX};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -166,7 +166,7 @@ impl Client {
     }
 }
 
-impl Listener for Client {
+impl MessageListener for Client {
     fn on_message(&self, message: &mut ListenerMessage<'_>) {
         let mut inbox = self.inbox.lock();
         if inbox.output.len() > self.max_unread_bytes {

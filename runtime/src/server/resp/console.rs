@@ -20,20 +20,20 @@ use crate::game::lease::Spawner;
 use crate::node::{Node, TableCommand};
 
 /// The command table's information about a command line.
-pub(crate) struct Entry {
+pub(crate) struct CommandInfo {
     /// Whether the number of arguments is valid.
-    pub(crate) takes_arguments: bool,
+    pub(crate) has_valid_arity: bool,
     /// Whether the command must wait until the node is ready.
     pub(crate) needs_ready: bool,
 }
 
 /// Looks up a command line in the table.
-pub(crate) fn lookup(words: &[Bytes]) -> Option<Entry> {
-    let (name, args) = words.split_first()?;
+pub(crate) fn lookup(argv: &[Bytes]) -> Option<CommandInfo> {
+    let (name, args) = argv.split_first()?;
     let command = commands::find(name)?;
     let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
-    Some(Entry {
-        takes_arguments: command.accepts_arity(&args),
+    Some(CommandInfo {
+        has_valid_arity: command.accepts_arity(&args),
         needs_ready: !command.has_flag(CommandFlags::WHILE_LOADING)
             && !command.has_flag(CommandFlags::CONNECTION),
     })
@@ -41,13 +41,13 @@ pub(crate) fn lookup(words: &[Bytes]) -> Option<Entry> {
 
 /// Executes a command and returns its reply in RESP2. Dropping the future cancels the command, as
 /// closing a connection does. Returns `None` for a simulated node, which has no command table.
-pub(crate) async fn execute(node: &Node, words: Vec<Bytes>) -> Option<Result<Vec<u8>, Error>> {
+pub(crate) async fn execute(node: &Node, argv: Vec<Bytes>) -> Option<Result<Vec<u8>, Error>> {
     let (reply, replied) = oneshot::channel();
     if node
         .resp
         .console
         .get()?
-        .send(TableCommand { words, reply })
+        .send(TableCommand { argv, reply })
         .is_err()
     {
         return Some(Err(Error::Closed));
@@ -58,7 +58,7 @@ pub(crate) async fn execute(node: &Node, words: Vec<Bytes>) -> Option<Result<Vec
 
 /// Hands the console's commands to the worker thread, which runs until `ended` is cancelled.
 pub(super) async fn serve(
-    door: Arc<ServerState>,
+    server: Arc<ServerState>,
     mut queue: mpsc::UnboundedReceiver<TableCommand>,
     ended: CancellationToken,
 ) {
@@ -69,8 +69,8 @@ pub(super) async fn serve(
             Ok,
         ) {
             Ok(spawner) => {
-                let door = Arc::clone(&door);
-                thread.insert(spawner).spawn(move || run(door, command));
+                let server = Arc::clone(&server);
+                thread.insert(spawner).spawn(move || run(server, command));
             }
             Err(error) => {
                 let mut out = ReplyWriter::default();
@@ -87,12 +87,12 @@ pub(super) async fn serve(
     }
 }
 
-async fn run(door: Arc<ServerState>, TableCommand { words, mut reply }: TableCommand) {
-    let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
-    let Some((name, args)) = words.split_first() else {
+async fn run(server: Arc<ServerState>, TableCommand { argv, mut reply }: TableCommand) {
+    let argv: Vec<&[u8]> = argv.iter().map(AsRef::as_ref).collect();
+    let Some((name, args)) = argv.split_first() else {
         return;
     };
-    let mut session = Session::for_console(&door);
+    let mut session = Session::for_console(&server);
     tokio::select! {
         biased;
         () = session.execute_for_console(name, args) => {}

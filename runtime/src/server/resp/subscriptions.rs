@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use headcount_presence::internal::{Listener, SHARD_PREFIX, SubscriptionId};
+use headcount_presence::internal::{MessageListener, SHARD_PREFIX, SubscriptionId};
 use headcount_presence::limits::SLICE_ENTRIES;
 use headcount_presence::pubsub::SubscriptionKind;
 
@@ -98,7 +98,7 @@ impl Subscriptions {
         let new: BTreeSet<&[u8]> = names.iter().copied().filter(is_new).collect();
         let topics: Vec<Cow<'_, [u8]>> = new.iter().map(|name| kind.topic(name)).collect();
         let topics: Vec<&[u8]> = topics.iter().map(|topic| &**topic).collect();
-        let listener: Arc<dyn Listener> = self.client.clone();
+        let listener: Arc<dyn MessageListener> = self.client.clone();
         let (ids, version) = self
             .server
             .node

@@ -99,12 +99,12 @@ impl<'a> Anomalies<'a> {
         };
         self.must_reflect(first, second.at, span(second).1)
             || self.is_handed_over(one, other)
-            || self.is_saved(one, other)
+            || self.is_persisted(one, other)
     }
 
     /// Whether all nodes had a data file and only stopped cleanly between two replies. With
     /// `majority` no result is then lost, even in a full cluster shutdown.
-    fn is_saved(&self, one: &RequestRecord, other: &RequestRecord) -> bool {
+    fn is_persisted(&self, one: &RequestRecord, other: &RequestRecord) -> bool {
         let (from, to) = (one.at.min(other.at), span(one).1.max(span(other).1));
         let began = self.persistent[..self.persistent.partition_point(|at| *at <= from)].last();
         self.history.plan.settings.home_requires == HomeRequires::Majority

@@ -42,12 +42,12 @@ pub(in crate::checkers) fn check(history: &History) -> Verdict {
         "G12",
         "the receiver of a lock, job or message sees what its sender wrote before",
     );
-    let excuses = Anomalies::new(history);
+    let anomalies = Anomalies::new(history);
     let keys = by_key(history);
     let mut handoffs = Vec::new();
     for requests in keys.values() {
         let guarded = released_locks(requests).into_iter().chain(swaps(requests));
-        let guarded = guarded.filter(|(first, _, receiver)| excuses.must_differ(first, receiver));
+        let guarded = guarded.filter(|(first, _, receiver)| anomalies.must_differ(first, receiver));
         let pairs = guarded
             .map(|(_, sender, receiver)| (sender, receiver))
             .chain(jobs(requests));
@@ -60,10 +60,10 @@ pub(in crate::checkers) fn check(history: &History) -> Verdict {
         }));
     }
     // The `causality` checker compares the vectors of messages.
-    judge_vectors(history, &handoffs, &mut verdict);
+    check_vectors(history, &handoffs, &mut verdict);
     handoffs.extend(messages(history));
     for requests in keys.values() {
-        judge_reads(requests, &handoffs, &mut verdict);
+        check_reads(requests, &handoffs, &mut verdict);
     }
     verdict
 }
@@ -75,27 +75,27 @@ fn released_locks<'a>(
 ) -> Vec<(&'a RequestRecord, &'a RequestRecord, &'a RequestRecord)> {
     if requests
         .iter()
-        .any(|(_, question)| locks::ttl_seconds(question).is_some())
+        .any(|(_, parsed)| locks::ttl_seconds(parsed).is_some())
     {
         return Vec::new();
     }
-    let acquires = |(asked, question): &&(&RequestRecord, ParsedRequest)| {
-        matches!(question, ParsedRequest::Command(_))
-            && locks::lock_value(question).is_some()
-            && locks::has_succeeded(asked)
+    let acquires = |(request, parsed): &&(&RequestRecord, ParsedRequest)| {
+        matches!(parsed, ParsedRequest::Command(_))
+            && locks::lock_value(parsed).is_some()
+            && locks::has_succeeded(request)
     };
     let holders: Vec<&RequestRecord> = requests
         .iter()
         .filter(acquires)
-        .map(|(asked, _)| *asked)
+        .map(|(request, _)| *request)
         .collect();
-    let ends: Vec<_> = requests
+    let releases: Vec<_> = requests
         .iter()
-        .filter_map(|(asked, question)| Some((*asked, locks::release_window(asked, question)?)))
+        .filter_map(|(request, parsed)| Some((*request, locks::release_window(request, parsed)?)))
         .collect();
     let handoff = |pair: &[&'a RequestRecord]| {
         let &[first, next] = pair else { return None };
-        let mut between = ends
+        let mut between = releases
             .iter()
             .filter(|(_, (from, until))| *from <= span(next).1 && *until >= first.at);
         let (release, _) = between.next().filter(|_| between.next().is_none())?;
@@ -143,19 +143,19 @@ fn transfers<'a>(
     let commands = || {
         requests
             .iter()
-            .filter_map(|(asked, question)| match question {
-                ParsedRequest::Command(command) => Some((*asked, command)),
+            .filter_map(|(request, parsed)| match parsed {
+                ParsedRequest::Command(command) => Some((*request, command)),
                 ParsedRequest::CompareAndSet { .. } => None,
             })
     };
     let mut writers: BTreeMap<Bytes, Vec<&RequestRecord>> = BTreeMap::new();
-    for (asked, command) in commands() {
+    for (request, command) in commands() {
         for value in written(command) {
-            writers.entry(value).or_default().push(asked);
+            writers.entry(value).or_default().push(request);
         }
     }
     let pair = |(receiver, _): (&'a RequestRecord, &Command)| {
-        let &[sender] = writers.get(returned(receiver)?)?.as_slice() else {
+        let &[sender] = writers.get(returned_value(receiver)?)?.as_slice() else {
             return None;
         };
         Some((sender, receiver))
@@ -167,8 +167,8 @@ fn transfers<'a>(
 }
 
 /// The value in a reply. A blocking pop returns it after the key.
-fn returned(asked: &RequestRecord) -> Option<&Bytes> {
-    match &asked.answer {
+fn returned_value(request: &RequestRecord) -> Option<&Bytes> {
+    match &request.answer {
         Some((_, Ok(Reply::Array(parts)))) => parts.last(),
         Some((_, Ok(Reply::Bulk(value)))) => Some(value),
         _ => None,
@@ -184,8 +184,8 @@ fn messages(history: &History) -> Vec<Handoff<'_>> {
             .or_default()
             .push(one.request);
     }
-    let deliveries = history.heard.iter().filter_map(|heard| {
-        let Event::Message { topic, payload, .. } = &heard.event else {
+    let deliveries = history.heard.iter().filter_map(|received| {
+        let Event::Message { topic, payload, .. } = &received.event else {
             return None;
         };
         let &[sender] = publishers
@@ -196,28 +196,28 @@ fn messages(history: &History) -> Vec<Handoff<'_>> {
         };
         Some(Handoff {
             sender,
-            receiver: heard.process,
-            at: heard.at,
+            receiver: received.process,
+            at: received.at,
         })
     });
     deliveries.collect()
 }
 
 /// Checks the version vector at the receiver's first request after each handoff.
-fn judge_vectors(history: &History, handoffs: &[Handoff], verdict: &mut Verdict) {
-    let ahead = SnapshotLoads::new(history);
+fn check_vectors(history: &History, handoffs: &[Handoff], verdict: &mut Verdict) {
+    let loads = SnapshotLoads::new(history);
     for Handoff {
         sender,
         receiver,
         at,
     } in handoffs
     {
-        let later = &history.asked[history.asked.partition_point(|asked| asked.at <= *at)..];
+        let later = &history.asked[history.asked.partition_point(|request| request.at <= *at)..];
         let next = later
             .iter()
-            .find(|asked| asked.process == Some(*receiver) && asked.begun.is_some());
+            .find(|request| request.process == Some(*receiver) && request.begun.is_some());
         let (Some(next), Some(author)) = (
-            next.filter(|next| !ahead.may_see_more(next)),
+            next.filter(|next| !loads.may_see_more(next)),
             sender.process,
         ) else {
             continue;
@@ -225,10 +225,9 @@ fn judge_vectors(history: &History, handoffs: &[Handoff], verdict: &mut Verdict)
         let known = next.saw.get(&author).copied();
         // A dead origin may have been forgotten before the receiver joined.
         if known.is_none()
-            && history
-                .processes
-                .iter()
-                .any(|it| it.origin == author && it.until.is_some_and(|(end, _)| end < *at))
+            && history.processes.iter().any(|process| {
+                process.origin == author && process.until.is_some_and(|(end, _)| end < *at)
+            })
         {
             continue;
         }
@@ -246,8 +245,8 @@ fn judge_vectors(history: &History, handoffs: &[Handoff], verdict: &mut Verdict)
 }
 
 /// Checks the reads of a key that has a single write, which nothing can remove.
-fn judge_reads(requests: &Requests, handoffs: &[Handoff], verdict: &mut Verdict) {
-    let mut writes = requests.iter().filter(|(_, question)| !question.is_read());
+fn check_reads(requests: &Requests, handoffs: &[Handoff], verdict: &mut Verdict) {
+    let mut writes = requests.iter().filter(|(_, parsed)| !parsed.is_read());
     let (Some((write, ParsedRequest::Command(command))), None) = (writes.next(), writes.next())
     else {
         return;
@@ -281,7 +280,7 @@ fn judge_reads(requests: &Requests, handoffs: &[Handoff], verdict: &mut Verdict)
     let handoffs: Vec<&Handoff> = handoffs.iter().filter(follows_write).collect();
     for (read, _) in requests
         .iter()
-        .filter(|(_, question)| matches!(question, ParsedRequest::Command(Command::Get { .. })))
+        .filter(|(_, parsed)| matches!(parsed, ParsedRequest::Command(Command::Get { .. })))
     {
         let Some((at, Ok(reply))) = &read.answer else {
             continue;

@@ -315,9 +315,9 @@ fn a_leaving_node_must_be_gone_promptly_and_its_writes_must_survive() {
         assert_eq!(leave::check(&history).is_kept(), passes, "{down_from}");
     }
     // A paused node has not received the leave message.
-    let excused = with(&|observed| {
+    let while_paused = with(&|observed| {
         observed.paused = true;
         observed.members.insert(leaver, MemberState::Down);
     });
-    assert!(excused.is_kept(), "{excused:?}");
+    assert!(while_paused.is_kept(), "{while_paused:?}");
 }

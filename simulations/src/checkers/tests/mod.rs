@@ -20,7 +20,7 @@ use headcount::Error::{Closed, OutcomeUnknown};
 use headcount::{Event, MemberState, Reply};
 use headcount_cluster::Origin;
 
-use self::plans::{PlanBuilder, leave_plan, plan};
+use self::plans::{StepList, leave_plan, plan};
 use super::stability::Stability;
 use super::*;
 use crate::core::CoreWorld;

@@ -210,7 +210,7 @@ fn a_removal_may_cover_entries_from_a_snapshot_but_not_later_writes() {
 
 /// A history in which a node deletes keys, dies and restarts, and its old origin is forgotten.
 fn history_with_forgotten_origin() -> (History, Origin) {
-    let mut builder = PlanBuilder(Vec::new());
+    let mut builder = StepList(Vec::new());
     builder.command(8_000, 0, 0, HandleKind::Shared, "SET text x");
     builder.command(8_500, 1, 2, HandleKind::Shared, "DEL text");
     builder.command(9_000, 0, 0, HandleKind::Shared, "RPUSH list p");
@@ -298,7 +298,7 @@ fn writes_of_a_forgotten_origin_still_count_as_observed() {
 /// first deletion has not reached.
 #[test]
 fn a_reply_reflects_a_deletion_that_overtook_another() {
-    let mut builder = PlanBuilder(Vec::new());
+    let mut builder = StepList(Vec::new());
     builder.command(8_000, 0, 0, HandleKind::Shared, "INCRBY sum 3");
     builder.0.push(Step {
         at_ms: 9_000,
@@ -364,7 +364,7 @@ fn the_causally_last_write_decides_the_type_of_a_key() {
 /// first itself.
 #[test]
 fn a_type_change_is_checked_only_if_it_observed_all_earlier_writes() {
-    let mut builder = PlanBuilder(Vec::new());
+    let mut builder = StepList(Vec::new());
     builder.command(8_000, 0, 0, HandleKind::Shared, "SADD set a");
     builder.command(8_500, 0, 0, HandleKind::Shared, "DEL set other");
     builder.0.push(Step {

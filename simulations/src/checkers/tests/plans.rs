@@ -9,7 +9,7 @@ pub(super) fn plan() -> Plan {
         grace_ms: 4_000,
         ..Settings::default()
     };
-    let mut builder = PlanBuilder(Vec::new());
+    let mut builder = StepList(Vec::new());
     for (n, line) in [
         "SADD set a b",
         "SADD set c",
@@ -213,7 +213,7 @@ pub(super) fn leave_plan() -> Plan {
         grace_ms: 10_000,
         ..Settings::default()
     };
-    let mut builder = PlanBuilder(Vec::new());
+    let mut builder = StepList(Vec::new());
     builder.command(14_000, 0, 2, HandleKind::Shared, "SADD set a");
     builder.0.push(Step {
         at_ms: 15_000,
@@ -232,9 +232,9 @@ pub(super) fn leave_plan() -> Plan {
 }
 
 /// A builder for the steps of a plan.
-pub(super) struct PlanBuilder(pub(super) Vec<Step>);
+pub(super) struct StepList(pub(super) Vec<Step>);
 
-impl PlanBuilder {
+impl StepList {
     /// Adds subscriptions and messages.
     fn add_topics(&mut self) {
         self.request(

@@ -96,7 +96,7 @@ fn a_restarted_seed_must_load_the_data_of_survivors_that_know_it() {
         at_ms,
         event: plan::Event::Fault(fault),
     };
-    let mut builder = PlanBuilder(Vec::new());
+    let mut builder = StepList(Vec::new());
     builder.command(14_000, 0, 3, HandleKind::Shared, "SADD set a");
     builder
         .0

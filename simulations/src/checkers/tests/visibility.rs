@@ -29,8 +29,8 @@ const HANDOFFS: [(&str, &[&str], &str); 4] = [
 /// A real history in which n0 hands four keys over to n1, and n2 reads them without having received
 /// anything.
 fn handoffs() -> History {
-    let mut told = PlanBuilder(Vec::new());
-    told.request(
+    let mut builder = StepList(Vec::new());
+    builder.request(
         7_000,
         3,
         1,
@@ -43,20 +43,20 @@ fn handoffs() -> History {
         let read = format!("GET {key}");
         let commands =
             sent.iter()
-                .map(|words| (0, *words))
+                .map(|args| (0, *args))
                 .chain([(1, received), (1, &read), (2, &read)]);
-        for (node, words) in commands {
-            told.command(
+        for (node, args) in commands {
+            builder.command(
                 times.next().unwrap(),
                 node as u32,
                 node,
                 HandleKind::Shared,
-                words,
+                args,
             );
         }
     }
     let plan = Plan {
-        steps: told.0,
+        steps: builder.0,
         storm_ms: 20_000,
         calm_ms: 12_000,
         ..plan()
@@ -71,12 +71,12 @@ fn with_stale_read(history: &History, key: &str, node: usize) -> History {
         via: HandleKind::Shared,
         words: format!("GET {key}"),
     };
-    let asked = history
+    let request = history
         .asked
         .iter_mut()
-        .find(|asked| asked.node == node && asked.ask == read)
+        .find(|request| request.node == node && request.ask == read)
         .unwrap();
-    asked.answer.as_mut().unwrap().1 = Ok(Reply::Nil);
+    request.answer.as_mut().unwrap().1 = Ok(Reply::Nil);
     history
 }
 
@@ -90,7 +90,7 @@ fn only_the_receiver_must_read_what_the_sender_wrote() {
             verdict
                 .broken
                 .iter()
-                .any(|breach| breach.words.contains("does not see")),
+                .any(|violation| violation.words.contains("does not see")),
             "{key}: {verdict:?}"
         );
         assert!(
@@ -112,7 +112,7 @@ fn the_receiver_has_applied_the_senders_operations() {
         verdict
             .broken
             .iter()
-            .any(|breach| breach.words.contains("n1 has 0 of the")),
+            .any(|violation| violation.words.contains("n1 has 0 of the")),
         "{verdict:?}"
     );
 }

@@ -17,11 +17,11 @@ const MAX_QUEUED_TEXTS: usize = 256;
 /// Where the console prints. A clone prints to the same place.
 #[derive(Debug, Clone)]
 pub(crate) struct Output {
-    texts: mpsc::Sender<Message>,
+    texts: mpsc::Sender<OutputRequest>,
 }
 
 #[derive(Debug)]
-enum Message {
+enum OutputRequest {
     Text(String),
     /// Requests a notification once all earlier text is written.
     Flush(oneshot::Sender<()>),
@@ -47,14 +47,14 @@ impl Output {
     pub(crate) async fn print(&self, text: String) {
         if !text.is_empty() {
             // This fails only if standard output is closed, which `write_all` has already logged.
-            let _ = self.texts.send(Message::Text(text)).await;
+            let _ = self.texts.send(OutputRequest::Text(text)).await;
         }
     }
 
     /// Waits until what was printed is written. Returns whether it was.
     pub(crate) async fn flush(&self) -> bool {
         let (done, written) = oneshot::channel();
-        self.texts.send(Message::Flush(done)).await.is_ok() && written.await.is_ok()
+        self.texts.send(OutputRequest::Flush(done)).await.is_ok() && written.await.is_ok()
     }
 
     /// Waits until standard output is closed.
@@ -76,13 +76,13 @@ impl subscriptions::LineSink for Output {
     }
 }
 
-fn write_all(output: &mut impl Write, mut queue: mpsc::Receiver<Message>) {
+fn write_all(output: &mut impl Write, mut queue: mpsc::Receiver<OutputRequest>) {
     while let Some(message) = queue.blocking_recv() {
         let written = match message {
-            Message::Text(text) => output
+            OutputRequest::Text(text) => output
                 .write_all(text.as_bytes())
                 .and_then(|()| flush_if_idle(output, &queue)),
-            Message::Flush(done) => output.flush().map(|()| {
+            OutputRequest::Flush(done) => output.flush().map(|()| {
                 // The requester may have stopped waiting.
                 let _ = done.send(());
             }),
@@ -94,7 +94,7 @@ fn write_all(output: &mut impl Write, mut queue: mpsc::Receiver<Message>) {
     }
 }
 
-fn flush_if_idle(output: &mut impl Write, queue: &mpsc::Receiver<Message>) -> io::Result<()> {
+fn flush_if_idle(output: &mut impl Write, queue: &mpsc::Receiver<OutputRequest>) -> io::Result<()> {
     if queue.is_empty() {
         output.flush()
     } else {
@@ -106,10 +106,12 @@ fn flush_if_idle(output: &mut impl Write, queue: &mpsc::Receiver<Message>) -> io
 mod tests {
     use super::*;
 
-    fn queue_with(texts: &[&str]) -> mpsc::Receiver<Message> {
+    fn queue_with(texts: &[&str]) -> mpsc::Receiver<OutputRequest> {
         let (sender, queue) = mpsc::channel(MAX_QUEUED_TEXTS);
         for text in texts {
-            sender.try_send(Message::Text((*text).to_owned())).unwrap();
+            sender
+                .try_send(OutputRequest::Text((*text).to_owned()))
+                .unwrap();
         }
         queue
     }
@@ -133,7 +135,9 @@ mod tests {
             }
         }
         let (sender, queue) = mpsc::channel(1);
-        sender.try_send(Message::Text("a\n".to_owned())).unwrap();
+        sender
+            .try_send(OutputRequest::Text("a\n".to_owned()))
+            .unwrap();
         write_all(&mut Closed, queue);
         let output = Output { texts: sender };
         let runtime = tokio::runtime::Builder::new_current_thread()

@@ -111,10 +111,10 @@ mod tests {
     proptest! {
         #[test]
         fn every_group_is_valid_and_no_valid_group_remains(
-            drawn in prop::collection::vec((1..=4_usize, -20..20, 0..40_u32), 0..10),
+            generated in prop::collection::vec((1..=4_usize, -20..20, 0..40_u32), 0..10),
         ) {
             let party = |(size, rating, tolerance)| Party { seats: 4, size, rating, tolerance };
-            let parties: Vec<Party> = drawn.into_iter().map(party).collect();
+            let parties: Vec<Party> = generated.into_iter().map(party).collect();
             let groups = find_groups(&parties);
             let left: Vec<usize> = (0..parties.len()).filter(|at| !groups.concat().contains(at)).collect();
             prop_assert_eq!(left.len() + groups.concat().len(), parties.len());

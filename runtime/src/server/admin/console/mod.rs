@@ -66,7 +66,7 @@ pub trait ConsoleNode: Sync {
     /// replica.
     fn execute_from_table(
         &self,
-        _words: Vec<Bytes>,
+        _argv: Vec<Bytes>,
     ) -> impl Future<Output = Option<Result<String, Error>>> + Send {
         async { None }
     }
@@ -113,8 +113,8 @@ impl ConsoleNode for Node {
     }
 
     #[cfg(feature = "resp")]
-    async fn execute_from_table(&self, message: Vec<Bytes>) -> Option<Result<String, Error>> {
-        table::execute(self, message).await
+    async fn execute_from_table(&self, argv: Vec<Bytes>) -> Option<Result<String, Error>> {
+        table::execute(self, argv).await
     }
 
     fn stats(&self) -> String {
@@ -171,7 +171,7 @@ pub async fn execute<N: ConsoleNode>(
             reply::render(&command.execute(&presence.owned()).await?)
         }
         ConsoleRequest::Table {
-            words: message,
+            argv: message,
             error,
             ..
         } => node

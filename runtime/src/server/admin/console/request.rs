@@ -21,7 +21,7 @@ pub enum ConsoleRequest {
     RunAtomic(Command),
     /// A command, or a form of one, that only the Redis port's command table has.
     Table {
-        words: Vec<Bytes>,
+        argv: Vec<Bytes>,
         needs_ready: bool,
         /// The reply of a node that has no command table.
         error: Error,
@@ -120,10 +120,10 @@ fn fall_through(parts: &[Bytes], error: Error) -> Result<ConsoleRequest, Error> 
     #[cfg(feature = "resp")]
     if let Some(entry) = crate::server::resp::console::lookup(parts)
         && (matches!(error, Error::UnknownCommand { .. })
-            || entry.takes_arguments && matches!(error, Error::WrongArity { .. } | Error::Syntax))
+            || entry.has_valid_arity && matches!(error, Error::WrongArity { .. } | Error::Syntax))
     {
         return Ok(ConsoleRequest::Table {
-            words: parts.to_vec(),
+            argv: parts.to_vec(),
             needs_ready: entry.needs_ready,
             error,
         });

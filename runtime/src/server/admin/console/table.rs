@@ -7,11 +7,11 @@ use crate::server::resp::console;
 use crate::{Error, Node};
 
 /// Executes a command of the table and formats its reply. Returns `None` if the node has no table.
-pub(super) async fn execute(node: &Node, words: Vec<Bytes>) -> Option<Result<String, Error>> {
-    let is_info = words
+pub(super) async fn execute(node: &Node, argv: Vec<Bytes>) -> Option<Result<String, Error>> {
+    let is_info = argv
         .first()
         .is_some_and(|name| name.eq_ignore_ascii_case(b"info"));
-    Some(console::execute(node, words).await?.map(|encoded| {
+    Some(console::execute(node, argv).await?.map(|encoded| {
         let text = format(&mut &encoded[..], is_info);
         text.unwrap_or_else(|| {
             reply::error("ERR the command was executed, but its reply cannot be shown")

@@ -220,9 +220,9 @@ pub(super) fn zrandmember(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let Some((count, true)) = options else {
         return super::hashes::hrandfield(call, args);
     };
-    let drawn = sample(call.state.hash(args[0], call.now)?, count, call.rng).into_iter();
+    let sampled = sample(call.state.hash(args[0], call.now)?, count, call.rng).into_iter();
     call.out.put_pairs(
-        drawn
+        sampled
             .map(|(member, value)| Ok((member, stored_score(&value)?)))
             .collect::<RespResult<Vec<_>>>()?
             .into_iter(),
