@@ -83,7 +83,7 @@ spec:
             # An update stops at the first pod that cannot reach the others.
             - { name: HEADCOUNT_FLEET_SIZE, value: "3" }
             - { name: HEADCOUNT_DATA_DIR, value: /var/lib/headcount }
-            # In a pod with an IPv6 address, 0.0.0.0 stands for [::].
+            # In a pod with an IPv6 address, 0.0.0.0 means [::].
             - { name: HEADCOUNT_LISTEN, value: "0.0.0.0:7946" }
             - { name: HEADCOUNT_ADVERTISE, value: "$(POD_IP)" }
             - { name: HEADCOUNT_SEEDS, value: "headcount:7946" }
