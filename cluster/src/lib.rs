@@ -15,7 +15,7 @@
 //! - [`keyring`]: cluster keys; [`config`]: settings
 //! - [`link`]: frames, handshake decisions and the bounded outbox
 //! - [`event`]: the events reported to the layer above; `error`: startup errors
-//! - [`counters`]: metrics
+//! - [`counters`]: the node's metrics
 //! - [`core`]: the protocol state machine: which nodes are alive, which are linked and which must
 //!   be dialed
 //!

@@ -28,8 +28,8 @@ pub(crate) struct CommandInfo {
 }
 
 /// Looks up a command line in the table.
-pub(crate) fn lookup(argv: &[Bytes]) -> Option<CommandInfo> {
-    let (name, args) = argv.split_first()?;
+pub(crate) fn lookup(tokens: &[Bytes]) -> Option<CommandInfo> {
+    let (name, args) = tokens.split_first()?;
     let command = commands::find(name)?;
     let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
     Some(CommandInfo {
@@ -41,13 +41,16 @@ pub(crate) fn lookup(argv: &[Bytes]) -> Option<CommandInfo> {
 
 /// Executes a command and returns its reply in RESP2. Dropping the future cancels the command, as
 /// closing a connection does. Returns `None` for a simulated node, which has no command table.
-pub(crate) async fn execute(node: &Node, argv: Vec<Bytes>) -> Option<Result<Vec<u8>, Error>> {
+pub(crate) async fn execute(node: &Node, tokens: Vec<Bytes>) -> Option<Result<Vec<u8>, Error>> {
     let (reply, replied) = oneshot::channel();
     if node
         .resp
         .console
         .get()?
-        .send(TableCommand { argv, reply })
+        .send(TableCommand {
+            argv: tokens,
+            reply,
+        })
         .is_err()
     {
         return Some(Err(Error::Closed));
@@ -87,9 +90,15 @@ pub(super) async fn serve(
     }
 }
 
-async fn run(server: Arc<ServerState>, TableCommand { argv, mut reply }: TableCommand) {
-    let argv: Vec<&[u8]> = argv.iter().map(AsRef::as_ref).collect();
-    let Some((name, args)) = argv.split_first() else {
+async fn run(
+    server: Arc<ServerState>,
+    TableCommand {
+        argv: tokens,
+        mut reply,
+    }: TableCommand,
+) {
+    let tokens: Vec<&[u8]> = tokens.iter().map(AsRef::as_ref).collect();
+    let Some((name, args)) = tokens.split_first() else {
         return;
     };
     let mut session = Session::for_console(&server);
