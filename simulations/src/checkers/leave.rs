@@ -3,8 +3,9 @@
 //!
 //! It checks leaves from a connected cluster with no other faults. The leaving node sends a leave
 //! message on each link after all of its writes, and its peers drop its ephemeral entries. (A node
-//! that is merely silent stays Down for the whole grace period instead.) A node that may have been
-//! given an element by a home node that is Down waits for that node, and is not checked.
+//! that is merely silent stays Down for the whole grace period instead.) A leave is not checked if
+//! the leaving node may have an unanswered pop at a home node that it considers Down, because the
+//! leave waits for that home node.
 
 use headcount::MemberState;
 use headcount_cluster::Origin;

@@ -1,10 +1,9 @@
-//! Computes how long a result confirmed by a majority is guaranteed to survive.
+//! Tells the atomic checkers when a result that a majority had at time `from` may have been lost.
 //!
-//! It may be lost when more than half of the nodes that were ready at the time have ended, when a
-//! new node joins a partitioned cluster (a restart after a crash is not new), or when a node
-//! becomes ready without having met any of the others, directly or indirectly. A loss is permanent,
-//! so each start time has one loss time. Every pair of replies for a key queries it, so whatever is
-//! independent of the start time is computed once.
+//! The result may be lost once more than half of the nodes that were ready at `from` have stopped,
+//! a new node joins a partitioned cluster (a restart after a crash is not new), or a node becomes
+//! ready without having met any of the others, directly or indirectly. The checkers ask this for
+//! every pair of replies for a key, so whatever does not depend on `from` is computed once.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
