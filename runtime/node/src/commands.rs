@@ -1,6 +1,7 @@
 //! Presence commands.
 //!
-//! Any command can be run from its argument list. The most common ones also have fast paths.
+//! One generic function runs any command, given as a list of arguments. The most common ones also
+//! have a function of their own, which is faster.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Presence handles, which JavaScript refers to by number. Each JavaScript thread has its own
-//! table.
+//! Presence handles, which JavaScript refers to by number. Each JavaScript thread has its own table
+//! of handles.
 
 use std::sync::Arc;
 

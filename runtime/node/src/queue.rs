@@ -1,8 +1,8 @@
 //! The queue of events for JavaScript. Each node and emitter has one.
 //!
-//! Only the first event wakes JavaScript; events that arrive before it drains the queue join the
-//! same batch. An open queue keeps the process running, so that a node stops only when the
-//! application stops it.
+//! Only the first event of a batch wakes JavaScript. Events that arrive before JavaScript has
+//! drained the queue join that batch. An open queue keeps the process running, so that a node stops
+//! only when the application stops it.
 
 use std::sync::Arc;
 

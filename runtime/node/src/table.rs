@@ -1,8 +1,9 @@
 //! Per-thread tables of nodes, handles and streams.
 //!
-//! These tables have no destructors. A process that exits abruptly runs its main thread's
-//! destructors after part of the process has been torn down, and a destructor that needs that part
-//! aborts. When a worker thread exits, a cleanup hook empties the tables in time.
+//! These tables have no destructors. When a process exits abruptly, its main thread's destructors
+//! run after part of the process has been torn down, and a destructor that uses something already
+//! torn down aborts the process. When a worker thread exits, a cleanup hook empties that thread's
+//! tables while it is still safe to drop their contents.
 
 use std::cell::RefCell;
 use std::mem::{ManuallyDrop, take};

@@ -1,7 +1,8 @@
 //! Text decoding for configuration files.
 //!
-//! A byte-order mark identifies the encoding, and a file without one is UTF-8. Everything else is
-//! rejected, because legacy code pages have no mark and a wrong guess could silently change a name.
+//! A byte-order mark identifies the encoding, and a file without one is UTF-8. A file that has no
+//! mark and is not valid UTF-8 is rejected, because guessing its legacy code page wrongly could
+//! silently change a name.
 
 /// Decodes UTF-8, and UTF-16 that begins with a byte-order mark. `None` for other encodings.
 pub(super) fn decode(bytes: &[u8]) -> Option<String> {

@@ -1,7 +1,8 @@
 //! Diagnostics for characters that are copied along with settings from a web page, chat or word
 //! processor.
 //!
-//! The TOML parser reports these as errors about keys and values, in a line that looks correct.
+//! The TOML parser reports such a character as an error about a key or a value, which is confusing
+//! because the line looks correct.
 
 /// Describes the paste artifact in a line that failed to parse, if there is one.
 pub(super) fn describe(line: &str) -> Option<String> {

@@ -1,8 +1,9 @@
 //! The settings table: each setting's key, value type, field in [`Config`] and range.
 //!
-//! Files use the keys as written here, with a dot for a table. A key's environment variable is
-//! `HEADCOUNT_` followed by the key in upper case, with `_` for the dot. A new setting needs one
-//! line here and one field. Ranges that the cluster layer validates are not repeated.
+//! Configuration files use the keys as written here. A dot separates the name of a TOML table from
+//! a key inside it. A key's environment variable is `HEADCOUNT_` followed by the key in upper case,
+//! with `_` for the dot. A new setting needs one line here and one field. Ranges that the cluster
+//! layer validates are not repeated.
 
 use std::path::PathBuf;
 use std::time::Duration;

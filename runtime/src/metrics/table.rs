@@ -1,4 +1,5 @@
-//! The names of a node's counters and gauges, in `STATS` and, for some, as Prometheus metrics.
+//! The names of a node's counters and gauges. Each has a name in `STATS`, and some also have a
+//! Prometheus metric name.
 //!
 //! To add one, add a field to [`Stats`](crate::Stats) or [`ClusterStats`](crate::ClusterStats) and
 //! an entry at the end of this table, because programs depend on the order of the released entries.

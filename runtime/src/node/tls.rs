@@ -1,7 +1,8 @@
 //! The TLS certificate of the Redis port.
 //!
-//! It is read at the start and on request. Each handshake takes the latest pair that was usable, so
-//! a failed reload changes nothing, and open connections continue.
+//! The certificate and its private key are read at startup and whenever a reload is requested. Each
+//! handshake uses the last pair that was loaded successfully, so a failed reload changes nothing. A
+//! reload does not affect open connections.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! The data directory on a real file system. Its calls block, so they run off the node's thread.
 //!
-//! Each step opens its file by name, so the node detects a removed or replaced file and writes a
-//! new one.
+//! Each storage operation opens its file by name. The node therefore notices if the file has been
+//! removed or replaced, and writes a new one.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write as _};

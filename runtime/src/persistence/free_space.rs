@@ -1,9 +1,9 @@
 //! Free space reserve.
 //!
 //! The data file shrinks only through a rewrite, which needs space for a second file. A file that
-//! had filled its volume could therefore never shrink, however much data is deleted. So appends
-//! stop while a quarter of the space is still free. Truncating the old file to make room would be
-//! simpler, but a crash would then lose saved writes.
+//! had filled its volume could therefore never shrink, however much data is deleted. To prevent
+//! this, appends stop while a quarter of the space available to the file is still free. Truncating
+//! the old file to make room would be simpler, but a crash would then lose saved writes.
 
 /// The measured capacity of the data volume.
 #[derive(Debug, Clone, Copy, Default)]

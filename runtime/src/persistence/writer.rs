@@ -1,9 +1,10 @@
 //! The background writer of the data file. Commands wait for it only if they request a sync.
 //!
-//! It appends the journal four times a second. When the file has grown by half, it rewrites the
-//! data into a second file while it continues to append to the first. After a failure it never
-//! appends to that file again, because the operating system may have discarded the failed write.
-//! Instead it retries the rewrite until it succeeds.
+//! Four times a second, it appends the *journal* (the changes that have not been saved yet) to the
+//! file. When the file has grown by half, the writer rewrites the data into a second file, and
+//! continues to append to the first in the meantime. After a write to a file fails, the writer
+//! never appends to that file again, because the operating system may have discarded the failed
+//! write. Instead it starts a rewrite, and retries until one succeeds.
 
 use std::io;
 use std::pin::pin;

@@ -3,9 +3,9 @@
 //!
 //! A limited number of idle connections are pooled and pinged before reuse. Each pop runs in its
 //! own task. If the caller cancels, the task unblocks Redis and pushes any undelivered element back
-//! to the end of the list that it came from. An element is lost only if the connection fails or the
-//! process exits after Redis has popped it and before the caller has received it, as with Redis's
-//! own commands.
+//! onto its list, at the end from which it was popped. An element is lost only if the connection
+//! fails or the process exits after Redis has popped it and before the caller has received it, as
+//! with Redis's own commands.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -3,7 +3,8 @@
 //! This module opens the sockets itself, for three reasons: it learns immediately when a connection
 //! closes, it can enable TCP keepalive to detect a dead path, and TLS uses this crate's crypto
 //! provider regardless of what the program has installed. The exception is a caller-supplied client
-//! that uses TLS. It opens its own connections, because only it has its certificates.
+//! that uses TLS. Such a client opens its own connections, because this module has no access to its
+//! certificates.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;

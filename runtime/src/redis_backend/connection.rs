@@ -1,9 +1,10 @@
 //! Command connection with automatic reconnection.
 //!
 //! All handles share one pipelined connection, so Redis executes commands in the order in which
-//! they were sent. When it fails, a background task reconnects with exponential backoff. A command
-//! waits for a connection until its deadline and then reports why there is none. Commands that were
-//! in flight during a failure are not resent, because their outcome is unknown.
+//! they were sent. When the connection fails, a background task reconnects with exponential
+//! backoff. A command waits for a connection until its deadline and then reports why no connection
+//! is available. Commands that were in flight during a failure are not resent, because their
+//! outcome is unknown.
 //!
 //! If Redis rejects writes because it has become a replica, the task opens a new connection, which
 //! reaches the primary once the address points to it. The old connection serves reads until it is

@@ -1,17 +1,20 @@
 //! Lease management: acquisition, renewal, sweeping of failed nodes' entries, and recovery after
 //! losing the lease.
 //!
-//! A lease expires if it is not renewed in time, as measured by Redis's clock. The first node to
-//! notice ends its origin atomically. From then on, writes for that origin are rejected and its
-//! entries are removed in batches, each exactly once, however many nodes sweep.
+//! Each node holds a lease for its origin (its name and incarnation), and renews it with periodic
+//! *heartbeats*. A lease expires if it is not renewed in time, as measured by Redis's clock. The
+//! first node to notice atomically marks the lease's origin as ended. From then on, writes for that
+//! origin are rejected, and the live nodes *sweep* it: they remove its entries in batches. Each
+//! entry is removed exactly once, however many nodes sweep.
 //!
-//! A node sweeps only after its own heartbeats have succeeded for a full lease duration, and only
-//! leases that had expired by its own last renewal. After an outage, all live nodes therefore renew
-//! before any node sweeps.
+//! A node sweeps only after its own heartbeats have succeeded for a full lease duration, and it
+//! sweeps only leases that had already expired when it last renewed its own. After an outage, all
+//! live nodes therefore renew before any node sweeps.
 //!
 //! If a node's lease was ended, or Redis may have reverted to older data, the node acquires a new
 //! lease under a new origin and restores its entries. Entries that others removed or overwrote in
-//! the meantime are not restored. Work that needs many scripts pauses for each heartbeat.
+//! the meantime are not restored. Work that takes many script calls, such as a large sweep or
+//! restore, pauses whenever a heartbeat is due.
 
 use std::collections::BTreeSet;
 use std::sync::Weak;

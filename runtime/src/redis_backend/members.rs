@@ -1,9 +1,9 @@
 //! Membership for the Redis backend, derived from the leases.
 //!
 //! Redis does not announce lease changes, so each node polls as often as it renews its own lease. A
-//! member with a valid lease is Up. A member whose lease has expired but has not been swept is
-//! Down, because it may still renew that lease. A member without a lease is Gone. While Redis does
-//! not respond, the states do not change.
+//! member with a valid lease is Up. A member whose lease has expired but has not yet been removed
+//! by another node is Down, because it may still renew that lease. A member without a lease is
+//! Gone. While Redis does not respond, the states do not change.
 
 use std::fmt;
 use std::pin::Pin;

@@ -2,10 +2,11 @@
 //!
 //! Keys, values and topics are stored as ordinary Redis data, so other programs, such as Colyseus'
 //! `RedisPresence`, can use them. The backend adds what Redis lacks: ephemeral entries, which are
-//! removed with their node or session. They are recorded under a lease that the node renews. Any
-//! live node sweeps the entries of an expired lease, with one atomic script for each batch. Redis
-//! is a single server, so every command is already atomic and [`atomic`](crate::Presence::atomic)
-//! has no effect. It is also a single point of failure, so every operation has a timeout.
+//! removed with their node or session. They are recorded under a lease that the node renews. When a
+//! lease expires, any live node removes (*sweeps*) its entries, with one atomic script for each
+//! batch. Redis is a single server, so every command is already atomic and
+//! [`atomic`](crate::Presence::atomic) has no effect. It is also a single point of failure, so
+//! every operation has a timeout.
 //!
 //! # Layout
 //! - `options`: [`RedisBuilder`]; `presence`: [`RedisPresence`]; `commands`: its commands;

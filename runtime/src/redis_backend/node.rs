@@ -1,10 +1,11 @@
 //! Redis-backed node: the equivalent of a [`Node`](crate::Node) that uses Redis instead of a
 //! cluster.
 //!
-//! It combines a presence that holds a lease with the list of other lease holders. Its presence has
-//! a different type from a cluster node's because it supports neither `track` nor `watch`. It has
-//! no digest and no links, because Redis holds the only copy of the data. As with a cluster node,
-//! dropping the last handle is equivalent to a crash, and [`RedisNode::leave`] leaves gracefully.
+//! It combines a `RedisPresence`, which holds a lease, with the list of the other nodes that hold
+//! one. `RedisPresence` is a different type from a cluster node's presence handle because it
+//! supports neither `track` nor `watch`. The node has no links and no digest for comparing
+//! replicas, because Redis holds the only copy of the data. As with a cluster node, dropping the
+//! last handle is equivalent to a crash, and [`RedisNode::leave`] leaves gracefully.
 
 use std::fmt;
 use std::sync::atomic::Ordering;

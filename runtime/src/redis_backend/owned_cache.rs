@@ -1,13 +1,17 @@
 //! Ownership cache: the ephemeral entries that this process owns in Redis, kept so that they can be
 //! restored if Redis loses them.
 //!
-//! Redis is authoritative. The cache is updated from replies to writes, from heartbeat replies,
-//! which list the entries that others removed, and from audits, which find entries that expired or
-//! that another program removed. Redis gives each write a monotonic sequence number (`seq` in the
-//! scripts), which prevents a late report of an old loss from undoing a newer write. Entries
-//! written under an earlier origin are *stale* and are rewritten, including those whose replies
-//! arrive late. An entry that is being removed is forgotten when Redis confirms the removal.
-//! Without a reply, an audit decides.
+//! Redis is authoritative. The cache is updated from three sources: replies to writes; replies to
+//! heartbeats (lease renewals), which list the entries that others removed; and *audits*, which
+//! check the cached entries against Redis to find those that expired or that another program
+//! removed.
+//!
+//! Redis gives each write a monotonic sequence number (`seq` in the scripts), so a late report that
+//! an entry was lost cannot undo a newer write of that entry. Entries written under an earlier
+//! origin of this node are *stale* and are written again under the current one, even if the reply
+//! to the original write arrives after the origin has changed. An entry that is being removed stays
+//! in the cache until Redis confirms the removal. If no reply arrives, an audit determines whether
+//! the entry still exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

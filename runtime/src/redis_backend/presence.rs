@@ -2,9 +2,9 @@
 //!
 //! Handles share one backend and differ in who owns the entries and subscriptions that they create.
 //! A session ends when its last handle is dropped: its subscriptions end immediately, and the lease
-//! task removes its entries. The backend stops when the last handle of all is dropped, without
-//! notifying Redis. Only `leave` is graceful, because leaving takes time and can fail, which a
-//! destructor cannot handle.
+//! task removes its entries. The backend stops without notifying Redis once every handle has been
+//! dropped. Only `leave` is graceful, because leaving takes time and can fail, which a destructor
+//! cannot handle.
 
 use std::fmt;
 use std::sync::Arc;

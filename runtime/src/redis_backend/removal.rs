@@ -4,7 +4,8 @@
 //! The ownership cache must neither forget an entry that may still exist nor restore one that was
 //! removed. It therefore forgets entries only when Redis confirms the removal, and does not restore
 //! them while the removal is in flight. If there is no reply, for example because the future was
-//! dropped, an audit decides.
+//! dropped, an audit (a check of the cache against Redis) determines whether the entries still
+//! exist.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Conversion of Redis replies to the API's types.
 //!
-//! The URL or the caller's client selects the protocol version, so both are accepted. RESP2 uses an
-//! array where RESP3 uses a set or a map.
+//! The URL or the caller's client selects the protocol version, so replies in both RESP2 and RESP3
+//! are accepted. RESP2 uses an array where RESP3 uses a set or a map.
 
 use bytes::Bytes;
 use redis::Value;

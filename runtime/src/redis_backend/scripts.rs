@@ -5,15 +5,16 @@
 //!
 //! - `leases`: origins, scored by the expiry time of their lease
 //! - `names`, `nodes`: the mapping from node name to origin, and its inverse
-//! - `dead`: origins that are being swept
+//! - `dead`: origins whose lease has ended and whose entries are being removed
 //! - `owners:<origin>`, `owned:<owner>`, `rows:<key>`: who owns which entry, indexed in both
 //!   directions
-//! - `lost:<origin>`: lost entries that have not been reported to the origin yet
+//! - `lost:<origin>`: entries that the origin no longer owns, and has not been told about yet
 //! - `deadlines`: keys with ephemeral entries, scored by the sequence number of their last expiry
 //!   change
 //! - `seq`: the latest sequence number, which is monotonic (`moment` in the scripts)
 //! - `run`: the Redis process's run id, the current epoch, and the sequence number at which that
-//!   epoch began
+//!   epoch began. A new epoch begins whenever Redis may have reverted to older data, as after a
+//!   restart.
 //!
 //! A key with only shared entries has no records.
 

@@ -1,4 +1,4 @@
-//! Request transport over Redis pub/sub, and discovery of the names that each node serves.
+//! Request transport over Redis pub/sub, and discovery of the request names that each node serves.
 //!
 //! There is one broadcast topic and one topic for each node. One task publishes and one connection
 //! receives, so a node's messages arrive in order across topics. When a node starts serving a name,

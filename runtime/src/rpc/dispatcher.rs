@@ -1,4 +1,4 @@
-//! Request dispatcher: a node's pending requests and the names that it serves.
+//! Request dispatcher: a node's pending requests and the request names that it serves.
 //!
 //! Incoming messages are dispatched immediately and in order on the node's thread: a reply to the
 //! waiting task, a request to the receiver registered for its name. A receiver must return quickly,

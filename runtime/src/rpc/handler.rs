@@ -1,9 +1,10 @@
 //! Execution of user request handlers.
 //!
-//! One task calls the handler in order of arrival, and each returned future runs in its own task.
-//! All run on the runtime that registered the handler, so user code never runs on the node's
-//! thread. Queued requests count as being handled, so one limit bounds both the queue and the
-//! tasks.
+//! One task calls the handler for each request in order of arrival, and each future that the
+//! handler returns runs in its own task. All these tasks run on the runtime that registered the
+//! handler, so user code never runs on the node's thread. Queued requests count towards the limit
+//! on requests being handled, so that one limit bounds both the length of the queue and the number
+//! of tasks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

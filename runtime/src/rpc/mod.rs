@@ -12,7 +12,7 @@
 //! # Layout
 //! - `dispatcher`: the dispatcher; `transport`: the transport trait; `cluster_transport`: its
 //!   implementation for a cluster
-//! - `pending`: the table of pending requests; `replies`: the reply stream of one
+//! - `pending`: the table of pending requests; `replies`: the reply stream of one request
 //! - `handler`: runs a user's handler; `incoming`: a received request
 //! - `envelope`: message headers; `error`: error types
 //! - `client/`: requests from processes that are not cluster members

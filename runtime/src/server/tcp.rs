@@ -1,4 +1,5 @@
-//! TCP listeners for the ports that are not used by peers.
+//! TCP listeners for the HTTP port and the Redis port, as opposed to the port that peers connect
+//! to.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,5 +1,5 @@
-//! Joining the cluster: bind the port, which may determine the node's name, load that name's data
-//! file, then join.
+//! Joining the cluster: binds the port, loads the data file, then joins. The port comes first
+//! because it may be part of the node's name, and the name selects the data file.
 
 use std::cmp::Reverse;
 use std::path::PathBuf;

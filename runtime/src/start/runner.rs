@@ -1,5 +1,5 @@
-//! The main loop of the node's thread. It forwards the presence actor's events to the handles, and
-//! executes their commands to leave or stop.
+//! The main loop of the node's thread. It forwards the presence actor's events to the `Node`
+//! handles, and executes the handles' commands to leave or stop.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! The CLI's abstraction over a cluster node and a node with a Redis backend.
 //!
 //! The CLI behaves the same with both. Where a feature does not apply, the reply explains why: for
-//! example, a Redis backend has a single copy of the data, and so no digest.
+//! example, a Redis backend has a single copy of the data, so it has no digest (the hash by which
+//! replicas are compared).
 
 use std::fmt::Display;
 

@@ -1,9 +1,10 @@
 //! `headcount import`: joins a cluster, copies a Redis database into it, and leaves.
 //!
-//! The importer is an ordinary member, and a write counts only once a peer has acknowledged it. Its
-//! fixed node name acts as a lock, because two concurrent imports would both find a list missing
-//! and both write it. A second import waits for the name for up to the join timeout. The summary
-//! goes to standard output, and everything else to stderr.
+//! The importer joins as an ordinary node, and a write counts as done only once a peer has
+//! acknowledged it. Every importer uses the same node name, so the name acts as a lock: a second
+//! import waits for it to become free, for up to the join timeout. Without this lock, two
+//! concurrent imports would both find a list missing and both write it. The summary goes to
+//! standard output, and everything else to stderr.
 
 use std::fmt::Write as _;
 use std::io::Write as _;

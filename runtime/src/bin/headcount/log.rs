@@ -1,7 +1,7 @@
 //! Logging to stderr.
 //!
-//! Other crates log only warnings and errors, and a plain log level applies only to headcount's
-//! crates. Standard output is reserved for the console.
+//! A plain log level such as `debug` applies only to headcount's crates: other crates then log at
+//! most warnings and errors. Standard output is reserved for the console.
 
 use std::io::IsTerminal as _;
 

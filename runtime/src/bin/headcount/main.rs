@@ -1,8 +1,9 @@
 //! The `headcount` CLI: runs a cluster node with a console, or a demo of a whole cluster.
 //!
-//! This file has only what all subcommands share: arguments, logging and exit codes. `0` means that
-//! a node left on request or that all demo checks passed, `1` a failure, with one `error:` line on
-//! stderr, `2` a usage error, and `130` an interruption before the node had left.
+//! This file has only what all subcommands share: arguments, logging and exit codes. The exit code
+//! is `0` if a node left on request or all demo checks passed, `1` after a failure (with one
+//! `error:` line on stderr), `2` after a usage error, and `130` if the process was interrupted
+//! before the node had left.
 //!
 //! # Layout
 //! - `args`: flags
@@ -13,7 +14,7 @@
 //! - `import`: `headcount import`, which copies a Redis database into a cluster (feature `redis`)
 //! - `ask`: `headcount ask`, which sends commands to a running node
 //! - `emit`: `headcount emit`, which sends a packet to sockets
-//! - `demo`: `headcount demo`; `headcount keygen` is one line here
+//! - `demo`: `headcount demo`; `headcount keygen` has no module and is implemented in this file
 
 mod args;
 mod ask;

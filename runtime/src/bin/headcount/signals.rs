@@ -1,8 +1,8 @@
 //! Signal handling: SIGINT (Ctrl-C) and SIGTERM request a graceful leave, and SIGHUP reloads the
 //! TLS certificate.
 //!
-//! Once a [`Signals`] exists, the first two no longer terminate the process. The caller decides how
-//! to handle both the first signal and a repeated one.
+//! Once a [`Signals`] exists, SIGINT and SIGTERM no longer terminate the process. The caller
+//! decides how to handle both the first signal and a repeated one.
 
 use std::convert::Infallible;
 use std::io;

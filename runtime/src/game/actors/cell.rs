@@ -1,8 +1,8 @@
 //! Actor cell: the thread-safe part of a local actor, which holds its mailbox and the state that
-//! its host requests.
+//! its host wants it to be in (running, draining, moving or aborted).
 //!
-//! The `actix` mailbox is not used, because jobs that have not started must be returned to their
-//! callers when the actor moves.
+//! The `actix` mailbox is not used, because queued calls (*jobs*) that have not started must be
+//! returned to their callers when the actor moves.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Actor driver: the future inside an actor's context that runs its jobs, reports player changes
-//! and takes snapshots.
+//! Actor driver: the future inside an actor's `actix` context that runs the calls queued in its
+//! mailbox, tells the actor when players join or leave, and takes snapshots.
 //!
 //! `actix` polls it like any other spawned future, so it is suspended while the actor waits with
 //! `ctx.wait`.

@@ -1,6 +1,7 @@
 //! Actor kinds: the names of a kind's keys and topics, and access to the data stored there.
 //!
-//! These keys are a stored format, version 1. `docs/internals/actors.md` lists them.
+//! The key names are part of the format of stored data, which is at version 1.
+//! `docs/internals/actors.md` lists them.
 
 use std::sync::{Arc, Once};
 

@@ -1,8 +1,8 @@
 //! Call routing: delivers a call to the node that hosts the actor.
 //!
-//! The caller routes by its local replica, which may be stale. A node that does not run the actor
-//! rejects the call, and the caller retries until its deadline. Invariant: a message that may have
-//! reached a handler is never resent.
+//! The caller looks up the actor's host in its local replica, which may be stale. A node that does
+//! not run the actor rejects the call, and the caller retries until its deadline. Invariant: a
+//! message that may have reached a handler is never resent.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! Actor task: starts an actor from its snapshot, polls it and reports how it exited.
 //!
-//! Timers bypass the mailbox. The task therefore checks the lease before every poll of the actor's
-//! future, and the mailbox checks it before every job. Only a future inside the actor's context can
-//! access the actor, which is the purpose of the [`Driver`].
+//! An actor may run only while its node holds a lease. The mailbox checks the lease before every
+//! queued call. Timers bypass the mailbox, so this task also checks the lease before every poll of
+//! the actor's future. The task cannot access the actor itself: only a future inside the actor's
+//! `actix` context can, and the [`Driver`] is that future.
 
 use std::cell::Cell as Flag;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,7 +1,8 @@
 //! Event streams of an actor's players and followers.
 //!
-//! Events are sent over pub/sub, so the notification that the actor has ended can be lost. A reader
-//! therefore checks the claim when idle, and a player verifies its seat after each gap.
+//! Events are sent over pub/sub, so the notification that the actor has ended can be lost. An idle
+//! stream therefore checks whether the actor's placement record (its *claim*) still exists. After
+//! each gap in the events, a player also verifies that it still has its seat.
 
 use std::fmt;
 use std::pin::Pin;

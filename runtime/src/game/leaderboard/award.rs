@@ -1,12 +1,13 @@
 //! Idempotent leaderboard awards: points are added at most once for each match.
 //!
-//! No operation writes two keys atomically, so a crash could separate a total from its
-//! deduplication marker. A player's total and recent matches are therefore stored in one string,
-//! the *record*, which is updated with `compare_and_set`. The hash holds only a copy of the total,
-//! which a repeated award rewrites.
+//! No operation writes two keys atomically. If a player's total and the list of matches already
+//! counted were separate keys, a crash could update one without the other. The total and the most
+//! recent matches are therefore stored in one string, the *record*, which is updated with
+//! `compare_and_set`. The leaderboard's hash holds only a copy of the total. Repeating an award
+//! adds no points, but writes that copy again.
 //!
-//! A record is a sequence of 8-byte little-endian words: the total, then the XXH3-64 of each match,
-//! newest first.
+//! A record is a sequence of 8-byte little-endian words: the total, then the XXH3-64 hash of each
+//! match's id, newest first.
 
 use headcount_presence::integer::parse_integer;
 use headcount_presence::{ClusterPresence, Error, Presence as _, TryAgain};

@@ -1,13 +1,14 @@
 //! Node leases. A lease is a string key that its holder renews twice a second with an atomic
 //! command.
 //!
-//! The holder trusts a renewal for a fixed duration, measured from when it *sent* the request.
-//! Another node revokes the lease only after it has *observed* the same value for that duration,
-//! using `compare_and_set` on that value. The holder therefore stops first, regardless of clock
-//! offsets.
+//! The holder treats its lease as valid for a fixed duration, measured from when it *sent* the
+//! renewal. Another node revokes the lease only after it has *observed* the key's value stay
+//! unchanged for that duration, and it uses `compare_and_set` on that value. The holder therefore
+//! stops using the lease before it is revoked, regardless of clock offsets.
 //!
-//! Invariant: an expired term never becomes valid again. The node starts a new term and reclaims
-//! its actors.
+//! A *term* is a period during which a node holds its lease without interruption. Invariant: an
+//! expired term never becomes valid again. Instead, the node starts a new term and claims its
+//! actors again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Once};

@@ -1,9 +1,10 @@
 //! Acknowledgement collection. A *round* collects the sockets' replies to one packet.
 //!
-//! Each socket's reply is a separate message, prefixed with the round number. A node's response to
-//! the command itself is its *final response*: no more replies follow from that node. Replies use
-//! their own request name and are handled on arrival, because in the command queue the final
-//! response could overtake them.
+//! Each socket's reply is a separate message, prefixed with the round number. The packet is sent to
+//! each node in a command, and the node's response to that command is its *final response*: no more
+//! replies follow from that node. Replies are sent under their own request name and are handled on
+//! arrival. If they waited in the namespace's command queue, the final response could overtake
+//! them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

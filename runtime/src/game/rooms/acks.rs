@@ -1,8 +1,8 @@
 //! Acknowledgements: the sockets' replies to a packet, collected in a
 //! [round](super::ack_collector).
 //!
-//! A node sends its final response once each of its selected sockets has replied, dropped the
-//! packet or disconnected.
+//! A node sends its final response, which tells the sender that no more replies follow, once each
+//! of its selected sockets has replied, dropped the packet or disconnected.
 
 use std::fmt;
 use std::sync::Arc;

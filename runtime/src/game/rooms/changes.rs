@@ -1,7 +1,8 @@
 //! Room change stream: creation and deletion of rooms, and joins and leaves of sockets.
 //!
 //! The stream remembers the state that it has reported. If a slow reader overflows the underlying
-//! watch, it receives the difference from the current state instead of a gap.
+//! watch, the reader receives the difference between the reported state and the current state,
+//! instead of a gap.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;

@@ -7,13 +7,14 @@
 //! | `s<socket>` | `<key>#<socket>` | the set of the rooms that it has joined |
 //! | `n` | none | a set: the (node, room) pairs that have sockets; an empty room name means any socket |
 //!
-//! With the Redis backend, the sets are those of socket.io-redis. `<key>` is its `key` option,
-//! followed by the namespace unless that is `/`. In that layout, room sets and socket sets share
-//! one key space, so a room named after a socket's id has no set of its own.
+//! With the Redis backend, the sets are those of socket.io-redis. `<key>` is that adapter's `key`
+//! option, followed by the namespace unless the namespace is `/`. In that layout, room sets and
+//! socket sets share one key space, so a room named after a socket's id has no set of its own.
 //!
-//! Entries in the last key are owned by the node, and all others by the sockets' sessions. A
-//! disconnected socket's entries are therefore removed in one step, and a failed node's are hidden
-//! or swept. A socket is also implicitly in the room named after its id, which needs no entry.
+//! Entries in the `n` key are owned by the node, and all others by the sockets' sessions. A
+//! disconnected socket's entries are therefore removed in one step, and a failed node's entries are
+//! hidden (in a cluster) or removed by another node (with Redis). A socket is also implicitly in
+//! the room named after its id, which needs no entry.
 
 use futures::future::{try_join, try_join_all};
 use headcount_presence::{Error, Presence};

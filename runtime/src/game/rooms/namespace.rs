@@ -1,7 +1,7 @@
 //! Per-node namespace state: the local sockets, and the execution of commands from other nodes.
 //!
-//! Each namespace has its own [queue](super::queue) for incoming commands. If it overflows, all
-//! local sockets of the namespace receive a gap event.
+//! Each namespace has its own [queue](super::queue) for incoming commands. If the queue overflows,
+//! all local sockets of the namespace receive a gap event.
 
 use std::collections::BTreeMap;
 use std::fmt;

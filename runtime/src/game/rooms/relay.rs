@@ -1,9 +1,9 @@
 //! Relay: executes room requests on behalf of external clients such as emitters.
 //!
 //! A client sends a command in the format that nodes use with each other. The relay validates it,
-//! finds the nodes that have selected sockets, and forwards it to each, including this node. This
-//! node therefore need not have opened the namespace, and a successful reply means that every
-//! selected node has executed the command.
+//! finds the nodes that have selected sockets, and forwards the command to each of them. The
+//! relay's own node is treated like any other, so it need not have opened the namespace, and a
+//! successful reply means that every selected node has executed the command.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //! A socket's local room membership changes under a lock. In a cluster, its entries are written
 //! under the same lock. Redis writes need a network round trip, so one task for each socket
 //! performs them in order, and the caller waits without holding the lock. The entries are removed
-//! when the session is dropped, which that task does after its last write.
+//! when the session is dropped, and with Redis the socket's task drops it after the last write.
 
 #[cfg(feature = "redis")]
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //!
 //! `socketioxide` tracks the local sockets and their rooms itself, and does not report joins and
 //! leaves to an adapter. The adapter therefore sends each command to every server that has the
-//! namespace, and queries them for rooms and sockets. Cluster membership identifies those servers,
-//! so a failed server is not waited for. Each namespace uses its own request names, so an
+//! namespace, and queries those servers for rooms and sockets. Cluster membership identifies those
+//! servers, so a failed server is not waited for. Each namespace uses its own request names, so an
 //! overloaded or closed namespace does not affect others.
 //!
 //! Only this module depends on `socketioxide-core`, whose traits may change with any release.

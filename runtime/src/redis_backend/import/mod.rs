@@ -1,4 +1,5 @@
-//! Redis import: an idempotent, one-time copy of a Redis database into a presence.
+//! Redis import: an idempotent, one-time copy of a Redis database into any implementation of
+//! `Presence` (the *target*).
 //!
 //! Each key is read in full and compared with the target. The target's content must be a subset of
 //! the source's: some of a set's members, some of a hash's fields with the same values, or a prefix

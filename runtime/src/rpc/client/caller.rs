@@ -1,9 +1,9 @@
 //! Client side of the protocol: sends requests to one node and fails over to another.
 //!
-//! One task owns the connection. Until that task takes a call, the caller can still withdraw it at
-//! its deadline. Calls are written in order. When the connection is lost, calls that were not
-//! completely written are resent to the next node, ahead of later calls. All other pending calls
-//! fail with an unknown outcome.
+//! One task owns the connection. If a call reaches its deadline before that task has taken it from
+//! the queue, the caller withdraws the call and it is never sent. Calls are written in order. When
+//! the connection is lost, calls that were not completely written are resent to the next node,
+//! ahead of later calls. All other pending calls fail with an unknown outcome.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

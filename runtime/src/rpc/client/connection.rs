@@ -1,10 +1,10 @@
 //! Client connection: a bidirectional message stream that uses the same framing as links. Both ends
 //! use this type.
 //!
-//! Each message is a frame of the stream class. An idle end sends heartbeats, and the connection
-//! fails if nothing arrives for [`IDLE_TIMEOUT`]. Partial reads and writes are buffered here, so
-//! [`ClientConnection::recv`] is cancel safe. Invariant (backpressure): reading pauses while
-//! [`ClientConnection::max_unsent`] bytes are waiting to be sent.
+//! Each message is sent as one frame of [`Class::Stream`]. An idle end sends heartbeats, and the
+//! connection fails if nothing arrives for [`IDLE_TIMEOUT`]. Partial reads and writes are buffered
+//! here, so [`ClientConnection::recv`] is cancel safe. Invariant (backpressure): reading pauses
+//! while [`ClientConnection::max_unsent`] bytes are waiting to be sent.
 
 use std::io;
 use std::pin::Pin;

@@ -1,8 +1,8 @@
 //! HTTP connection management.
 //!
-//! A connection is limited to one request and a few seconds. At the connection limit, the oldest is
-//! closed so that a new one never waits. A health probe sends its request immediately, so it is
-//! answered before idle or slow connections can evict it.
+//! A connection is limited to one request and a few seconds. At the connection limit, the oldest
+//! connection is closed so that a new one never waits. A health probe sends its request
+//! immediately, so it is answered before idle or slow connections can evict it.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;

@@ -1,4 +1,4 @@
-//! Key inspection for the dashboard's search.
+//! A preview of a data key's contents, owners and home node, for the dashboard's search.
 
 use headcount_presence::{InspectLimits, KeyInfo, KeyItem};
 use serde::Serialize;

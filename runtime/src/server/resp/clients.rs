@@ -1,7 +1,7 @@
 //! The registry of connected clients, with each one's metadata and pending pub/sub messages.
 //!
-//! A publisher adds the encoded message to a client's inbox while it holds the state lock. The lock
-//! order is therefore the state first, then an inbox.
+//! A publisher adds the encoded message to a client's inbox while it holds the lock on the node's
+//! state. Code that needs both locks must therefore take the state lock before an inbox's lock.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

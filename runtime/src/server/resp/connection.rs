@@ -2,11 +2,12 @@
 //! once.
 //!
 //! Many clients send a whole pipeline before they read, so the connection keeps reading while
-//! replies are pending. Beyond `resp.max_unread_bytes`, it stops executing commands until the
-//! client reads.
+//! replies are pending. Once the pending replies exceed `resp.max_unread_bytes`, it stops executing
+//! commands until the client reads.
 //!
-//! Other clients close the connection without reading at all. As in Redis, the commands already
-//! received are still executed, so a failed read or write does not end the connection before that.
+//! Some clients close the connection without reading at all. As in Redis, the commands already
+//! received are still executed, so a failed read or write does not end the connection until they
+//! have run.
 
 use std::future::poll_fn;
 use std::io;

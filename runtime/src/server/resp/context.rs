@@ -1,5 +1,5 @@
-//! The context of a data command while the state lock is held, and its continuation if it has to
-//! wait.
+//! The context in which a data command runs while the node's state is locked. A command that has to
+//! wait defers the rest of its work, which then runs without the lock.
 
 use std::sync::Arc;
 

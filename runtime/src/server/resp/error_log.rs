@@ -1,8 +1,8 @@
 //! The log of refused commands.
 //!
 //! Libraries often swallow an error reply, so the operator must learn of it from the node. Each
-//! kind of error is logged once. Clients choose parts of the text, so the number of kinds is
-//! bounded.
+//! kind of error is logged once. An error's text can include client input, so a client could
+//! produce any number of kinds. The number of kinds that are logged is therefore limited.
 
 use std::collections::BTreeSet;
 

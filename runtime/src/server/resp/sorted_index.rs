@@ -2,9 +2,10 @@
 //! values.
 //!
 //! A small set is sorted for each command. A large one is sorted once, outside the state lock, and
-//! its index then tracks the hash until it has been unused for ten minutes. This table is locked
-//! after the state. Creating or dropping a follower takes the state lock, so neither may happen
-//! while the table is locked.
+//! its index then tracks the hash until it has been unused for ten minutes.
+//!
+//! Lock order: take the state lock before the lock on the table of indexes. Creating or dropping an
+//! index takes the state lock, so neither may happen while the table is locked.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Transactions: `MULTI`, `EXEC` and `DISCARD`.
 //!
-//! Commands that run on the local replica execute under one acquisition of the lock. An atomic
-//! command may have to wait for its home node, so it must be alone in the transaction, or be an
-//! increment followed by `EXPIRE` of the same key. `EXEC` rejects any other combination before
+//! Commands that run on the local replica execute under one acquisition of the state lock. An
+//! atomic command may have to wait for its home node, so it must be alone in the transaction, or be
+//! an increment followed by `EXPIRE` of the same key. `EXEC` rejects any other combination before
 //! anything runs.
 
 use std::sync::Arc;

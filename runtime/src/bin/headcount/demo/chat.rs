@@ -1,7 +1,8 @@
 //! Counts of the chat messages that a node receives, by sending node.
 //!
 //! Each message carries its sender's node name. This makes the final check exact: a node must have
-//! received each message from the others once, and the node that was killed can be excluded.
+//! received each message of the other nodes exactly once, and the messages of the killed node can
+//! be left out of the count.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

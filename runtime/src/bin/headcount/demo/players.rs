@@ -2,7 +2,8 @@
 //!
 //! A player consists of ephemeral entries owned by its node: a member of its lobby's set, and its
 //! own hash. Players move between lobbies, chat, play games that increment shared counters, and
-//! leave. The list here is the reference that the cluster's state is checked against.
+//! leave. This module keeps its own list of the players, against which the cluster's state is
+//! checked.
 
 use std::collections::BTreeSet;
 

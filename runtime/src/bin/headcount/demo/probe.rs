@@ -1,8 +1,8 @@
 //! The replication latency probe.
 //!
-//! It writes a key on one node and polls for the new value on the next, rotating through the pairs.
-//! It busy-polls for the first few milliseconds, because sleeping would measure the timer's
-//! resolution, and sleeps between polls after that.
+//! It writes a key on one node and polls for the new value on the next node, using each such pair
+//! of nodes in turn. It busy-polls for the first few milliseconds, because sleeping would measure
+//! the timer's resolution, and sleeps between polls after that.
 
 use std::time::{Duration, Instant};
 

@@ -2,7 +2,7 @@
 //! plain line per second.
 //!
 //! Narration is printed above the table. The display does not affect the demo, which runs the same
-//! without a reader.
+//! whether or not its output is read.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};

@@ -1,7 +1,8 @@
 //! Actor host: a task on the node's thread that reconciles the local actors of one kind with their
-//! claims.
+//! claims. A *claim* is the replicated record of which node runs an actor. To *reconcile* an actor
+//! is to start, resume or stop it, or to take it over, as its claim requires.
 //!
-//! The task only decides which ids to reconcile: those whose claim changed, those whose actor
+//! The task only decides which actor ids to reconcile: those whose claim changed, those whose actor
 //! exited, or all of them after a lease has ended. An id is retried if reconciling it failed or had
 //! an unknown outcome.
 //!

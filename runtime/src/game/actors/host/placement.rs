@@ -1,8 +1,11 @@
-//! Actor placement and failover: reconciles one actor with its claim.
+//! Actor placement and failover: reconciles one actor with its *claim*, the replicated record of
+//! which node runs it.
 //!
-//! Invariant: an actor starts or resumes only after the claim's home node has accepted a claim with
-//! this node's current term. An update with an unknown outcome is therefore safe: if it appears
-//! later, it names this term without a running actor, and the actor is claimed again.
+//! Invariant: an actor starts or resumes only after the home node of the claim's key has accepted a
+//! claim that names this node's current *term* (the period for which the node has held its lease
+//! without interruption). A claim update with an unknown outcome is therefore safe. If the update
+//! takes effect later, the host finds a claim that names its term but has no running actor, and
+//! claims the actor again.
 
 use std::sync::Arc;
 use std::time::Duration;

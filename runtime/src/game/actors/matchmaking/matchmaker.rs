@@ -1,9 +1,10 @@
 //! Matchmaker: the hosted actor that creates the matches of one pool.
 //!
-//! Joins are serialized, so two concurrent players end up in the same match. A ticket waits as a
-//! pending request and therefore receives at most one offer. The matchmaker stores an offer before
-//! it replies, so a ticket that missed the reply gets the same match when it retries, even after
-//! the matchmaker fails over.
+//! Joins are handled one at a time, so two players who join concurrently end up in the same match.
+//! A *ticket* is a party's request for a match, and an *offer* is the reply that names the match. A
+//! ticket waits as a pending request and therefore receives at most one offer. The matchmaker
+//! stores an offer before it replies, so if the reply is lost, the resubmitted ticket gets the same
+//! match, even after the matchmaker fails over.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,8 +1,9 @@
 //! Matchmaking: the side that runs on a player's node.
 //!
-//! Each pool has one hosted actor, its `matchmaker`, which serializes concurrent players. It needs
-//! no snapshot: matches track their own seats, and a ticket is kept on its player's node, which
-//! resubmits it periodically. `grouping` decides which tickets form a match.
+//! Each pool has one hosted actor, its `matchmaker`, which handles concurrent joins one at a time.
+//! The matchmaker needs no snapshot: matches track their own seats, and each *ticket* (a party's
+//! request for a match) is kept on its player's node, which resubmits it periodically. `grouping`
+//! decides which tickets form a match.
 
 mod grouping;
 mod matchmaker;

@@ -1,7 +1,7 @@
 //! The console command parser.
 //!
-//! A line is one of the console's own commands, or a [`Command`], which runs on every backend. What
-//! neither accepts falls through to the command table of the Redis port. Command names are
+//! A line is one of the console's own commands, or a [`Command`], which runs on every backend. Any
+//! other line is passed on to the command table of the Redis port. Command names are
 //! case-insensitive, and a wrong number of arguments produces Redis's error message.
 
 use std::num::NonZeroUsize;

@@ -1,4 +1,5 @@
-//! Fall-through to the command table of the Redis port, and formatting of its replies.
+//! Runs the commands that the console does not implement itself through the command table of the
+//! Redis port, and formats their replies.
 
 use bytes::Bytes;
 

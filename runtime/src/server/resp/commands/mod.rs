@@ -4,7 +4,7 @@
 //!
 //! A new command needs a function in its family, an entry in `table` and in
 //! `docs/redis-commands.md`, and a line in `runtime/tests/differential/redis_port/templates.rs`.
-//! The console then has it too, unless its entry is marked `CONNECTION`.
+//! The command is then also available in the console, unless its entry is marked `CONNECTION`.
 
 // The table gives all functions one signature, and `()` is the reply OK.
 #![allow(

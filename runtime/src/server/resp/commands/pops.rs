@@ -2,8 +2,9 @@
 //!
 //! A pop with a count is a sequence of single pops, so another client may take elements in between.
 //! The client receives what was popped even if a later pop fails. The exception is a pop with an
-//! unknown outcome: the client must learn that members may be lost, so it gets the error, and the
-//! members that this node holds are put back. List elements are requeued automatically.
+//! unknown outcome: the client must learn that members may have been lost, so it gets the error,
+//! and the members that the command had already popped are put back. List elements are requeued
+//! automatically.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,5 @@
 //! Score commands of sorted sets, which are stored as hashes of integers. Commands that need the
-//! order are in `sorted_set_ranges`.
+//! members in sorted order are in `sorted_set_ranges`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,6 +1,7 @@
 //! Listeners for Redis clients: a TCP port with optional TLS, and a Unix socket.
 //!
-//! Client connections never use the file descriptors that the node needs for its links.
+//! The number of client connections is limited, so that enough file descriptors remain for the
+//! node's links.
 
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
