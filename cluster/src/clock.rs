@@ -3,9 +3,10 @@
 //! An HLC timestamp has 48 bits of milliseconds and a 16-bit counter, so it sorts as one `u64` and
 //! approximates wall time. The clock never goes backwards and is ahead of every timestamp it has
 //! issued or accepted. It does not follow a peer that is more than [`HlcClock::max_skew_ms`] ahead,
-//! so one faulty clock cannot advance the whole cluster's. HLC timestamps only order writes: expiry
-//! uses wall time, which a peer's timestamps cannot advance. Cores never read a clock. Shells pass
-//! the time in, so that a simulation can control it.
+//! so one faulty clock cannot advance the HLCs of the whole cluster. HLC timestamps only order
+//! writes: expiry uses wall time, which a peer's timestamps cannot advance. The state machines
+//! (*cores*) never read a clock. The IO code that drives them (*shells*) passes the time in, so
+//! that a simulation can control it.
 
 use std::fmt;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

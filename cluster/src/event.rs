@@ -1,8 +1,8 @@
 //! Cluster events: membership changes, link changes and received frames.
 //!
 //! Events are ordered per peer. `MemberUp` precedes the member's first `LinkUp`. Frames arrive
-//! between a `LinkUp` and its `LinkDown`, in sending order within each class. No event for an
-//! origin follows its `MemberGone`.
+//! between a `LinkUp` and its `LinkDown`, in sending order within each traffic class. No event for
+//! an origin follows its `MemberGone`.
 
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 //!
 //! chitchat disseminates membership and detects failures. This module gives it a socket on our
 //! network abstraction and converts its state into [`LiveNode`]s. A node publishes only its id, its
-//! version, its broken links, and a key when it leaves.
+//! version, its broken links, and, when it leaves, a marker that says so.
 //!
 //! Membership size has a hard limit. Every datagram carries a digest with one entry of up to 85
 //! bytes per known incarnation, and must fit into 65,507 bytes. Beyond about 700 entries, chitchat

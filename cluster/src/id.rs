@@ -1,9 +1,9 @@
 //! Node identity: names, incarnations and origins.
 //!
 //! A [`NodeId`] is the name that an operator configures, and is stable across restarts. An
-//! [`Incarnation`] distinguishes runs of the same node. An [`Origin`] hashes both into 64 bits. It
-//! identifies the author of a write, and is the only one of the three that is stored in every
-//! entry. Invariant: two runs never share an origin, because sequence numbers are counted per
+//! [`Incarnation`] distinguishes runs of the same node. An [`Origin`] hashes both into 64 bits. The
+//! origin identifies the author of a write, and is the only one of the three that is stored in
+//! every entry. Invariant: two runs never share an origin, because sequence numbers are counted per
 //! origin and would otherwise collide.
 
 use std::cmp::Ordering;

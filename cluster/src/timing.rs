@@ -1,7 +1,7 @@
 //! Fixed retry intervals and timeouts.
 //!
-//! They are defined here and not in the shells, so that a simulation that runs the cores without
-//! the shells uses the same timing.
+//! They are defined here and not in the IO code, so that a simulation that runs only the state
+//! machines uses the same timing.
 
 use std::time::Duration;
 

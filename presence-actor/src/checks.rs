@@ -1,8 +1,8 @@
 //! Command validation that does not depend on stored data.
 //!
-//! It covers sizes, counts and expiry times. The state and every other backend of
-//! [`Presence`](crate::Presence) call these functions, so that all backends reject a call with the
-//! same error.
+//! It covers sizes, counts and expiry times. The node's own state machine and every other backend
+//! of [`Presence`](crate::Presence) call these functions, so that all backends reject a call with
+//! the same error.
 
 use headcount_cluster::WallMs;
 

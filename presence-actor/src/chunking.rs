@@ -1,8 +1,9 @@
 //! Chunked sending of large messages to one peer.
 //!
-//! Other pending data is sent between parts, so small messages on other topics overtake a large
-//! one. Later messages on the large message's own topic queue here behind it, which preserves the
-//! invariant that each topic stays in order. Only messages on [`REPLY_TOPIC`] are unordered.
+//! A large message is sent in parts. Other pending data is sent between the parts, so small
+//! messages on other topics overtake the large one. Later messages on the large message's own topic
+//! queue here behind it, which preserves the invariant that each topic stays in order. Only
+//! messages on [`REPLY_TOPIC`] are unordered.
 
 use std::collections::{BTreeMap, VecDeque};
 

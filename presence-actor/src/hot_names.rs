@@ -1,9 +1,10 @@
 //! Hot key and topic detection: the most frequently written keys and most frequently published
 //! topics.
 //!
-//! Names are sampled at a rate that decreases within each round, and each sample is weighted by the
-//! number skipped. A node that writes millions of entries a second therefore pays one subtraction
-//! for each. Counts from earlier rounds decay, so the result estimates the current rate.
+//! Names are sampled at a rate that decreases within each gossip round, and each sample is weighted
+//! by the number of names skipped. A name that is skipped costs only one subtraction, which matters
+//! on a node that writes millions of entries a second. Counts from earlier rounds decay, so the
+//! result estimates the current rate.
 
 use std::time::Duration;
 

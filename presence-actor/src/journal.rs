@@ -1,8 +1,8 @@
 //! The journal: every change to the replica, as ordered records for the data file.
 //!
 //! A file begins with a snapshot, followed by operations and any snapshots loaded from peers. A
-//! node therefore replays its file just as it processes a peer's data, and entries keep their dots.
-//! The shell handles checksums and file I/O.
+//! node therefore replays its file just as it processes a peer's data, and entries keep their dots
+//! (origin and sequence number). The shell handles checksums and file I/O.
 //!
 //! This is a stored format, together with [`Op`](crate::op::Op) and
 //! [`SnapshotPart`](crate::wire::SnapshotPart): only append variants, never reorder them, and

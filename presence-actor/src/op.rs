@@ -1,9 +1,10 @@
 //! Replicated operations, the items of an origin's stream.
 //!
-//! An operation records its effect, and which of the entries that it removes its author had
-//! *observed*. Applying it removes and adds exactly those entries, so the outcome does not depend
-//! on when it arrives. Conflicts between the remaining entries are resolved at read time
-//! ([`crate::store`]). An author has always observed its own earlier entries, and never lists them.
+//! An operation records the entries that it adds, and the entries that it removes. It removes only
+//! entries that its author had *observed*. Applying it adds and removes exactly the recorded
+//! entries, so the outcome does not depend on when it arrives. Conflicts between the remaining
+//! entries are resolved at read time ([`crate::store`]). An author has always observed its own
+//! earlier entries, and never lists them.
 //!
 //! Variants are numbered on the wire in declaration order: append only, and never reorder or reuse
 //! a number.

@@ -1,11 +1,12 @@
-//! The ordered send queue for one peer: frames, interest updates and messages.
+//! The ordered send queue for one peer: frames, subscription (*interest*) updates and pub/sub
+//! messages.
 //!
 //! Operations are not queued: they stay in this node's log, and each message records the operation
 //! after which it was published. A large message that reaches the front moves to the
 //! [chunk queue](crate::chunking). Messages are bounded in bytes, with a separate budget for large
-//! ones so that they cannot crowd out small ones. Where messages were dropped, the peer is sent
-//! their number at that position. Invariant: the queue is private to this module, so its counters
-//! always match its contents.
+//! ones so that they cannot crowd out small ones. If messages are dropped, the peer is sent a count
+//! of them in their place. Invariant: the queue is private to this module, so its counters always
+//! match its contents.
 
 use std::collections::VecDeque;
 

@@ -1,11 +1,11 @@
 //! Seeded randomness for code that gets its entropy from the operating system.
 //!
-//! Hash map keys and chitchat's generators come from `getrandom`, where no seed can be injected.
-//! This crate therefore defines that symbol itself: the dynamic loader prefers a program's own
-//! definition to the C library's, so every caller reaches ours. A seeded thread gets numbers
-//! derived from its seed, and other threads use the system call. Invariant: each thread has one
-//! random stream. A run therefore has its own thread, seeds it before any map or generator exists
-//! there, and never moves to another thread.
+//! The hash seeds of maps and the seeds of chitchat's random generators come from `getrandom`,
+//! where no seed can be injected. This crate therefore defines that symbol itself: the dynamic
+//! loader prefers a program's own definition to the C library's, so every caller reaches ours. A
+//! seeded thread gets numbers derived from its seed, and other threads use the system call.
+//! Invariant: each thread has one random stream. A run therefore has its own thread, seeds it
+//! before any map or generator exists there, and never moves to another thread.
 //!
 //! This is the only file in this crate that uses `unsafe`, which overriding a C library symbol
 //! requires.

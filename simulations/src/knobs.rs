@@ -1,8 +1,8 @@
 //! Chooses the internal limits that a plan's nodes run with.
 //!
 //! The choice follows from the plan's seed and scenario name, so a saved plan needs no field for
-//! it. Each knob has its own random stream, derived from its name: adding or renaming one changes
-//! neither the others nor the plan's steps.
+//! it. Each limit that can be shrunk (a *knob*) has its own random stream, derived from its name:
+//! adding or renaming one changes neither the others nor the plan's steps.
 
 use headcount_cluster::knobs::Knob;
 use xxhash_rust::xxh3::xxh3_64;

@@ -5,9 +5,10 @@
 //! median. Small differences are ignored, because a stable clock is more useful than one that is
 //! adjusted constantly.
 //!
-//! Invariant: a single wrong clock does not change the time of a node that has compared its clock.
-//! If the clocks have no majority, because they are split evenly or a node has lost all its peers,
-//! the time continues unchanged. Nodes of version 0.1.0 are not pinged, and use their own clocks.
+//! Invariant: a single wrong clock does not change the time of a node that has compared its own
+//! clock with its peers' clocks. If no majority of the clocks agrees, because they are split evenly
+//! or the node has lost all its peers, the node's time keeps running without a new adjustment.
+//! Nodes of version 0.1.0 are not pinged, and use their own clocks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

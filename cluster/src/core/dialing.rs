@@ -1,9 +1,10 @@
 //! Outbound connections, and the redial loops that keep a link to each member.
 //!
 //! In each pair, the node with the smaller name dials. It retries with backoff until the member is
-//! Gone. If no link results, because it does not know the other node or cannot reach it, the other
-//! node dials too. Neither dials while a link exists. A *dial* is one connection attempt with its
-//! handshake. It probes a seed, establishes a link, or notifies an incarnation that it is Gone.
+//! Gone. If that produces no link, because the dialing node does not know the other node or cannot
+//! reach it, the node with the larger name dials too. Neither dials while a link exists. A *dial*
+//! is one connection attempt with its handshake. Its purpose is to probe a seed, to establish a
+//! link, or to tell a process that its incarnation has been declared Gone.
 
 use std::fmt;
 use std::net::SocketAddr;

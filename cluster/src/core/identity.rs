@@ -1,8 +1,8 @@
-//! Reincarnation and name conflicts.
+//! Reincarnation (continuing under a new incarnation without a restart) and name conflicts.
 //!
-//! A peer that considers this node Gone, or knows a newer incarnation of it, notifies it. The node
-//! then continues under a higher incarnation, at most once per [`MIN_REINCARNATION_INTERVAL`]. A
-//! leaving node never reincarnates: peers that received its leave frame correctly report it as
+//! A peer notifies this node if it considers the node Gone or knows a newer incarnation of it. This
+//! node then continues under a higher incarnation, at most once per [`MIN_REINCARNATION_INTERVAL`].
+//! A leaving node never reincarnates: peers that received its leave frame correctly report it as
 //! Gone, and a new incarnation would disappear without notice.
 
 use std::net::SocketAddr;

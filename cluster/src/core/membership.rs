@@ -4,14 +4,16 @@
 //! live set, evidence from links (a handshake, data, a leave) and the time. The outputs are
 //! [`MembershipEvent`]s. The shells handle gossip, sockets and timers. Each incarnation moves from
 //! Up to Down, and from there to Up or Gone. Invariants, which tests cite by number:
-//! 1. a Gone incarnation never returns, for as long as the fence remembers it;
+//! 1. a Gone incarnation never returns, for as long as the list of Gone incarnations (the *fence*)
+//!    remembers it;
 //! 2. each name has at most one incarnation that is not Gone, and it is the highest that was seen;
 //! 3. a member is announced Gone only once, and only after it was announced Up;
-//! 4. suspicion only leads to Down; Gone requires the grace period *while this node runs*, a leave
-//!    or a successor.
+//! 4. suspicion only leads to Down; Gone requires a graceful leave, a newer incarnation, or that
+//!    the grace period passes *while this node runs*.
 //!
-//! In invariant 4, a pause of this process does not count, because the process received nothing
-//! during it. After a pause, it suspects no other node until it has been running again for a while.
+//! In invariant 4, a pause of this process does not count towards the grace period, because the
+//! process received nothing during it. After a pause, it suspects no other node until it has been
+//! running again for a while.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;

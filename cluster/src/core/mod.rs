@@ -1,10 +1,11 @@
 //! The cluster protocol core: a state machine without IO that tracks which nodes are alive, which
 //! are linked, and which must be dialed and when.
 //!
-//! Its inputs are gossip, dial results, hellos, link failures and time. Its outputs are actions for
-//! the shell. After each input, the shell polls outputs until there are none, and calls the core
-//! again at [`Core::next_wake`]. The core opens no socket and reads no clock: production drives it
-//! from [`net`](crate::net), and a simulation from its own network.
+//! Its inputs are gossip, dial results, hellos (the first message of a handshake), link failures
+//! and time. Its outputs are actions for the *shell*, the code that performs the IO. After each
+//! input, the shell polls outputs until there are none, and calls the core again at
+//! [`Core::next_wake`]. The core opens no socket and reads no clock: production drives it from
+//! [`net`](crate::net), and a simulation from its own network.
 //!
 //! Times are relative to an arbitrary fixed point, the same for all inputs. Invariants: `MemberUp`
 //! is emitted before the member's `LinkUp`; a link that is not registered here is stopped; and a

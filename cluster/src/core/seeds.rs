@@ -1,8 +1,8 @@
 //! Joining a cluster. Seeds are probed at startup, and for as long as any of them is not a member.
 //!
 //! A probe is a handshake without a link. It distinguishes a wrong seed from a dead one before any
-//! gossip is exchanged, and checks that this node's name and incarnation are available. Names are
-//! resolved again for each probe, and only addresses that answered as nodes of this cluster are
+//! gossip is exchanged, and checks that this node's name and incarnation are available. Host names
+//! are resolved again for each probe, and only addresses that answered as nodes of this cluster are
 //! passed to gossip. Probing never stops while a seed is missing, so two groups that started
 //! separately merge as soon as one reaches a seed of the other. Each problem is logged once, and
 //! again when it is resolved. An unresponsive seed causes no warning before `join_timeout`, because

@@ -1,13 +1,14 @@
 //! Direct writes. While a link is idle, any thread may write to its socket without waking the
 //! node's thread.
 //!
-//! The link's task lends out the writer when it has written everything, and takes it back together
-//! with any bytes that the socket did not accept. Invariant: a thread takes frames from the layer
-//! above only while it holds the lent writer, or has [disabled](super::Link::disable_direct_writes)
-//! direct writes. Frames therefore reach the socket in the order in which they were taken.
+//! When the link's task has written all queued frames, it lends out the socket's writer. It later
+//! takes the writer back, together with any bytes that the socket did not accept. Invariant: a
+//! thread takes frames from the layer above only while it holds the lent writer, or has
+//! [disabled](super::Link::disable_direct_writes) direct writes. Frames therefore reach the socket
+//! in the order in which they were taken.
 //!
-//! The writer also stays here while the link's task waits for the socket, so that
-//! [`DirectWriter::keep_alive`] can always use it.
+//! The writer also stays available to other threads while the link's task waits for the socket, so
+//! that [`DirectWriter::keep_alive`] can always use it.
 
 use std::future::poll_fn;
 use std::ops::RangeInclusive;

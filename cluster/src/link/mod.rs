@@ -1,10 +1,11 @@
 //! Links: the handles through which the layer above sends on established connections.
 //!
-//! A [`Link`] only queues frames; the session that owns the socket drains the queue. It is cheap to
-//! clone and confined to one thread. Order is preserved within a class. Invariant: a stopped link
-//! accepts and delivers nothing, so a stale handle cannot send to the wrong incarnation. The
-//! decision logic is pure: [`frame`], [`handshake`], [`client`], [`outbox`]. Other threads write to
-//! an idle link through its [`DirectWriter`].
+//! A [`Link`] only queues frames; the session that owns the socket drains the queue. A link is
+//! cheap to clone and confined to one thread. Order is preserved within each traffic class
+//! (control, stream or bulk). Invariant: a stopped link accepts and delivers nothing, so a stale
+//! handle cannot send to the wrong incarnation. The decision logic is pure: [`frame`],
+//! [`handshake`], [`client`], [`outbox`]. Other threads write to an idle link through its
+//! [`DirectWriter`].
 
 pub mod client;
 pub mod direct_write;

@@ -1,14 +1,15 @@
 //! The outbox: three bounded priority queues of frames for one peer.
 //!
-//! Control frames are sent first, then stream, then bulk. After a megabyte of stream frames one
-//! bulk frame is sent, so that a busy cluster does not starve a peer that is catching up.
-//! Invariants: a class accepts a frame only while it holds less than its capacity, so the last
-//! frame may exceed the capacity and any valid frame can be sent; a class that refused a frame
-//! reports exactly once that it has drained below half its capacity; a leave frame follows
+//! Each traffic class has its own queue. Control frames (such as heartbeats) are sent first, then
+//! stream frames (operations and messages), then bulk frames (snapshots). After a megabyte of
+//! stream frames one bulk frame is sent, so that a busy cluster does not starve a peer that is
+//! catching up. Invariants: a class accepts a frame only while it holds less than its capacity, so
+//! the last frame may exceed the capacity and any valid frame can be sent; a class that refused a
+//! frame reports exactly once that it has drained below half its capacity; a leave frame follows
 //! everything that was queued before it.
 //!
 //! A queue of a few megabytes keeps a fast link busy, but on a slow link it delays every later
-//! frame. Low-priority frames are therefore queued only while the stream is
+//! frame. Low-priority frames are therefore queued only while the stream queue is
 //! [below its low watermark](Outbox::is_below_low_watermark).
 
 use std::collections::VecDeque;

@@ -1,8 +1,9 @@
 //! Client admission control.
 //!
-//! The listener passes a client's first message to this module. An accepted connection goes to the
-//! layer above, which asks for clients once it can serve them. Invariant: a client counts against
-//! [`MAX_CLIENTS`] for as long as its [`ClientSlot`] exists, and never against a limit for nodes.
+//! A client is a process that connects to a node without becoming a member. The listener passes a
+//! client's first message to this module. An accepted connection goes to the layer above, which
+//! asks for clients once it can serve them. Invariant: a client counts against [`MAX_CLIENTS`] for
+//! as long as its [`ClientSlot`] exists, and never against a limit for nodes.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;

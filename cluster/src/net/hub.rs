@@ -1,8 +1,9 @@
 //! The state that a node's tasks share: the core, and the code that executes its outputs.
 //!
 //! Everything here is synchronous and runs on one thread. A task with an input for the core
-//! [drives](Hub::drive) it, and all resulting outputs are dispatched before the next input. Inputs
-//! are therefore never interleaved, and events have the order of the calls.
+//! [drives](Hub::drive) the core, and all resulting outputs are dispatched before the next input.
+//! Inputs are therefore never interleaved, and events are emitted in the order of the inputs that
+//! caused them.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;

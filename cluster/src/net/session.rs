@@ -4,7 +4,8 @@
 //! The reader and the writer are separate tasks, so that neither starves the other. The writer
 //! batches queued frames into one write. The reader decodes all frames of each read and waits when
 //! the layer above falls behind, which applies TCP backpressure to the peer. The session makes no
-//! decisions: frames and leaves go to the hub, and the hub stops a link through its handle.
+//! decisions: it passes received frames and leave notices to the hub (the state that the node's
+//! tasks share), and the hub stops a link through its handle.
 
 use std::io;
 use std::pin::pin;

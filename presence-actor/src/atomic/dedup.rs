@@ -1,13 +1,14 @@
 //! Deduplication records for atomic commands, so that no home node executes a call twice.
 //!
 //! Every node records a call's result when it applies the operation that carries it. The record is
-//! kept until the caller acknowledges the result in its own stream, or is Gone. Snapshots include
-//! the records along with the operations' effects. There is one record for each operation, even if
-//! two home nodes answered the same call.
+//! kept until the caller acknowledges the result in its own stream of operations, or until the
+//! caller is Gone. Snapshots include the records along with the operations' effects. There is one
+//! record for each operation, even if two home nodes answered the same call.
 //!
 //! The record of a pop is kept longer, until the caller is known to have applied the pop: a caller
 //! that cancelled must requeue the element, and may learn of the pop only from a snapshot. If the
-//! caller timed out, the record is kept for as long as the caller may return under a new origin.
+//! calling node was declared Gone because it stayed Down for too long, the record is kept for as
+//! long as that node may return under a new origin.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};

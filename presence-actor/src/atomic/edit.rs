@@ -1,8 +1,8 @@
 //! Read-modify-write commands that the Redis protocol server sends to a key's home node.
 //!
-//! Each produces operations and an [`AtomicReply`](super::AtomicReply) that all releases
-//! understand, so only the home node must support it. Variants are numbered on the wire in
-//! declaration order: append only, and never reorder.
+//! Each command produces operations and an [`AtomicReply`](super::AtomicReply) that all releases
+//! understand, so only the home node needs to support the command. Variants are numbered on the
+//! wire in declaration order: append only, and never reorder.
 
 #![allow(missing_docs)] // the names of fields and variants say it
 

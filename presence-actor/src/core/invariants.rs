@@ -7,7 +7,8 @@
 //! 4. No fully erased counter contribution is still stored.
 //! 5. A list element's identifier and its entry name the same origin.
 //! 6. A set's cached member list contains exactly its visible members.
-//! 7. Every origin index in use refers to an origin that is dormant or not forgotten.
+//! 7. Every origin index in use refers to an origin that is either not forgotten, or dormant
+//!    (forgotten, but its entries remain).
 //! 8. The indexes of Gone origins, origins that have written, and ready peers are exact.
 //! 9. The view used to choose home nodes matches the peers' state, unless an update is pending.
 //! 10. A register's cached value and expiry match its entries.

@@ -2,7 +2,7 @@
 //!
 //! Expiry removes keys on all nodes, so a starting node does not trust its clock until it has
 //! compared it with its peers' clocks. Until then it removes no key whose deadline another origin
-//! set, and it does not become ready if it has a peer.
+//! set, and, unless it is alone, it does not become ready.
 
 use std::time::Duration;
 

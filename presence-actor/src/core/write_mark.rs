@@ -1,8 +1,11 @@
-//! Write acknowledgements for Redis' `WAIT`: how many peers have all writes of this node's callers.
+//! Write acknowledgements for Redis' `WAIT`: how many peers have all the writes that callers on
+//! this node have made.
 //!
 //! Peers acknowledge this node's own operations immediately, but those of third nodes only with
-//! their next version vector. So a fence first makes this node's stream depend on what live home
-//! nodes wrote for its callers.
+//! their next version vector. A caller's atomic commands are written by their home nodes, which may
+//! be such third nodes. So this node first writes a *fence*: an operation that peers apply only
+//! after the operations that live home nodes wrote for this node's callers. An acknowledgement of
+//! the fence then covers those too.
 
 use super::State;
 use super::peer::Peer;

@@ -1,4 +1,5 @@
-//! Handles. Each one determines the owner and the acknowledgement level of its writes.
+//! Handles, through which callers run commands. Each handle determines the owner and the
+//! acknowledgement level of its writes.
 //!
 //! `shared` has the state lock, `commands` the public methods, and `atomic` the waits for atomic
 //! commands.

@@ -1,14 +1,14 @@
 //! Final sequence numbers of forgotten origins.
 //!
-//! They filter late arrivals: an entry, operation or version vector of such an origin is compared
-//! with the number at which the origin was forgotten, so it is not mistaken for new data. This
-//! costs no traffic, because a node mentions a forgotten origin only to peers that mention it
-//! first.
+//! An origin is *forgotten* when it is Gone and has been dropped from the version vector. Its final
+//! sequence number filters late arrivals: an entry, operation or version vector that names the
+//! origin is compared with that number, so that it is not mistaken for new data. This costs no
+//! traffic, because a node mentions a forgotten origin only to peers that mention it first.
 //!
 //! The table is bounded: beyond the limit, the oldest record that no peer mentions is dropped. A
-//! peer can only mention that origin later if it was absent while that many other origins ended. A
-//! record that a peer mentions is kept regardless of the limit, because the peer is waiting to
-//! learn that this node has forgotten the origin.
+//! peer can mention the dropped origin later only if the peer was absent while enough other origins
+//! ended to fill the table. A record that a peer mentions is kept regardless of the limit, because
+//! the peer is waiting to learn that this node has forgotten the origin.
 
 use foldhash::fast::RandomState;
 use headcount_cluster::Origin;

@@ -3,8 +3,8 @@
 //! Each origin's writes form a stream of operations, numbered from 1 without gaps and applied in
 //! that order on every node. One number, [`OriginState::applied`], therefore describes what this
 //! node has from an origin, and together these numbers form the version vector. Delivery is causal:
-//! an operation that observed another origin's entry is buffered until that entry's dot is covered
-//! ([`op_buffer`]), so that a removal cannot overtake what it removes.
+//! an operation that observed another origin's entry is buffered until the operation that wrote the
+//! entry has been applied ([`op_buffer`]), so that a removal cannot overtake what it removes.
 //!
 //! An origin that is Gone and has no data left on any node is *forgotten*: its index is reused, and
 //! only its sequence number is retained for a while ([`forgotten`]). With persistence, entries

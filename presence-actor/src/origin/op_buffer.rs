@@ -1,10 +1,10 @@
 //! Causal buffer: received operations that wait for their dependencies.
 //!
-//! Per-origin FIFO order is not enough. Q's removal of O's entry can arrive before O's addition;
-//! applied immediately, it would remove nothing, and the entry would then stay permanently. So the
-//! removal waits, and blocks Q's stream. The buffer is bounded: operations that do not fit are
-//! dropped, and anti-entropy fetches them again because the origin's applied sequence number has
-//! not advanced.
+//! Per-origin FIFO order is not enough. If node A adds an entry and node B removes it, the removal
+//! can arrive here before the addition. Applied immediately, it would remove nothing, and the entry
+//! would then stay permanently. So the removal waits, and B's later operations wait behind it. The
+//! buffer is bounded: operations that do not fit are dropped, and anti-entropy fetches them again
+//! because the origin's applied sequence number has not advanced.
 
 use std::collections::VecDeque;
 

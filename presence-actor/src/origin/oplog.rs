@@ -1,9 +1,10 @@
-//! The operation log: one origin's recent operations, encoded, for eager push and for repair.
+//! The operation log: one origin's recent operations, encoded, for sending to peers as they are
+//! written and for peers that need to catch up.
 //!
 //! Operations are encoded once, when they are written, into segments; a peer is sent a copy of a
-//! run of bytes. Whole segments are pruned from the front. Invariant: the log holds exactly the
-//! operations `first()..=last()`, where `last()` is the origin's applied sequence number, or
-//! nothing.
+//! run of bytes. Whole segments are pruned from the front. Invariant: the log is either empty or
+//! holds exactly the operations `first()..=last()`, where `last()` is the origin's applied sequence
+//! number.
 
 use std::collections::VecDeque;
 

@@ -1,4 +1,4 @@
-//! Key and field names for a topic's entries.
+//! The names of the hash and of the fields in which a topic's tracked sessions are stored.
 
 use bytes::Bytes;
 

@@ -2,8 +2,8 @@
 //!
 //! A topic is a hash whose key is `headcount:presence:` followed by the topic's name, which may
 //! contain any bytes. Each tracked session is one field: the 32 digits of its [`PresenceRef`],
-//! followed by the key it is tracked under. The value is its metadata. Keys with this prefix are
-//! reserved.
+//! followed by the tracking key that the application gave it, such as a user id. The value is its
+//! metadata. Keys that begin with `headcount:presence:` are reserved.
 
 pub(crate) mod keys;
 mod present;

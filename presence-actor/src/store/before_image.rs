@@ -1,8 +1,9 @@
-//! Before-images of watched keys, and their comparison with the current state.
+//! Before-images: the state of a watched key before a change, and its comparison with the current
+//! state.
 //!
-//! Only the slots that an operation names are recorded, unless it can show or hide others: if the
-//! key has entries of another type, everything is recorded, because the write may change which type
-//! is visible.
+//! Normally, only the slots (string value, members, fields or elements) that an operation names are
+//! recorded. If the key has entries of another type, all slots are recorded, because the write may
+//! change which type is visible.
 
 use std::collections::BTreeMap;
 

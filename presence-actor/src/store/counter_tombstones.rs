@@ -1,17 +1,22 @@
-//! Counter tombstones: records of contributions that were erased completely, and up to which step.
+//! Counter tombstones: records of how far a deleted counter had been incremented.
 //!
-//! A node that has 6 of origin A's contribution may load a snapshot from a node that had seen 5 and
-//! deleted them. The snapshot has no entry and its vector covers the deletion, so only the
-//! tombstone says that 1 is left. Operations need no tombstones, because each step carries the
-//! total that it continues.
+//! A *contribution* is the amount that one origin has added to a counter, and a *step* is one of
+//! its increments. A tombstone records that a contribution was erased completely, and up to which
+//! step.
+//!
+//! For example, a node on which origin A's contribution is 6 may load a snapshot from a node that
+//! deleted the counter when the contribution was 5. The snapshot has no entry and its vector covers
+//! the deletion, so only the tombstone says that 1 is left. Operations need no tombstones, because
+//! each step carries the total that it continues.
 //!
 //! A tombstone is therefore needed only while its origin may have made steps that have not been
 //! applied here. Once they are applied, the entry itself says how much was erased. Only the
 //! tombstones of absent origins are kept for long, and those origins add no contributions
 //! meanwhile, so their number is bounded by the data that was stored.
 //!
-//! Tombstones are dropped in generations. A generation belongs to one origin, and is closed by a
-//! *barrier*: this node's version vector, which covers all erasures in the generation.
+//! Tombstones are dropped in generations. A generation belongs to one origin, and is closed by
+//! recording a *barrier*: this node's version vector at that moment, which covers all erasures in
+//! the generation. Other nodes must reach the barrier before the generation is dropped.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

@@ -1,4 +1,5 @@
-//! Observed removal: what an operation erases, with authors resolved to local indices.
+//! The entries that an operation erases, which are those that its author had observed. Their
+//! origins are resolved to this node's indices.
 
 use smallvec::SmallVec;
 

@@ -2,8 +2,8 @@
 //!
 //! Every node hides a key at its deadline by its own clock, but does not remove it locally. The
 //! origin that set the deadline removes the key with an ordinary operation, so a concurrent write
-//! or extension survives on every node alike. Deadlines are absolute. Among concurrent ones, no
-//! expiry wins over any deadline, and later wins over earlier.
+//! or extension survives on every node alike. Deadlines are absolute. Among concurrent changes,
+//! removing the expiry wins over setting a deadline, and a later deadline wins over an earlier one.
 
 use std::collections::BTreeSet;
 

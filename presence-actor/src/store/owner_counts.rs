@@ -2,8 +2,8 @@
 //! key is known without a scan.
 //!
 //! A member, field or element is hidden when none of its entries is shared and none of their
-//! origins is Up. The counts are kept by the set of those origins, so they stay valid when a node
-//! goes Down or returns.
+//! origins is Up. Items are grouped by the set of origins that own their entries, with one count
+//! for each set, so the counts stay valid when a node goes Down or returns.
 
 use std::collections::BTreeMap;
 

@@ -3,8 +3,8 @@
 //! A register usually has one entry. Concurrent writes leave several, and all are kept, because
 //! visibility depends on which owners are alive: discarding the loser immediately would make nodes
 //! diverge if they detect a failure at different times. The last writer by (timestamp, origin)
-//! wins. Counter contributions are added to that value if it is an integer, and form the value by
-//! themselves if there is none.
+//! wins. Counter contributions (each origin's increments) are added to the winning value if it is
+//! an integer. If no value was set, their sum is the value.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,5 @@
-//! Cached summaries of slots with many entries, so that only the first read after a change scans
-//! them.
+//! Cached summaries of strings and hash fields with many entries, so that only the first read after
+//! a change scans them.
 //!
 //! A counter has an entry for each session that incremented it, possibly thousands. The summary is
 //! stored next to the entries, and any change to them invalidates it

@@ -1,15 +1,16 @@
 //! Watch registry and change detection.
 //!
 //! A change is the difference, slot by slot, between what readers see before and after an
-//! operation. This one rule covers hidden entries, expired keys, merged snapshots and plain writes,
-//! and never reports anything invisible. Code that is about to change a watched key first *touches*
-//! it, which records the affected slots (`before_image.rs`) for comparison afterwards. Watched keys
-//! are not copied, so watching a million keys costs nothing until they change, and a change costs
-//! only what it touches. Without watchers the overhead is a single check.
+//! operation. A *slot* is a string value, set member, hash field or list element. This one rule
+//! covers hidden entries, expired keys, merged snapshots and plain writes, and never reports
+//! anything invisible. Code that is about to change a watched key first *touches* it, which records
+//! the affected slots (`before_image.rs`) for comparison afterwards. Watched keys are not copied,
+//! so watching a million keys costs nothing until they change, and a change costs only what it
+//! touches. Without watchers the overhead is a single check.
 //!
-//! Invariant: between two inputs, every touched key has been reported. Watchers then agree with
-//! readers, except that a key's expiry may not have been reported yet. Keys whose expiry has been
-//! reported are in `expired`.
+//! Invariant: by the time the core has finished processing an input, every touched key has been
+//! reported. Watchers then agree with readers, except that a key's expiry may not have been
+//! reported yet. Keys whose expiry has been reported are in `expired`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! The state of a topic as last reported to a diff stream.
 //!
-//! A roster has no queue: a diff always compares the current state with the last reported one.
-//! Sessions are counted by key, so the cost of a diff depends on the number of changes, not on the
-//! number of sessions.
+//! This state, the *roster*, has no queue of changes: a diff always compares the current state with
+//! the last reported one. Sessions are counted by key, so the cost of a diff depends on the number
+//! of changes, not on the number of sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The presence tracking API. It is separate from [`Presence`](crate::Presence) for the same reason
-//! as [`Watching`](crate::Watching).
+//! The presence tracking API. It is separate from [`Presence`](crate::Presence) because, like
+//! [`Watching`](crate::Watching), it cannot be implemented by the Redis backend.
 
 use std::future::Future;
 use std::sync::Arc;

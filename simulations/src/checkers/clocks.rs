@@ -1,10 +1,10 @@
 //! Bounds on the wall time that a node may have used, derived from the clock skews in the plan.
 //!
-//! Only the plan sets clocks. They belong to the machine, not the process, and are reset when the
-//! fault phase ends. Each node corrects its clock to the median of its linked peers, so its time
-//! lies within the range of recent clock readings, and is exact if they all agree. A node whose
-//! clock was just changed uses it until it notices. A node without links keeps the time that it
-//! had.
+//! Only the plan sets clocks. A clock belongs to the machine, not the process, and is reset when
+//! the fault phase ends. Each node corrects its clock to the median of its linked peers, so its
+//! time lies within the range of recent clock readings, and is exact if they all agree. A node
+//! whose clock was just changed uses the changed clock until it notices the change. A node without
+//! links keeps the time that it had.
 
 use super::stability::SAMPLE_INTERVAL_MS;
 use crate::history::History;

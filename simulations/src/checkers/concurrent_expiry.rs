@@ -1,11 +1,11 @@
-//! G5, concurrent expiries: of deadlines set concurrently on a key, the latest wins, and no
-//! deadline wins over any.
+//! G5, concurrent expiries: of deadlines set concurrently on a key, the latest wins, and removing
+//! the expiry wins over all of them.
 //!
 //! It checks keys that were filled by one command, after which only the deadline changed. A command
 //! that sets or removes a deadline replaces those that its node had seen, so a node's vector
 //! determines which deadlines are concurrent there. No node may remove the key until some clock
 //! reaches the earliest deadline. While readers see the key, `TTL` reports the winning deadline.
-//! Once that has passed on their own clock, they see nothing.
+//! Once that deadline has passed on their own clock, they no longer see the key.
 
 use std::collections::BTreeMap;
 

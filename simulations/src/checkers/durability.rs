@@ -3,8 +3,8 @@
 //! is not lost while one of the nodes that were required to have it lives.
 //!
 //! The required number of replicas is recorded when the write is issued, and every process that has
-//! ended since is assumed to be one of them. That many nodes must already have the write at the
-//! moment it is acknowledged.
+//! ended since is assumed to be one of those replicas. The required number of nodes must already
+//! have the write at the moment it is acknowledged.
 
 use std::collections::BTreeMap;
 

@@ -3,10 +3,11 @@
 //! never repeats a result that one of them has seen.
 //!
 //! The process that received a result has seen it, so the guarantee holds while that process lives.
-//! It starts when the cluster is fully connected, and requires that no fault breaks or delays
-//! links, because a home node stops waiting for a silent node after two seconds. It ends when a
-//! ready node knows no other node, or none that knows that process, because such nodes have formed
-//! a separate cluster.
+//! The guarantee starts when the cluster is fully connected, and requires that no fault breaks or
+//! delays links, because a home node stops waiting for a silent node after two seconds. The
+//! guarantee ends when a ready node knows no other node, or knows the process that received the
+//! result neither directly nor through other nodes, because such nodes have formed a separate
+//! cluster.
 
 use headcount_cluster::Origin;
 

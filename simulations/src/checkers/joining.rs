@@ -1,9 +1,10 @@
-//! G1, joining: a node that reports ready has everything that at least one other node knew when it
-//! started.
+//! G1, joining: a node that reports ready has caught up with at least one other node, as that node
+//! was when the joining node started.
 //!
-//! It checks nodes that start while the others are connected and no link has a fault. Their vectors
-//! are checked when they become ready and at each request after that; G5 then checks the replies.
-//! Writes of dead origins are left to the other checkers, because dead origins are forgotten.
+//! It checks nodes that start while the others are connected and no link has a fault. The version
+//! vectors of these joining nodes are checked when they become ready and at each request after
+//! that; G5 then checks the replies. Writes of dead origins are left to the other checkers, because
+//! dead origins are forgotten.
 
 use headcount::MemberState;
 use headcount_cluster::Origin;

@@ -3,9 +3,10 @@
 //!
 //! A cluster is idle once it has been connected and has written nothing for [`QUIET_ROUNDS`] gossip
 //! rounds plus [`SETTLE_MS`], after clients cancelled their pending requests halfway through the
-//! recovery phase. Nodes keep their log for a Down node, which may return, so the log is not
-//! checked while there is one. They also keep origins for a node that timed out. They report this,
-//! and the checker accepts it if a node really was silent for that long.
+//! quiescent phase, which follows the faults. Nodes keep their log for a Down node, which may
+//! return, so the log is not checked while there is one. Nodes also keep dead origins while a node
+//! that timed out may return. They report when they do so, and the checker accepts this only if
+//! some node really was silent for about the grace period.
 
 use std::collections::{BTreeMap, BTreeSet};
 

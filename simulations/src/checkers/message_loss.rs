@@ -1,14 +1,14 @@
-//! G7, message loss: a message that was due but not delivered was counted where and when it was
-//! dropped.
+//! G7, message loss: a message that was due but not delivered must have been counted as dropped, on
+//! the node and at the time of the drop.
 //!
-//! A message is due if its subscription was confirmed earlier and continued, and the publisher's
-//! and subscriber's processes had a stable connection at the time, regardless of other nodes. Other
-//! nodes can only delay it, while it waits for the publisher's earlier writes and their
-//! dependencies (`has_caught_up`). Two kinds of loss are allowed. A slow subscriber loses queued
-//! messages, and receives a `Gap` with their number in their place. Or a queue overflowed on the
-//! publisher's or the subscriber's node. Those drops are counted for each peer, so a drop explains
-//! a loss only for that peer and at that time. A message dropped for a node is missed by all of its
-//! subscriptions but counted once.
+//! A message is due if its subscription was confirmed before the publication and stayed active, and
+//! the publisher's and subscriber's processes had a stable connection at the time, regardless of
+//! other nodes. Other nodes can only delay the message, while it waits for the publisher's earlier
+//! writes and their dependencies (`has_caught_up`). Two kinds of loss are allowed. A slow
+//! subscriber loses queued messages, and receives a `Gap` with a count of them in their place. Or a
+//! queue overflowed on the publisher's or the subscriber's node. Those drops are counted for each
+//! peer, so a drop explains a loss only for that peer and at that time. A message dropped for a
+//! node is missed by all of its subscriptions but counted once.
 
 use std::collections::{BTreeMap, BTreeSet};
 

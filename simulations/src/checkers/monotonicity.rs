@@ -1,10 +1,11 @@
 //! G4, monotonic replication: a node's sequence number for an origin never decreases, and never
 //! exceeds what that origin has written.
 //!
-//! An origin that is Gone may be forgotten. It then leaves the vector, and the record that replaces
-//! it is at least as high. The plan runner samples a process just before killing it, so a dead
-//! author's last sequence number is known. That of an author that left is not, because it may have
-//! written while leaving.
+//! An origin that is Gone may be forgotten. It is then removed from the version vector, and the
+//! final sequence number that is recorded for it must be at least as high as the one in the vector.
+//! The plan runner samples a process just before killing it, so a dead author's last sequence
+//! number is known. The last sequence number of an author that left gracefully is not known,
+//! because the author may have written while leaving.
 
 use std::collections::BTreeMap;
 

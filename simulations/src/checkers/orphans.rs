@@ -2,8 +2,8 @@
 //! end no node shows entries of a process that has ended.
 //!
 //! The data layer learns of a membership change slightly later, so a state is checked once it has
-//! lasted for [`PROPAGATION_MS`]. A session's entries are removed everywhere soon after it ends. No
-//! node considers another Up that has been dead for [`DETECTION_TIMEOUT_MS`].
+//! lasted for [`PROPAGATION_MS`]. A session's entries are removed everywhere soon after it ends.
+//! Once a node has been dead for [`DETECTION_TIMEOUT_MS`], no other node considers it Up.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
 //! Fault isolation checker: an unreachable node does not delay the others once the failure
 //! detection time has passed.
 //!
-//! It checks requests made while all nodes but one are stable among themselves, and that one has
-//! for some time been dead, paused, or partitioned from each of them, on any protocol and in either
-//! direction. Requests that inherently wait for other nodes, or may legitimately be rejected, are
-//! excluded.
+//! It checks requests made while all nodes but one are stable among themselves, and the remaining
+//! node has for some time been dead, paused, or partitioned from each of them, on any protocol and
+//! in either direction. Requests that inherently wait for other nodes, or may legitimately be
+//! rejected, are excluded.
 
 use headcount::Command;
 

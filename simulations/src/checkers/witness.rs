@@ -1,6 +1,6 @@
-//! G5, serial witness: the final state follows from the merge rules, some serial order of the
-//! commands on a single Redis server explains it, and each local reply matches what its node had
-//! seen.
+//! G5, serial witness: the final state follows from the merge rules, a single Redis server reaches
+//! the same state with some order of the commands (the *witness*), and each local reply matches
+//! what its node had seen.
 //!
 //! The history records which operations each operation's author had seen. Three things are checked:
 //! (a) the final state, exactly for sets, lists and increments, and up to the choice of winner for

@@ -1,8 +1,9 @@
-//! Tolerance of one wrong clock: finds until when the cluster's time must equal the true time.
+//! Tolerance of one wrong clock: finds the moment up to which the cluster's time must equal the
+//! true time.
 //!
 //! The guarantee ends for the rest of the run when a second clock is wrong, or when a node with a
-//! wrong clock may have had no established peers to compare it with: its time may then spread to
-//! others.
+//! wrong clock may have had too few ready, linked peers to compare its clock with. The wrong time
+//! may then spread to other nodes.
 
 use super::stability::Stability;
 use crate::history::{History, NodeSample, Process, ProcessEnd};

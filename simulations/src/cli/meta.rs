@@ -2,7 +2,8 @@
 //! environment.
 //!
 //! Each seed runs in two processes. The second has different environment variables and another
-//! working directory. Hash keys and addresses differ between processes anyway.
+//! working directory. The random keys of hash maps, and memory addresses, differ between processes
+//! anyway.
 
 use std::process::Command;
 

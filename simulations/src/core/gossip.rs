@@ -3,10 +3,11 @@
 //!
 //! In each round a node sends its table (the latest known heartbeat of each incarnation) to three
 //! peers, which reply with theirs, as chitchat does with digests. Each message also counts as a
-//! heartbeat. A failure detector with chitchat's algorithm and settings computes the live set.
-//! State is not transmitted: knowing a heartbeat implies knowing what its sender had published by
-//! then, and the heartbeat's lowest bit says whether it has left. The datagram size limit is not
-//! modelled. The model is deterministic because incarnations are indexes, not hash map keys.
+//! heartbeat. A failure detector with chitchat's algorithm and settings computes the live set. The
+//! state that nodes publish is not transmitted: a node that knows a heartbeat is taken to know what
+//! the heartbeat's sender had published by then. The heartbeat's lowest bit says whether the sender
+//! has left. The datagram size limit is not modelled. The model is deterministic because
+//! incarnations are indexes, not hash map keys.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

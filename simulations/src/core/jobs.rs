@@ -1,9 +1,9 @@
 //! A deterministic executor for client jobs: futures that use a process's handles.
 //!
 //! Handles use tokio's timers, so jobs run in their own runtime, whose clock is paused until the
-//! world advances it. It advances only while there are jobs, in whole milliseconds, and stops when
-//! a timer wakes one. Invariants: a job is polled only in its process's turn, and jobs are polled
-//! in the order in which they were woken.
+//! world advances it. That clock advances only while there are jobs, in whole milliseconds, and
+//! stops when a timer wakes a job. Invariants: a job is polled only in its process's turn, and jobs
+//! are polled in the order in which they were woken.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
 //! The core world's replacement for the presence actor: it passes inputs to the state and executes
 //! its outputs.
 //!
-//! The state is behind the same [`Shared`] as in production, so jobs use real handles. One pump
-//! collects the output for all links under a single lock. Work that would block readers is done in
-//! slices, with other events in between.
+//! The state is behind the same [`Shared`] as in production, so jobs use real handles. The output
+//! for all links is collected in one pass, under a single lock. Work that would block readers is
+//! done in slices, with other events in between.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -5,8 +5,9 @@
 //! sockets in [`network`](super::network) poll for it. Streams behave like TCP wherever a node can
 //! observe it: bytes wait for a partition to heal, a window bounds the data in flight, and a close
 //! arrives after the data. A machine closes the connections of a dead process, a powered-off
-//! machine is silent, and a write to a closed connection causes a reset. turmoil's own sockets are
-//! less faithful: a partition loses bytes permanently, and a single direction cannot be held.
+//! machine is silent, and a write to a closed connection causes a reset. The sockets of turmoil,
+//! the crate that schedules the machines, are less faithful: a partition loses bytes permanently,
+//! and traffic cannot be held back in only one direction.
 //!
 //! There is one lock, used by one thread. Wakers are called after it is released.
 

@@ -8,8 +8,8 @@
 //!
 //! A process's local tasks share a task set, which is not polled while the process is paused. Time
 //! continues, so its timers fire late afterwards. Tasks from `tokio::spawn` are outside that set.
-//! In headcount that is only gossip, which stalls because its socket does. Your own server should
-//! use `spawn_local`.
+//! The only such task in headcount is gossip, which stalls during a pause anyway because its socket
+//! does. Your own server should use `spawn_local`.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;

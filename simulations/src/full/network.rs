@@ -1,8 +1,9 @@
 //! Simulated sockets: the cluster's network interface for one machine, implemented on the fabric.
 //!
-//! A socket polls the fabric, which decides what is delivered and when, and then waits for a timer
-//! or a waker. While the machine's process is paused, it receives nothing and sends no datagrams,
-//! from any task. There is no name resolution, so seeds must be given as `ip:port`.
+//! A socket polls the fabric (the shared state of the simulated network), which decides what is
+//! delivered and when, and then waits for a timer or a waker. While the machine's process is
+//! paused, it receives nothing and sends no datagrams, from any task. There is no name resolution,
+//! so seeds must be given as `ip:port`.
 
 use std::future::{Future, poll_fn};
 use std::io;

@@ -9,8 +9,8 @@
 //!   throughput does not fall.
 //! - A bandwidth limit treats each direction as one queue, and drops datagrams that would wait more
 //!   than a second.
-//! - A broken snapshot resets the connection at the write that starts a snapshot frame. That
-//!   write's bytes are lost.
+//! - The fault that breaks a snapshot transfer resets the connection at the write that starts a
+//!   snapshot frame. That write's bytes are lost.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,5 +1,5 @@
-//! Generates the workload of G12: one client writes and then hands over, by a lock, a job, a swap
-//! or a message, and a client on another node reads.
+//! Generates the workload for G12 (locks guard data): one client writes data and hands it over by a
+//! lock, a job, a swap or a message, and a client on another node reads it.
 //!
 //! A plan cannot wait for a reply, so the reads are repeated at growing intervals. The checker
 //! finds out which of them came after the handoff. Each turn writes its own key, so that a stale

@@ -1,11 +1,11 @@
 //! Workload generation. Clients use few keys, so that their commands conflict.
 //!
 //! Each key is named after the commands that it receives, because a checker must know which rules
-//! apply. Keys that never expire or change type have a serial witness, while `any:` keys receive
-//! every command and only have to converge. Values, members and elements are unique (client and
-//! sequence number), so each can be traced to its writer. A client stays on one node. Blocking
-//! commands use separate clients, so they delay no other request. Messages contain
-//! `client_id.number`, where the number increases for each client.
+//! apply. Keys that never expire or change type must match some serial order of their commands on a
+//! Redis server, while `any:` keys receive every command and only have to converge. Values, members
+//! and elements are unique (client and sequence number), so each can be traced to its writer. A
+//! client stays on one node. Blocking commands use separate clients, so they delay no other
+//! request. Messages contain `client_id.number`, where the number increases for each client.
 
 use super::{PlanBuilder, SeededRng};
 use crate::plan::{ClientRequest, HandleKind};

@@ -3,11 +3,14 @@
 //!
 //! For each other author, an operation carries the sequence number of the last targeted write that
 //! was present, and removes the targeted writes up to that number. It implicitly removes its own
-//! author's earlier writes. It can therefore remove a write that its author had already seen
-//! removed, which matters on nodes that lack the earlier removal. This applies to its own author's
-//! writes, and to writes that precede one that was present. Other writes that were already removed
-//! are left to the earlier removal. [`super::crdt`] determines which of the writes that a node
-//! knows are present.
+//! author's earlier writes.
+//!
+//! An operation can therefore remove a write that had already been removed on its author's node.
+//! This matters on nodes that have not received the earlier removal. It happens for the author's
+//! own writes, and for writes that precede one that was still present. Any other write that had
+//! already been removed is affected only by the earlier removal.
+//!
+//! [`super::crdt`] determines which of the writes that a node knows are present.
 
 use std::collections::BTreeMap;
 

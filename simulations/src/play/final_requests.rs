@@ -1,10 +1,10 @@
-//! The final requests: a fixed set that every node receives in the quiescent phase, which a healthy
-//! cluster must serve promptly.
+//! The final requests: a fixed set that every node receives in the quiescent phase, after the
+//! faults have ended. A healthy cluster must serve them promptly.
 //!
-//! They are not part of the plan, so every history ends with them. They start after clients have
-//! cancelled their pending requests, and early enough for the cluster to settle again before the
-//! end. Each request that may block has its own client. Atomic commands are the exception, because
-//! a plan may allow only one pending on each node.
+//! The plan runner adds them itself, so every history ends with them, whatever the plan contains.
+//! They start after clients have cancelled their pending requests, and early enough for the cluster
+//! to settle again before the end. Each request that may block has its own client. Atomic commands
+//! are the exception, because a plan may allow only one pending atomic command on each node.
 
 use crate::plan::{ClientRequest, HandleKind};
 

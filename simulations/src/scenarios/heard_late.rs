@@ -1,6 +1,8 @@
-//! A node is repeatedly muted until it is marked Down, and then reaches all its peers except one.
-//! Those peers have just granted leases to a view without it, and it now requests a lease as a home
-//! node.
+//! A node's outgoing traffic is repeatedly blocked until it is marked Down, and then restored to
+//! all its peers except one.
+//!
+//! The peers that it reaches again have just granted leases for a view that excludes it, and it now
+//! asks them for a lease as a home node.
 
 use super::Scenario;
 use super::races::add_races;

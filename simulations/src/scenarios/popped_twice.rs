@@ -1,6 +1,8 @@
-//! A queue's home node is repeatedly muted while all nodes pop, so the next home node pops the same
-//! elements for other callers. Most callers cancel early. The old home then becomes reachable
-//! again, by the next home last.
+//! A queue's home node is repeatedly unable to send while all nodes pop, so the next home node pops
+//! the same elements for other callers.
+//!
+//! Most callers cancel early. The old home node can then send again: first to the other nodes, and
+//! last to the next home node.
 
 use headcount_cluster::{NodeId, rendezvous};
 

@@ -1,5 +1,5 @@
 //! One node has all the data, and all others start at once. A lock that is already held must not be
-//! granted again by nodes that have not yet found that node.
+//! granted again by nodes that have not yet found the node with the data.
 
 use super::Scenario;
 use crate::generator::{PlanBuilder, Workload};

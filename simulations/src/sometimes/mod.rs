@@ -1,4 +1,5 @@
-//! Coverage ("sometimes") assertions: events that must occur in at least one run of a swarm.
+//! Coverage ("sometimes") assertions: events that must occur in at least one run of a *swarm*, a
+//! batch of runs with different seeds.
 //!
 //! Checkers pass trivially on a history in which nothing happens. The events in each history are
 //! therefore counted, and a large enough swarm fails if one never occurs, for example if a kind of

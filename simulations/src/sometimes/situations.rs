@@ -1,6 +1,7 @@
-//! Situations that a swarm over all scenarios must reach.
+//! Situations that must occur at least once when all scenarios are run with many seeds.
 //!
-//! They are separate from [`Occurrence`](super::Occurrence), which programs may match exhaustively.
+//! They are separate from [`Occurrence`](super::Occurrence), because programs may match that enum
+//! exhaustively, and a new variant would break them.
 
 use std::collections::BTreeMap;
 use std::fmt;

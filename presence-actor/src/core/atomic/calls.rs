@@ -1,9 +1,9 @@
 //! The caller's side of atomic commands: routing calls to home nodes and tracking their outcomes.
 //!
 //! A call keeps its number when it is resent, so a home node that already has its reply does not
-//! execute it again. An element popped for a call that has ended is returned to its list. So no
-//! element is lost when a caller cancels, or when a home node that was presumed dead replies after
-//! another one has.
+//! execute it again. If an element is popped for a call whose caller is no longer waiting, the
+//! element is returned to its list. So no element is lost when a caller cancels, or when a home
+//! node that was presumed dead replies after another one has.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,13 +2,14 @@
 //! users wrote.
 //!
 //! This relies on the [fence](crate::core::replica::fence), an operation that every node applies
-//! only after the operations that it names. A reply is ordered after its home node's stream, so a
-//! fence in that stream delays the reply until the caller has the data. This also works through
-//! anti-entropy, through snapshots and on older releases.
+//! only after the operations that it names. A caller gets its reply only after it has applied the
+//! home node's earlier operations. So a fence among those operations delays the reply until the
+//! caller has the data that the fence names. This also works through anti-entropy, through
+//! snapshots and on older releases.
 //!
-//! A home node records for each key what its users had written, and writes the fence only when
-//! *another* node calls. So an uncontended command costs no extra operation and waits for no third
-//! node.
+//! A home node records for each key what the nodes that used the key had written, and writes the
+//! fence only when *another* node sends a command for that key. So an uncontended command costs no
+//! extra operation and waits for no third node.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,9 +1,10 @@
 //! Fetching the operations that an atomic command or a fence waits for.
 //!
-//! They are usually in flight from their author. But that link may be slow or silently broken, or
-//! the author may have crashed, and anti-entropy takes two gossip rounds. The peer that named the
-//! operations has them, so it is asked immediately, which limits the wait to one round trip. Only
-//! one fetch per author is outstanding, so no operation is fetched twice in a round.
+//! These operations are usually in flight from their author. But the link to the author may be slow
+//! or silently broken, or the author may have crashed, and anti-entropy takes two gossip rounds.
+//! The peer whose command or fence depends on the operations already has them, so this node asks
+//! that peer immediately, which limits the wait to one round trip. Only one fetch per author is
+//! outstanding, so no operation is fetched twice in a round.
 
 use std::collections::BTreeMap;
 

@@ -1,21 +1,23 @@
 //! View leases: when a home node may serve.
 //!
-//! A home node serves only while it holds a *lease* from every other node in its view, granted
-//! within the last second. For somewhat longer than that, the granting node grants no lease for
-//! another view, except to nodes that have left the old view themselves. So two views that share a
-//! node are never served at the same time, whatever each node believes.
+//! A home node *serves* (executes atomic commands) only while it holds a *lease* from every other
+//! node in its view, granted within the last second. For somewhat longer than that, the granting
+//! node grants no lease for another view, unless the holders of its leases have left the old view
+//! themselves. So two views that share a node are never served at the same time, whatever each node
+//! believes.
 //!
-//! A grant carries its sender's version vector. The home node waits until it has applied everything
-//! these vectors cover, so it has seen the previous home node's writes. Writes of a former home
-//! node that were never replicated have earlier timestamps ([`timestamps`](super::timestamps)).
+//! A grant carries the granting node's version vector. The home node waits until it has applied
+//! everything these vectors cover, so it has seen the previous home node's writes. Writes of a
+//! former home node that were never replicated have earlier timestamps than the new home node's
+//! writes ([`timestamps`](super::timestamps)).
 //!
 //! Among connected nodes, a view change waits for no timer. A home node first confirms the commands
-//! it has executed, then releases its leases by requesting the new view. A node that had to deny a
-//! request grants it as soon as it can.
+//! it has executed, then releases its leases by requesting leases for the new view. A node that had
+//! to deny a request grants it as soon as it can.
 //!
 //! Time is measured both in gossip rounds and by the wall clock. The holder uses a lease only while
-//! it is valid by both, and the granting node is bound until it has expired by both, because a
-//! clock adjustment or a paused process affects just one of them.
+//! it is valid by both measures, and the granting node is bound until the lease has expired by
+//! both. A clock adjustment or a paused process distorts only one of the two measures.
 
 use std::collections::{BTreeMap, BTreeSet};
 

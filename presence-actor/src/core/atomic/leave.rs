@@ -6,8 +6,9 @@
 //!    releases all its leases.
 //!
 //! Step 3 comes last because the next home node does not ask this node for its version vector. Only
-//! the node itself releases a lease: a leave reported by a third node may be an operator's `FORGET`
-//! of a home node that is still serving.
+//! the holder of a lease can release it. A third node's report that the holder has left is not
+//! enough, because the report may come from an operator's `FORGET` of a home node that is still
+//! serving.
 
 use headcount_cluster::Hlc;
 

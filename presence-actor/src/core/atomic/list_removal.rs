@@ -1,7 +1,7 @@
 //! Removal of list elements without a home node, as in `LTRIM` and `LREM`.
 //!
-//! Each removal is written as a pop operation that belongs to no call. All releases understand
-//! that, and no node requeues the element.
+//! Each removal is written as a pop operation that belongs to no call. All releases understand such
+//! an operation, and no node requeues the element.
 
 use headcount_cluster::WallMs;
 use headcount_cluster::knobs::Knob;

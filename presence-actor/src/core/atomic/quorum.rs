@@ -3,11 +3,14 @@
 //! A quorum is more than half of all known nodes or, if `voters` is set, more than half of the
 //! voters.
 //!
-//! A restarted voter has lost its lease grants and its acknowledged data. So it votes only after
-//! catching up with more than half of the voters, or with all other voters, in which case none can
-//! know more. Both majorities are required while nodes are configured with different voters, or
-//! while a linked node runs 0.1.0, which has no voters. Without `voters`, a new process waits in a
-//! similar way ([`voting`](super::voting)).
+//! A restarted voter has lost the record of the leases that it granted, and the data that it
+//! acknowledged. So it votes only after it has caught up with more than half of the voters, or with
+//! all other voters (no voter can then have data that it lacks).
+//!
+//! A majority of the voters and a majority of all nodes are both required while nodes are
+//! configured with different voters, or while a linked node runs 0.1.0, which has no voters.
+//! Without `voters`, a newly started process also has to catch up before it votes
+//! ([`voting`](super::voting)).
 
 use std::collections::{BTreeMap, BTreeSet};
 

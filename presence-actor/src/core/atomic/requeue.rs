@@ -1,13 +1,13 @@
 //! Requeueing of list elements that were popped for a local call whose caller is no longer waiting.
 //!
 //! When a majority is required, another home node may have popped the same element, or may still do
-//! so. So this node asks all other nodes for their pops of it, including Down nodes once they
-//! return. A node replies after applying the pop in question, when it can no longer pop the element
-//! itself.
+//! so. So this node asks all other nodes which pops of that element they know of, and asks Down
+//! nodes once they return. A node replies only after it has applied the pop that was made for the
+//! local call, because from then on it cannot pop the element itself.
 //!
 //! If the element was popped for several callers, the one with the lowest call identifier requeues
-//! it once all others have reported that they declined it. A caller that is Gone may have received
-//! the element. [`atomic`](crate::atomic) records the pops.
+//! it once all others have reported that they declined it. A caller that is Gone cannot report, and
+//! may have received the element. [`atomic`](crate::atomic) records the pops.
 
 use std::collections::BTreeSet;
 

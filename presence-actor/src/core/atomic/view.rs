@@ -1,8 +1,8 @@
 //! Home node selection.
 //!
 //! A node's *view* is the set of nodes that it considers Up, ready, and reachable by all others. A
-//! key's home node is a function of the view. Each call needs the view several times, so it is
-//! cached until it is invalidated.
+//! key's home node is a function of the view. Each call needs the view several times, so the view
+//! is cached until it is invalidated.
 
 use std::collections::BTreeMap;
 

@@ -1,13 +1,13 @@
 //! Voting eligibility: when a node starts to count towards a majority if `voters` is not set.
 //!
-//! A restarted node has lost what it had acknowledged, and its file may be out of date. If it
-//! counted immediately, a majority could consist of nodes that all lack an earlier reply. So a new
-//! process votes only once it has caught up with at least one member of every majority that may
-//! have confirmed something.
+//! A restarted node has lost what it had acknowledged, and its data file may be out of date. If it
+//! counted immediately, a majority could consist of nodes that all lack the result of an earlier
+//! atomic command. So a new process votes only once it has caught up with at least one member of
+//! every majority that may have confirmed a command.
 //!
-//! Voting nodes know the membership. If no node votes, as after a full cluster shutdown,
-//! `fleet_size` and the names of the persistent nodes are the only evidence that another node may
-//! know more.
+//! A new process learns which nodes belong to the cluster from the nodes that already vote. If no
+//! node votes, as after a full cluster shutdown, only `fleet_size` and the recorded names of the
+//! nodes with a data file can show that a node is missing, which may have newer data.
 
 use headcount_cluster::{GoneReason, NodeId, Origin};
 

@@ -2,7 +2,8 @@
 //! running.
 //!
 //! A checkpoint's entries may be newer than its version vector. A file is therefore complete only
-//! with all journals taken from the start of the checkpoint until after its end.
+//! once it also contains the journal records of all changes from the start of the checkpoint until
+//! after its end.
 
 use crate::batch_sizes::BatchSizes;
 use crate::core::State;

@@ -3,8 +3,8 @@
 //!
 //! The result is the whole replica, including other nodes' ephemeral entries: the version vector
 //! covers them, so their absence would mean that they were removed. They stay hidden unless their
-//! owner turns out to be alive. The origins that wrote the file are Gone. Leases and votes are not
-//! stored.
+//! owner turns out to be alive. The origins under which this node wrote the file are treated as
+//! Gone. Leases and votes are not stored.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,9 +1,9 @@
 //! Delayed acknowledgements of applied operations.
 //!
 //! A standalone acknowledgement wakes the writer's thread, although usually no caller is waiting
-//! for it. So it is sent with the next frame, or when the shell releases it. A writer that is
-//! waiting requests it explicitly. Nodes before 0.1.2 cannot make that request and are acknowledged
-//! immediately.
+//! for it. So an acknowledgement is delayed until the next frame is sent, or until the shell
+//! flushes it a few milliseconds later. A writer that is waiting for an acknowledgement requests it
+//! explicitly. Nodes before 0.1.2 cannot make that request and are acknowledged immediately.
 
 use headcount_cluster::Origin;
 

@@ -1,12 +1,13 @@
 //! Anti-entropy: how a lagging node catches up.
 //!
 //! In each gossip round, a node sends its version vector to one random peer. A peer that lacks
-//! operations waits one round, because they are probably in flight, and then pulls them. Pulls are
-//! served from the logs of all origins, so a third node can supply what a crashed node sent to only
-//! some peers. If a log does not reach back far enough, the peer needs a snapshot.
+//! operations waits one round, because they are probably in flight, and then pulls them. A node
+//! serves pulls from its logs of all origins, not only its own, so a third node can supply what a
+//! crashed node sent to only some peers. If a log does not reach back far enough, the peer needs a
+//! snapshot.
 //!
-//! An operation is pruned from the log a few rounds after every peer that may return has
-//! acknowledged it.
+//! An operation is pruned from the log a few rounds after all peers have acknowledged it, including
+//! absent peers that may return.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
 //! Background comparison of replicas, and repair of the differences.
 //!
 //! Equal version vectors imply equal entries only while the metadata that merging needs is kept,
-//! and its retention is bounded. So each node scans its entries and has its successor in a ring of
-//! all nodes check their digests, at most one batch per gossip round. If every node's entries are
-//! on its successor, all nodes have the same entries.
+//! and that metadata is not kept forever. So the nodes form a ring, and each node scans its entries
+//! and sends their digests to its successor to be checked, at most one batch per gossip round. If
+//! every node's entries are on its successor, all nodes have the same entries.
 //!
 //! Writes continue meanwhile, so an entry that the peer lacks is not necessarily a difference:
 //!

@@ -1,19 +1,20 @@
 //! Garbage collection of origins, so that restarts do not make version vectors grow.
 //!
 //! A node *retires* a Gone origin when it holds nothing from it: no entry, no pending or logged
-//! operation, no erasure to repeat and no counter tombstone. Nodes report which elements of their
-//! vectors are retired. A node *forgets* an origin when every peer that may return has retired it
-//! at the same sequence number. All of them have then applied all its operations, and none has an
-//! entry that could reappear. Retirement is permanent, so the order of the reports does not matter.
+//! operation, no removal that it still has to repeat, and no counter tombstone. Nodes report which
+//! origins in their vectors they have retired. A node *forgets* an origin when every peer that may
+//! return has retired it at the same sequence number. All of them have then applied all its
+//! operations, and none has an entry that could reappear. Retirement is permanent, so the order of
+//! the reports does not matter.
 //!
-//! Logs must not outlive a forgotten origin. A joining node that catches up from logs could receive
-//! an entry but never the removal that the forgotten origin wrote. So a batch of origins is
-//! forgotten only after everything that the logs held at the start of the batch is pruned. A node
-//! that lacks any of that history then needs a snapshot.
+//! Log records from before an origin was forgotten must not be kept. Otherwise a joining node that
+//! catches up from logs could receive an entry but never the removal that the forgotten origin
+//! wrote. So a batch of origins is forgotten only after everything that the logs held at the start
+//! of the batch is pruned. A node that lacks any of that history then needs a snapshot.
 //!
-//! With persistence, an origin is retired even if some of its entries remain, and files of any age
-//! can return. Each batch then starts with an empty operation, the *witness*: a node whose vector
-//! lacks it needs a snapshot.
+//! With persistence, an origin is retired even if some of its entries remain, and a node may return
+//! with a data file of any age. Each batch then starts with an empty operation, the *witness*: a
+//! node whose vector lacks it needs a snapshot.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

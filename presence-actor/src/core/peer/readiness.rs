@@ -1,15 +1,15 @@
 //! Readiness: deciding when a joining node has loaded the cluster's data.
 //!
-//! A node is ready once it has caught up with a ready peer's version vector from their first
-//! contact, and has contacted all nodes that this peer knew, so that they have its subscriptions. A
-//! node that finds no ready peer may start a new cluster. In both cases it may first need a startup
-//! quorum ([`startup_quorum`](super::startup_quorum)).
+//! A node is ready once it has caught up with the version vector that a ready peer had at their
+//! first contact. It must also have contacted all nodes that this peer knew, so that they know of
+//! its subscriptions. A node that finds no ready peer may start a new cluster. In both cases it may
+//! first need a startup quorum ([`startup_quorum`](super::startup_quorum)).
 //!
 //! When several nodes start together and none is ready, the one with the smallest name starts the
-//! cluster and the others catch up with it. It waits first: if all seeds have died, the surviving
-//! nodes need time to find their replacements. Starting too early loses no data, because replicas
-//! merge whenever they meet. However, readiness is then reported too soon, and a key has two home
-//! nodes until the merge.
+//! cluster and the others catch up with it. That node waits before it starts the cluster: the
+//! starting nodes may be replacing dead seeds of a running cluster, whose surviving nodes need time
+//! to find them. Starting too early loses no data, because replicas merge whenever they meet.
+//! However, readiness is then reported too soon, and a key has two home nodes until the merge.
 
 use std::collections::BTreeSet;
 use std::fmt;

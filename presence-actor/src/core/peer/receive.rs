@@ -1,6 +1,6 @@
 //! Handling of frames received from peers.
 //!
-//! Malformed input yields an error that gives the reason. Operations decoded before it stay
+//! Malformed input yields an error that gives the reason. Operations decoded before the error stay
 //! applied, because each operation is self-contained.
 
 use std::collections::BTreeSet;

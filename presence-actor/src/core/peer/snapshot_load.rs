@@ -1,5 +1,6 @@
 //! Snapshot loading: receives the whole snapshot, merges it in slices
-//! ([`merge`](crate::core::replica::merge)), and finally joins the version vectors.
+//! ([`merge`](crate::core::replica::merge)), and finally merges the snapshot's version vector into
+//! this node's.
 //!
 //! The replica is not modified until the last chunk has arrived, so a sender that crashes midway
 //! does no harm.

@@ -1,10 +1,11 @@
 //! Startup quorum: how many nodes must be in contact before a node becomes ready, if `fleet_size`
 //! is set.
 //!
-//! More than half are required, so a minority cannot start its own cluster, and a rolling update
-//! stops at the first node that cannot reach the others. A connection refused in either direction
-//! because of cluster keys or settings shows that an older cluster is running. A majority then does
-//! not justify starting a second one, and the node waits for all nodes or for a ready peer.
+//! More than half of `fleet_size` nodes are required, so a minority cannot start its own cluster,
+//! and a rolling update stops at the first node that cannot reach the others. A connection refused
+//! in either direction because of cluster keys or settings shows that an older cluster is running.
+//! A majority then does not justify starting a second one, and the node waits for all nodes or for
+//! a ready peer.
 
 use std::fmt;
 use std::time::Duration;

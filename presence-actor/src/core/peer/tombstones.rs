@@ -1,9 +1,10 @@
 //! Garbage collection of [counter tombstones](crate::store::counter_tombstones).
 //!
-//! The tombstones of a peer's contributions are dropped once that peer has applied the erasures and
-//! all its earlier increments are applied here, even if other nodes are absent. A Gone origin
-//! cannot acknowledge anything, and any absent node may hold its last increments, so its tombstones
-//! wait for all nodes.
+//! A *contribution* is the amount that one origin has added to a counter. The tombstones of a
+//! peer's contributions are dropped once that peer has applied the operations that erased them, and
+//! this node has applied all increments that the peer made before then. Other nodes may be absent.
+//! A Gone origin cannot acknowledge anything, and any absent node may hold its last increments, so
+//! its tombstones are kept until all nodes have caught up.
 
 use std::collections::BTreeMap;
 

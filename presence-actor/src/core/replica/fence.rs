@@ -1,10 +1,11 @@
 //! Fences: operations that change nothing, and that every node applies only after the operations
 //! that they name.
 //!
-//! What a home node writes for a caller is in the home node's stream, so the caller's later writes
-//! and messages could overtake it on their way to a third node. The caller therefore records those
-//! operations, and writes a fence before its next write or message. A node that only sends atomic
-//! commands writes one fence per gossip round.
+//! The operations that a home node writes for a caller are replicated in the home node's stream,
+//! not the caller's. So the caller's later writes and messages could reach a third node before
+//! those operations do. The caller therefore records the operations, and writes a fence that names
+//! them before its next write or message. A node that only sends atomic commands writes one fence
+//! per gossip round.
 //!
 //! On the wire, a fence is a set removal with no members, which all releases understand.
 

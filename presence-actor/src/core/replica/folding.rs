@@ -1,10 +1,13 @@
 //! Folding: compaction that keeps a counter or set member from gaining an entry with every restart.
 //!
-//! Before a node adds its first entry to one, it folds the entries of dormant origins into the
-//! latest of them. A fold is an ordinary removal: it erases the other entries completely, and
-//! erases their negated sum from the latest. It adds no entry. So a concurrent `DEL` or `SET` that
-//! has observed all dormant entries leaves nothing behind, and nodes before 0.1.2 can apply a fold
-//! too.
+//! A *dormant* origin is a past run of a node that has been dropped from the version vectors but
+//! still has entries. Before a node adds its first entry to a counter or set member, it folds the
+//! entries of dormant origins into the latest of those entries.
+//!
+//! A fold is an ordinary removal, which erases the other entries completely. For a counter, it also
+//! subtracts their negated sum from the latest entry, so the total stays the same: entries of 100
+//! and 11 become one entry of 111. A fold adds no entry. So a concurrent `DEL` or `SET` that has
+//! observed all dormant entries leaves nothing behind, and nodes before 0.1.2 can apply a fold too.
 //!
 //! Two nodes may fold concurrently. Each folds a prefix of the same sequence of entries, so one
 //! fold contains the other and both orders give the same result. `docs/internals/disk.md` explains

@@ -6,8 +6,9 @@
 //! removed them.
 //!
 //! Operations are still applied during the merge, and one that the snapshot's vector covers may add
-//! such an entry behind the sweep. Once the vectors are joined, its removal counts as applied and
-//! is never delivered. So those positions are swept again.
+//! an entry that the sender had removed, at a position that the sweep has already passed. Once the
+//! two version vectors are merged, the removal of that entry counts as applied and is never
+//! delivered. So those positions are swept again.
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;

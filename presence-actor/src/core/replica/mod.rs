@@ -4,9 +4,9 @@
 //! commands check sizes, purge the key if it has expired, check the type, record the entries they
 //! observe, and commit. On error, nothing is written.
 //!
-//! A replica has no access to peers, home nodes or topics. It collects what they need to know about
-//! its writes, and `State` takes that under the same lock. It notifies watchers itself, because
-//! they see each operation of a command separately.
+//! A replica has no access to peers, home nodes or topics. It collects the information that those
+//! parts need about its writes, and `State` takes this information before it releases the lock. The
+//! replica notifies watchers itself, because they see each operation of a command separately.
 
 mod atomic;
 mod counters;

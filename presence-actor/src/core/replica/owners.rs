@@ -1,5 +1,5 @@
-//! Cleanup of ephemeral entries whose origin is Gone. Those of this node's previous incarnation are
-//! written again.
+//! Cleanup of ephemeral entries whose origin is Gone. When this node takes a new incarnation, it
+//! writes its own ephemeral entries again under the new origin.
 
 use headcount_cluster::{Origin, WallMs};
 

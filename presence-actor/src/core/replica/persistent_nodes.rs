@@ -1,4 +1,5 @@
-//! The registry of persistent nodes, whose files may hold data that no other node has.
+//! The registry of persistent nodes: the nodes with a data file, which may hold data that no other
+//! node has.
 //!
 //! Their names are the fields of an ordinary hash. So they are replicated to every node and file,
 //! and an old file cannot bring back a removed name.

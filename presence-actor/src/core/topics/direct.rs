@@ -1,4 +1,5 @@
-//! Direct topics: receiving them, and publishing to chosen peers.
+//! Direct topics, whose messages are addressed to individual nodes: receiving such messages, and
+//! publishing them to chosen peers.
 
 use headcount_cluster::{NodeId, Origin};
 

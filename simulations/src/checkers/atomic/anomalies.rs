@@ -1,15 +1,15 @@
 //! Allowed anomalies: when an atomic command may return the same result twice.
 //!
-//! Never if the cluster is stable between the two replies. With `majority`, the manual lists the
-//! exceptions: more than half of the nodes ended (possibly all that had the first result), a new
-//! node joined a partitioned cluster, or a node started without reaching any other and continued
-//! alone. With `any`, every partition is an exception, but nodes starting and stopping are one only
-//! after the process that received the first reply has ended
-//! ([`handover`](crate::checkers::handover)).
+//! A result may never be repeated if the cluster is stable between the two replies. With
+//! `home_requires` set to `majority`, the manual lists the exceptions: more than half of the nodes
+//! ended (possibly all that had the first result), a new node joined a partitioned cluster, or a
+//! node started without reaching any other and continued alone. With `any`, every partition is an
+//! exception, but the starting and stopping of nodes is an exception only after the process that
+//! received the first reply has ended ([`handover`](crate::checkers::handover)).
 //!
 //! Once all running nodes have been connected and converged after the first reply, each has the
-//! result and those exceptions no longer apply. Only two remain: a node became ready without that
-//! data, or all of those nodes ended.
+//! result and those exceptions no longer apply. Only two exceptions remain: a node became ready
+//! without that data, or all of those nodes ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 

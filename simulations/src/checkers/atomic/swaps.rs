@@ -1,4 +1,4 @@
-//! Keys that are only swapped: no value is replaced twice.
+//! Keys that are only written with `GETSET` or compare-and-set: no value is replaced twice.
 
 use std::collections::BTreeMap;
 

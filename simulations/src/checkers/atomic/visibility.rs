@@ -8,8 +8,8 @@
 //!   release.
 //!
 //! Two things are checked on the receiver's process. Its version vector must cover the sender's own
-//! operations. Reads must find every key whose only write the sender's process had completed, which
-//! includes what home nodes wrote for it.
+//! operations. Its reads must find every key that was written only once, if the sender's process
+//! had completed that write. This includes writes that home nodes made for the sender.
 
 use std::collections::BTreeMap;
 
