@@ -71,7 +71,7 @@ const TABLE: [Row; 14] = [
     row("incr decr incrby hincrby hincrbyex", |behaviour| {
         behaviour.increments.doc()
     }),
-    row("homed", |behaviour| behaviour.atomic_mode.doc()),
+    row("atomic", |behaviour| behaviour.atomic_mode.doc()),
     row(
         "rpop lpop set_nx set_nx_ex getset compare_and_set compare_and_set_ex",
         |behaviour| behaviour.atomic_commands.doc(),
@@ -107,7 +107,9 @@ fn methods(source: &str) -> BTreeSet<&str> {
 }
 
 fn trait_methods() -> BTreeSet<&'static str> {
-    let methods = methods(include_str!("../../../presence-actor/src/api.rs"));
+    let mut methods = methods(include_str!("../../../presence-actor/src/api.rs"));
+    // The former name of `atomic`, which calls it.
+    assert!(methods.remove("homed"));
     assert!(
         methods.len() > 40 && methods.contains("hset_multiple"),
         "{methods:?}"
