@@ -3,7 +3,7 @@
 //! Counters increase monotonically from the start of the node; `links_up`, `known_incarnations` and
 //! `clients` are gauges. They are updated where the event occurs and read together as a
 //! [`ClusterStats`]. To expose one in `STATS` and as a metric, add it to the table in
-//! `runtime/src/metrics/table.rs`.
+//! `runtime/src/metrics/metric_names.rs`.
 
 use crate::link::handshake::Refusal;
 

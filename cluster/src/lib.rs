@@ -63,8 +63,8 @@ pub use id::{Incarnation, InvalidNodeId, NodeId, Origin};
 pub use keyring::{ClusterKey, KeyError, KeyMode, Keyring};
 pub use link::{Class, Link, LinkSendError};
 pub use member::{GoneReason, Member, MemberDetails, MemberState};
-pub use net::admission::{Client, ClientSlot};
-pub use net::client::{ClientDialer, NodeConnection};
+pub use net::client_admission::{Client, ClientSlot};
+pub use net::client_dialer::{ClientDialer, NodeConnection};
 pub use net::{Network, TokioNetwork, World};
 pub use rendezvous::home;
 

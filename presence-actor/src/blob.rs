@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use triomphe::{Arc, ThinArc};
 
 use crate::args::ArgBytes;
-use crate::raw::Raw;
+use crate::borrowed_bytes::Raw;
 
 /// Owned, immutable bytes.
 #[derive(Clone)]

@@ -13,7 +13,7 @@ use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Origin, codec};
 use serde::{Deserialize, Serialize};
 
-use crate::raw::Raw;
+use crate::borrowed_bytes::Raw;
 use crate::wire::KnownVersions;
 
 /// Bytes after which a page is closed, so that no write waits for a large buffer to grow.

@@ -11,7 +11,7 @@
 //!   write acknowledgement levels
 //! - `home_requires`, [`limits`], `batch_sizes`: settings, limits and batch sizes; [`stats`]:
 //!   metrics; `uptime`: the node's running time
-//! - `raw`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and
+//! - `borrowed_bytes`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and
 //!   collections
 //! - `hot_names`: the most frequently used names
 //! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
@@ -24,7 +24,7 @@
 //! - `origin/`: per-origin operation streams, their logs, and causal buffering
 //! - `presences/`: how tracked sessions are stored as entries
 //! - [`core`]: the state machine that combines the above
-//! - [`api`]: the command trait; [`command`]: commands parsed from argument lists
+//! - [`api`]: the command trait; [`parsed_command`]: commands parsed from argument lists
 //! - `log`: log messages
 //! - [`handle`], [`local`], [`actor`], [`watch`], [`track`]: the shells
 
@@ -35,9 +35,9 @@ pub mod args;
 mod atomic;
 mod batch_sizes;
 mod blob;
+mod borrowed_bytes;
 pub mod checks;
 mod chunking;
-pub mod command;
 pub mod core;
 mod dot;
 mod element;
@@ -54,9 +54,9 @@ mod log;
 mod op;
 mod origin;
 mod outbox;
+pub mod parsed_command;
 mod presences;
 pub mod pubsub;
-mod raw;
 pub mod reply;
 mod segmented_map;
 mod small_map;
@@ -76,11 +76,11 @@ pub mod internal {
         AtomicCommand, AtomicReply, Edit, ReplacePolicy, SetExpiry, WriteCondition,
     };
     pub use crate::blob::Blob;
-    pub use crate::core::replica::table::{NamedValue, Table};
+    pub use crate::core::replica::table_view::{NamedValue, Table};
     pub use crate::element::{ElementKey, End};
     pub use crate::pubsub::glob::matches;
     pub use crate::pubsub::listener::{ListenerMessage, MessageListener, SHARD_PREFIX};
-    pub use crate::pubsub::topics::SubscriptionId;
+    pub use crate::pubsub::subscription_registry::SubscriptionId;
     pub use crate::store::index_memory::IndexMemory;
 }
 
@@ -91,13 +91,13 @@ pub use crate::core::replica::inspect::{InspectLimits, KeyInfo, KeyItem};
 pub use ack::Ack;
 pub use api::{Presence, Result};
 pub use args::{Arg, ArgBytes, Args};
-pub use command::Command;
 pub use dot::Owner;
 pub use error::{Error, TryAgain};
 pub use handle::ClusterPresence;
 pub use home_requires::{HomeRequires, UnknownRequirement};
 pub use limits::Limits;
 pub use local::LocalPresence;
+pub use parsed_command::Command;
 pub use pubsub::{Event, Subscribers, Subscription};
 pub use reply::{Reply, Ttl, Type};
 pub use stats::Stats;

@@ -13,9 +13,9 @@ use headcount_cluster::{Hlc, Origin, WallMs};
 use serde::{Deserialize, Serialize};
 
 use crate::atomic::{CallReply, PoppedElement};
+use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
 use crate::element::ElementKey;
-use crate::raw::{Raw, RawList};
 
 /// An operation and its timestamp.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,11 +15,11 @@ use headcount_cluster::codec;
 use headcount_cluster::knobs::Knob;
 
 use crate::blob::Blob;
+use crate::borrowed_bytes::Raw;
 use crate::chunking::{ChunkItem, ChunkQueue};
 use crate::limits::{MAX_QUEUED_FRAMES, MAX_REASSEMBLED_BYTES, MAX_UNCHUNKED_BYTES};
 use crate::pubsub::interest::SubscriptionKind;
 use crate::pubsub::message;
-use crate::raw::Raw;
 use crate::wire::{self, Frame, SubscriberCount};
 
 /// Maximum number of topics for which drops at one queue position are reported separately.

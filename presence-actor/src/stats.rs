@@ -1,4 +1,4 @@
-//! Node metrics. The table in `runtime/src/metrics/table.rs` exposes them in `STATS` and as
+//! Node metrics. The table in `runtime/src/metrics/metric_names.rs` exposes them in `STATS` and as
 //! exported metrics.
 
 /// Counters and gauges for a node's data and topics. A counter starts at zero when the node starts

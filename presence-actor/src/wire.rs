@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::atomic::{AtomicCommand, AtomicReply, Dot, PopRecord, Rejection, ReplyRecord};
 use crate::blob::Blob;
+use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
 use crate::element::ElementKey;
 use crate::limits::{MAX_POSITION, MAX_SEQUENCE};
 use crate::op::{Action, Op};
 use crate::pubsub::interest::SubscriptionKind;
-use crate::raw::{Raw, RawList};
 
 /// The first link protocol version with voter and dropped-message frames.
 pub(crate) const LINK_PROTOCOL_WITH_VOTES: u16 = 2;

@@ -119,7 +119,7 @@
 //!
 //! # Layout
 //! Each module may depend only on the modules listed before it.
-//! - `names`: arguments that take one or more names
+//! - `name_lists`: arguments that take one or more names
 //! - `rpc/`: [`Requests`], request/reply calls between nodes, and from external processes to a node
 //! - `redis_backend/`: the same API on a Redis server instead of a cluster, and the import from
 //!   Redis
@@ -150,7 +150,7 @@
 pub mod config;
 mod game;
 mod metrics;
-mod names;
+mod name_lists;
 pub mod node;
 mod persistence;
 #[cfg(feature = "redis")]
@@ -204,7 +204,7 @@ pub use headcount_presence::{
     Reply, Stats, Subscription, Tracked, Tracking, TryAgain, Ttl, Type, Values, Watch, WatchEvent,
     Watching,
 };
-pub use names::Names;
+pub use name_lists::Names;
 pub use node::{
     ClusterPresence, LeaveReport, MemberEvent, Members, Node, NodeBuilder, NodeError, NodeStats,
     Ready, ReadyBy, SaveError, StopReason,

@@ -162,7 +162,10 @@ fn modules_use_only_those_listed_before_them() {
 
 #[test]
 fn an_import_through_the_crate_root_is_checked() {
-    let layout = format!("//! - `metrics/metric_names`\n{}", include_str!("../src/lib.rs"));
+    let layout = format!(
+        "//! - `metrics/metric_names`\n{}",
+        include_str!("../src/lib.rs")
+    );
     let file = Path::new("metrics").join("metric_names.rs");
     assert_eq!(
         layout_violations(&src("runtime"), &layout),

@@ -20,19 +20,19 @@
 //! - `clock_sync`: cluster time
 //! - [`tcp_fallback`]: TCP fallback for gossip
 //! - `reachability`: broken links, and the nodes that are excluded because of them
-//! - `identity`: reincarnation and name conflicts
+//! - `reincarnation`: reincarnation and name conflicts
 //! - `leave`: graceful leave
 //! - `log`: rate-limited and deduplicated logging
 
 mod accepting;
 mod clock_sync;
 mod dialing;
-mod identity;
 mod leave;
 mod links;
 mod log;
 pub mod membership;
 mod reachability;
+mod reincarnation;
 mod seeds;
 pub mod tcp_fallback;
 

@@ -10,7 +10,7 @@ use snow::{Builder, HandshakeState, TransportState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{ClusterKey, Crypto, KeyMode};
-use crate::link::client::{self, ClientHelloReply, ClientRefusal};
+use crate::link::client_handshake::{self, ClientHelloReply, ClientRefusal};
 use crate::link::handshake::{
     HelloReply, PREFIX_BYTES, Refusal, Versions, decode_prefix, encode, frame,
 };
@@ -156,8 +156,8 @@ fn builder<'a>(crypto: &'a Crypto, key: &'a ClusterKey) -> io::Result<Builder<'a
 
 /// Encodes the refusal for a process without a key, in the protocol that it uses.
 fn missing_key_reply(versions: Versions) -> Vec<u8> {
-    if client::VERSIONS.common(versions).is_some() {
-        return client::encode(&ClientHelloReply::Refused(ClientRefusal::NeedsKey));
+    if client_handshake::VERSIONS.common(versions).is_some() {
+        return client_handshake::encode(&ClientHelloReply::Refused(ClientRefusal::NeedsKey));
     }
     encode(&HelloReply::Refused(key_mismatch(
         "set",

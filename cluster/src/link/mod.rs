@@ -4,10 +4,10 @@
 //! cheap to clone and confined to one thread. Order is preserved within each traffic class
 //! (control, stream or bulk). Invariant: a stopped link accepts and delivers nothing, so a stale
 //! handle cannot send to the wrong incarnation. The decision logic is pure: [`frame`],
-//! [`handshake`], [`client`], [`outbox`]. Other threads write to an idle link through its
+//! [`handshake`], [`client_handshake`], [`outbox`]. Other threads write to an idle link through its
 //! [`DirectWriter`].
 
-pub mod client;
+pub mod client_handshake;
 pub mod direct_write;
 pub mod frame;
 pub mod handshake;

@@ -18,9 +18,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::World;
-use super::admission::Admission;
+use super::client_admission::Admission;
 use super::dialer;
-use super::events::EventSender;
+use super::event_queue::EventSender;
 use super::listener::PendingHandshakes;
 use crate::clock::ClusterClock;
 use crate::config::ClusterConfig;

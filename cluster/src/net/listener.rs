@@ -17,12 +17,12 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::admission::{Client, ClientSlot};
+use super::client_admission::{Client, ClientSlot};
 use super::hub::Hub;
 use super::{Listener, Stream, session};
 use crate::encryption::{is_encrypted, key_mismatch};
 use crate::limits::{CLIENT_FRAME_BYTES, MAX_PENDING_HANDSHAKES, MAX_PENDING_PER_ADDRESS};
-use crate::link::client::{self, ClientHelloReply, decode_role};
+use crate::link::client_handshake::{self, ClientHelloReply, decode_role};
 use crate::link::handshake::{
     Hello, HelloReply, Intent, PREFIX_BYTES, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, Versions,
     decode_hello, decode_prefix, encode,
@@ -192,7 +192,7 @@ async fn handshake(
     let mut body = vec![0; length];
     stream.read_exact(&mut body).await.map_err(describe)?;
     let Some(version) = Versions::OURS.common(versions) else {
-        if client::VERSIONS.common(versions).is_some() {
+        if client_handshake::VERSIONS.common(versions).is_some() {
             return client_handshake(hub, stream, from, &body).await;
         }
         let refusal = if is_encrypted(versions) {
@@ -247,8 +247,8 @@ async fn client_handshake(
         Err(refusal) => {
             hub.update_stats(|stats| stats.refused_clients += 1);
             // A console retries as an operator and is then accepted, so this refusal is not logged.
-            let will_retry =
-                refusal == client::ClientRefusal::Unready && hub.admission.only_operators.get();
+            let will_retry = refusal == client_handshake::ClientRefusal::Unready
+                && hub.admission.only_operators.get();
             if !will_retry
                 && hub.should_log_once(format!("refused a client at {}: {refusal:?}", from.ip()))
             {
@@ -263,7 +263,7 @@ async fn client_handshake(
     };
     let describe = |error: std::io::Error| error.to_string();
     stream
-        .write_all(&client::encode(&reply))
+        .write_all(&client_handshake::encode(&reply))
         .await
         .map_err(describe)?;
     stream.flush().await.map_err(describe)?;

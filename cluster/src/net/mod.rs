@@ -3,10 +3,10 @@
 //! The cores make the decisions; the tasks only perform IO through a [`Network`] and supply the
 //! time.
 
-pub(crate) mod admission;
-pub(crate) mod client;
+pub(crate) mod client_admission;
+pub(crate) mod client_dialer;
 pub(crate) mod dialer;
-pub(crate) mod events;
+pub(crate) mod event_queue;
 pub(crate) mod hub;
 pub(crate) mod listener;
 pub(crate) mod session;

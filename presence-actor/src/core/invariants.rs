@@ -24,9 +24,9 @@ use crate::blob::Blob;
 use crate::dot::OriginIx;
 use crate::origin::{OriginState, Origins};
 use crate::store::authors::OriginStatus;
-use crate::store::cost;
 use crate::store::key_state::KeyState;
 use crate::store::ledger::{Ledger, Slot};
+use crate::store::memory_cost;
 use crate::store::register::{Content, Register, RegisterContext};
 
 impl State {
@@ -218,7 +218,7 @@ fn indices(origins: &Origins) -> impl Iterator<Item = OriginIx> {
 /// Adds all entries of a key to a ledger.
 fn add_to_ledger(expected: &mut Ledger, key: &Blob, key_state: &KeyState) {
     expected.key_added(key);
-    expected.cost_changed(0, cost::of_containers(key_state));
+    expected.cost_changed(0, memory_cost::of_containers(key_state));
     add_register_to_ledger(expected, key, None, key_state.string());
     for (member, tags) in key_state
         .set()

@@ -16,14 +16,14 @@ pub(crate) mod atomic;
 mod disk;
 mod event;
 mod invariants;
-mod members;
+mod membership;
 pub(crate) mod notices;
 pub(crate) mod peer;
-mod progress;
 pub(crate) mod replica;
+mod replication_progress;
 #[cfg(test)]
 mod tests;
-mod time;
+mod timers;
 mod topics;
 mod write_mark;
 
@@ -51,7 +51,7 @@ use self::peer::snapshot_load::SnapshotLoader;
 pub use self::peer::startup_quorum::QuorumShortfall;
 use self::replica::inspect::{InspectLimits, KeyInfo};
 pub use self::replica::{PERSISTENT_NODES_KEY, Replica};
-use self::time::ClockCheck;
+use self::timers::ClockCheck;
 use self::topics::causal_buffer::CausalBuffer;
 use self::topics::gaps::Gaps;
 pub use self::write_mark::WriteMark;
@@ -63,7 +63,7 @@ use crate::limits::Limits;
 use crate::op::Action;
 use crate::pubsub::direct::DirectTopics;
 use crate::pubsub::interest::PeerInterest;
-use crate::pubsub::topics::{HandleId, Topics};
+use crate::pubsub::subscription_registry::{HandleId, Topics};
 use crate::stats::Stats;
 
 /// The complete state of one node.

@@ -20,7 +20,7 @@ use crate::dot::Owner;
 use crate::error::{Error, Result};
 use crate::pubsub::Subscription;
 use crate::pubsub::interest::SubscriptionKind;
-use crate::pubsub::topics::HandleId;
+use crate::pubsub::subscription_registry::HandleId;
 
 /// The owner of a handle's writes, and the handle ID of its subscriptions.
 struct HandleScope {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::present::PresenceRef;
+use super::types::PresenceRef;
 
 /// The prefix of every topic's key.
 pub(crate) const KEY_PREFIX: &[u8] = b"headcount:presence:";

@@ -6,8 +6,8 @@
 //! metadata. Keys that begin with `headcount:presence:` are reserved.
 
 pub(crate) mod keys;
-mod present;
 mod topic_copy;
+mod types;
 
-pub use self::present::{Diff, PresenceRef, Presences, Present};
 pub(crate) use self::topic_copy::TopicCopy;
+pub use self::types::{Diff, PresenceRef, Presences, Present};

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use headcount_cluster::NodeId;
 
 use super::keys::parse_field;
-use super::present::{PresenceRef, Presences, Present};
+use super::types::{PresenceRef, Presences, Present};
 use crate::dot::OriginIx;
 
 /// Entries of tracked sessions.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use headcount_cluster::codec;
 use serde::{Deserialize, Serialize};
 
-use crate::raw::Raw;
+use crate::borrowed_bytes::Raw;
 
 /// Slices of at least this many bytes share their source buffer instead of being copied.
 pub(crate) const MIN_SHARED_BYTES: usize = 32 * 1024;

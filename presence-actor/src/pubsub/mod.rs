@@ -5,6 +5,7 @@
 //! subscribers. Interest updates and messages are ordered on a link, so a peer that receives a
 //! node's message has already seen that node's earlier subscriptions.
 
+mod backend_subscribers;
 pub mod direct;
 pub(crate) mod glob;
 pub(crate) mod interest;
@@ -12,12 +13,11 @@ pub(crate) mod listener;
 mod mailbox;
 pub(crate) mod message;
 mod patterns;
-mod subscribers;
 mod subscription;
+pub(crate) mod subscription_registry;
 mod topic_map;
-pub(crate) mod topics;
 
+pub use self::backend_subscribers::Subscribers;
 pub use self::interest::SubscriptionKind;
 pub use self::mailbox::{Mailbox, MailboxEvent};
-pub use self::subscribers::Subscribers;
 pub use self::subscription::{Event, Subscription};

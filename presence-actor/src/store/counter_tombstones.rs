@@ -25,7 +25,7 @@ use crdts::VClock;
 use headcount_cluster::Origin;
 use smallvec::SmallVec;
 
-use super::cost;
+use super::memory_cost;
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner};
 use crate::segmented_map::SegmentedMap;
@@ -111,7 +111,7 @@ impl CounterTombstones {
         }
         let generation = self.open_generation(key.origin);
         if generation.records.insert(&name, count).is_none() {
-            generation.bytes += cost::of_tombstone(&name);
+            generation.bytes += memory_cost::of_tombstone(&name);
         }
     }
 
@@ -384,7 +384,7 @@ mod tests {
         for key in [key(0, b"a", None), key(1, b"a", None), key(1, b"b", None)] {
             tombstones.record(key, COUNT);
         }
-        let bytes = 3 * cost::of_tombstone(&key(0, b"a", None).encode());
+        let bytes = 3 * memory_cost::of_tombstone(&key(0, b"a", None).encode());
         assert_eq!(tombstones.evict(bytes), 0);
         assert_eq!(tombstones.evict(bytes - 1), 2);
         assert_eq!(tombstones.get(key(0, b"a", None)), Some(COUNT));

@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 use headcount_cluster::{Hlc, WallMs};
 
 use super::authors::Authors;
-use super::cost;
 use super::counter_tombstones::CounterTombstones;
 use super::digest::Digest;
 use super::erase::Erasure;
@@ -18,13 +17,14 @@ use super::expiry::{DeadlineQueue, ExpiryEntry};
 use super::key_state::KeyState;
 use super::ledger::{Ledger, OwnedSlot, Slot};
 use super::list::Element;
+use super::memory_cost;
 use super::register::{RegisterContext, ValueExpiry};
 use super::watches::Watches;
 use crate::blob::Blob;
+use crate::borrowed_bytes::RawList;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::ElementKey;
 use crate::op::{Action, CounterStep, Op};
-use crate::raw::RawList;
 use crate::segmented_map::SegmentedMap;
 
 /// How much of an operation is applied.
@@ -422,7 +422,7 @@ impl Keyspace {
         if !self.awaited.is_empty() && self.awaited.contains(key) {
             self.awaited_changed.push(key.into());
         }
-        let containers = cost::of_containers(state);
+        let containers = memory_cost::of_containers(state);
         update(
             state,
             &mut self.ledger,
@@ -430,7 +430,7 @@ impl Keyspace {
         );
         state.compact();
         self.ledger
-            .cost_changed(containers, cost::of_containers(state));
+            .cost_changed(containers, memory_cost::of_containers(state));
         let deadline = state.deadline(authors);
         if had_deadline || deadline.is_some() {
             self.deadlines

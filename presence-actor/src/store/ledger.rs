@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::cost;
 use super::index_memory::IndexMemory;
+use super::memory_cost;
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::ElementKey;
@@ -76,18 +76,18 @@ impl Ledger {
         IndexMemory::new(&self.index_bytes)
     }
 
-    /// Records that something other than an entry or a key has changed its [`cost`].
+    /// Records that something other than an entry or a key has changed its [`memory_cost`].
     pub(crate) fn cost_changed(&mut self, before: usize, after: usize) {
         self.bytes = self.bytes + after - before;
     }
 
     pub(crate) fn key_added(&mut self, key: &[u8]) {
-        self.bytes += cost::of_key(key);
+        self.bytes += memory_cost::of_key(key);
         self.reserved_keys += usize::from(is_reserved(key));
     }
 
     pub(crate) fn key_removed(&mut self, key: &[u8]) {
-        self.bytes -= cost::of_key(key);
+        self.bytes -= memory_cost::of_key(key);
         self.reserved_keys -= usize::from(is_reserved(key));
     }
 
@@ -103,7 +103,7 @@ impl Ledger {
     /// Records a new entry whose value has `value` bytes.
     pub(crate) fn entry_added(&mut self, key: &[u8], slot: Slot<'_>, tag: &Tag, value: usize) {
         self.entries += 1;
-        self.bytes += cost::of_entry(key, slot, !tag.owner.is_shared(), value);
+        self.bytes += memory_cost::of_entry(key, slot, !tag.owner.is_shared(), value);
         let origin = tag.origin.index();
         if origin >= self.entries_of.len() {
             self.entries_of.resize(origin + 1, 0);
@@ -122,7 +122,7 @@ impl Ledger {
     /// Records the removal of an entry whose value had `value` bytes.
     pub(crate) fn entry_removed(&mut self, key: &[u8], slot: Slot<'_>, tag: &Tag, value: usize) {
         self.entries -= 1;
-        self.bytes -= cost::of_entry(key, slot, !tag.owner.is_shared(), value);
+        self.bytes -= memory_cost::of_entry(key, slot, !tag.owner.is_shared(), value);
         self.entries_of[tag.origin.index()] -= 1;
         let Some(slot) = owned_slot(slot, tag) else {
             return;
@@ -145,7 +145,7 @@ impl Ledger {
 
     /// Records that an entry's value changed in size.
     pub(crate) fn value_resized(&mut self, before: usize, after: usize) {
-        self.bytes = self.bytes + cost::of_value(after) - cost::of_value(before);
+        self.bytes = self.bytes + memory_cost::of_value(after) - memory_cost::of_value(before);
     }
 
     /// Whether an owner has any entry.

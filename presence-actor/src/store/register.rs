@@ -12,10 +12,10 @@ use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Hlc, Origin, WallMs};
 
 use super::authors::Authors;
-use super::cost;
 use super::counter_tombstones::{CounterTombstones, ErasedContribution, TombstoneKey};
 use super::erase::Erasure;
 use super::ledger::{Ledger, Slot};
+use super::memory_cost;
 use super::summary::{MAX_UNCACHED_ENTRIES, Summary};
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner, Tag};
@@ -131,7 +131,7 @@ impl Entry {
 
     /// Marks a value's expiry as superseded by an expiry entry.
     pub(crate) fn supersede_expiry(&mut self, key: &[u8], ledger: &mut Ledger) {
-        let before = cost::of_content(key, self.content());
+        let before = memory_cost::of_content(key, self.content());
         match &mut self.stored {
             StoredContent::Permanent(value) => {
                 let value = std::mem::take(value);
@@ -140,7 +140,7 @@ impl Entry {
             StoredContent::Value(stored) => stored.1 = ValueExpiry::Superseded,
             StoredContent::Count(_) => {}
         }
-        ledger.cost_changed(before, cost::of_content(key, self.content()));
+        ledger.cost_changed(before, memory_cost::of_content(key, self.content()));
     }
 }
 
@@ -192,7 +192,7 @@ impl RegisterContext<'_> {
         self.ledger
             .entry_added(self.key, slot, &entry.tag, entry.content().bytes());
         self.ledger
-            .cost_changed(0, cost::of_content(self.key, entry.content()));
+            .cost_changed(0, memory_cost::of_content(self.key, entry.content()));
     }
 
     pub(crate) fn entry_removed(&mut self, entry: &Entry) {
@@ -200,7 +200,7 @@ impl RegisterContext<'_> {
         self.ledger
             .entry_removed(self.key, slot, &entry.tag, entry.content().bytes());
         self.ledger
-            .cost_changed(cost::of_content(self.key, entry.content()), 0);
+            .cost_changed(memory_cost::of_content(self.key, entry.content()), 0);
     }
 
     fn record_tombstone(&mut self, entry: &Entry) {
@@ -510,6 +510,6 @@ mod tests {
             (size_of::<Tag>(), size_of::<Entry>(), size_of::<Register>()),
             (24, 40, 40)
         );
-        assert_eq!(size_of::<crate::store::members::Tags>(), 24);
+        assert_eq!(size_of::<crate::store::set::Tags>(), 24);
     }
 }

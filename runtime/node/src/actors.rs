@@ -11,11 +11,11 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use tokio::sync::oneshot;
 
-use crate::data::{CodedError, ReturnValue, command_error, timeout_from_millis};
+use crate::event_queue::{CallId, EventQueue, QueuedEvent};
+use crate::js_values::{CodedError, ReturnValue, command_error, timeout_from_millis};
 use crate::nodes;
-use crate::queue::{CallId, EventQueue, QueuedEvent};
 use crate::streams::spawn_stream_on;
-use crate::table::{Table, clear};
+use crate::thread_tables::{Table, clear};
 
 type Json = Box<RawValue>;
 

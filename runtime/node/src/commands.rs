@@ -12,10 +12,10 @@ use napi::Env;
 use napi::bindgen_prelude::Object;
 use napi_derive::napi;
 
-use crate::data::{CodedError, Data, ReturnValue, command_error};
+use crate::event_queue::{CallId, QueuedEvent};
 use crate::fast_path::{FastPath, create_function};
-use crate::handles::{Handle, with_handle};
-use crate::queue::{CallId, QueuedEvent};
+use crate::js_values::{CodedError, Data, ReturnValue, command_error};
+use crate::presence_handles::{Handle, with_handle};
 
 /// Runs a command. An immediate result is returned; otherwise the result is delivered to `call`.
 #[napi]

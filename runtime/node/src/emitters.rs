@@ -6,10 +6,10 @@ use headcount::{ClientError, ClusterKey, Emitter, Selection};
 use napi_derive::napi;
 
 use crate::RUNTIME;
-use crate::data::{CodedError, Data, ReturnValue, closed_error};
-use crate::queue::{CallId, EventQueue, Wake};
+use crate::event_queue::{CallId, EventQueue, Wake};
+use crate::js_values::{CodedError, Data, ReturnValue, closed_error};
 use crate::rooms::sockets_to_json;
-use crate::table::{Table, clear};
+use crate::thread_tables::{Table, clear};
 
 struct OpenEmitter {
     queue: Arc<EventQueue>,

@@ -11,8 +11,8 @@ use std::ptr::{from_ref, null_mut};
 use napi::bindgen_prelude::{FromNapiValue, ToNapiValue, Unknown};
 use napi::{Env, JsError, check_status, sys};
 
-use crate::data::{CodedError, Data, INLINE_BYTES, ReturnValue, read_inline};
-use crate::handles::{Handle, with_handle};
+use crate::js_values::{CodedError, Data, INLINE_BYTES, ReturnValue, read_inline};
+use crate::presence_handles::{Handle, with_handle};
 
 /// A fast-path function. Its first JavaScript argument is the number of the handle.
 pub(crate) type FastPath = fn(&Handle, &Arguments) -> Result<ReturnValue, CodedError>;

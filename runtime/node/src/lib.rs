@@ -5,11 +5,11 @@
 //! call. Immediate results are returned directly. Everything else (deferred results, messages,
 //! membership changes) goes into a queue, and JavaScript is woken once for each batch.
 //!
-//! - `data`: value conversion; `table`: per-thread tables
-//! - `queue`: the event queue
+//! - `js_values`: value conversion; `thread_tables`: per-thread tables
+//! - `event_queue`: results and events on their way to JavaScript
 //! - `nodes`: starting, querying and stopping nodes
-//! - `handles`: presence handles; `commands`: their commands; `fast_path`: the fast path for
-//!   calling them
+//! - `presence_handles`: presence handles; `commands`: their commands; `fast_path`: the fast path
+//!   for calling them
 //! - `streams`: subscriptions, watches and tracked sessions; `rooms`: this process's sockets;
 //!   `emitters`: sending to sockets from outside the cluster
 //! - `requests`: requests between nodes; `actors`: calls to hosted actors
@@ -19,16 +19,16 @@
 
 mod actors;
 mod commands;
-mod data;
 mod emitters;
+mod event_queue;
 mod fast_path;
-mod handles;
+mod js_values;
 mod nodes;
-mod queue;
+mod presence_handles;
 mod requests;
 mod rooms;
 mod streams;
-mod table;
+mod thread_tables;
 
 use std::cell::Cell;
 use std::sync::LazyLock;
@@ -66,7 +66,7 @@ pub fn begin(env: Env) -> napi::Result<u32> {
             streams::abort_all();
             rooms::drop_all();
             emitters::drop_all();
-            handles::drop_all();
+            presence_handles::drop_all();
             nodes::kill_all();
         })?;
         init_logging();

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 
 use crate::RUNTIME;
-use crate::data::{CodedError, ReturnValue, closed_error, timeout_from_millis};
-use crate::handles::{self, Handle};
-use crate::queue::{CallId, EventQueue, QueuedEvent, Wake};
-use crate::table::{Table, clear};
+use crate::event_queue::{CallId, EventQueue, QueuedEvent, Wake};
+use crate::js_values::{CodedError, ReturnValue, closed_error, timeout_from_millis};
+use crate::presence_handles::{self, Handle};
+use crate::thread_tables::{Table, clear};
 
 /// The address for the node's own events: membership changes, and the node stopping.
 const NODE_EVENTS: CallId = 0;
@@ -108,7 +108,7 @@ fn member_to_json(member: &Member, state: MemberState) -> Value {
 #[napi]
 pub fn presence(node_index: u32) -> Result<u32, CodedError> {
     let (node, queue) = lookup(node_index)?;
-    Ok(handles::add(Handle {
+    Ok(presence_handles::add(Handle {
         presence: node.presence(),
         queue,
         runtime: node.runtime().clone(),

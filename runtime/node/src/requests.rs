@@ -9,10 +9,10 @@ use napi_derive::napi;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::data::timeout_from_millis;
-use crate::data::{CodedError, Data, ReturnValue, closed_error};
+use crate::event_queue::{CallId, QueuedEvent};
+use crate::js_values::timeout_from_millis;
+use crate::js_values::{CodedError, Data, ReturnValue, closed_error};
 use crate::nodes;
-use crate::queue::{CallId, QueuedEvent};
 use crate::streams::spawn_stream_on;
 
 /// Requests that await a reply from JavaScript, by request number.

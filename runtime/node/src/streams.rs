@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::AbortHandle;
 
-use crate::data::{CodedError, Data, ReturnValue, command_error};
-use crate::handles::{Handle, with_handle};
-use crate::queue::{CallId, EventQueue, QueuedEvent};
-use crate::table::{Table, clear};
+use crate::event_queue::{CallId, EventQueue, QueuedEvent};
+use crate::js_values::{CodedError, Data, ReturnValue, command_error};
+use crate::presence_handles::{Handle, with_handle};
+use crate::thread_tables::{Table, clear};
 
 thread_local! {
     static STREAMS: Table<HashMap<CallId, AbortHandle>> = Table::default();

@@ -9,9 +9,9 @@
 //! The settings are listed once, in `setting`. File keys, variable names and spelling suggestions
 //! are derived from that table.
 
+pub(crate) mod cluster_key_file;
 mod encoding;
 mod error;
-pub(crate) mod keys;
 mod layers;
 mod paste_artifacts;
 mod redis;
@@ -240,7 +240,7 @@ impl Config {
                 "a file with a key on each line",
             )
         };
-        keys::read(file).map_err(unusable)
+        cluster_key_file::read(file).map_err(unusable)
     }
 
     /// The candidate addresses of the HTTP server, which binds the first free one. Empty if it is

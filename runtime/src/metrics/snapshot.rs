@@ -1,11 +1,11 @@
 //! The current values of a node's metrics.
 //!
 //! `/metrics` and the `metrics` facade export them under the same names. The node's own counters
-//! and gauges are listed in [`table`], and the per-member gauges here.
+//! and gauges are listed in [`metric_names`], and the per-member gauges here.
 
 use headcount_cluster::{MemberDetails, MemberState};
 
-use super::table;
+use super::metric_names;
 use crate::Node;
 
 type ReadSystem = fn(&Node) -> Option<u64>;
@@ -76,17 +76,18 @@ pub(crate) enum MetricValues {
 pub(crate) fn collect(node: &Node) -> impl Iterator<Item = Metric> {
     let (stats, members) = (node.stats(), node.member_details());
     let ready = f64::from(u8::from(node.is_ready()));
-    let node_metrics = table::entries(&stats)
-        .into_iter()
-        .filter_map(|(_, value, metric)| {
-            let (name, help) = metric?;
-            Some(Metric {
-                name,
-                help,
-                is_counter: name.ends_with("_total"),
-                values: MetricValues::Single(value as f64),
-            })
-        });
+    let node_metrics =
+        metric_names::entries(&stats)
+            .into_iter()
+            .filter_map(|(_, value, metric)| {
+                let (name, help) = metric?;
+                Some(Metric {
+                    name,
+                    help,
+                    is_counter: name.ends_with("_total"),
+                    values: MetricValues::Single(value as f64),
+                })
+            });
     let is_ready = Metric {
         name: "headcount_ready",
         help: "Whether this node has loaded the data that the cluster had when it joined.",

@@ -5,8 +5,8 @@
 //! gracefully first.
 
 mod builder;
+mod lifecycle_results;
 mod members;
-mod outcome;
 #[cfg(feature = "resp")]
 mod tls;
 
@@ -27,9 +27,9 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 pub use self::builder::NodeBuilder;
+pub use self::lifecycle_results::{LeaveReport, NodeError, Ready, SaveError, StopReason};
 pub(crate) use self::members::MembershipCache;
 pub use self::members::{MemberEvent, Members};
-pub use self::outcome::{LeaveReport, NodeError, Ready, SaveError, StopReason};
 #[cfg(feature = "resp")]
 pub(crate) use self::tls::Tls;
 use crate::config::Config;

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::blocking_pops::PopPool;
-use super::connection::{LinkConnection, RedisLink, Timeouts};
+use super::command_connection::{LinkConnection, RedisLink, Timeouts};
 use super::error::{RedisFault, backend_error, wrong_type};
 use super::lease::RedisLeaseState;
 use super::owned_cache::{OwnedCache, session_suffix};

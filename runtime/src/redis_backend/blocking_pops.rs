@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::backend::Backend;
+use super::command_connection::{ReconnectBackoff, RedisLink};
 use super::connect::{Connection, Dialer};
-use super::connection::{ReconnectBackoff, RedisLink};
 use super::error::RedisFault;
 use super::{options, reply};
 

@@ -28,7 +28,7 @@ use super::error::{self, RedisFault};
 use super::owned_cache::{EntryKey, KeyExpiry, OwnerShare, RemovalTarget};
 use super::presence::RedisPresence;
 use super::pubsub::{escape_glob, is_spurious_match};
-use super::removal::RemovalGuard;
+use super::removal_guard::RemovalGuard;
 use super::reply;
 use super::scripts::ScriptCall;
 

@@ -11,23 +11,22 @@
 //! # Layout
 //! - `options`: [`RedisBuilder`]; `presence`: [`RedisPresence`]; `commands`: its commands;
 //!   `backend`: the state shared by all handles
-//! - `connect`: opening connections; `server_checks`: startup checks; `connection`: the command
-//!   connection; `pubsub`: the pub/sub connection; `incoming`: its queue; `blocking_pops`:
-//!   connections for blocking pops; `reply`: reply parsing; `error`: errors
+//! - `connect`: opening connections; `server_checks`: startup checks; `command_connection`: the
+//!   command connection; `pubsub`: the pub/sub connection; `pubsub_queue`: its queue;
+//!   `blocking_pops`: connections for blocking pops; `reply`: reply parsing; `error`: errors
 //! - `scripts` and `lua/`: atomic updates of ephemeral entries; `owned_cache`: the ownership cache;
-//!   `removal`: removals from it; `lease`: renewal, recovery and sweeping
+//!   `removal_guard`: removals from it; `lease`: renewal, recovery and sweeping
 //! - `node`: [`RedisNode`], a presence with membership; `members`: the member list; `transport`:
 //!   the request transport
 //! - `import`: [`Import`], which copies Redis data into any presence
 
 mod backend;
 mod blocking_pops;
+mod command_connection;
 mod commands;
 mod connect;
-mod connection;
 mod error;
 mod import;
-mod incoming;
 mod lease;
 mod members;
 mod node;
@@ -35,7 +34,8 @@ mod options;
 mod owned_cache;
 mod presence;
 mod pubsub;
-mod removal;
+mod pubsub_queue;
+mod removal_guard;
 mod reply;
 mod scripts;
 mod server_checks;

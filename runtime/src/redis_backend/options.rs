@@ -7,8 +7,8 @@ use std::time::Duration;
 use headcount_presence::{Error, Limits};
 use redis::{Client, ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
+use super::command_connection::Timeouts;
 use super::connect::Dialer;
-use super::connection::Timeouts;
 use super::error::{BACKEND, RedisFault, backend_error};
 use super::presence::RedisPresence;
 use crate::NodeId;

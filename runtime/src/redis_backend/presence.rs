@@ -18,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::backend::{Backend, EntryOwner};
 use super::blocking_pops::PopPool;
-use super::connection::RedisLink;
+use super::command_connection::RedisLink;
 use super::error::backend_error;
 use super::lease::{self, LeaseManager, RedisLeaseState};
 use super::options::{Dialers, RedisBuilder, connect_error};

@@ -3,7 +3,7 @@
 //! Each topic or pattern has one subscription in Redis, and messages are fanned out locally. After
 //! a connection failure, the task reconnects, resubscribes, and sends every subscriber a
 //! [`Gap`](Event::Gap) of unknown size, because messages published in the meantime are lost.
-//! Subscribers also get a gap when the [`incoming`](super::incoming) queue overflows. A
+//! Subscribers also get a gap when the [`pubsub_queue`](super::pubsub_queue) overflows. A
 //! subscription is confirmed only after Redis has confirmed it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,10 +22,10 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backend::Backend;
+use super::command_connection::{ReconnectBackoff, Timeouts};
 use super::connect::Dialer;
-use super::connection::{ReconnectBackoff, Timeouts};
 use super::error::RedisFault;
-use super::incoming::{IncomingItem, IncomingQueue};
+use super::pubsub_queue::{IncomingItem, IncomingQueue};
 
 type TopicKey = (SubscriptionKind, Bytes);
 type ConfirmSender = oneshot::Sender<Result<(), RedisFault>>;

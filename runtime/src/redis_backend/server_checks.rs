@@ -7,8 +7,8 @@
 
 use headcount_presence::Error;
 
+use super::command_connection::RedisLink;
 use super::connect::Dialer;
-use super::connection::RedisLink;
 use super::error::RedisFault;
 use super::reply;
 

@@ -26,7 +26,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backend::Backend;
-use super::connection::RedisLink;
+use super::command_connection::RedisLink;
 use super::members::RedisMembers;
 use super::reply;
 

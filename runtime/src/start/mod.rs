@@ -4,11 +4,12 @@
 //!
 //! - `joining`: binding the port, loading the data file and contacting the seeds
 //! - `runner`: the thread's main loop
-//! - `external`: the key file, HTTP and the Redis protocol, which a simulated node does not have
+//! - `external_services`: the key file, HTTP and the Redis protocol, which a simulated node does
+//!   not have
 //! - `keepalive`: link heartbeats while the node's thread is busy, which a simulated node does not
 //!   have either
 
-mod external;
+mod external_services;
 mod joining;
 mod keepalive;
 mod runner;
@@ -24,7 +25,7 @@ use headcount_presence::handle::Shared;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use self::external::ExternalServices;
+use self::external_services::ExternalServices;
 use self::joining::{JoinConfig, Joined};
 use self::keepalive::Keepalive;
 use self::runner::Runner;

@@ -12,12 +12,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::external::ExternalListeners;
+use super::external_services::ExternalListeners;
 use crate::node::{
     FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, NodeCommand, ReadyBy,
     StopReason,
 };
-use crate::server::admin::service::AdminService;
+use crate::server::admin::client_requests::AdminService;
 
 /// How long a node waits for its first sync before it reports ready anyway. A disk failure is
 /// logged.

@@ -2,8 +2,8 @@
 //! it.
 //!
 //! It compares the publisher's version vector at publication with the subscriber's when the message
-//! was read. The `witness` checker verifies separately that reads return what a node has applied.
-//! Messages with identical contents are skipped.
+//! was read. The `serial_witness` checker verifies separately that reads return what a node has
+//! applied. Messages with identical contents are skipped.
 
 use std::collections::BTreeMap;
 

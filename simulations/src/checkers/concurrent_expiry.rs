@@ -13,7 +13,7 @@ use bytes::Bytes;
 use headcount::{Command, Reply};
 
 use super::Verdict;
-use super::clocks::{Clocks, TimeRange};
+use super::clock_bounds::{Clocks, TimeRange};
 use super::snapshot_loads::SnapshotLoads;
 use crate::history::{History, RequestRecord};
 use crate::model::commands;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use headcount::{Command, Reply};
 
-use super::clocks::{Clocks, TimeRange};
+use super::clock_bounds::{Clocks, TimeRange};
 use super::{Verdict, wrong_clock};
 use crate::history::{History, RequestRecord};
 use crate::model::commands;

@@ -8,14 +8,14 @@
 
 mod atomic;
 mod causality;
-mod clocks;
+mod clock_bounds;
 mod concurrent_expiry;
 mod convergence;
 mod durability;
 mod ephemeral;
 mod expiry;
 mod false_death;
-mod handover;
+mod home_handover;
 mod joining;
 mod leaks;
 mod leave;
@@ -24,9 +24,9 @@ mod liveness;
 mod message_loss;
 mod monotonicity;
 mod orphans;
+mod serial_witness;
 mod snapshot_loads;
 mod stability;
-mod survival;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -34,7 +34,7 @@ mod type_changes;
 mod unreachable;
 mod verdict;
 mod watchers;
-mod witness;
+mod write_survival;
 mod wrong_clock;
 
 use crate::history::History;
@@ -53,7 +53,7 @@ pub fn check(history: &History) -> Vec<Verdict> {
         orphans::check(history),
         false_death::check(history),
         monotonicity::check(history),
-        witness::check(history),
+        serial_witness::check(history),
         type_changes::check(history),
         expiry::check(history),
         concurrent_expiry::check(history),

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use headcount::Command;
 
 use super::Verdict;
-use super::survival::{Survival, survival};
+use super::write_survival::{Survival, survival};
 use crate::history::{History, KeyContents, ProcessEnd, RequestRecord};
 use crate::model::commands;
 use crate::model::crdt::KeyKind;

@@ -2,14 +2,14 @@
 //!
 //! - `args`: the arguments; `plans`: selecting, loading and saving plans, and the commands that
 //!   replay them
-//! - `play`: `run` and `replay`; `swarm`; `shrink`; `meta`; `list`; `scale`
+//! - `run_and_replay`: `run` and `replay`; `swarm`; `shrink`; `meta`; `list`; `scale`
 //! - `stdout`: output
 
 mod args;
 mod list;
 mod meta;
 mod plans;
-mod play;
+mod run_and_replay;
 mod scale;
 mod shrink;
 mod stdout;
@@ -44,8 +44,8 @@ impl From<bool> for ExitStatus {
 /// Runs the CLI.
 pub(crate) fn run() -> ExitCode {
     let result = match Cli::parse().subcommand {
-        CliCommand::Run(args) => play::run(&args).map(ExitStatus::from),
-        CliCommand::Replay(args) => play::replay(&args).map(ExitStatus::from),
+        CliCommand::Run(args) => run_and_replay::run(&args).map(ExitStatus::from),
+        CliCommand::Replay(args) => run_and_replay::replay(&args).map(ExitStatus::from),
         CliCommand::Swarm(args) => swarm::run(&args),
         CliCommand::Shrink(args) => shrink::run(&args).map(ExitStatus::from),
         CliCommand::Meta(args) => meta::run(&args).map(ExitStatus::from),

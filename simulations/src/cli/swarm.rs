@@ -19,7 +19,7 @@ use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 
 use super::args::SwarmArgs;
 use super::plans::{self, check_nodes, find_scenario, replay_command};
-use super::play::describe_failure;
+use super::run_and_replay::describe_failure;
 use super::stdout::outln;
 use super::{ErrorMessage, ExitStatus};
 

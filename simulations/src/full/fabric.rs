@@ -21,7 +21,7 @@ use std::time::Duration;
 use tokio::io::ReadBuf;
 
 use super::clock::VirtualTime;
-use super::meter::{FrameCounts, FrameMeter};
+use super::frame_meter::{FrameCounts, FrameMeter};
 use super::route::{FaultCounts, NetworkRng, RETRANSMISSION_TIMEOUT, Route, count_fault};
 use super::trace::{Kind, Trace};
 use crate::entropy;

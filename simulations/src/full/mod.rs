@@ -14,8 +14,8 @@
 pub mod clock;
 mod disk;
 mod fabric;
+mod frame_meter;
 pub mod machine;
-mod meter;
 pub mod network;
 mod route;
 pub mod seeds;

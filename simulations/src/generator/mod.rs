@@ -8,7 +8,7 @@
 mod builder;
 mod faults;
 mod handoffs;
-mod operations;
+mod operational_events;
 mod rng;
 mod workload;
 

@@ -1,7 +1,7 @@
 //! A model of one key on a single Redis server, which applies commands serially.
 //!
-//! It covers only what the `witness` checker needs, so it has no TTLs or owners. A command on the
-//! wrong type, or an increment of a value that is not an integer, changes nothing.
+//! It covers only what the `serial_witness` checker needs, so it has no TTLs or owners. A command
+//! on the wrong type, or an increment of a value that is not an integer, changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -26,7 +26,7 @@ pub(crate) mod quorum;
 mod requeue;
 mod timestamps;
 mod view;
-mod voting;
+mod vote_eligibility;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::OnceLock;

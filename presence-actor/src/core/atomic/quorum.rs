@@ -10,7 +10,7 @@
 //! A majority of the voters and a majority of all nodes are both required while nodes are
 //! configured with different voters, or while a linked node runs 0.1.0, which has no voters.
 //! Without `voters`, a newly started process also has to catch up before it votes
-//! ([`voting`](super::voting)).
+//! ([`vote_eligibility`](super::vote_eligibility)).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -16,13 +16,13 @@ use headcount_cluster::{Origin, WallMs};
 use crate::atomic::RecentPops;
 use crate::atomic::{Dot, PopOutcome, PopRecord};
 use crate::blob::Blob;
+use crate::borrowed_bytes::{Raw, RawList};
 use crate::core::State;
 use crate::core::peer::Peer;
 use crate::dot::Owner;
 use crate::element::{ElementKey, End};
 use crate::limits::MAX_POPS_PER_ELEMENT;
 use crate::op::Action;
-use crate::raw::{Raw, RawList};
 use crate::store::list::List;
 use crate::wire::Frame;
 

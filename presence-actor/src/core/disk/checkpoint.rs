@@ -6,10 +6,10 @@
 //! after its end.
 
 use crate::batch_sizes::BatchSizes;
+use crate::borrowed_bytes::Raw;
 use crate::core::State;
 use crate::core::peer::snapshot_send::SnapshotScan;
 use crate::journal::JournalRecord;
-use crate::raw::Raw;
 
 /// Entries read per lock acquisition. Kept small because a busy node checkpoints often, and its
 /// writers are blocked meanwhile.

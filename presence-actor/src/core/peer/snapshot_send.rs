@@ -17,9 +17,9 @@ use headcount_cluster::{Origin, codec};
 
 use crate::atomic::ReplyKey;
 use crate::batch_sizes::BatchSizes;
+use crate::borrowed_bytes::Raw;
 use crate::core::State;
 use crate::dot::Tag;
-use crate::raw::Raw;
 use crate::store::authors::Authors;
 use crate::store::counter_tombstones::{TombstoneCursor, TombstoneKey};
 use crate::store::register::{Content, Entry, ValueExpiry};

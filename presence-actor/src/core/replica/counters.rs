@@ -4,11 +4,11 @@ use headcount_cluster::WallMs;
 
 use super::{CallContext, Replica};
 use crate::atomic::AtomicReply;
+use crate::borrowed_bytes::Raw;
 use crate::checks::expiry;
 use crate::dot::Owner;
 use crate::error::{Error, Result};
 use crate::op::{Action, CounterStep};
-use crate::raw::Raw;
 use crate::reply::Type;
 use crate::store::key_state::KeyState;
 use crate::store::register::{Register, VisibleValue};

@@ -9,10 +9,10 @@ use super::observe::Observed;
 use super::{CallContext, Replica};
 use crate::atomic::{AtomicReply, Edit, SetExpiry, WriteCondition};
 use crate::blob::Blob;
+use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
 use crate::error::{Error, Result};
 use crate::op::Action;
-use crate::raw::{Raw, RawList};
 
 impl Replica {
     pub(super) fn edit(

@@ -13,8 +13,8 @@ use headcount_cluster::{Hlc, codec};
 
 use super::Replica;
 use crate::atomic::Dot;
+use crate::borrowed_bytes::{Raw, RawList};
 use crate::op::{Action, ObservedEntries, Op};
-use crate::raw::{Raw, RawList};
 use crate::wire::WireVector;
 
 impl Replica {

@@ -18,9 +18,9 @@ use headcount_cluster::knobs::Knob;
 
 use super::observe::Observed;
 use super::{Freshness, Replica};
+use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Tag;
 use crate::op::{Action, ObservedContribution, ObservedEntries};
-use crate::raw::{Raw, RawList};
 use crate::store::authors::OriginStatus;
 use crate::store::register::{Contribution, Register, write_order};
 

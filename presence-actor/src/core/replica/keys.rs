@@ -6,10 +6,10 @@ use headcount_cluster::WallMs;
 
 use super::Replica;
 use super::observe::Observed;
+use crate::borrowed_bytes::Raw;
 use crate::checks::expiry;
 use crate::error::Result;
 use crate::op::Action;
-use crate::raw::Raw;
 use crate::reply::{Ttl, Type};
 
 impl Replica {

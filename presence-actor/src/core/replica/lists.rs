@@ -9,11 +9,11 @@ use headcount_cluster::{WallMs, codec};
 use super::observe::Observed;
 use super::{CallContext, Replica};
 use crate::atomic::AtomicReply;
+use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
 use crate::element::{ElementKey, End};
 use crate::error::Result;
 use crate::op::{Action, ObservedEntries, Op};
-use crate::raw::{Raw, RawList};
 use crate::reply::Type;
 use crate::store::list::List;
 

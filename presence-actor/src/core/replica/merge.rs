@@ -30,11 +30,11 @@ use crate::store::expiry::ExpiryEntry;
 use crate::store::key_state::KeyState;
 use crate::store::ledger::Slot;
 use crate::store::list::Element;
-use crate::store::members::Members;
 use crate::store::register::{
     Content, Contribution, Entry, Register, RegisterContext, ValueExpiry,
 };
 use crate::store::scan::{ScanCursor, ScanPosition};
+use crate::store::set::Members;
 use crate::wire::{KnownVersions, SnapshotPart, WireContent, WireExpiry, WireTag};
 
 /// The number of tables for the hashes of a snapshot's entries. Resizing a single large table would

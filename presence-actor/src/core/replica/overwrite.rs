@@ -11,9 +11,9 @@
 use headcount_cluster::{WallMs, codec};
 
 use super::Replica;
+use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::{Owner, Tag};
 use crate::op::{Action, ObservedEntries, Op};
-use crate::raw::{Raw, RawList};
 use crate::store::key_state::KeyState;
 use crate::store::keyspace::Keyspace;
 use crate::store::ledger::Ledger;

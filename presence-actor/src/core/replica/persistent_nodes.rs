@@ -8,9 +8,9 @@ use headcount_cluster::{Hlc, NodeId, WallMs};
 
 use super::Replica;
 use super::observe::Observed;
+use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
 use crate::op::Action;
-use crate::raw::{Raw, RawList};
 use crate::store::register::Register;
 
 /// The key of the hash that lists the nodes with a `data_dir`.

@@ -10,13 +10,13 @@ use super::write::split_into_ops;
 use super::{CallContext, Replica};
 use crate::atomic::AtomicReply;
 use crate::blob::Blob;
+use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::op::Action;
-use crate::raw::{Raw, RawList};
 use crate::reply::Type;
 use crate::store::key_state::KeyState;
-use crate::store::members::Members;
+use crate::store::set::Members;
 use crate::values::Values;
 
 impl Replica {

@@ -7,11 +7,11 @@ use headcount_cluster::WallMs;
 
 use super::{CallContext, Replica};
 use crate::atomic::{AtomicReply, SetExpiry};
+use crate::borrowed_bytes::Raw;
 use crate::checks::{deadline_at, positive_deadline};
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::op::Action;
-use crate::raw::Raw;
 use crate::reply::Type;
 use crate::store::register::VisibleValue;
 

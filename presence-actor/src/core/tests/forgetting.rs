@@ -7,11 +7,11 @@ use proptest::prelude::*;
 
 use super::convergence::{Step, assert_same_view, perform, step};
 use super::world::{World, member};
+use crate::borrowed_bytes::{Raw, RawList};
 use crate::core::{State, StateEvent};
 use crate::dot::Owner;
 use crate::limits::{Limits, MAX_FORGOTTEN_ORIGINS, TOMBSTONE_RETENTION};
 use crate::op::{Action, Op};
-use crate::raw::{Raw, RawList};
 use crate::store::authors::OriginStatus;
 use crate::wire;
 use crate::wire::{Frame, KnownVersions};

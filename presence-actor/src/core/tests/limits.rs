@@ -437,9 +437,11 @@ fn sequence_numbers_and_positions_are_accepted_up_to_their_limits() {
             stamp: headcount_cluster::Hlc::default(),
             result: None,
             action: crate::op::Action::Push {
-                key: crate::raw::Raw(b"l"),
+                key: crate::borrowed_bytes::Raw(b"l"),
                 position,
-                values: crate::raw::RawList([crate::raw::Raw(b"v")].into_iter().collect()),
+                values: crate::borrowed_bytes::RawList(
+                    [crate::borrowed_bytes::Raw(b"v")].into_iter().collect(),
+                ),
                 owner: SHARED,
             },
         };

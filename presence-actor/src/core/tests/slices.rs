@@ -10,7 +10,7 @@ use crate::element::End;
 use crate::limits::{Limits, SLICE_ENTRIES};
 use crate::pubsub::Event;
 use crate::pubsub::interest::SubscriptionKind;
-use crate::pubsub::topics::HandleId;
+use crate::pubsub::subscription_registry::HandleId;
 use crate::store::scan::ScanCursor;
 
 const MANY_ENTRIES: usize = 10 * SLICE_ENTRIES;

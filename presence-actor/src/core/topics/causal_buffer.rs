@@ -16,11 +16,11 @@ use bytes::Bytes;
 use headcount_cluster::Origin;
 use headcount_cluster::codec::{self, CodecError};
 
+use crate::borrowed_bytes::Raw;
 use crate::core::State;
 use crate::limits::MAX_REASSEMBLED_BYTES;
 use crate::pubsub::direct;
 use crate::pubsub::message::{self, Message};
-use crate::raw::Raw;
 
 /// Buffered messages, by publisher.
 #[derive(Debug, Default)]

@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::outbox::EnqueueOutcome;
 use crate::pubsub::interest::SubscriptionKind;
 use crate::pubsub::listener::{MessageListener, SHARD_PREFIX};
-use crate::pubsub::topics::{HandleId, SubscriptionId};
+use crate::pubsub::subscription_registry::{HandleId, SubscriptionId};
 use crate::pubsub::{Event, Mailbox, glob, message};
 
 impl State {

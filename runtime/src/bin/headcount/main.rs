@@ -9,7 +9,7 @@
 //! - `args`: flags
 //! - `log`: logging to stderr; `log_writer`: its non-blocking writer
 //! - `node`: `headcount node`, from startup to shutdown; `signals`: signal handling
-//! - `backend`: the node that it runs, in a cluster or with a Redis backend
+//! - `cli_node`: the node that it runs, in a cluster or with a Redis backend
 //! - `console`: commands on standard input and their replies
 //! - `import`: `headcount import`, which copies a Redis database into a cluster (feature `redis`)
 //! - `ask`: `headcount ask`, which sends commands to a running node
@@ -18,7 +18,7 @@
 
 mod args;
 mod ask;
-mod backend;
+mod cli_node;
 mod console;
 mod demo;
 mod emit;

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::args::{ClusterFlags, NodeArgs};
-use crate::backend::{CliNode, ClusterNode};
+use crate::cli_node::{CliNode, ClusterNode};
 use crate::console::{Console, ConsoleExit, Input, Output};
 use crate::signals::{ReloadSignal, Signals};
 

@@ -9,7 +9,7 @@
 //! - shared by all nodes: `kind` (key layout), `placement_record` (which node runs an actor),
 //!   `wire` (wire format), `router` (routing)
 //! - on a host: `host/` (placement), `cell` (the mailbox), `task` and `driver` (the actor's task),
-//!   `registry` (the message registry), `seat_assignment` (a match's players)
+//!   `message_registry` (the message registry), `seat_assignment` (a match's players)
 //! - `matchmaking/`: pools, queues and the matchmaker
 
 mod actor_ref;
@@ -22,8 +22,8 @@ mod host;
 mod hosted;
 mod kind;
 mod matchmaking;
+mod message_registry;
 mod placement_record;
-mod registry;
 mod router;
 mod seat;
 mod seat_assignment;
@@ -37,6 +37,6 @@ pub use self::error::ActorError;
 pub use self::handle::{Actors, Hosting, Listed};
 pub use self::hosted::Hosted;
 pub use self::matchmaking::{Found, Pool};
-pub use self::registry::Calls;
+pub use self::message_registry::Calls;
 pub use self::seat::Seat;
 pub use self::updates::{Update, Updates};

@@ -14,7 +14,7 @@
 //! - `directory`: queries about the sockets of all nodes; `keys`: the key layout
 //! - `emitter`: access from external processes; `relay`: the node's side of that access
 //! - `acks`: replies from sockets; `changes`: the stream of joins and leaves
-//! - `queue`, `ack_collector`: pending commands and replies, also used by `socketio`
+//! - `command_queue`, `ack_collector`: pending commands and replies, also used by `socketio`
 //!
 //! Invariant: the stored entries match the local sockets' room membership, because both change in
 //! the same order.
@@ -23,12 +23,12 @@ pub(crate) mod ack_collector;
 mod acks;
 mod changes;
 mod command;
+pub(crate) mod command_queue;
 mod directory;
 mod emitter;
 mod keys;
 mod local_sockets;
 mod namespace;
-pub(crate) mod queue;
 mod relay;
 mod selection;
 mod session;

@@ -1,7 +1,7 @@
 //! Per-node namespace state: the local sockets, and the execution of commands from other nodes.
 //!
-//! Each namespace has its own [queue](super::queue) for incoming commands. If the queue overflows,
-//! all local sockets of the namespace receive a gap event.
+//! Each namespace has its own [queue](super::command_queue) for incoming commands. If the queue
+//! overflows, all local sockets of the namespace receive a gap event.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,10 +17,10 @@ use parking_lot::Mutex;
 use super::ack_collector::AckRounds;
 use super::acks::{self, AckForwarder, Acks};
 use super::command::{CommandResult, RoomCommand, SocketFilter};
+use super::command_queue::CommandQueue;
 use super::directory::{Directory, DirectoryStore};
 use super::keys::SocketChange;
 use super::local_sockets::{LocalSocket, LocalSockets};
-use super::queue::CommandQueue;
 use super::session::{SocketSession, SocketWrite};
 use super::socket::{Packet, SocketEvent};
 use super::{Rooms, RoomsError};

@@ -12,7 +12,7 @@ use super::HeadcountAdapter;
 use super::command::{AdapterCommand, encode};
 use crate::game::rooms::Relay;
 use crate::game::rooms::ack_collector::FIRST_INLINE_REPLY_ROUND;
-use crate::game::rooms::queue::CommandQueue;
+use crate::game::rooms::command_queue::CommandQueue;
 use crate::rpc::transport::Recipients;
 use crate::rpc::{
     Dispatcher, IncomingRequest, ReceiverEvent, RequestReceiver, Responder, ServeError, Serving,

@@ -17,7 +17,7 @@ use super::super::error::RedisFault;
 use super::super::options::{RedisBuilder, connect_error};
 use super::super::pubsub::escape_glob;
 use super::super::server_checks::reject_redis_cluster;
-use super::super::{connection, reply};
+use super::super::{command_connection, reply};
 use super::report::ImportRefusal;
 
 /// The `COUNT` hint for `SCAN`.
@@ -124,7 +124,7 @@ impl<'a> ImportSource<'a> {
     ) -> Result<Self, Error> {
         let dialer = options.dialers()?.data;
         let description = format!("Redis at {}", dialer.endpoint());
-        let opened = connection::first_connection(&dialer, options.timeouts.startup).await;
+        let opened = command_connection::first_connection(&dialer, options.timeouts.startup).await;
         let connection = opened.map_err(|error| connect_error(&description, &error))?;
         let prefix = &options.key_prefix[..];
         let all = if prefix.is_empty() {

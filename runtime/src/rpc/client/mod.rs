@@ -3,7 +3,8 @@
 //! A client has one connection to one node and sends numbered requests, each with a name, a timeout
 //! and a value. Each request gets one reply: a value or an error. The cluster's handshake decides
 //! which clients are admitted. The module that owns a request's name, such as
-//! [`rooms`](crate::game::rooms), executes it. The server side is in `server/admin/service.rs`.
+//! [`rooms`](crate::game::rooms), executes it. The server side is in
+//! `server/admin/client_requests.rs`.
 //!
 //! # Layout
 //! - `connection`: the connection, used by both sides; `envelope`: message headers

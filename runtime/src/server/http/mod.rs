@@ -5,12 +5,12 @@
 //!
 //! - `connections`: connection limits and timeouts
 //! - `status`: one node's status as JSON; `cluster_status`: the same for all nodes
-//! - `members`: the member list; `key`: key inspection; `warnings`: recent log warnings
+//! - `members`: the member list; `key_preview`: key inspection; `warnings`: recent log warnings
 //! - `dashboard/`: the dashboard's static files
 
 mod cluster_status;
 mod connections;
-mod key;
+mod key_preview;
 mod members;
 mod status;
 mod warnings;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
-use super::key::{self, KeyPreview};
+use super::key_preview::{self, KeyPreview};
 use super::{members, warnings};
 use crate::{Node, NodeStats};
 
@@ -85,7 +85,7 @@ impl StatusQuery {
             Self::Key(name) => to_json(
                 &node
                     .shared
-                    .read(|state, now| state.inspect(name, key::PREVIEW_LIMITS, now))
+                    .read(|state, now| state.inspect(name, key_preview::PREVIEW_LIMITS, now))
                     .map(KeyPreview::from),
             ),
         }
@@ -102,7 +102,7 @@ fn overview(node: &Node) -> Bytes {
         .read(|state, _| state.hottest(MAX_HOT_NAMES))
         .map(|names| {
             let busy = |(name, per_second): (Bytes, f64)| HotName {
-                name: key::preview_text(&name, false),
+                name: key_preview::preview_text(&name, false),
                 per_second,
             };
             names.into_iter().map(busy).collect()

@@ -5,7 +5,7 @@
 //! ended (possibly all that had the first result), a new node joined a partitioned cluster, or a
 //! node started without reaching any other and continued alone. With `any`, every partition is an
 //! exception, but the starting and stopping of nodes is an exception only after the process that
-//! received the first reply has ended ([`handover`](crate::checkers::handover)).
+//! received the first reply has ended ([`home_handover`](crate::checkers::home_handover)).
 //!
 //! Once all running nodes have been connected and converged after the first reply, each has the
 //! result and those exceptions no longer apply. Only two exceptions remain: a node became ready
@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use headcount::MemberState;
 use headcount_cluster::Origin;
 
-use super::majority::Majority;
-use crate::checkers::clocks::Clocks;
-use crate::checkers::handover::must_reflect_first;
+use super::majority_loss::Majority;
+use crate::checkers::clock_bounds::Clocks;
+use crate::checkers::home_handover::must_reflect_first;
 use crate::checkers::stability::{SAMPLE_INTERVAL_MS, Stability};
 use crate::history::{History, NodeSample, ReadyRecord, RequestRecord, Sample};
 use crate::plan::HomeRequires;

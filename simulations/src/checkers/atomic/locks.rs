@@ -7,7 +7,7 @@ use headcount::{Command, Reply};
 use super::anomalies::{Anomalies, span};
 use super::{Executed, KeyRequests, ParsedRequest, describe, executed};
 use crate::checkers::Verdict;
-use crate::checkers::clocks::{Clocks, TimeRange};
+use crate::checkers::clock_bounds::{Clocks, TimeRange};
 use crate::history::{KeyContents, RequestRecord};
 
 /// A client that acquired or renewed the lock.

@@ -18,11 +18,11 @@
 
 mod anomalies;
 mod counters;
+mod handoffs;
 mod locks;
-mod majority;
+mod majority_loss;
 mod queues;
 mod swaps;
-mod visibility;
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ use bytes::Bytes;
 use headcount::{Command, Error};
 
 use self::anomalies::{Anomalies, span};
-pub(super) use self::visibility::check as check_visibility;
+pub(super) use self::handoffs::check as check_visibility;
 use super::Verdict;
 use crate::history::{History, RequestRecord};
 use crate::model::commands;

@@ -184,7 +184,7 @@ fn is_handed_over(history: &mut History) -> bool {
         find_request(history, "INCRBY spanning 2").clone(),
         find_request(history, "INCRBY spanning 3").clone(),
     );
-    handover::must_reflect_first(
+    home_handover::must_reflect_first(
         &Stability::new(history),
         &one,
         &other,

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn the_final_state_must_follow_from_the_merge_rules() {
-    let check = witness::check;
+    let check = serial_witness::check;
     let with_set = |change: fn(&mut Vec<Bytes>)| {
         move |visible: &mut KeyContents| {
             if let KeyContents::Set(members) = visible {
@@ -72,7 +72,7 @@ fn the_final_state_must_follow_from_the_merge_rules() {
 #[test]
 fn the_final_state_must_match_a_serial_order_on_one_redis() {
     assert_rejects(
-        witness::check,
+        serial_witness::check,
         "no serial order on a single Redis",
         |history| {
             set_final_value(history, "sum", |visible| {
@@ -81,7 +81,7 @@ fn the_final_state_must_match_a_serial_order_on_one_redis() {
         },
     );
     assert_rejects(
-        witness::check,
+        serial_witness::check,
         "no serial order on a single Redis",
         |history| {
             set_final_value(history, "list", |visible| {
@@ -90,7 +90,7 @@ fn the_final_state_must_match_a_serial_order_on_one_redis() {
         },
     );
     assert_rejects(
-        witness::check,
+        serial_witness::check,
         "no serial order on a single Redis",
         |history| {
             set_final_value(history, "hash", |visible| {
@@ -102,7 +102,7 @@ fn the_final_state_must_match_a_serial_order_on_one_redis() {
 
 #[test]
 fn a_removal_affects_only_the_writes_that_it_observed() {
-    assert_rejects(witness::check, "no removal had seen it", |history| {
+    assert_rejects(serial_witness::check, "no removal had seen it", |history| {
         // If the removal had not seen the addition, the member would have remained.
         let removal = find_request(history, "SREM set b");
         removal.saw.values_mut().for_each(|seq| *seq = 0);
@@ -132,7 +132,7 @@ fn replies_must_follow_from_what_the_node_had_observed() {
             Reply::Array(vec!["c".into(), "z".into(), "nowhere-else".into()].into()),
         ),
     ] {
-        assert_rejects(witness::check, command, |history| {
+        assert_rejects(serial_witness::check, command, |history| {
             set_reply(history, command, reply);
         });
     }
@@ -147,18 +147,18 @@ fn writes_made_during_a_snapshot_load_are_also_checked() {
             }
         }
     };
-    assert_rejects(witness::check, "no removal had seen it", |history| {
+    assert_rejects(serial_witness::check, "no removal had seen it", |history| {
         find_request(history, "SADD set z").loading = true;
         set_final_value(history, "set", without("c"));
     });
-    assert_rejects(witness::check, "may only be", |history| {
+    assert_rejects(serial_witness::check, "may only be", |history| {
         find_request(history, "INCRBY sum 4").loading = true;
         set_final_value(history, "sum", |visible| {
             *visible = KeyContents::Value("8".into());
         });
     });
     assert_rejects(
-        witness::check,
+        serial_witness::check,
         "deleted by a removal that had seen it",
         |history| {
             find_request(history, "SREM set a").loading = true;
@@ -201,7 +201,7 @@ fn a_removal_may_cover_entries_from_a_snapshot_but_not_later_writes() {
         assert_eq!(history.processes[1].origin, process);
         let may_have_taken_it = (is_loading || has_loaded) && !was_later;
         assert_eq!(
-            witness::check(&history).is_kept(),
+            serial_witness::check(&history).is_kept(),
             may_have_taken_it,
             "{is_loading} {has_loaded} {was_later}"
         );
@@ -258,7 +258,7 @@ fn writes_of_a_forgotten_origin_still_count_as_observed() {
         find_request(&mut falsified, "GET text").saw.remove(&dead),
         Some(2)
     );
-    let verdict = witness::check(&falsified);
+    let verdict = serial_witness::check(&falsified);
     assert!(
         verdict
             .broken
@@ -273,7 +273,7 @@ fn writes_of_a_forgotten_origin_still_count_as_observed() {
             .forgotten
             .insert(dead, 0);
     }
-    let verdict = witness::check(&falsified);
+    let verdict = serial_witness::check(&falsified);
     assert!(
         verdict
             .broken
@@ -328,7 +328,7 @@ fn a_reply_reflects_a_deletion_that_overtook_another() {
     );
     for (sum, passes) in [(5, true), (8, false)] {
         set_reply(&mut history, "INCRBY sum 5", Reply::Integer(sum));
-        assert_eq!(witness::check(&history).is_kept(), passes, "{sum}");
+        assert_eq!(serial_witness::check(&history).is_kept(), passes, "{sum}");
     }
 }
 

@@ -184,7 +184,7 @@ fn an_invalid_call_says_what_to_correct_and_has_no_other_effect() {
             for (error, expected) in [
                 (
                     actor.ask_by_name::<u64>("undo", &()).await.err(),
-                    r#"no message "undo", only ["do"]"#,
+                    r#"does not handle the message "undo", only ["do"]"#,
                 ),
                 (
                     actor.ask_by_name::<u64>("do", &"Fly").await.err(),

@@ -11,10 +11,10 @@ use headcount::Presence as _;
 use indicatif::HumanCount;
 
 use super::DemoError;
+use super::display::delay;
 use super::players::{LOBBIES, lobby_key};
 use super::runner::Demo;
 use super::scenario::CrashReport;
-use super::view::delay;
 
 /// The demo's measurements and check results.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use headcount::{ClusterPresence, MemberState, Node, NodeBuilder, NodeError, Pres
 use tokio::task::JoinHandle;
 
 use super::DemoError;
-use super::chat::{MessageCounter, MessageCounts};
+use super::chat_counts::{MessageCounter, MessageCounts};
 
 /// The pattern of all chat topics.
 const ALL_CHATS: &str = "chat:*";

@@ -7,23 +7,23 @@
 //!
 //! - `scenario`: the sequence of steps
 //! - `runner`: running the players until a time or a condition
-//! - `cluster`: the nodes; `chat`: the chat messages that each receives
+//! - `cluster`: the nodes; `chat_counts`: the chat messages that each receives
 //! - `players`: the simulated players; `totals`: the expected counter totals
-//! - `probe`: replication latency
-//! - `view`: a table on a terminal, and plain lines otherwise
+//! - `latency_probe`: replication latency
+//! - `display`: a table on a terminal, and plain lines otherwise
 //! - `checks`: the final checks and the summary
 
 #![allow(clippy::disallowed_methods)] // the demo measures real time and its players are random
 
-mod chat;
+mod chat_counts;
 mod checks;
 mod cluster;
+mod display;
+mod latency_probe;
 mod players;
-mod probe;
 mod runner;
 mod scenario;
 mod totals;
-mod view;
 
 use std::fmt::Display;
 use std::process::ExitCode;

@@ -12,7 +12,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::DemoError;
-use super::chat;
+use super::chat_counts;
 use super::cluster::DemoCluster;
 use super::totals::{Counter, ExpectedTotals};
 
@@ -237,7 +237,7 @@ impl Players {
         host.shared
             .publish(
                 topic,
-                chat::message(host.name, &player.name, "anyone up for a round?"),
+                chat_counts::message(host.name, &player.name, "anyone up for a round?"),
             )
             .await?;
         self.sent[host.index] += 1;

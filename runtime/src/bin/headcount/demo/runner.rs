@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use super::DemoError;
 use super::cluster::DemoCluster;
+use super::display::{Row, View};
+use super::latency_probe::Probe;
 use super::players::{Player, Players};
-use super::probe::Probe;
-use super::view::{Row, View};
 use crate::args::DemoArgs;
 
 /// Time between two rounds of the players.

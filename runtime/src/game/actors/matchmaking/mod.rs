@@ -22,7 +22,7 @@ use super::error::check_name;
 use super::seat_assignment::MAX_SEATS;
 use super::{ActorError, ActorRef, Actors, Hosted, Seat};
 use crate::game::lease::RETRY_BACKOFF;
-use crate::names::Names;
+use crate::name_lists::Names;
 
 /// A named group of interchangeable matches, and its matchmaking queue. A match ends when its last
 /// player has left.

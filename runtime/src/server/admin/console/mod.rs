@@ -4,20 +4,20 @@
 //! The CLI runs a console on standard input, and every node accepts the same commands over a link
 //! ([`RemoteConsole`](crate::RemoteConsole)).
 //!
-//! - `request`: command parser; `table`: fall-through to the Redis port's commands
+//! - `request`: command parser; `redis_commands`: fall-through to the Redis port's commands
 //! - `reply`: reply formatting; `report`: `MEMBERS`, `STATS`, `HELP`
 //! - `subscriptions`: subscriptions and message forwarding; `session`: the server side of a remote
 //!   console
 //! - `remote`: the client side of a remote console
 
+#[cfg(feature = "resp")]
+mod redis_commands;
 pub(crate) mod remote;
 pub mod reply;
 pub mod report;
 pub mod request;
 mod session;
 pub mod subscriptions;
-#[cfg(feature = "resp")]
-mod table;
 
 use std::time::Duration;
 
@@ -114,7 +114,7 @@ impl ConsoleNode for Node {
 
     #[cfg(feature = "resp")]
     async fn execute_from_table(&self, argv: Vec<Bytes>) -> Option<Result<String, Error>> {
-        table::execute(self, argv).await
+        redis_commands::execute(self, argv).await
     }
 
     fn stats(&self) -> String {

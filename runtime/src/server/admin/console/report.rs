@@ -181,7 +181,7 @@ pub fn state_name(state: MemberState) -> &'static str {
 
 /// Formats a node's statistics as `name:value` lines, like Redis's `INFO`.
 pub fn stats(stats: &NodeStats) -> String {
-    crate::metrics::table::entries(stats)
+    crate::metrics::metric_names::entries(stats)
         .iter()
         .map(|(name, value, _)| format!("{name}:{value}\n"))
         .collect::<Vec<_>>()

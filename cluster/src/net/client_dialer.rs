@@ -16,7 +16,9 @@ use crate::backoff::Backoff;
 use crate::config::is_host_port;
 use crate::id::NodeId;
 use crate::limits::MAX_ADDRS_PER_SEED;
-use crate::link::client::{ClientHelloReply, ClientRefusal, Role, VERSIONS, decode_reply, encode};
+use crate::link::client_handshake::{
+    ClientHelloReply, ClientRefusal, Role, VERSIONS, decode_reply, encode,
+};
 use crate::ports;
 
 /// The timeout of a TCP connect, and separately of the handshake after it.

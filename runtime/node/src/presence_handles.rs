@@ -7,9 +7,9 @@ use headcount::{Ack, ClusterPresence, Presence as _};
 use napi_derive::napi;
 use tokio::runtime::Handle as Runtime;
 
-use crate::data::{CodedError, closed_error};
-use crate::queue::EventQueue;
-use crate::table::{Table, clear};
+use crate::event_queue::EventQueue;
+use crate::js_values::{CodedError, closed_error};
+use crate::thread_tables::{Table, clear};
 
 #[derive(Clone)]
 pub(crate) struct Handle {
@@ -76,7 +76,7 @@ pub fn acknowledged(handle_id: u32, nodes: i32, milliseconds: f64) -> Result<u32
         ..0 => Ack::Majority,
         count => Ack::Peers(count as usize),
     };
-    let timeout = crate::data::timeout_from_millis(milliseconds);
+    let timeout = crate::js_values::timeout_from_millis(milliseconds);
     let derived = with_handle(handle_id, |handle| {
         Ok(Handle {
             presence: handle.presence.acknowledged(ack, timeout),

@@ -22,7 +22,7 @@ use headcount::{Command, Reply};
 
 use super::Verdict;
 use super::snapshot_loads::SnapshotLoads;
-use super::survival::{Survival, survival};
+use super::write_survival::{Survival, survival};
 use crate::history::{History, KeyContents, RequestRecord};
 use crate::knobs;
 use crate::model::commands;

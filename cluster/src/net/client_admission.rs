@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Stream;
 use crate::limits::MAX_CLIENTS;
-use crate::link::client::{ClientRefusal, Role};
+use crate::link::client_handshake::{ClientRefusal, Role};
 
 /// A client that was accepted. Frames follow on its connection in both directions.
 pub struct Client {

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::interest::SubscriptionKind;
-use super::topics::{HandleId, Topics};
+use super::subscription_registry::{HandleId, Topics};
 use super::{Event, Mailbox, Subscription};
 use crate::blob::Blob;
 use crate::dot::Owner;

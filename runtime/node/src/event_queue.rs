@@ -11,7 +11,7 @@ use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::data::{CodedError, ReturnValue};
+use crate::js_values::{CodedError, ReturnValue};
 
 /// Wakes JavaScript.
 pub(crate) type Wake = ThreadsafeFunction<(), (), (), Status, false>;

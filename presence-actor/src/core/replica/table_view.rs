@@ -11,8 +11,8 @@ use crate::error::Result;
 use crate::store::authors::OriginStatus;
 use crate::store::key_state::{Fields, KeyState};
 use crate::store::ledger::is_reserved;
-use crate::store::members::{Members, Tags, any_visible};
 use crate::store::register::{Register, VisibleValue};
+use crate::store::set::{Members, Tags, any_visible};
 
 /// The number of failed random probes after which so few entries seem visible that a scan is
 /// faster.
@@ -53,8 +53,8 @@ macro_rules! with_entries {
                     };
                 $read
             }
-            TableSource::Members(members) => {
-                let $entries = &members.entries;
+            TableSource::Members(set) => {
+                let $entries = &set.entries;
                 let $visible =
                     move |(member, tags): (&'a Blob, &'a Tags)| -> Option<NamedValue<'a>> {
                         any_visible(tags, &replica.origins).then(|| (&**member, Cow::default()))

@@ -9,7 +9,7 @@ use std::time::Duration;
 use headcount_cluster::{ClusterConfig, KeyMode, Keyring, Member};
 use tracing::warn;
 
-use crate::config::{Config, keys};
+use crate::config::{Config, cluster_key_file};
 use crate::node::{Node, NodeError};
 
 pub(super) struct ExternalServices {
@@ -63,7 +63,11 @@ impl ExternalServices {
                 `keys` or `keys_file`");
         }
         if let (Some(file), Some(keyring)) = (&self.config.keys_file, self.keyring) {
-            tokio::task::spawn_local(keys::watch_file(node.me().node, file.clone(), keyring));
+            tokio::task::spawn_local(cluster_key_file::watch_file(
+                node.me().node,
+                file.clone(),
+                keyring,
+            ));
         }
         #[cfg(feature = "http")]
         crate::server::http::start(node, &self.config)?;
