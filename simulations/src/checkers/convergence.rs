@@ -38,9 +38,9 @@ const CONVERGENCE_ROUNDS: u64 = 5;
 const SNAPSHOT_ROUNDS: u64 = 25;
 
 /// The number of gossip intervals allowed for the background comparison to find and repair the
-/// differences that evicted tombstones leave. The first snapshot may repair only one of two nodes,
-/// and each pauses the comparison for 25 rounds.
-const REPAIR_ROUNDS: u64 = 200;
+/// differences that evicted tombstones leave. A pass may wait 25 rounds for a peer that has merged
+/// a snapshot, and is then followed by a pause nine times as long, before the pass that repairs.
+const REPAIR_ROUNDS: u64 = 300;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
