@@ -1,20 +1,20 @@
-"""Clusters of the program `headcount` on loopback."""
+"""Starts clusters of `headcount` processes on loopback."""
 
 import re
 import subprocess
 import tempfile
 from pathlib import Path
 
-from until import PATIENCE, until
+from until import TIMEOUT_SECONDS, until
 
 HOST = "127.0.0.1"
-# The logins that `start-node` sets.
+# The credentials that `start-node` sets.
 PASSWORD = "default-secret"
 USER = {"username": "web", "password": "web-secret"}
 
 
 def start_nodes(count, add_cleanup):
-    """Starts so many nodes, which a test's cleanup kills."""
+    """Starts `count` nodes, and registers cleanups that kill them."""
     nodes = []
     for name in "abc"[:count]:
         nodes.append(Node(name, nodes, add_cleanup))
@@ -31,16 +31,16 @@ class Node:
             self.process = subprocess.Popen(
                 command, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True
             )
-            add_cleanup(self.process.communicate)  # closes the pipe, which ends the node
-            printed = Path(log.name).read_text
-            until(lambda: self.process.poll() is not None or " by=" in printed())
+            add_cleanup(self.process.communicate)  # closes the pipe, which kills the node
+            read_log = Path(log.name).read_text
+            until(lambda: self.process.poll() is not None or " by=" in read_log())
             if self.process.returncode is not None:
-                raise AssertionError(f"node {name} did not start:\n{printed()}")
-            until(lambda: "redis://" in printed())
-            self.address = re.search(r"^ready \S+ (\S+) ", printed(), re.MULTILINE)[1]
-            self.port = int(re.search(r"redis://127\.0\.0\.1:(\d+)", printed())[1])
+                raise AssertionError(f"node {name} did not start:\n{read_log()}")
+            until(lambda: "redis://" in read_log())
+            self.address = re.search(r"^ready \S+ (\S+) ", read_log(), re.MULTILINE)[1]
+            self.port = int(re.search(r"redis://127\.0\.0\.1:(\d+)", read_log())[1])
 
     def stop(self, signal):
-        """Sends a signal, and gives the exit code."""
+        """Sends a signal, and returns the exit code."""
         self.process.send_signal(signal)
-        return self.process.wait(PATIENCE)
+        return self.process.wait(TIMEOUT_SECONDS)

@@ -1,4 +1,4 @@
-"""Runs the tests of this folder, and ends with the summary lines of Node's test runner, which `./test` adds up."""
+"""Runs the tests in this directory, and prints a summary in the format of Node's test runner for `./test`."""
 
 import faulthandler
 import sys

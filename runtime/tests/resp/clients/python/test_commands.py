@@ -1,4 +1,4 @@
-"""redis-py at two nodes, in both versions of the protocol."""
+"""Tests redis-py against two nodes, with RESP2 and RESP3."""
 
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -6,13 +6,13 @@ from concurrent.futures import ThreadPoolExecutor
 import redis
 
 from nodes import HOST, PASSWORD, USER, start_nodes
-from until import PATIENCE, until
+from until import TIMEOUT_SECONDS, until
 
 BYTES = bytes(range(256))
 
 
 class Commands:
-    """The tests, for the `protocol` of a subclass."""
+    """Shared tests. Each subclass sets `protocol`."""
 
     @classmethod
     def setUpClass(cls):
@@ -20,14 +20,14 @@ class Commands:
 
     def connect(self, node, login=USER, **options):
         # No retries: they would hide a connection that the node has dropped.
-        options = {"decode_responses": True, "socket_timeout": PATIENCE, "retry": None, **login, **options}
+        options = {"decode_responses": True, "socket_timeout": TIMEOUT_SECONDS, "retry": None, **login, **options}
         return self.enterContext(redis.Redis(HOST, node.port, protocol=self.protocol, **options))
 
-    def hear(self, subscriber):
-        message = subscriber.get_message(timeout=PATIENCE)
+    def receive(self, subscriber):
+        message = subscriber.get_message(timeout=TIMEOUT_SECONDS)
         return message["type"], message["channel"], message["data"]
 
-    def test_it_logs_in_with_the_password_or_as_a_user_and_gives_its_name(self):
+    def test_client_authenticates_with_a_password_or_as_a_user_and_sets_its_name(self):
         self.assertEqual(self.connect(self.a, {"password": PASSWORD}).acl_whoami(), "default")
         info = self.connect(self.a, client_name="backend").client_info()
         self.assertEqual((info["user"], info["name"], int(info["resp"])), ("web", "backend", self.protocol))
@@ -36,7 +36,7 @@ class Commands:
         with self.assertRaises(redis.AuthenticationError):
             self.connect(self.a, password=PASSWORD).ping()
 
-    def test_strings_are_set_counted_and_given_a_deadline(self):
+    def test_strings_can_be_set_incremented_and_given_a_ttl(self):
         client = self.connect(self.a)
         self.assertTrue(client.set("string", 41, nx=True, ex=1000))
         self.assertIsNone(client.set("string", 0, nx=True))
@@ -46,7 +46,7 @@ class Commands:
         with self.assertRaisesRegex(redis.ResponseError, "WRONGTYPE"):
             client.sadd("string", "x")
 
-    def test_hashes_sets_lists_and_sorted_sets_have_the_shapes_that_it_expects(self):
+    def test_hashes_sets_lists_and_sorted_sets_return_the_expected_reply_types(self):
         client = self.connect(self.a)
         self.assertEqual(client.hset("hash", mapping={"name": "ada", "level": 1}), 2)
         self.assertEqual(client.hincrby("hash", "level", 2), 3)
@@ -60,15 +60,15 @@ class Commands:
         self.assertEqual(client.zincrby("scores", 5, "bob"), 8)
         self.assertEqual([*map(tuple, client.zrange("scores", 0, -1, withscores=True))], [("ada", 7), ("bob", 8)])
 
-    def test_values_and_messages_with_every_byte_arrive_at_the_other_node(self):
-        here, there = self.connect(self.a), self.connect(self.b, decode_responses=False)
-        subscriber = self.enterContext(there.pubsub())
+    def test_binary_values_and_messages_reach_the_other_node(self):
+        writer, reader = self.connect(self.a), self.connect(self.b, decode_responses=False)
+        subscriber = self.enterContext(reader.pubsub())
         subscriber.subscribe("bytes")
-        self.assertEqual(self.hear(subscriber), ("subscribe", b"bytes", 1))
-        here.set("bytes", BYTES)
-        here.publish("bytes", BYTES)
-        self.assertEqual(self.hear(subscriber), ("message", b"bytes", BYTES))
-        self.assertEqual(there.get("bytes"), BYTES, "a write is there before a later message")
+        self.assertEqual(self.receive(subscriber), ("subscribe", b"bytes", 1))
+        writer.set("bytes", BYTES)
+        writer.publish("bytes", BYTES)
+        self.assertEqual(self.receive(subscriber), ("message", b"bytes", BYTES))
+        self.assertEqual(reader.get("bytes"), BYTES, "a write is visible before a later message")
 
     def test_a_pipeline_without_multi_is_answered_in_order(self):
         pipeline = self.connect(self.a).pipeline(transaction=False)
@@ -78,7 +78,7 @@ class Commands:
             expected += [count, str(count)]
         self.assertEqual(pipeline.execute(), expected)
 
-    def test_multi_runs_writes_that_merge_and_a_counter_with_its_deadline(self):
+    def test_multi_runs_mergeable_writes_and_incr_with_expire(self):
         client = self.connect(self.a)
         merged = client.pipeline().set("state", "open").sadd("open", "arena").get("state").execute()
         self.assertEqual(merged, [True, 1, "open"])
@@ -90,7 +90,7 @@ class Commands:
             client.pipeline().incr("left").incr("right").execute()
         self.assertEqual(client.exists("left", "right"), 0)
 
-    def test_a_blocked_pop_gets_what_is_pushed_at_the_other_node_or_nothing_in_time(self):
+    def test_a_blocking_pop_receives_a_push_from_the_other_node_or_times_out(self):
         worker, watcher = self.connect(self.b), self.connect(self.b)
         self.assertIsNone(worker.brpop("jobs", 0.01))
         with ThreadPoolExecutor() as threads:
@@ -99,7 +99,7 @@ class Commands:
             self.connect(self.a).rpush("jobs", "first")
             self.assertEqual(tuple(popped.result()), ("jobs", "first"))
 
-    def test_scan_iterators_give_each_key_and_each_member_once(self):
+    def test_scan_iterators_return_each_key_and_each_member_once(self):
         client = self.connect(self.a)
         scores = {f"scanned:{index}": index for index in range(300)}
         client.mset(scores)
@@ -107,7 +107,7 @@ class Commands:
         self.assertCountEqual(client.scan_iter("scanned:*", count=20), scores)
         self.assertCountEqual(map(tuple, client.zscan_iter("members", count=20)), scores.items())
 
-    def test_channels_patterns_and_shard_channels_are_heard_at_the_other_node_until_it_unsubscribes(self):
+    def test_channel_pattern_and_shard_subscribers_receive_messages_until_they_unsubscribe(self):
         publisher, subscriber = self.connect(self.a), self.enterContext(self.connect(self.b).pubsub())
 
         def publish():
@@ -117,15 +117,15 @@ class Commands:
         subscriber.psubscribe("room:*")
         subscriber.ssubscribe("shard")
         confirmed = [("subscribe", "news", 1), ("psubscribe", "room:*", 2), ("ssubscribe", "shard", 1)]
-        self.assertEqual([self.hear(subscriber) for _ in confirmed], confirmed)
+        self.assertEqual([self.receive(subscriber) for _ in confirmed], confirmed)
         self.assertEqual(publish(), [1, 1, 1])
-        heard = [("message", "news", "1"), ("pmessage", "room:7", "2"), ("smessage", "shard", "3")]
-        self.assertEqual([self.hear(subscriber) for _ in heard], heard)
+        messages = [("message", "news", "1"), ("pmessage", "room:7", "2"), ("smessage", "shard", "3")]
+        self.assertEqual([self.receive(subscriber) for _ in messages], messages)
         subscriber.unsubscribe()
         subscriber.punsubscribe()
         subscriber.sunsubscribe()
         ended = [("unsubscribe", "news", 1), ("punsubscribe", "room:*", 0), ("sunsubscribe", "shard", 0)]
-        self.assertEqual([self.hear(subscriber) for _ in ended], ended)
+        self.assertEqual([self.receive(subscriber) for _ in ended], ended)
         until(publish, [0, 0, 0])
 
 

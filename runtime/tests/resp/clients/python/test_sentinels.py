@@ -1,4 +1,4 @@
-"""redis-py with the nodes as its list of sentinels, as in "Client failover" of docs/redis-protocol.md."""
+"""Tests redis-py with the nodes as its sentinels, as in "Client failover" of docs/redis-protocol.md."""
 
 import unittest
 from signal import SIGKILL, SIGTERM
@@ -11,31 +11,31 @@ from until import until
 
 
 class Sentinels:
-    """The tests, for the `protocol` of a subclass."""
+    """Shared tests. Each subclass sets `protocol`."""
 
     def setUp(self):
-        self.first, self.next = start_nodes(2, self.addCleanup)
+        self.first, self.second = start_nodes(2, self.addCleanup)
         options = {"password": PASSWORD, "protocol": self.protocol}
-        sentinel = Sentinel([(HOST, self.first.port), (HOST, self.next.port)], sentinel_kwargs=options, **options)
+        sentinel = Sentinel([(HOST, self.first.port), (HOST, self.second.port)], sentinel_kwargs=options, **options)
         self.client = self.enterContext(sentinel.master_for("headcount"))
-        self.witness = self.enterContext(Redis(HOST, self.next.port, password=PASSWORD))
+        self.observer = self.enterContext(Redis(HOST, self.second.port, password=PASSWORD))
         self.assertEqual(self.client.info("server")["tcp_port"], self.first.port)
         self.client.set("before", "kept")
 
-    def assert_it_goes_on(self):
+    def assert_failed_over(self):
         self.assertEqual(self.client.get("before"), b"kept")
-        self.assertEqual(self.client.info("server")["tcp_port"], self.next.port)
+        self.assertEqual(self.client.info("server")["tcp_port"], self.second.port)
         self.client.set("after", "written")
-        self.assertEqual(self.witness.get("after"), b"written")
+        self.assertEqual(self.observer.get("after"), b"written")
 
-    def test_it_goes_on_at_the_next_node_after_sigterm_of_its_own(self):
+    def test_client_fails_over_when_its_node_receives_sigterm(self):
         self.assertEqual(self.first.stop(SIGTERM), 0)
-        self.assert_it_goes_on()
+        self.assert_failed_over()
 
-    def test_it_goes_on_at_the_next_node_after_sigkill_of_its_own(self):
-        until(lambda: self.witness.get("before"), b"kept")  # only a node that leaves is sure to pass its writes on
+    def test_client_fails_over_when_its_node_receives_sigkill(self):
+        until(lambda: self.observer.get("before"), b"kept")  # a killed node loses its unreplicated writes
         self.first.stop(SIGKILL)
-        self.assert_it_goes_on()
+        self.assert_failed_over()
 
 
 class Resp2(Sentinels, unittest.TestCase):

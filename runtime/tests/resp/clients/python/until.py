@@ -1,14 +1,14 @@
-"""Waiting for a condition."""
+"""Polls until a condition holds."""
 
 import time
 
-PATIENCE = 30  # seconds after which something that must come true counts as hung
+TIMEOUT_SECONDS = 30  # a wait that takes longer counts as hung
 
 
-def until(look, expected=True):
-    """Waits until `look` gives what is expected, and fails with the last thing that it gave."""
-    deadline = time.monotonic() + PATIENCE
-    while (seen := look()) != expected:
+def until(poll, expected=True):
+    """Waits until `poll` returns `expected`. On timeout, fails with the last value that it returned."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while (actual := poll()) != expected:
         if time.monotonic() > deadline:
-            raise AssertionError(f"{seen!r} did not become {expected!r}")
+            raise AssertionError(f"{actual!r} did not become {expected!r}")
         time.sleep(0.01)
