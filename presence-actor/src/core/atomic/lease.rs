@@ -154,6 +154,15 @@ impl ViewLease {
         self.denied_requests.remove(&peer);
     }
 
+    /// Discards the grant that a peer gave before it started to vote. It has caught up since, so
+    /// the grant's version vector may lack results that its vote vouches for. A home node that is
+    /// already serving has those results.
+    pub(super) fn discard_grant_before_vote(&mut self, peer: Origin) {
+        if !self.serving {
+            self.held.remove(&peer);
+        }
+    }
+
     #[cfg(test)]
     pub(super) fn is_for_view(&self, view: u64) -> bool {
         self.view == view

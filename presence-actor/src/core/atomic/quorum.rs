@@ -239,6 +239,9 @@ impl State {
             } else {
                 VoteStatus::NonVoting
             };
+            if counts && !peer.vote.is_voting() {
+                self.atomic.lease.discard_grant_before_vote(from);
+            }
             peer.vote = PeerVote {
                 voters_hash: Some(voters),
                 status,
