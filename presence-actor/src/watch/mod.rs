@@ -4,9 +4,9 @@
 //! the clock, without an operation. Watchers are notified when the core is next given the time: by
 //! the actor's tick, by the next write or, if there is no actor, by the [`Watch`] itself.
 
+mod api;
 mod stream;
-mod watching;
 
+pub use self::api::Watching;
 pub use self::stream::Watch;
-pub use self::watching::Watching;
 pub use crate::store::change::{Author, Change, ChangeKind, WatchEvent};

@@ -4,13 +4,13 @@
 //! any time is a valid backup. The presence layer defines the records. This module decides when
 //! they reach the disk and whether a file is valid.
 //!
-//! - `storage`: the storage interface; `file_system`: its file system implementation
+//! - `storage`: the storage interface; `file_storage`: its file system implementation
 //! - `format`: version, blocks and checksums; `error`: startup errors
 //! - `load`: loading at startup; `writer`: appending and rewriting; `free_space`: the free space
 //!   reserve
 
 mod error;
-mod file_system;
+mod file_storage;
 mod format;
 mod free_space;
 mod load;
@@ -18,7 +18,7 @@ mod storage;
 mod writer;
 
 pub use self::error::DiskError;
-pub(crate) use self::file_system::FileStorage;
+pub(crate) use self::file_storage::FileStorage;
 pub(crate) use self::load::read;
 pub use self::storage::{DiskStorage, FileKind, StorageOp};
 pub(crate) use self::writer::{DataFile, DiskHandle, DiskWriter};

@@ -3,7 +3,7 @@
 //! A simulation runs the same code on its own thread, inside a `LocalSet`.
 //!
 //! - `joining`: binding the port, loading the data file and contacting the seeds
-//! - `runner`: the thread's main loop
+//! - `main_loop`: the thread's main loop
 //! - `external_services`: the key file, HTTP and the Redis protocol, which a simulated node does
 //!   not have
 //! - `keepalive`: link heartbeats while the node's thread is busy, which a simulated node does not
@@ -12,7 +12,7 @@
 mod external_services;
 mod joining;
 mod keepalive;
-mod runner;
+mod main_loop;
 
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 use self::external_services::ExternalServices;
 use self::joining::{JoinConfig, Joined};
 use self::keepalive::Keepalive;
-use self::runner::Runner;
+use self::main_loop::Runner;
 use crate::game::lease::{NodeServices, Threads};
 use crate::node::{MembershipCache, Node, NodeBuilder, NodeError, StopReason};
 use crate::persistence::{DiskStorage, DiskWriter};

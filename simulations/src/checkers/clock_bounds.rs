@@ -6,7 +6,7 @@
 //! whose clock was just changed uses the changed clock until it notices the change. A node without
 //! links keeps the time that it had.
 
-use super::stability::SAMPLE_INTERVAL_MS;
+use super::stable_periods::SAMPLE_INTERVAL_MS;
 use crate::history::History;
 use crate::plan::Fault;
 

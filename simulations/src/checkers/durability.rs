@@ -12,7 +12,7 @@ use headcount::MemberState;
 use headcount_cluster::Origin;
 
 use super::Verdict;
-use super::stability::SAMPLE_INTERVAL_MS;
+use super::stable_periods::SAMPLE_INTERVAL_MS;
 use crate::history::{History, Process, ProcessEnd, RequestRecord, Sample};
 use crate::plan::{ClientRequest, HandleKind};
 

@@ -10,7 +10,7 @@ use headcount::MemberState;
 use headcount_cluster::Origin;
 
 use super::ephemeral::{self, EphemeralEntry, VisibilityCache};
-use super::stability::SAMPLE_INTERVAL_MS;
+use super::stable_periods::SAMPLE_INTERVAL_MS;
 use super::{Verdict, convergence};
 use crate::history::{History, NodeSample, Process, ProcessEnd, Sample};
 use crate::plan::Fault;

@@ -11,7 +11,7 @@
 
 use headcount_cluster::Origin;
 
-use super::stability::{SAMPLE_INTERVAL_MS, Stability};
+use super::stable_periods::{SAMPLE_INTERVAL_MS, Stability};
 use crate::history::{NodeSample, RequestRecord, Sample};
 
 /// Whether the later of two replies in this period had to reflect the earlier one.

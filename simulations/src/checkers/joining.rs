@@ -1,17 +1,17 @@
-//! G1, joining: a node that reports ready has caught up with at least one other node, as that node
-//! was when the joining node started.
+//! Checks joining (guarantee G1 in `docs/guarantees.md`): a node that reports ready has all the
+//! writes that at least one other node had when the joining node started.
 //!
-//! It checks nodes that start while the others are connected and no link has a fault. The version
-//! vectors of these joining nodes are checked when they become ready and at each request after
-//! that; G5 then checks the replies. Writes of dead origins are left to the other checkers, because
-//! dead origins are forgotten.
+//! Only nodes that start while the others are connected and no link has a fault are checked. The
+//! check compares version vectors, when the node becomes ready and at its first requests after
+//! that. The checker for G5 checks the replies. Writes of dead origins are left to the other
+//! checkers, because dead origins are forgotten.
 
 use headcount::MemberState;
 use headcount_cluster::Origin;
 use headcount_cluster::timing::MAX_PROBE_DELAY;
 
 use super::Verdict;
-use super::stability::Stability;
+use super::stable_periods::Stability;
 use crate::history::{History, NodeSample, Process, ProcessEnd, RequestRecord, Sample, Vector};
 
 /// The number of seed nodes. A joining node either finds one of them, or is one and is found by the

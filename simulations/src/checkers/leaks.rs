@@ -14,7 +14,7 @@ use bytes::Bytes;
 use headcount::{MemberState, Reply};
 use headcount_cluster::Origin;
 
-use super::stability::SAMPLE_INTERVAL_MS;
+use super::stable_periods::SAMPLE_INTERVAL_MS;
 use super::topics::SubscriptionTarget;
 use super::{Verdict, topics};
 use crate::history::{

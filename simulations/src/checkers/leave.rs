@@ -11,7 +11,7 @@ use headcount::MemberState;
 use headcount_cluster::Origin;
 
 use super::Verdict;
-use super::stability::Stability;
+use super::stable_periods::Stability;
 use crate::history::{History, NodeSample, Process, ProcessEnd, RequestRecord, Sample};
 use crate::model::commands;
 

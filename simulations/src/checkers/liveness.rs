@@ -12,7 +12,7 @@
 use headcount::Reply;
 
 use super::Verdict;
-use super::stability::Stability;
+use super::stable_periods::Stability;
 use crate::history::{History, RequestRecord, Sample};
 use crate::plan::{ClientRequest, HandleKind};
 

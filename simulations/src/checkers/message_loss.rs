@@ -17,7 +17,7 @@ use headcount::Event;
 use headcount_cluster::Origin;
 
 use super::Verdict;
-use super::stability::Stability;
+use super::stable_periods::Stability;
 use super::topics::{Published, SubscriptionKey, SubscriptionRecord, subscriptions};
 use crate::history::{History, NodeSample, ReceivedEvent};
 

@@ -26,7 +26,7 @@ mod monotonicity;
 mod orphans;
 mod serial_witness;
 mod snapshot_loads;
-mod stability;
+mod stable_periods;
 #[cfg(test)]
 mod tests;
 mod topics;

@@ -11,7 +11,7 @@ use headcount::MemberState;
 use headcount_cluster::Origin;
 
 use super::ephemeral::{self, EphemeralEntry, VisibilityCache};
-use super::stability::Stability;
+use super::stable_periods::Stability;
 use super::{Verdict, convergence};
 use crate::history::{History, NodeSample, Process, ProcessEnd, Sample};
 

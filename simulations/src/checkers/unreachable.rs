@@ -9,7 +9,7 @@
 use headcount::Command;
 
 use super::Verdict;
-use super::stability::Stability;
+use super::stable_periods::Stability;
 use crate::history::{History, RequestRecord};
 use crate::model::commands;
 use crate::plan::{ClientRequest, Fault, HandleKind, HomeRequires};

@@ -5,7 +5,7 @@
 //! wrong clock may have had too few ready, linked peers to compare its clock with. The wrong time
 //! may then spread to other nodes.
 
-use super::stability::Stability;
+use super::stable_periods::Stability;
 use crate::history::{History, NodeSample, Process, ProcessEnd};
 use crate::plan::Fault;
 

@@ -1,8 +1,9 @@
-//! A queue's home node is repeatedly unable to send while all nodes pop, so the next home node pops
-//! the same elements for other callers.
+//! Two home nodes pop the same elements of a queue for different callers.
 //!
-//! Most callers cancel early. The old home node can then send again: first to the other nodes, and
-//! last to the next home node.
+//! In each round, the queue's home node cannot send while clients call `LPOP`, so the next home
+//! node takes over and pops the same elements. In about half of the rounds, the first callers wait
+//! for their replies; in the others, they cancel. The old home node's links then recover: first to
+//! the other nodes, and last to the new home node.
 
 use headcount_cluster::{NodeId, rendezvous};
 

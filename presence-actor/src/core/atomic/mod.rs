@@ -16,7 +16,7 @@
 mod blocking_pop;
 mod calls;
 mod causality;
-mod fetch;
+mod fetch_dependencies;
 mod home;
 mod lease;
 mod leave;
@@ -38,7 +38,7 @@ use self::blocking_pop::{BlockingPops, Waiters};
 pub(crate) use self::calls::ConfirmStatus;
 pub(crate) use self::calls::{CallStart, Executed, PendingCalls};
 use self::causality::Causality;
-use self::fetch::Fetches;
+use self::fetch_dependencies::Fetches;
 pub(crate) use self::home::CallRequest;
 use self::home::UnconfirmedCall;
 pub(crate) use self::lease::ViewLease;

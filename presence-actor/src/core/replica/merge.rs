@@ -18,7 +18,7 @@ use foldhash::fast::FixedState;
 use headcount_cluster::{Origin, WallMs};
 
 use super::Replica;
-use super::sweep::{ResweepQueue, Sweep};
+use super::merge_sweep::{ResweepQueue, Sweep};
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::ElementKey;

@@ -19,7 +19,7 @@ use headcount_cluster::Origin;
 use super::majority_loss::Majority;
 use crate::checkers::clock_bounds::Clocks;
 use crate::checkers::home_handover::must_reflect_first;
-use crate::checkers::stability::{SAMPLE_INTERVAL_MS, Stability};
+use crate::checkers::stable_periods::{SAMPLE_INTERVAL_MS, Stability};
 use crate::history::{History, NodeSample, ReadyRecord, RequestRecord, Sample};
 use crate::plan::HomeRequires;
 

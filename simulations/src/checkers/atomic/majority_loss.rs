@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headcount_cluster::Origin;
 
-use crate::checkers::stability::SAMPLE_INTERVAL_MS;
+use crate::checkers::stable_periods::SAMPLE_INTERVAL_MS;
 use crate::history::{History, NodeSample, Process, ProcessEnd, Sample};
 
 /// How long before and after a node's start the others must be connected.

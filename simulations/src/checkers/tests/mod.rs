@@ -21,7 +21,7 @@ use headcount::{Event, MemberState, Reply};
 use headcount_cluster::Origin;
 
 use self::plans::{StepList, leave_plan, plan};
-use super::stability::Stability;
+use super::stable_periods::Stability;
 use super::*;
 use crate::core::CoreWorld;
 use crate::history::{
