@@ -5,7 +5,7 @@ use headcount::RemoteConsole;
 use super::*;
 
 /// The commands that only make sense on a connection that stays open.
-const NEED_CONNECTION: &str = "acl auth client discard exec hello multi reset select sentinel \
+const NEED_CONNECTION: &str = "acl auth client discard exec hello multi reset sentinel \
                                ssubscribe sunsubscribe unwatch";
 
 async fn console(node: &Node) -> RemoteConsole {
@@ -43,6 +43,7 @@ fn sample(name: &str, arity: i64) -> String {
         "config" => "GET databases",
         "command" => "COUNT",
         "info" => "cluster",
+        "select" => "0",
         "wait" => "0 0",
         "waitaof" => "0 0 0",
         "expire" | "pexpire" | "expireat" | "pexpireat" => "string 99999999999",
@@ -103,7 +104,7 @@ async fn every_command_of_the_table_replies_as_at_the_port_or_asks_for_a_connect
         let name = about[0].clone().text();
         let line = sample(&name, about[1].to_string()[1..].parse().unwrap());
         for setup in [
-            "FLUSHALL",
+            "DEL string hash set list",
             "SET string 1",
             "HSET hash 1 1",
             "SADD set 1",
@@ -128,6 +129,7 @@ async fn every_command_of_the_table_replies_as_at_the_port_or_asks_for_a_connect
                 );
             }
             "quit" => assert!(reply.contains("by the console client"), "{reply}"),
+            "flushdb" | "flushall" => assert!(reply.contains("nothing was deleted"), "{reply}"),
             "save" => assert!(reply.contains("data_dir"), "{reply}"),
             "info" => assert_eq!(reply, "# Cluster\ncluster_enabled:0\n"),
             "time" => assert_eq!(reply.lines().count(), 2, "{reply}"),
@@ -183,6 +185,26 @@ async fn further_options_fall_through_and_the_errors_of_the_console_stay() {
         ("EXISTS c", "(integer) 0"),
     ];
     expect(&console(&node).await, &script).await;
+}
+
+#[tokio::test]
+async fn a_script_that_ignores_a_refused_select_cannot_flush_the_data() {
+    let node = without_port();
+    let console = console(&node).await;
+    expect(&console, &[("SET keep 1", "OK")]).await;
+    for (line, reason) in [
+        ("SELECT 1", "still run on database 0"),
+        ("FLUSHDB", "use the Redis port"),
+        ("flushall ASYNC", "use the Redis port"),
+        ("MULTI", "the following commands run immediately"),
+    ] {
+        let reply = console.ask(line).await.unwrap();
+        assert!(
+            reply.starts_with("(error) ERR") && reply.contains(reason),
+            "{line}: {reply}"
+        );
+    }
+    expect(&console, &[("SELECT 0", "OK"), ("GET keep", "\"1\"")]).await;
 }
 
 #[tokio::test]

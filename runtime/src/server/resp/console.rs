@@ -14,6 +14,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::ServerState;
 use super::commands::{self, CommandFlags};
+use super::context::Args;
+use super::error::RespResult;
 use super::replies::ReplyWriter;
 use super::session::Session;
 use crate::game::lease::Spawner;
@@ -37,6 +39,33 @@ pub(crate) fn lookup(tokens: &[Bytes]) -> Option<CommandInfo> {
         needs_ready: !command.has_flag(CommandFlags::WHILE_LOADING)
             && !command.has_flag(CommandFlags::CONNECTION),
     })
+}
+
+/// Refuses the commands that need a connection, and those that delete all keys. The console keeps no
+/// state between commands, so it could not stop a script that ignores a refused `SELECT` from
+/// flushing database 0.
+pub(super) fn check_allowed(command: &commands::CommandSpec, args: Args<'_>) -> RespResult {
+    let name = command.name;
+    let reason = match name {
+        "select" if matches!(args, [b"0"]) => return Ok(()),
+        "select" => {
+            "accepts only 0, because headcount has one database; the following commands \
+                     still run on database 0"
+        }
+        "flushdb" | "flushall" => {
+            "is not available in the console, so nothing was deleted; use \
+                                   the Redis port"
+        }
+        "multi" => {
+            "needs a connection of its own, which the console does not have, so the \
+                    following commands run immediately; use the Redis port for a transaction"
+        }
+        _ if command.has_flag(CommandFlags::CONNECTION) => {
+            "needs a connection of its own, which the console does not have; use the Redis port"
+        }
+        _ => return Ok(()),
+    };
+    Err(format!("ERR '{name}' {reason}").into())
 }
 
 /// Executes a command and returns its reply in RESP2. Dropping the future cancels the command, as

@@ -21,14 +21,6 @@ impl ErrorReply {
         .into()
     }
 
-    pub(super) fn needs_connection(command: &str) -> Self {
-        format!(
-            "ERR '{command}' needs a connection of its own, which the console does not have; use \
-             the Redis port"
-        )
-        .into()
-    }
-
     pub(super) fn unknown_subcommand(command: &str, given: &[u8], known: &str) -> Self {
         let given = excerpt(given);
         format!(

@@ -240,10 +240,10 @@ impl Session {
     /// Executes one command of the console, and waits until its reply is in the output.
     pub(super) async fn execute_for_console(&mut self, name: &[u8], args: Args<'_>) {
         let resolved = match commands::find(name) {
-            Some(command) if command.has_flag(CommandFlags::CONNECTION) => {
-                Err(ErrorReply::needs_connection(command.name))
-            }
-            _ => self.resolve_command(name, args),
+            Some(command) => super::console::check_allowed(command, args)
+                .and_then(|()| self.resolve_command(name, args)),
+            // The console reports command names in lowercase.
+            None => Err(commands::unknown_command(&name.to_ascii_lowercase(), args)),
         };
         let shared = Arc::clone(&self.server.node.shared);
         match resolved {
