@@ -180,8 +180,17 @@ async fn further_options_fall_through_and_the_errors_of_the_console_stay() {
             "(error) ERR wrong number of arguments for 'quit' command",
         ),
         ("JUMP high", "(error) ERR unknown command 'jump'"),
+        (
+            "LSET jobs 0 x",
+            "(error) ERR unknown command 'lset': a list grows only at its ends. Use a hash, or a \
+             sorted set",
+        ),
         // The table cannot write ephemeral entries, so it must not execute this.
-        ("OWNED MSET c 1", "(error) ERR unknown command 'mset'"),
+        (
+            "OWNED MSET c 1",
+            "(error) ERR unknown command 'mset': the prefix OWNED applies only to the data \
+             commands that HELP lists",
+        ),
         ("EXISTS c", "(integer) 0"),
     ];
     expect(&console(&node).await, &script).await;

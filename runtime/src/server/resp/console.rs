@@ -29,10 +29,16 @@ pub(crate) struct CommandInfo {
     pub(crate) needs_ready: bool,
 }
 
-/// Looks up a command line in the table.
+/// Looks up a command line in the table. An unsupported command is found too if its error suggests
+/// an alternative.
 pub(crate) fn lookup(tokens: &[Bytes]) -> Option<CommandInfo> {
     let (name, args) = tokens.split_first()?;
-    let command = commands::find(name)?;
+    let Some(command) = commands::find(name) else {
+        return commands::advice_for(name).map(|_| CommandInfo {
+            has_valid_arity: false,
+            needs_ready: false,
+        });
+    };
     let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
     Some(CommandInfo {
         has_valid_arity: command.accepts_arity(&args),

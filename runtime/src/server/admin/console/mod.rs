@@ -178,6 +178,7 @@ pub async fn execute<N: ConsoleNode>(
             .execute_from_table(message)
             .await
             .unwrap_or(Err(error))?,
+        ConsoleRequest::WrongPrefix(message) => reply::error(&message),
         ConsoleRequest::Members => node.members().await?,
         ConsoleRequest::Forget(name) => match node.forget(&name) {
             Ok(()) => reply::render(&Reply::Ok),

@@ -26,6 +26,8 @@ pub enum ConsoleRequest {
         /// The reply of a node that has no command table.
         error: Error,
     },
+    /// A command with a prefix that does not apply to it. Holds the error message.
+    WrongPrefix(String),
     Subscribe(SubscriptionType, Vec<Bytes>),
     /// With no names, unsubscribes from everything of this kind.
     Unsubscribe(SubscriptionType, Vec<Bytes>),
@@ -55,7 +57,8 @@ impl ConsoleRequest {
             | Self::Subscribe(..)
             | Self::Digest
             | Self::Save(_) => true,
-            Self::Unsubscribe(..)
+            Self::WrongPrefix(_)
+            | Self::Unsubscribe(..)
             | Self::Members
             | Self::Forget(_)
             | Self::Proceed
@@ -76,8 +79,11 @@ impl ConsoleRequest {
         };
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
         let request = match (name.as_str(), args.len()) {
-            ("owned", 1..) => Self::RunOwned(Command::parse(args)?),
-            ("homed", 1..) => parse_atomic(args)?,
+            ("owned", 1..) => Command::parse(args).map(Self::RunOwned).or_else(|error| {
+                wrong_prefix(error, "OWNED", "the data commands that HELP lists")
+            })?,
+            ("homed", 1..) => parse_atomic(args)
+                .or_else(|error| wrong_prefix(error, "HOMED", "counter commands such as INCR"))?,
             ("subscribe", 1..) => Self::Subscribe(SubscriptionType::Topic, args.to_vec()),
             ("psubscribe", 1..) => Self::Subscribe(SubscriptionType::Pattern, args.to_vec()),
             ("unsubscribe", _) => Self::Unsubscribe(SubscriptionType::Topic, args.to_vec()),
@@ -129,6 +135,16 @@ fn fall_through(parts: &[Bytes], error: Error) -> Result<ConsoleRequest, Error> 
         });
     }
     Err(error)
+}
+
+/// Adds an explanation if the command after a prefix is unknown. Returns other errors unchanged.
+fn wrong_prefix(error: Error, prefix: &str, scope: &str) -> Result<ConsoleRequest, Error> {
+    match error {
+        Error::UnknownCommand { .. } => Ok(ConsoleRequest::WrongPrefix(format!(
+            "{error}: the prefix {prefix} applies only to {scope}"
+        ))),
+        error => Err(error),
+    }
 }
 
 /// Parses the command after `HOMED`. Only counter commands are accepted, because the prefix would
@@ -193,6 +209,30 @@ mod tests {
     }
 
     #[test]
+    fn a_prefix_that_does_not_apply_is_named_in_the_error() {
+        for (line, start) in [
+            (
+                "OWNED MEMBERS",
+                "ERR unknown command 'members': the prefix OWNED",
+            ),
+            (
+                "HOMED MGET a",
+                "ERR unknown command 'mget': the prefix HOMED",
+            ),
+            (
+                "HOMED SADD lobby a",
+                "ERR unknown command 'homed sadd': the prefix HOMED",
+            ),
+        ] {
+            let request = parse(line);
+            assert!(
+                matches!(&request, Ok(ConsoleRequest::WrongPrefix(message)) if message.starts_with(start)),
+                "{line}: {request:?}"
+            );
+        }
+    }
+
+    #[test]
     fn parse_errors_use_redis_error_messages() {
         for (line, expected) in [
             (
@@ -204,9 +244,7 @@ mod tests {
                 "OWNED SADD lobby",
                 "ERR wrong number of arguments for 'sadd' command",
             ),
-            ("OWNED MEMBERS", "ERR unknown command 'members'"),
             ("HOMED", "ERR wrong number of arguments for 'homed' command"),
-            ("HOMED SADD lobby a", "ERR unknown command 'homed sadd'"),
             (
                 "MEMBERS all",
                 "ERR wrong number of arguments for 'members' command",

@@ -39,7 +39,7 @@ use std::sync::LazyLock;
 
 pub(super) use self::connection::check_database;
 pub(super) use self::table::COMMANDS;
-pub(super) use self::unsupported::unknown_command;
+pub(super) use self::unsupported::{advice_for, unknown_command};
 use super::context::{Args, ReadContext, WriteContext};
 use super::error::RespResult;
 use super::session::Session;

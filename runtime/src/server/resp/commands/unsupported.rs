@@ -77,6 +77,20 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ),
 ];
 
+/// Returns the alternative to an unsupported command, if there is one.
+pub(in crate::server::resp) fn advice_for(name: &[u8]) -> Option<&'static str> {
+    let lower = excerpt(name).to_ascii_lowercase();
+    let is_match = |known: &str| {
+        known
+            .strip_suffix('*')
+            .map_or(known == lower, |start| lower.starts_with(start))
+    };
+    UNSUPPORTED
+        .iter()
+        .find(|(names, _)| names.split(' ').any(is_match))
+        .map(|(_, advice)| *advice)
+}
+
 /// The error for a command that is not in the table.
 pub(in crate::server::resp) fn unknown_command(name: &[u8], args: Args<'_>) -> ErrorReply {
     let lower = excerpt(name).to_ascii_lowercase();
@@ -87,15 +101,7 @@ pub(in crate::server::resp) fn unknown_command(name: &[u8], args: Args<'_>) -> E
     }
     // Clients recognize this prefix and fall back to working without the command.
     let mut message = format!("ERR unknown command '{}'", excerpt(name));
-    let is_match = |known: &str| {
-        known
-            .strip_suffix('*')
-            .map_or(known == lower, |start| lower.starts_with(start))
-    };
-    if let Some((_, advice)) = UNSUPPORTED
-        .iter()
-        .find(|(names, _)| names.split(' ').any(is_match))
-    {
+    if let Some(advice) = advice_for(name) {
         return format!("{message}: {advice}").into();
     }
     message += ARGS_SEPARATOR;
