@@ -265,12 +265,8 @@ impl ClusterConfig {
 
     fn validate_join(&self) -> Result<(), ConfigError> {
         if self.require_join && self.seeds.is_empty() {
-            let allowed = "false, or `seeds` must name at least one other node".to_owned();
-            return Err(ConfigError::new(
-                "require_join",
-                &"true while `seeds` is empty",
-                allowed,
-            ));
+            let allowed = "false unless `seeds` names at least one other node".to_owned();
+            return Err(ConfigError::new("require_join", &"true", allowed));
         }
         Ok(())
     }

@@ -58,7 +58,7 @@ pub enum Error {
     /// The executing node is over its memory limit. Commands that add no data still work.
     #[error(
         "OOM command not allowed: on the node that executes it, data uses {used} bytes, over the \
-         limit of {limit} (max_memory_bytes)"
+         limit of {limit} (max_memory_bytes); delete keys, or restart with a higher limit"
     )]
     OutOfMemory {
         /// The bytes used by that node's keys and entries, by its own accounting.
@@ -183,7 +183,10 @@ pub enum Error {
 #[non_exhaustive]
 pub enum TryAgain {
     /// `home_requires` is `majority`, and not more than half of the nodes are Up.
-    #[error("this node has only {up} of {known} nodes up, and home_requires is majority")]
+    #[error(
+        "this node has only {up} of {known} nodes up, and home_requires is majority; \
+         restart or reconnect the missing nodes, or FORGET those that are permanently lost"
+    )]
     NoMajority {
         /// Nodes that are Up, this one included.
         up: usize,
@@ -212,7 +215,8 @@ pub enum TryAgain {
     Overloaded,
     /// `home_requires` is `majority`, and not more than half of the `voters` are Up and caught up.
     #[error(
-        "only {up} of {voters} voters are up and have caught up, and home_requires is majority"
+        "only {up} of {voters} voters are up and have caught up, and home_requires is majority; \
+         restart or reconnect the missing voters"
     )]
     NoVoters {
         /// Voters that are Up and caught up, including this node if it is one.

@@ -71,7 +71,7 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             ..
         } => {
             let whole = if *voters_only { "voters" } else { "nodes" };
-            info!(%node, "more than half of the {total} {whole} are up again; atomic commands are available again");
+            info!(%node, "more than half of the {whole} are up again (total: {total})");
         }
         StateEvent::VotersMismatch { peer } => warn!(
             %node, %peer,
@@ -179,8 +179,8 @@ fn log_memory(node: &str, memory: MemoryPressure, used: usize, limit: usize) {
             %node,
             used,
             limit,
-            "data uses {used} of at most {limit} bytes (max_memory_bytes); above the limit, writes that may add data \
-             fail with OOM"
+            "data uses {used} bytes and is approaching the limit of {limit} (max_memory_bytes); writes still work, but \
+             those that may add data will fail with OOM once the limit is exceeded"
         ),
         MemoryPressure::Full => warn!(
             %node,

@@ -351,10 +351,9 @@ impl Config {
         let refuse =
             |given: String, allowed: &str| Err(ConfigError::bad_value("voters", given, allowed));
         if !self.voters.is_empty() && self.home_requires != HomeRequires::Majority {
-            let given = format!("set, while `home_requires` is {}", self.home_requires);
             return refuse(
-                given,
-                "unset; voters apply only when `home_requires` is majority",
+                "set".to_owned(),
+                "left unset unless `home_requires` is majority",
             );
         }
         let mut voters = BTreeSet::new();

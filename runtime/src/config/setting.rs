@@ -398,7 +398,7 @@ impl Setting {
                 }
                 let keys: Result<Vec<ClusterKey>, _> =
                     texts.iter().map(|text| text.parse()).collect();
-                *field(config) = keys.map_err(|_| redacted("a list with an invalid key"))?;
+                *field(config) = keys.map_err(|_| redacted("malformed"))?;
             }
             Field::KeyMode(field) => {
                 let mode = parse_text(value).and_then(|text| text.parse().ok());

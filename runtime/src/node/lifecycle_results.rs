@@ -144,8 +144,8 @@ pub enum NodeError {
 pub enum SaveError {
     /// Fewer nodes with a `data_dir` are reachable than the caller requested.
     #[error(
-        "too few nodes with a `data_dir` are reachable: {found} of {wanted}; set it on more \
-         nodes, or request fewer"
+        "too few nodes with a `data_dir` are reachable: {found} of {wanted}; only a node that \
+         was started with `data_dir` (--data-dir) can save its data"
     )]
     TooFewDisks {
         /// The number of nodes requested.

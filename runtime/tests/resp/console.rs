@@ -128,7 +128,7 @@ async fn every_command_of_the_table_replies_as_at_the_port_or_asks_for_a_connect
                     "{line}: {reply}"
                 );
             }
-            "quit" => assert!(reply.contains("by the console client"), "{reply}"),
+            "quit" => assert!(reply.contains("SIGTERM"), "{reply}"),
             "flushdb" | "flushall" => assert!(reply.contains("nothing was deleted"), "{reply}"),
             "save" => assert!(reply.contains("data_dir"), "{reply}"),
             "info" => assert_eq!(reply, "# Cluster\ncluster_enabled:0\n"),

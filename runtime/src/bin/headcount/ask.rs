@@ -29,7 +29,11 @@ pub(crate) async fn run(args: AskArgs) -> Result<ExitCode, CliError> {
         args.nodes.split(',').map(str::trim).collect::<Vec<_>>(),
     )
     .await
-    .map_err(failure)?;
+    .map_err(|error| {
+        failure(format!(
+            "{error}\n`ask` needs the node's `listen` address, not its Redis or HTTP port"
+        ))
+    })?;
     let output = Output::start();
     let mut session = ConsoleSession {
         console: Arc::new(console),

@@ -200,11 +200,13 @@ pub async fn execute<N: ConsoleNode>(
         ConsoleRequest::Ping(None) => "PONG\n".to_owned(),
         ConsoleRequest::Ping(Some(message)) => reply::bulk(&message),
         ConsoleRequest::Help => report::HELP.to_owned(),
-        ConsoleRequest::Subscribe(..) | ConsoleRequest::Unsubscribe(..) | ConsoleRequest::Quit => {
-            reply::error(
-                "ERR subscriptions and QUIT must be handled by the console client, not sent to \
-                 the node as commands",
-            )
-        }
+        ConsoleRequest::Quit => reply::error(
+            "ERR QUIT only ends a console that reads standard input; to stop this node, send \
+             SIGTERM to its process",
+        ),
+        ConsoleRequest::Subscribe(..) | ConsoleRequest::Unsubscribe(..) => reply::error(
+            "ERR subscriptions must be handled by the console client, not sent to the node as \
+             commands",
+        ),
     })
 }

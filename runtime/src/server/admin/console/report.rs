@@ -34,8 +34,8 @@ Cluster    MEMBERS, FORGET name (removes a node that will not return), STATS, DI
            SAVE [nodes] (waits until this node, or that many nodes, have all writes on disk)
 Redis      The other commands and options of the Redis port, such as MGET, TYPE, KEYS, SET .. XX \
                         and ZADD (COMMAND lists
-           them), except those that need a connection, such as MULTI. Not with the Redis backend \
-                        or without feature resp.
+           them), except FLUSHDB, FLUSHALL and those that need a connection, such as MULTI.
+           Not with the Redis backend or without feature resp.
 Console    HELP, QUIT (closes the console; on a node's own console the node also leaves, as with \
                         Ctrl-D on a
            terminal, even during a blocking pop)
