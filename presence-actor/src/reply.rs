@@ -61,7 +61,7 @@ impl Ttl {
     }
 }
 
-/// The reply to a [`Command`](crate::command::Command).
+/// The reply to a [`Command`](crate::parsed_command::Command).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     /// Success, with no value.

@@ -8,7 +8,8 @@ import { stopAll, start, until } from "../processes.mjs";
 after(stopAll);
 
 // In seconds. Colyseus creates a second room if the first takes over half a second, as it may on a busy machine.
-process.env.COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME = "30";
+// A request that just misses the announcement of the new room waits this long, so the test's timeout allows for six.
+process.env.COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME = "12";
 // No client consumes its seat reservation here, and shutdown waits for reservations to expire.
 process.env.COLYSEUS_SEAT_RESERVATION_TIME = "2";
 
@@ -20,7 +21,7 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
   };
   const join = (servers, map) => Promise.all(servers.map((server) => server.ask("joinOrCreate", map)));
 
-  test(`${version}: rooms are created once, callable from all processes and removed with their process`, { timeout: 60_000 }, async () => {
+  test(`${version}: rooms are created once, callable from all processes and removed with their process`, { timeout: 150_000 }, async () => {
     const all = await startCluster();
     for (const map of ["desert", "forest", "sea"]) {
       assert.equal(new Set(await join(all, map)).size, 1, `${map}: racing processes make one room`);
