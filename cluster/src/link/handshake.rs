@@ -21,7 +21,7 @@ use crate::limits::{
 use crate::member::Member;
 
 /// The oldest link protocol version that this build supports. Clients have their own
-/// [versions](super::client::VERSIONS).
+/// [versions](super::client_handshake::VERSIONS).
 pub const PROTOCOL_MIN: u16 = 1;
 
 /// The newest link protocol version that this build supports.
