@@ -17,7 +17,7 @@ use crate::store::register::Register;
 pub const PERSISTENT_NODES_KEY: &[u8] = b"headcount:disks";
 
 /// A field of that hash that records the last `FORGET` of a persistent node. It is not a valid node
-/// name.
+/// name. Its text is stored in data files, so it cannot change.
 const LAST_FORGET_FIELD: &str = "written off";
 
 impl Replica {

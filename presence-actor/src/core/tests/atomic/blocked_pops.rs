@@ -39,7 +39,7 @@ fn a_blocked_pop_whose_offer_was_taken_is_offered_the_other_list() {
     world.flush();
     // The home offers the first list's element ...
     world.push(0, &names[0], &["a"]);
-    // ... somebody takes it, and the other list gets one, before the claim arrives.
+    // ... another caller pops it, and the other list gets one, before the claim arrives.
     let mut other = world.call(0, pop(&names[0]));
     assert_eq!(other.outcome(), Some(Ok(value("a"))));
     world.push(0, &names[1], &["b"]);
