@@ -130,6 +130,7 @@
 //!     reaches them from other processes
 //!   - `game/socketio`: the adapter for socketioxide servers
 //!   - `game/lease`: a node's lease and worker threads
+//!   - `game/wait_queue`: first-come, first-served queues of nodes
 //!   - `game/lock`: [`Lock`], distributed locks
 //!   - `game/leaderboard`: [`Leaderboard`], players ranked by points
 //!   - `game/actors`: hosted [actors] and matchmaking

@@ -2,16 +2,23 @@
 //!
 //! A lock is a string key whose value names the lease of the holder's node. It counts as released
 //! once that lease has expired, so a crashed node cannot hold a lock forever.
+//!
+//! Callers that find the lock taken wait in a [queue](super::wait_queue), in which an entry counts
+//! only while its node's lease exists. An uncontended lock writes nothing to the queue.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_presence::{Error, Presence as _, TryAgain};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use crate::game::lease::renewal::LeaseTerm;
 use crate::game::lease::{NodeServices, RETRY_BACKOFF, expect_ready};
+use crate::game::wait_queue::{QueueEntry, WaitQueue, Wakeups};
 
 /// How long an attempt with an unknown outcome may still turn out to have acquired the lock.
 const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_mins(1);
@@ -57,17 +64,13 @@ pub struct Lock {
 
 impl Lock {
     pub(crate) async fn acquire(services: &Arc<NodeServices>, name: &str) -> Result<Self, Error> {
-        let mut backoff = RETRY_BACKOFF;
-        loop {
-            match Self::try_acquire(services, name).await {
-                Ok(Some(lock)) => return Ok(lock),
-                Ok(None)
-                | Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }) => {
-                    sleep(backoff.next_span()).await;
-                }
-                Err(error) => return Err(error),
-            }
+        if services.term().is_some()
+            && let Some(outcome) = final_outcome(Self::try_acquire(services, name).await)
+        {
+            return outcome;
         }
+        let waiters = services.shared_instance(name, || Waiters::new(services, name));
+        waiters.wait().await
     }
 
     pub(crate) async fn try_acquire(
@@ -80,7 +83,21 @@ impl Lock {
         )
         .await;
         let term = term.unwrap_or(Err(Error::TryAgain(TryAgain::NoAnswer)))?;
-        let key = format!("headcount:lock:1:{name}");
+        if WaitQueue::entries(&services.presence, &queue_key(name))
+            .any(|entry| services.is_lease_visible(&entry.term))
+        {
+            return Ok(None);
+        }
+        Self::take_if_free(services, term, name).await
+    }
+
+    /// Acquires the lock if it has no holder, regardless of waiters.
+    async fn take_if_free(
+        services: &Arc<NodeServices>,
+        term: Arc<LeaseTerm>,
+        name: &str,
+    ) -> Result<Option<Self>, Error> {
+        let key = lock_key(name);
         let old = expect_ready(services.presence.get(&key))?;
         if let Some(old) = old.as_deref().map(String::from_utf8_lossy)
             && !services
@@ -165,6 +182,126 @@ impl fmt::Debug for Lock {
             .field("key", &self.key)
             .finish_non_exhaustive()
     }
+}
+
+/// This node's waiters for one lock. One task on the node's thread acquires the lock for them, so
+/// a caller whose thread is blocked does not stop the queue before its turn.
+struct Waiters {
+    services: Arc<NodeServices>,
+    name: String,
+    queue: WaitQueue,
+    tickets: Mutex<Tickets>,
+}
+
+#[derive(Default)]
+struct Tickets {
+    waiting: BTreeMap<u64, oneshot::Sender<Result<Lock, Error>>>,
+    /// The highest ticket taken so far.
+    last: u64,
+    has_task: bool,
+}
+
+/// Removes a waiter when its future is dropped.
+struct TicketGuard<'a>(&'a Waiters, u64);
+
+impl Waiters {
+    fn new(services: &Arc<NodeServices>, name: &str) -> Self {
+        Self {
+            services: Arc::clone(services),
+            name: name.to_owned(),
+            queue: WaitQueue::new(services, queue_key(name)),
+            tickets: Mutex::default(),
+        }
+    }
+
+    async fn wait(self: &Arc<Self>) -> Result<Lock, Error> {
+        let (sender, receiver) = oneshot::channel();
+        let _ticket = self.enqueue(sender);
+        let received = self.services.leaving.run_until_cancelled(receiver).await;
+        received.and_then(Result::ok).unwrap_or(Err(Error::Closed))
+    }
+
+    fn enqueue(self: &Arc<Self>, sender: oneshot::Sender<Result<Lock, Error>>) -> TicketGuard<'_> {
+        let mut tickets = self.tickets.lock();
+        let ticket = self.queue.next_ticket().max(tickets.last + 1);
+        tickets.last = ticket;
+        tickets.waiting.insert(ticket, sender);
+        self.publish(&tickets);
+        if !std::mem::replace(&mut tickets.has_task, true) {
+            let waiters = Arc::clone(self);
+            let node_thread = &self.services.threads.node;
+            node_thread.spawn(async move || waiters.serve().await);
+        }
+        TicketGuard(self, ticket)
+    }
+
+    /// Hands the lock to each waiter in its turn, until none is left.
+    async fn serve(&self) {
+        let services = &self.services;
+        let keys = [lock_key(&self.name), queue_key(&self.name)];
+        let mut wakeups = Wakeups::new(&services.presence, &[&keys[0], &keys[1]]);
+        while let Some(ticket) = self.oldest_ticket() {
+            let is_waiting = |entry: QueueEntry| services.is_lease_visible(&entry.term);
+            if !self.queue.ahead_of(ticket).any(is_waiting)
+                && let Some(term) = services.term()
+                && let Some(outcome) =
+                    final_outcome(Lock::take_if_free(services, term, &self.name).await)
+                && let Some(sender) = self.remove(ticket)
+            {
+                // If the waiter is gone, this releases the lock.
+                drop(sender.send(outcome));
+            } else {
+                wakeups.wait().await;
+            }
+        }
+    }
+
+    /// Returns the oldest ticket. If there is none, the next waiter starts a new task.
+    fn oldest_ticket(&self) -> Option<u64> {
+        let mut tickets = self.tickets.lock();
+        // The node may have begun a new term.
+        self.publish(&tickets);
+        tickets.has_task = !tickets.waiting.is_empty();
+        tickets.waiting.keys().next().copied()
+    }
+
+    fn remove(&self, ticket: u64) -> Option<oneshot::Sender<Result<Lock, Error>>> {
+        let mut tickets = self.tickets.lock();
+        let sender = tickets.waiting.remove(&ticket)?;
+        self.publish(&tickets);
+        Some(sender)
+    }
+
+    fn publish(&self, tickets: &Tickets) {
+        let Some(first) = tickets.waiting.keys().next() else {
+            return self.queue.withdraw();
+        };
+        let term = self.services.term();
+        let term = term.as_ref().map_or("", |term| &term.name);
+        self.queue.publish(*first, tickets.last, term);
+    }
+}
+
+impl Drop for TicketGuard<'_> {
+    fn drop(&mut self) {
+        self.0.remove(self.1);
+    }
+}
+
+/// Returns the outcome of an attempt, or `None` if the caller should keep waiting.
+fn final_outcome(attempt: Result<Option<Lock>, Error>) -> Option<Result<Lock, Error>> {
+    match attempt {
+        Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }) => None,
+        attempt => attempt.transpose(),
+    }
+}
+
+fn lock_key(name: &str) -> String {
+    format!("headcount:lock:1:{name}")
+}
+
+fn queue_key(name: &str) -> String {
+    format!("headcount:wait:1:{name}")
 }
 
 async fn wait_for_term(services: &Arc<NodeServices>) -> Result<Arc<LeaseTerm>, Error> {

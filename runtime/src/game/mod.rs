@@ -7,3 +7,4 @@ pub(crate) mod lock;
 pub(crate) mod rooms;
 #[cfg(feature = "socketioxide")]
 pub(crate) mod socketio;
+pub(crate) mod wait_queue;

@@ -294,7 +294,8 @@ impl Node {
     }
 
     /// Acquires a cluster-wide lock, waiting until it is available. The lock is released when it is
-    /// dropped or when this node is gone. Waiters acquire it in no particular order.
+    /// dropped or when this node is gone. Waiters on all nodes acquire it in the order of their
+    /// calls. Dropping the future gives up the caller's place in the queue.
     ///
     /// # Errors
     /// [`Error::Closed`], [`Error::TooLarge`], [`Error::OutOfMemory`].
@@ -302,8 +303,8 @@ impl Node {
         Lock::acquire(&self.services, name.as_ref()).await
     }
 
-    /// Like [`lock`](Self::lock), but returns `None` if another caller holds the lock or has only
-    /// just dropped it.
+    /// Like [`lock`](Self::lock), but returns `None` if another caller holds the lock, is waiting
+    /// for it, or has only just dropped it.
     ///
     /// # Errors
     /// The errors of [`set_nx`](headcount_presence::Presence::set_nx). After an error, the caller
