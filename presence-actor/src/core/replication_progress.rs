@@ -33,6 +33,13 @@ impl State {
             .all(|peer| !peer.ready || peer.applied >= seq)
     }
 
+    /// Whether a reachable peer is older than 0.1.3. As a home node, it does not make a caller wait
+    /// for the writes of the key's previous caller.
+    pub fn has_peer_without_causality(&self) -> bool {
+        self.reachable_peers()
+            .any(|peer| !peer.link.supports_causality())
+    }
+
     /// How many local operations the slowest reachable peer has not acknowledged. If no peer is
     /// reachable, the slowest of all peers is used.
     pub fn unacked_ops(&self) -> u64 {

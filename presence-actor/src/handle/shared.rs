@@ -6,9 +6,10 @@
 //! actor if it is idle. Data for a single peer is written by the calling thread itself if the link
 //! is idle.
 
+use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use headcount_cluster::link::direct_write::DirectWriter;
@@ -41,6 +42,8 @@ pub struct Shared {
     pub(crate) direct_writers: Mutex<BTreeMap<Origin, Arc<DirectWriter>>>,
     /// Changes whenever peers may have confirmed something.
     progress: watch::Sender<()>,
+    /// The services that the runtime builds on this state, so that any handle leads to them.
+    pub services: OnceLock<Weak<dyn Any + Send + Sync>>,
 }
 
 impl Shared {
@@ -63,6 +66,7 @@ impl Shared {
             wake: Notify::new(),
             direct_writers: Mutex::default(),
             progress: watch::Sender::new(()),
+            services: OnceLock::new(),
         })
     }
 

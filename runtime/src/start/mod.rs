@@ -161,6 +161,7 @@ async fn run(
         threads,
         detection_time,
     ));
+    services.register();
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {
         shared,

@@ -1,27 +1,58 @@
-//! Idempotent leaderboard awards: points are added at most once for each match.
+//! Idempotent leaderboard awards: points are added at most once for each player and match.
 //!
-//! No operation writes two keys atomically. If a player's total and the list of matches already
-//! counted were separate keys, a crash could update one without the other. The total and the most
-//! recent matches are therefore stored in one string, the *record*, which is updated with
-//! `compare_and_set`. The leaderboard's hash holds only a copy of the total. Repeating an award
-//! adds no points, but writes that copy again.
+//! No operation writes two keys atomically, so an award is committed by one `compare_and_set` on
+//! the player's [record](super::record), which holds both the total and the latest matches. The
+//! leaderboard's hash holds only a copy of the total. Repeating an award adds no points, but
+//! repairs that copy.
 //!
-//! A record is a sequence of 8-byte little-endian words: the total, then the XXH3-64 hash of each
-//! match's id, newest first.
+//! Invariant: a match is evicted from the record only after its [receipt](super::receipts) was
+//! written. A node that has confirmed the record with an atomic command therefore finds every
+//! recently counted match in one of the two.
+//!
+//! A node commits a player's pending awards in batches, from one task on the node's thread, where
+//! neither a cancelled nor a blocked caller can hold up the others. Nodes that conflict take turns:
+//! otherwise the record's home node, which needs no round trip, would always win.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
 
 use headcount_presence::integer::parse_integer;
 use headcount_presence::{ClusterPresence, Error, Presence as _, TryAgain};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use crate::game::lease::RETRY_BACKOFF;
+use super::receipts::Receipts;
+use super::record::{MatchHash, Record, match_hash, record_key};
+use crate::game::lease::{NodeServices, RETRY_BACKOFF};
+use crate::game::wait_queue::{WaitQueue, Wakeups};
 
-const MAX_REMEMBERED_MATCHES: usize = 64;
+/// The most awards in one commit. It bounds the size of a record to 8 KiB.
+const MAX_BATCH: usize = 1023;
 
-pub(super) fn record_key(leaderboard: &str, player: &str) -> String {
-    format!(
-        "headcount:awarded:1:{}:{leaderboard}:{player}",
-        leaderboard.len()
-    )
+/// How long a node waits for one other node to finish its turn.
+const TURN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A node's awards that are in no batch yet, by record key. Each entry has a [`Committer`].
+#[derive(Default)]
+struct PendingAwards(Mutex<BTreeMap<String, VecDeque<Award>>>);
+
+struct Award {
+    for_match: MatchHash,
+    points: i64,
+    deadline: Instant,
+    status: Status,
+    reply: oneshot::Sender<Result<i64, Error>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Status {
+    Pending,
+    /// The latest attempt left it out, because the total would overflow.
+    Overflows,
+    Committed,
 }
 
 pub(crate) async fn award(
@@ -31,58 +62,282 @@ pub(crate) async fn award(
     for_match: &str,
     points: i64,
 ) -> Result<i64, Error> {
-    let (key, match_hash) = (
-        record_key(leaderboard, player),
-        xxhash_rust::xxh3::xxh3_64(for_match.as_bytes()).to_le_bytes(),
-    );
-    let deadline = Instant::now() + presence.shared().read(|state, _| state.limits().home_wait);
-    let (mut backoff, mut is_counted) = (RETRY_BACKOFF, false);
-    while Instant::now() < deadline {
-        let visible = presence.hget(leaderboard, player).await?;
-        let record = presence.get(&key).await?;
-        let (sum, recent) = match record
-            .as_deref()
-            .and_then(|record| record.as_chunks().0.split_first())
-        {
-            Some((sum, recent)) => (i64::from_le_bytes(*sum), recent),
-            None => (visible.as_deref().map_or(Ok(0), parse_integer)?, &[][..]),
-        };
-        is_counted |= recent.contains(&match_hash);
-        if is_counted {
-            presence.hset(leaderboard, player, sum).await?;
-            // If the record has changed in the meantime, this copy may have overwritten a newer
-            // one, so retry.
-            if presence
-                .compare_and_set(&key, record.as_deref(), record.as_deref())
-                .await?
-            {
-                return Ok(sum);
+    let services = NodeServices::of(presence).ok_or(Error::Closed)?;
+    let (reply, total) = oneshot::channel();
+    let award = Award {
+        for_match: match_hash(for_match),
+        points,
+        deadline: Instant::now() + services.dispatcher.limits().home_wait,
+        status: Status::Pending,
+        reply,
+    };
+    submit(&services, leaderboard, player, award);
+    // The sender is dropped when the node stops.
+    total.await.unwrap_or(Err(Error::Closed))
+}
+
+fn submit(services: &Arc<NodeServices>, leaderboard: &str, player: &str, award: Award) {
+    let key = record_key(leaderboard, player);
+    let pending = services.shared_instance("", PendingAwards::default);
+    {
+        let mut pending = pending.0.lock();
+        if let Some(awards) = pending.get_mut(&key) {
+            return awards.push_back(award);
+        }
+        pending.insert(key.clone(), [award].into());
+    }
+    let committer = Committer {
+        services: Arc::clone(services),
+        pending,
+        queue_key: format!(
+            "headcount:turns:1:{}:{leaderboard}:{player}",
+            leaderboard.len()
+        ),
+        key,
+        leaderboard: leaderboard.to_owned(),
+        player: player.to_owned(),
+        batch: Vec::new(),
+        is_copy_unconfirmed: false,
+    };
+    services.threads.node.spawn(move || committer.run());
+}
+
+/// Commits this node's awards for one player, until there are no more.
+struct Committer {
+    services: Arc<NodeServices>,
+    pending: Arc<PendingAwards>,
+    key: String,
+    queue_key: String,
+    leaderboard: String,
+    player: String,
+    batch: Vec<Award>,
+    /// Whether this task may have left a wrong total in the hash. It then continues even without
+    /// awards.
+    is_copy_unconfirmed: bool,
+}
+
+impl Committer {
+    async fn run(mut self) {
+        let mut backoff = RETRY_BACKOFF;
+        let mut turn: Option<Turn> = None;
+        while self.has_work() {
+            let mut waiting = WaitQueue::entries(&self.services.presence, &self.queue_key);
+            if turn.is_none() && waiting.next().is_some() {
+                turn = Some(Turn::enqueue(&self.services, &self.queue_key));
             }
-        } else {
-            let head = [
-                sum.checked_add(points)
-                    .ok_or(Error::Overflow)?
-                    .to_le_bytes(),
-                match_hash,
-            ];
-            let new: Vec<u8> = head
-                .iter()
-                .chain(recent.iter().take(MAX_REMEMBERED_MATCHES - 1))
-                .flatten()
-                .copied()
-                .collect();
-            is_counted = presence
-                .compare_and_set(&key, record.as_deref(), Some(&new))
-                .await?;
-            if is_counted {
-                continue;
+            if let Some(turn) = &mut turn {
+                turn.wait().await;
+            }
+            self.fill_batch();
+            match self.attempt().await {
+                Ok(Some(total)) => {
+                    self.finish_batch(&Ok(total));
+                    turn = None;
+                    backoff.reset();
+                    // On the home node, an attempt completes without yielding.
+                    yield_now().await;
+                    continue;
+                }
+                Ok(None) => {
+                    turn.get_or_insert_with(|| Turn::enqueue(&self.services, &self.queue_key));
+                }
+                Err(error) => {
+                    self.is_copy_unconfirmed &= matches!(
+                        error,
+                        Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }
+                    );
+                    self.finish_batch(&Err(error));
+                    turn = None;
+                }
+            }
+            sleep(backoff.next_span()).await;
+        }
+    }
+
+    /// Whether anything is left to do. If not, the player's next award starts a new task.
+    fn has_work(&self) -> bool {
+        let mut pending = self.pending.0.lock();
+        let has_work = self.is_copy_unconfirmed
+            || !self.batch.is_empty()
+            || pending.get(&self.key).is_some_and(|it| !it.is_empty());
+        if !has_work {
+            pending.remove(&self.key);
+        }
+        has_work
+    }
+
+    /// Adds pending awards to the batch, and removes those that were cancelled or have timed out.
+    fn fill_batch(&mut self) {
+        let shared = self.services.presence.shared();
+        let max_words = shared.read(|state, _| state.limits().max_value_bytes) / 8;
+        let max_batch = max_words.saturating_sub(1).clamp(1, MAX_BATCH);
+        let mut pending = self.pending.0.lock();
+        let awards = pending.entry(self.key.clone()).or_default();
+        let mut previous = std::mem::take(&mut self.batch).into_iter();
+        let now = Instant::now();
+        while self.batch.len() < max_batch
+            && let Some(award) = previous.next().or_else(|| awards.pop_front())
+        {
+            if award.deadline <= now {
+                award.finish(Err(Error::TryAgain(TryAgain::Overloaded)));
+            } else if !award.reply.is_closed() {
+                self.batch.push(award);
             }
         }
-        sleep(backoff.next_span()).await;
     }
-    Err(if is_counted {
-        Error::OutcomeUnknown
-    } else {
-        Error::TryAgain(TryAgain::Overloaded)
-    })
+
+    fn finish_batch(&mut self, outcome: &Result<i64, Error>) {
+        for award in self.batch.drain(..) {
+            award.finish(outcome.clone());
+        }
+    }
+
+    /// Commits the batch and copies the total to the hash. Returns the total, or `None` if another
+    /// node changed the record in the meantime.
+    async fn attempt(&mut self) -> Result<Option<i64>, Error> {
+        let services = Arc::clone(&self.services);
+        let presence = &services.presence;
+        let visible = presence.hget(&self.leaderboard, &self.player).await?;
+        let stored = presence.get(&self.key).await?;
+        let record = Record::parse(stored.as_deref());
+        // The reply to an atomic command arrives after the receipts of all evicted matches.
+        if record.is_full() && !self.confirm(stored.as_deref()).await? {
+            return Ok(None);
+        }
+        let base = match record.total {
+            Some(total) => total,
+            None => visible.as_deref().map_or(Ok(0), parse_integer)?,
+        };
+        let receipts = Receipts::new(presence, &self.leaderboard, &self.player);
+        let (total, added) = self.add_up(base, record, &receipts)?;
+        if added.is_empty() {
+            return self.copy_total(stored.as_deref(), total).await;
+        }
+
+        let (new, evicted) = record.extended(total, &added);
+        receipts.add(evicted)?;
+        let shared = presence.shared();
+        if !evicted.is_empty() && shared.read(|state, _| state.has_peer_without_causality()) {
+            shared.wait_for_replication().await;
+        }
+        let is_committed = presence
+            .compare_and_set(&self.key, stored.as_deref(), Some(&new))
+            .await;
+        self.is_copy_unconfirmed |= matches!(is_committed, Ok(true) | Err(Error::OutcomeUnknown));
+        if !is_committed? {
+            return Ok(None);
+        }
+        for award in &mut self.batch {
+            if award.status == Status::Pending {
+                award.status = Status::Committed;
+            }
+        }
+        // Nodes of release 0.1.2 evict matches without writing receipts, so write these at once.
+        receipts.add(&added)?;
+        self.copy_total(Some(&new), total).await
+    }
+
+    /// Returns the total with the batch's awards that were not counted before, and their matches.
+    fn add_up(
+        &mut self,
+        mut total: i64,
+        record: Record<'_>,
+        receipts: &Receipts<'_>,
+    ) -> Result<(i64, Vec<MatchHash>), Error> {
+        let mut counted: BTreeSet<MatchHash> = record.matches.iter().copied().collect();
+        if record.is_full() {
+            let matches: Vec<_> = self.batch.iter().map(|award| award.for_match).collect();
+            counted.extend(receipts.find(&matches)?);
+        }
+        let mut added = Vec::new();
+        for award in &mut self.batch {
+            if award.status == Status::Committed {
+                continue;
+            }
+            award.status = Status::Pending;
+            if counted.contains(&award.for_match) {
+                continue;
+            }
+            if let Some(sum) = total.checked_add(award.points) {
+                total = sum;
+                counted.insert(award.for_match);
+                added.push(award.for_match);
+            } else {
+                award.status = Status::Overflows;
+            }
+        }
+        Ok((total, added))
+    }
+
+    /// Copies a record's total to the hash. Returns `None` if the record has changed, because the
+    /// copy may then have overwritten a newer one.
+    async fn copy_total(
+        &mut self,
+        record: Option<&[u8]>,
+        total: i64,
+    ) -> Result<Option<i64>, Error> {
+        let presence = &self.services.presence;
+        let visible = presence.hget(&self.leaderboard, &self.player).await?;
+        if record.is_some() && visible.is_none_or(|it| parse_integer(&it) != Ok(total)) {
+            self.is_copy_unconfirmed = true;
+            presence
+                .hset(&self.leaderboard, &self.player, total)
+                .await?;
+        }
+        let is_current = self.confirm(record).await?;
+        self.is_copy_unconfirmed &= !is_current;
+        Ok(is_current.then_some(total))
+    }
+
+    /// Whether the record has this value on its home node.
+    async fn confirm(&self, record: Option<&[u8]>) -> Result<bool, Error> {
+        let presence = &self.services.presence;
+        presence.compare_and_set(&self.key, record, record).await
+    }
+}
+
+impl Award {
+    fn finish(self, outcome: Result<i64, Error>) {
+        let outcome = match (self.status, outcome) {
+            (Status::Overflows, Ok(_)) => Err(Error::Overflow),
+            // `TryAgain` would claim that the award had no effect.
+            (Status::Committed, Err(Error::TryAgain(_))) => Err(Error::OutcomeUnknown),
+            (_, outcome) => outcome,
+        };
+        // Sending fails only if the caller has cancelled the award.
+        drop(self.reply.send(outcome));
+    }
+}
+
+/// This node's place among the nodes that award points to one player.
+struct Turn {
+    queue: WaitQueue,
+    ticket: u64,
+    wakeups: Wakeups,
+}
+
+impl Turn {
+    fn enqueue(services: &NodeServices, key: &str) -> Self {
+        let queue = WaitQueue::new(services, key.to_owned());
+        let ticket = queue.next_ticket();
+        queue.publish(ticket, ticket, "");
+        Self {
+            queue,
+            ticket,
+            wakeups: Wakeups::new(&services.presence, &[key]),
+        }
+    }
+
+    /// Waits until this node is first, or the same other node has been for [`TURN_TIMEOUT`].
+    async fn wait(&mut self) {
+        while let Some(first) = self.queue.ahead_of(self.ticket).min() {
+            let deadline = Instant::now() + TURN_TIMEOUT;
+            while self.queue.ahead_of(self.ticket).any(|entry| entry == first) {
+                if Instant::now() >= deadline {
+                    return;
+                }
+                self.wakeups.wait().await;
+            }
+        }
+    }
 }

@@ -1,10 +1,12 @@
 //! Leaderboards: the fields of a hash, sorted by their integer values.
 //!
 //! - `index`: the sorted index, built only on nodes that use it
-//! - `award`: idempotent awards
+//! - `award`: idempotent awards, which are stored in a `record` for each player and in `receipts`
 
 pub(crate) mod award;
 mod index;
+mod receipts;
+mod record;
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,6 +16,8 @@ use headcount_presence::{Error, Presence as _};
 use tokio::sync::OnceCell;
 
 pub(crate) use self::index::{LiveIndex, SortedScores};
+use self::receipts::Receipts;
+use self::record::{Record, record_key};
 use crate::game::lease::{NodeServices, expect_ready};
 
 /// A leaderboard: the players in a hash, sorted by points in descending order. Reads use the local
@@ -120,14 +124,15 @@ impl Leaderboard {
     }
 
     /// Adds points for a match and returns the player's total. The call is idempotent: it adds
-    /// nothing if `for_match` is among the player's last 64 awarded matches.
+    /// nothing if `for_match` was awarded to the player in the last 15 minutes, or is among the
+    /// player's last 64 awarded matches.
     ///
     /// After the first award, change a player's points only with this method and
     /// [`remove`](Self::remove).
     ///
     /// # Errors
     /// The errors of [`compare_and_set`](headcount_presence::Presence::compare_and_set). It is safe
-    /// to retry.
+    /// to retry. [`Error::Overflow`] if the total would not fit into an `i64`.
     pub async fn award(&self, player: &str, for_match: &str, points: i64) -> Result<i64, Error> {
         award::award(
             &self.services.presence,
@@ -139,20 +144,18 @@ impl Leaderboard {
         .await
     }
 
-    /// Removes a player and the player's award history.
+    /// Removes a player and the player's award history. For a player with 64 or more awards, this
+    /// takes time in proportion to the number of recent awards on the whole leaderboard.
     ///
     /// # Errors
     /// [`Error::Closed`].
     pub async fn remove(&self, player: &str) -> Result<(), Error> {
-        self.services
-            .presence
-            .del(award::record_key(&self.key, player))
-            .await?;
-        self.services
-            .presence
-            .hdel(&*self.key, player)
-            .await
-            .map(drop)
+        let presence = &self.services.presence;
+        let key = record_key(&self.key, player);
+        let stored = presence.get(&key).await?;
+        presence.del(&key).await?;
+        presence.hdel(&*self.key, player).await?;
+        Receipts::new(presence, &self.key, player).remove_all(Record::parse(stored.as_deref()))
     }
 
     fn points(&self, player: &str) -> Option<i64> {

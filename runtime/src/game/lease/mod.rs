@@ -85,6 +85,17 @@ impl NodeServices {
         }
     }
 
+    /// Makes these services available through [`of`](Self::of).
+    pub(crate) fn register(self: &Arc<Self>) {
+        let services = &self.presence.shared().services;
+        services.get_or_init(|| Arc::downgrade(self) as _);
+    }
+
+    /// Returns the services of a handle's node, or `None` if the node is gone.
+    pub(crate) fn of(presence: &ClusterPresence) -> Option<Arc<Self>> {
+        presence.shared().services.get()?.upgrade()?.downcast().ok()
+    }
+
     /// Returns a token that is unique across all nodes and restarts.
     pub(crate) fn unique_token(&self) -> String {
         format!(
@@ -107,8 +118,10 @@ impl NodeServices {
             .and_then(|instance| instance.upgrade()?.downcast().ok())
             .unwrap_or_else(|| {
                 let instance = Arc::new(make());
-                instances.retain(|_, instance| instance.strong_count() > 0);
-                instances.insert(key, Arc::downgrade(&instance) as _);
+                let replaced = instances.insert(key, Arc::downgrade(&instance) as _);
+                if replaced.is_none() {
+                    instances.retain(|_, instance| instance.strong_count() > 0);
+                }
                 instance
             })
     }

@@ -1,10 +1,18 @@
 //! Leaderboard ranks, and idempotent awards.
 
-use futures::future::join_all;
-use headcount::{Error, LeaderboardEntry, Node, Presence as _};
-use rand::RngExt as _;
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 
-use super::tally::{NODES, TallyCommand, ask, create, run_default, spawn, wait_for_task};
+use futures::future::join_all;
+use headcount::HomeRequires::{Any, Majority};
+use headcount::{Error, LeaderboardEntry, Node, Presence as _, Watching as _};
+use headcount_simulations::{Simulation, World};
+use rand::RngExt as _;
+use tokio::time::{sleep, timeout};
+
+use super::tally::{
+    NODES, TallyCommand, ask, cluster, create, run_default, run_scenario, spawn, wait_for_task,
+};
 use crate::inspect::{field, secs};
 
 #[test]
@@ -91,5 +99,307 @@ fn a_match_that_moves_between_its_award_and_its_snapshot_counts_once() {
         world.run_for(secs(1));
         ask(world, other, "a", TallyCommand::Award).unwrap();
         assert_eq!(field(world, other, "wins", "ann").unwrap(), "3");
+    });
+}
+
+#[test]
+fn a_retry_adds_nothing_after_more_awards_than_the_record_holds() {
+    run_default(|world| {
+        for node in NODES {
+            let task = spawn(world, node, async |node| {
+                let wins = node.leaderboard("wins").await.unwrap();
+                for id in 0..=64 {
+                    wins.award("ann", &id.to_string(), 1).await.unwrap();
+                }
+            });
+            wait_for_task(world, task);
+            assert_eq!(field(world, node, "wins", "ann").unwrap(), "65");
+        }
+    });
+}
+
+/// Awards ann one point for each match at once, retrying after errors as an actor does.
+async fn award_all(node: Node, matches: Range<u32>) {
+    let wins = node.leaderboard("wins").await.unwrap();
+    let award = async |id: u32| {
+        while let Err(error) = wins.award("ann", &id.to_string(), 1).await {
+            assert!(matches!(error, Error::TryAgain(_) | Error::OutcomeUnknown));
+        }
+    };
+    join_all(matches.map(award)).await;
+}
+
+fn run_awards(world: &mut World, node: &str, matches: Range<u32>) {
+    let task = spawn(world, node, async |node| award_all(node, matches).await);
+    wait_for_task(world, task);
+}
+
+#[track_caller]
+fn assert_points(world: &mut World, expected: u32) {
+    world.run_for(secs(1));
+    for node in world.running() {
+        let points = field(world, node, "wins", "ann");
+        assert_eq!(points, Some(expected.to_string()), "on {node}");
+    }
+}
+
+fn keys(world: &World, prefix: &str) -> BTreeSet<Vec<u8>> {
+    let entries = world.read("n0", async |presence| {
+        let mut watch = presence.watch_prefix(prefix).await.unwrap();
+        watch.current().unwrap()
+    });
+    entries.iter().map(|entry| entry.key.to_vec()).collect()
+}
+
+#[test]
+fn more_concurrent_awards_than_a_batch_holds_count_once_each() {
+    run_default(|world| {
+        let award = async |node| award_all(node, 0..1024).await;
+        for task in NODES.map(|node| spawn(world, node, award)) {
+            wait_for_task(world, task);
+        }
+        assert_points(world, 1024);
+        run_awards(world, "n1", 0..3000);
+        assert_points(world, 3000);
+    });
+}
+
+#[test]
+fn at_a_thousand_awards_a_second_no_node_starves() {
+    for requires in [Any, Majority] {
+        run_scenario(cluster(1, requires), |world| {
+            let mut tasks = VecDeque::new();
+            let start = world.now();
+            for round in 0..100 {
+                for (at, node) in (0..).zip(NODES) {
+                    let first = (round * 3 + at) * 10;
+                    let award = async move |node| award_all(node, first..first + 10).await;
+                    tasks.push_back((world.now(), spawn(world, node, award)));
+                }
+                let next_round = start + secs(3) / 100 * (round + 1);
+                world.run_for(next_round.saturating_sub(world.now()));
+                tasks.retain(|(_, task)| !task.is_finished());
+                let waited = tasks.front().map(|(at, _)| world.now().abs_diff(*at));
+                assert!(waited < Some(secs(2)), "{requires:?}, round {round}");
+            }
+            assert_eq!(world.now(), start + secs(3), "3,000 awards in 3 s");
+            for (_, task) in tasks {
+                wait_for_task(world, task);
+            }
+            assert_points(world, 3000);
+            assert!(keys(world, "headcount:turns:").is_empty());
+        });
+    }
+}
+
+/// One of the victims is the record's home node. The slow link keeps the victim's receipts from the
+/// node that retries.
+#[test]
+fn awards_that_a_crash_interrupts_at_any_step_count_once_when_retried() {
+    for (at, victim) in NODES.into_iter().enumerate() {
+        let retrier = NODES[(at + 1) % 3];
+        run_scenario(cluster(1, Majority), |world| {
+            let mut total = 0;
+            for delay_ms in (0..300).step_by(60) {
+                world.slow_link(victim, retrier, secs(1) / 10..secs(1) / 5);
+                for first in [total, total + 100] {
+                    let award = async move |node| award_all(node, first..first + 100).await;
+                    drop(spawn(world, victim, award));
+                    world.run_for(secs(delay_ms) / 1000);
+                }
+                world.crash(victim);
+                run_awards(world, retrier, total + 200..total + 300);
+                run_awards(world, retrier, total..total + 200);
+                total += 300;
+                assert_points(world, total);
+                world.heal();
+                world.start(victim);
+                world.settle();
+            }
+        });
+    }
+}
+
+#[test]
+fn a_node_that_lacks_the_receipts_of_an_evicted_match_waits_for_them() {
+    for (first, second) in [("n0", "n1"), ("n1", "n2"), ("n2", "n0")] {
+        run_default(|world| {
+            world.slow_link(first, second, secs(2) / 5..secs(2) / 5);
+            run_awards(world, first, 0..64);
+            run_awards(world, first, 64..128);
+            run_awards(world, second, 0..64);
+            world.heal();
+            assert_points(world, 128);
+        });
+    }
+}
+
+#[test]
+fn a_cancelled_award_leaves_the_hash_equal_to_the_record() {
+    run_default(|world| {
+        for node in NODES {
+            let task = spawn(world, node, async |node| {
+                let wins = node.leaderboard("wins").await.unwrap();
+                for ms in (0..60).step_by(5) {
+                    let id = format!("{} {ms}", node.me().node);
+                    drop(timeout(secs(ms) / 1000, wins.award("ann", &id, 1)).await);
+                    sleep(secs(1) / 4).await;
+                    let visible = wins.place("ann").map_or(0, |ann| ann.points);
+                    assert_eq!(wins.award("ann", "none", 0).await, Ok(visible));
+                }
+            });
+            wait_for_task(world, task);
+        }
+    });
+}
+
+/// `award` as release 0.1.2 implements it, without its deadline.
+async fn award_as_released(node: &Node, id: u32) {
+    let presence = node.presence();
+    let key = "headcount:awarded:1:4:wins:ann";
+    let hash = xxhash_rust::xxh3::xxh3_64(id.to_string().as_bytes()).to_le_bytes();
+    let mut is_counted = false;
+    loop {
+        let record = presence.get(key).await.unwrap();
+        let old = record.as_deref();
+        let (sum, recent) = old.unwrap_or(&[0; 8]).as_chunks().0.split_first().unwrap();
+        let sum = i64::from_le_bytes(*sum);
+        if is_counted || recent.contains(&hash) {
+            presence.hset("wins", "ann", sum).await.unwrap();
+            if presence.compare_and_set(key, old, old).await.unwrap() {
+                return;
+            }
+        } else {
+            let head = [(sum + 1).to_le_bytes(), hash];
+            let new = [&head, &recent[..recent.len().min(63)]].concat().concat();
+            let swap = presence.compare_and_set(key, old, Some(&new));
+            is_counted = swap.await.unwrap();
+        }
+        sleep(secs(1) / 1000).await;
+    }
+}
+
+#[test]
+fn nodes_of_the_previous_release_award_to_the_same_player() {
+    run_default(|world| {
+        let old = spawn(world, "n0", async |node| {
+            for id in 1000..1070 {
+                award_as_released(&node, id).await;
+            }
+        });
+        for first in [0, 100, 200] {
+            run_awards(world, "n1", first..first + 100);
+        }
+        wait_for_task(world, old);
+        run_awards(world, "n2", 0..300);
+        assert_points(world, 370);
+        // Evicting the matches that the old node counted writes their receipts.
+        run_awards(world, "n2", 300..400);
+        run_awards(world, "n1", 1050..1070);
+        assert_points(world, 470);
+    });
+}
+
+fn run_alone(scenario: impl FnOnce(&mut World) + Send) {
+    run_scenario(Simulation::new(1).nodes(1).tick(secs(1) / 5), scenario);
+}
+
+#[test]
+fn receipts_are_kept_for_fifteen_minutes_and_then_deleted() {
+    run_alone(|world| {
+        run_awards(world, "n0", 0..100);
+        run_awards(world, "n0", 100..200);
+        for minute in 1..=16 {
+            run_awards(world, "n0", 0..1);
+            assert_points(world, 199 + minute);
+            world.run_for(secs(60));
+            run_awards(world, "n0", 199 + minute..200 + minute);
+        }
+        assert_eq!(keys(world, "headcount:receipts:").len(), 1 + 16);
+        // The record still lists the player's latest matches.
+        run_awards(world, "n0", 199..216);
+        assert_points(world, 216);
+        run_awards(world, "n0", 0..1);
+        assert_points(world, 217);
+    });
+}
+
+#[test]
+fn receipts_outlast_a_shutdown_of_a_day_and_expire_after_a_week() {
+    const DAY_MS: i64 = 24 * 3600 * 1000;
+    let simulation = Simulation::new(1).nodes(1).tick(secs(1) / 5);
+    let simulation = simulation.configure(|config| config.data_dir = Some("data".into()));
+    run_scenario(simulation, |world| {
+        let restart_on_day = |world: &mut World, day: i64| {
+            world.run_for(secs(3));
+            world.crash("n0");
+            world.set_clock("n0", day * DAY_MS);
+            world.start("n0");
+        };
+        run_awards(world, "n0", 0..100);
+        restart_on_day(world, 1);
+        run_awards(world, "n0", 100..200);
+        run_awards(world, "n0", 0..100);
+        assert_points(world, 200);
+        restart_on_day(world, 9);
+        assert!(keys(world, "headcount:receipts:").is_empty());
+    });
+}
+
+#[test]
+fn removing_a_player_forgets_only_that_player_s_matches() {
+    for count in [63, 200] {
+        run_alone(|world| {
+            let node = world.node("n0");
+            world.on("n0", async move |_| {
+                let wins = node.leaderboard("wins").await.unwrap();
+                for id in 0..count {
+                    wins.award("ann", &id.to_string(), 1).await.unwrap();
+                    wins.award("bob", &id.to_string(), 1).await.unwrap();
+                }
+                wins.remove("ann").await.unwrap();
+                assert_eq!(wins.award("bob", "0", 1).await, Ok(count.into()));
+            });
+            run_awards(world, "n0", 1000..1064);
+            run_awards(world, "n0", 0..count);
+            assert_points(world, 64 + count);
+        });
+    }
+}
+
+#[test]
+fn an_award_that_overflows_fails_alone() {
+    run_alone(|world| {
+        let node = world.node("n0");
+        world.on("n0", async move |_| {
+            let wins = node.leaderboard("wins").await.unwrap();
+            let awards = [("a", i64::MAX - 1), ("b", 2), ("c", 1)];
+            let totals = join_all(awards.map(|(id, points)| wins.award("ann", id, points))).await;
+            assert_eq!(totals, [Ok(i64::MAX), Err(Error::Overflow), Ok(i64::MAX)]);
+        });
+    });
+}
+
+#[test]
+fn batches_fit_into_small_limits() {
+    let simulation = Simulation::new(1).nodes(1).configure(|config| {
+        config.limits.max_value_bytes = 1024;
+        config.limits.max_arguments = 50;
+    });
+    run_scenario(simulation, |world| {
+        run_awards(world, "n0", 0..128);
+        run_awards(world, "n0", 0..300);
+        assert_points(world, 300);
+    });
+}
+
+#[test]
+fn an_award_on_a_node_that_has_left_fails() {
+    run_default(|world| {
+        let task = spawn(world, "n0", async |node| node.leaderboard("wins").await);
+        let wins = wait_for_task(world, task).unwrap();
+        world.leave("n0");
+        let total = world.on("n1", async move |_| wins.award("ann", "a", 1).await);
+        assert_eq!(total, Err(Error::Closed));
     });
 }
