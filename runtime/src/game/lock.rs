@@ -217,8 +217,8 @@ impl Waiters {
     async fn wait(self: &Arc<Self>) -> Result<Lock, Error> {
         let (sender, receiver) = oneshot::channel();
         let _ticket = self.enqueue(sender);
-        let received = self.services.leaving.run_until_cancelled(receiver).await;
-        received.and_then(Result::ok).unwrap_or(Err(Error::Closed))
+        let outcome = self.services.leaving.run_until_cancelled(receiver).await;
+        outcome.and_then(Result::ok).unwrap_or(Err(Error::Closed))
     }
 
     fn enqueue(self: &Arc<Self>, sender: oneshot::Sender<Result<Lock, Error>>) -> TicketGuard<'_> {
