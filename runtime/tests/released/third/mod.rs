@@ -2,9 +2,11 @@
 //!
 //! - `programs`: hosted actors, locks, rankings, the Redis port and `data_dir`
 //! - `data`: a file that this release wrote; `data_file`: how it was written, and what it must hold
+//! - `seats`, `seats_file`: the same for matches with seats, and for players with many awards
 
 mod data_file;
 mod programs;
+mod seats_file;
 
 use std::time::Duration;
 
