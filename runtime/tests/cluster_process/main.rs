@@ -6,6 +6,7 @@
 //!
 //! - `process`: the harness for one `headcount node` process
 //! - `actors`: actor failover when hosts are killed or paused
+//! - `soak`: hundreds of matches and their awards under kills, pauses and restarts
 //! - `ask`: the remote console
 //! - `commands`: replication of console commands
 //! - `joining`: live and dead seeds, and refusals
@@ -65,6 +66,7 @@ mod restarts;
 #[allow(dead_code)] // the Redis backend's tests use more of it
 #[path = "../redis/server.rs"]
 mod server;
+mod soak;
 mod upgrade;
 mod usage;
 #[cfg(feature = "resp")]
