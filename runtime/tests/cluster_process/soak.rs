@@ -95,7 +95,8 @@ impl Hosted for Duel {
 
 #[tokio::main(worker_threads = 1)]
 async fn run_host(args: &str) {
-    let log = tracing_subscriber::fmt().with_writer(std::io::stderr);
+    let log = tracing_subscriber::fmt().with_ansi(false);
+    let log = log.with_writer(std::io::stderr);
     log.with_max_level(tracing::Level::WARN).init();
     let args: Vec<&str> = args.split(' ').collect();
     let (name, addresses) = (args[0], &args[1..]);
@@ -222,17 +223,32 @@ fn each_match_has_one_winner_and_leaves_no_key_under_kills_pauses_and_restarts()
         seconds(1);
     }
     for host in &mut hosts {
-        let winners = host.ask("HGETALL winners");
-        for id in &ids {
-            let own = |line: &&String| line.split(' ').next() == Some(id);
-            let own: Vec<_> = winners.iter().filter(own).collect();
-            assert!(
-                own.len() == 1 && own[0].ends_with(" 1"),
-                "match {id} must have one winner with one point: {own:?}"
-            );
-        }
-        assert_eq!(winners.len(), MATCHES);
-        assert_eq!(host.ask("HGETALL guilds"), [format!("all {MATCHES}")]);
-        assert_eq!(leftover_keys(host), [""; 0]);
+        let found = violations(host, &ids);
+        assert!(found.is_empty(), "on host {}: {found:#?}", host.plan.name);
     }
+}
+
+/// Describes all that is wrong with a host's data, once the matches should have ended.
+fn violations(host: &mut Node, ids: &BTreeSet<String>) -> Vec<String> {
+    let mut found = Vec::new();
+    let mut winners = host.ask("HGETALL winners");
+    for id in ids {
+        let is_own = |line: &mut String| line.split(' ').next() == Some(id);
+        let own: Vec<_> = winners.extract_if(.., is_own).collect();
+        if own.len() != 1 || !own[0].ends_with(" 1") {
+            found.push(format!("not one winner with one point in {id}: {own:?}"));
+        }
+    }
+    if !winners.is_empty() {
+        found.push(format!("winners of unknown matches: {winners:?}"));
+    }
+    let guilds = host.ask("HGETALL guilds");
+    if guilds != [format!("all {MATCHES}")] {
+        found.push(format!("the guild's points are wrong: {guilds:?}"));
+    }
+    let keys = leftover_keys(host);
+    if !keys.is_empty() {
+        found.push(format!("keys are left: {keys:?}"));
+    }
+    found
 }
