@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use actix::{Actor, Context, Handler, Message};
 use futures::StreamExt as _;
+use futures::future::join_all;
 use headcount::actors::{Actors, Calls, Here, Hosted, Hosting};
 use headcount::{Asked, Bytes, Node, Presence as _};
 use measure::{MILLION, ROUNDS, median, resident_bytes};
@@ -62,6 +63,7 @@ async fn main() {
     bench_queue().await;
     bench_failover().await;
     bench_leaderboard().await;
+    bench_awards().await;
 }
 
 fn sums(node: &Node) -> Actors<Sum> {
@@ -236,4 +238,37 @@ async fn bench_leaderboard() {
         measure::expect_ready(node.presence().hincrby("wins", player, 1)).expect("a write");
         black_box(wins.place(player));
     });
+}
+
+/// Awards to one player from three nodes: 1,000 a second, and then as many as possible.
+async fn bench_awards() {
+    for (awards_per_node, interval) in [(1000, Duration::from_millis(3)), (30_000, Duration::ZERO)]
+    {
+        let (nodes, _hostings) = start_hosts(3).await;
+        let start = Instant::now();
+        let award_all = async |node: &Node| {
+            let guilds = node.leaderboard("guilds").await.expect("a leaderboard");
+            let award = async |id: u32| {
+                tokio::time::sleep_until((start + interval * id).into()).await;
+                let for_match = format!("{}-{id}", node.me().node);
+                let called_at = Instant::now();
+                guilds.award("red", &for_match, 1).await.expect("a total");
+                called_at.elapsed()
+            };
+            let awards = futures::stream::iter(0..awards_per_node).map(award);
+            awards.buffer_unordered(100).collect::<Vec<_>>().await
+        };
+        let mut delays = join_all(nodes.iter().map(award_all)).await.concat();
+        let rate = delays.len() as f64 / start.elapsed().as_secs_f64();
+        delays.sort_unstable();
+        let guilds = nodes[0].leaderboard("guilds").await.expect("a leaderboard");
+        until(async || guilds.top(1)[0].points == delays.len() as i64).await;
+        println!(
+            "{rate:.0} awards a second to one player from three nodes: median {:.2?}, 99th \
+             percentile {:.2?}",
+            delays[delays.len() / 2],
+            delays[delays.len() * 99 / 100]
+        );
+        nodes.into_iter().for_each(Node::kill);
+    }
 }
