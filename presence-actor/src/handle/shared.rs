@@ -247,10 +247,15 @@ impl Shared {
     /// Waits for at most `subscribe_wait` until every reachable, ready peer has applied this node's
     /// writes so far.
     pub async fn wait_for_replication(&self) {
+        self.confirm_replication().await;
+    }
+
+    /// Like [`wait_for_replication`](Self::wait_for_replication), and returns whether they have.
+    pub async fn confirm_replication(&self) -> bool {
         let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
         self.write_topics(State::request_acks);
         self.wait_until(wait, |state| state.is_replicated(seq))
-            .await;
+            .await
     }
 
     /// Waits until enough peers have confirmed, or fails with the number that confirmed in time.

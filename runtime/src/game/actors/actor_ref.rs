@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::router::ActorRouter;
 use super::wire::ActorCall;
-use super::{ActorError, Actors, Hosted, Updates};
+use super::{ActorError, Actors, Hosted, Updates, json};
 
 /// A location-transparent reference to one actor. Clones are cheap and can be used from any thread.
 pub struct ActorRef<A: Hosted> {
@@ -159,7 +159,7 @@ impl<A: Hosted> fmt::Debug for ActorRef<A> {
 }
 
 fn encode(message: &impl Serialize) -> Result<Vec<u8>, ActorError> {
-    serde_json::to_vec(message).map_err(|error| {
+    json::encode(message).map_err(|error| {
         ActorError::invalid(format!("the message cannot be serialized as JSON: {error}"))
     })
 }

@@ -10,6 +10,7 @@ use std::task::Waker;
 
 use parking_lot::{Mutex, RwLock};
 
+use super::actor_future::LayoutCache;
 use super::kind::ActorKind;
 use super::placement_record::PlacementClaim;
 use super::wire::CallStatus;
@@ -19,6 +20,7 @@ use crate::game::lease::renewal::LeaseTerm;
 /// The actors of one kind on this node.
 pub(super) struct ActorCells<A: Hosted> {
     pub(super) calls: Calls<A>,
+    pub(super) layout: LayoutCache<A>,
     pub(super) by_id: RwLock<BTreeMap<Arc<str>, Arc<ActorCell<A>>>>,
 }
 
@@ -26,6 +28,7 @@ impl<A: Hosted> ActorCells<A> {
     pub(super) fn for_kind(kind: &ActorKind) -> Arc<Self> {
         kind.services.shared_instance(&kind.name, || Self {
             calls: Calls::for_actor(),
+            layout: LayoutCache::default(),
             by_id: RwLock::default(),
         })
     }

@@ -8,14 +8,13 @@ use std::sync::Arc;
 
 use headcount_cluster::NodeId;
 use headcount_presence::{ClusterPresence, Error};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use super::cell::ActorCell;
+use super::cell::{ActorCell, DesiredState};
 use super::seat_assignment::Seating;
+use super::snapshot::{Award, PendingWrites};
 use super::wire::EventHeader;
-use super::{Actors, Hosted};
-use crate::game::leaderboard::award::award;
-use crate::game::lease::RETRY_BACKOFF;
+use super::{ActorError, Actors, Hosted, json};
 
 /// The value that a host shares with all its actors.
 pub(super) type HostData = Arc<dyn Any + Send + Sync>;
@@ -31,6 +30,13 @@ pub(super) struct HereInner<A: Hosted> {
     pub(super) last_snapshot_at: Flag<Option<Instant>>,
     /// The number of handlers that have not replied yet.
     pub(super) pending_replies: Flag<u32>,
+    pub(super) writes: RefCell<Option<Box<PendingWrites>>>,
+    /// The requested state, as of the current poll.
+    pub(super) desired: Flag<DesiredState>,
+    pub(super) has_moved: Flag<bool>,
+    pub(super) has_run_job: Flag<bool>,
+    /// The actor's address in memory, or zero until the driver has seen it.
+    pub(super) actor_address: Flag<usize>,
     data: HostData,
     pub(super) has_warned_of_snapshot: Flag<bool>,
     has_warned_of_event: Flag<bool>,
@@ -41,22 +47,20 @@ pub(super) struct ReplyGuard<A: Hosted>(Here<A>);
 
 impl<A: Hosted> Here<A> {
     pub(super) fn new(cell: Arc<ActorCell<A>>, seating: Seating, data: HostData) -> Self {
-        let (
-            wants_snapshot,
-            last_snapshot_at,
-            pending_replies,
-            has_warned_of_snapshot,
-            has_warned_of_event,
-        ) = Default::default();
         Self(Rc::new(HereInner {
             cell,
             seating: RefCell::new(seating),
-            wants_snapshot,
-            last_snapshot_at,
-            pending_replies,
+            wants_snapshot: Flag::default(),
+            last_snapshot_at: Flag::default(),
+            pending_replies: Flag::default(),
+            writes: RefCell::default(),
+            desired: Flag::new(DesiredState::Run),
+            has_moved: Flag::default(),
+            has_run_job: Flag::default(),
+            actor_address: Flag::default(),
             data,
-            has_warned_of_snapshot,
-            has_warned_of_event,
+            has_warned_of_snapshot: Flag::default(),
+            has_warned_of_event: Flag::default(),
         }))
     }
 
@@ -79,8 +83,7 @@ impl<A: Hosted> Here<A> {
     /// Sends an event to the actor's players and followers, on all nodes.
     pub fn emit(&self, event: &A::Event) {
         if self.0.cell.can_act() {
-            let json = serde_json::to_vec(event).map_err(|error| error.to_string());
-            let sent = json.and_then(|json| {
+            let sent = json::encode(event).and_then(|json| {
                 self.0
                     .cell
                     .kind
@@ -97,6 +100,20 @@ impl<A: Hosted> Here<A> {
         if !self.0.wants_snapshot.replace(true) {
             self.0.cell.wake();
         }
+    }
+
+    /// Takes a snapshot as soon as the actor yields, and waits until every node that is Up has it.
+    /// A handler that replies only then is never rolled back by the crash of its host.
+    ///
+    /// The save continues if the future is dropped.
+    ///
+    /// # Errors
+    /// [`ActorError::Invalid`] or [`ActorError::Node`] if the snapshot could not be written, and
+    /// [`ActorError::Unknown`] if it was not confirmed. The actor's state is not rolled back.
+    #[doc(alias("persist", "write_state"))]
+    pub fn save_and_wait(&self) -> impl Future<Output = Result<(), ActorError>> + use<A> {
+        let saved = self.begin_save();
+        async { saved.await.unwrap_or_else(|_| Err(Error::Closed.into())) }
     }
 
     /// Returns the name of the pool that created this match, if any.
@@ -120,30 +137,22 @@ impl<A: Hosted> Here<A> {
     /// Awards points on a [leaderboard](crate::Leaderboard::award), at most once for this actor and
     /// player, even across failovers. Transient errors, such as those during membership changes,
     /// are retried.
+    ///
+    /// The award takes effect after the other nodes have a snapshot of the state that led to it.
+    /// It is completed even if the future is dropped or the actor stops, and by the next host if
+    /// this one crashes. The future returns the player's new total.
     pub fn award(
         &self,
         leaderboard: &str,
         player: &str,
         points: i64,
     ) -> impl Future<Output = Result<i64, Error>> + use<A> {
-        // Take a snapshot without the usual delay, so that the next host sees the same winner.
-        self.0.last_snapshot_at.set(None);
-        self.save();
-        let (presence, creation_id) = (self.presence(), self.0.cell.claim().creation_id);
-        let (leaderboard, player, mut backoff) =
-            (leaderboard.to_owned(), player.to_owned(), RETRY_BACKOFF);
-        async move {
-            loop {
-                match award(&presence, &leaderboard, &player, &creation_id, points).await {
-                    Err(
-                        Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. },
-                    ) => {
-                        sleep(backoff.next_span()).await;
-                    }
-                    outcome => return outcome,
-                }
-            }
-        }
+        let total = self.begin_award(Award {
+            leaderboard: leaderboard.to_owned(),
+            player: player.to_owned(),
+            points,
+        });
+        async { total.await.unwrap_or(Err(Error::Closed)) }
     }
 
     /// Returns a handle to the node's data and pub/sub.

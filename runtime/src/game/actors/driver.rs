@@ -1,51 +1,32 @@
 //! Actor driver: the future inside an actor's `actix` context that runs the calls queued in its
-//! mailbox, tells the actor when players join or leave, and takes snapshots.
+//! mailbox, and tells the actor when players join or leave.
 //!
 //! `actix` polls it like any other spawned future, so it is suspended while the actor waits with
 //! `ctx.wait`.
 
-use std::cell::Cell as Flag;
 use std::pin::Pin;
-use std::rc::Rc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use actix::{ActorContext as _, ActorFuture, AsyncContext as _};
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_presence::{Presence as _, Watch, Watching as _};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::time::{Instant, Sleep, sleep_until};
 
+use super::actor_future::address;
 use super::cell::{ActorTurn, DesiredState};
+use super::snapshot::SNAPSHOT_INTERVAL;
 use super::wire::{EventHeader, SeatCall};
 use super::{Here, Hosted};
 use crate::game::lease::expect_ready;
-
-/// The minimum interval between snapshots, which are replicated to every node. Seat changes bypass
-/// it.
-const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many jobs run before the driver yields to timers and other actors.
 const MAX_JOBS_PER_POLL: usize = 64;
 
 pub(super) struct Driver<A: Hosted> {
     here: Here<A>,
-    state: Rc<DriverState>,
     timer: Option<Pin<Box<Sleep>>>,
     /// Watches the players' ephemeral entries.
     watch: Option<Box<Watch>>,
-}
-
-/// State shared between the actor's task and its driver.
-pub(super) struct DriverState {
-    pub(super) desired: Flag<DesiredState>,
-    pub(super) epoch: Flag<u64>,
-    pub(super) has_moved: Flag<bool>,
-    /// Whether a job has run. If so, a panic may have been caused by a message, which is not
-    /// redelivered.
-    pub(super) has_run_job: Flag<bool>,
 }
 
 impl<A: Hosted> ActorFuture<A> for Driver<A> {
@@ -58,6 +39,7 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
         context: &mut Context<'_>,
     ) -> Poll<()> {
         let here = &self.here.clone();
+        here.0.actor_address.set(address(actor));
         for _ in 0..MAX_JOBS_PER_POLL {
             let mut turn = ActorTurn { actor, ctx, here };
             if !turn.ctx.waiting() {
@@ -71,7 +53,7 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
                 self.poll_idle(&mut turn, context);
                 return Poll::Pending;
             };
-            self.state.has_run_job.set(true);
+            here.0.has_run_job.set(true);
             job(Ok(turn));
         }
         context.waker().wake_by_ref();
@@ -80,10 +62,9 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
 }
 
 impl<A: Hosted> Driver<A> {
-    pub(super) fn new(here: Here<A>, state: Rc<DriverState>) -> Self {
+    pub(super) fn new(here: Here<A>) -> Self {
         Self {
             here,
-            state,
             timer: None,
             watch: None,
         }
@@ -140,38 +121,22 @@ impl<A: Hosted> Driver<A> {
     }
 
     /// Called when no job is ready. Completes a pending move, or sets the timer for the next seat
-    /// timeout or snapshot.
+    /// timeout.
     fn poll_idle(&mut self, turn: &mut ActorTurn<'_, A>, context: &mut Context<'_>) {
-        let (inner, desired) = (&self.here.0, self.state.desired.get());
-        if desired == DesiredState::Move
-            || desired == DesiredState::Drain && inner.pending_replies.get() == 0
-        {
-            turn.write_snapshot();
-            self.state.has_moved.set(true);
+        let inner = &self.here.0;
+        let desired = inner.desired.get();
+        let is_idle = inner.pending_replies.get() == 0 && !self.here.has_pending_writes();
+        if desired == DesiredState::Move || desired == DesiredState::Drain && is_idle {
+            let is_saved = self.here.write_snapshot(turn.actor);
+            inner.wants_snapshot.set(!is_saved);
+            inner.has_moved.set(true);
             // Suspend the actor, so that no timer runs after the final snapshot.
             return turn
                 .ctx
                 .wait(actix::fut::wrap_future(std::future::pending()));
         }
-        let snapshot_at = inner
-            .last_snapshot_at
-            .get()
-            .filter(|_| inner.wants_snapshot.get())
-            .map(|at| at + SNAPSHOT_INTERVAL);
-        let due_at = snapshot_at
-            .into_iter()
-            .chain(inner.seating.borrow().next_expiry)
-            .min();
-        if self.timer.as_ref().map(|timer| timer.deadline()) != due_at {
-            self.timer = due_at.map(|at| Box::pin(sleep_until(at)));
-        }
-        if self
-            .timer
-            .as_mut()
-            .is_some_and(|timer| timer.poll_unpin(context).is_ready())
-        {
-            context.waker().wake_by_ref();
-        }
+        let due_at = inner.seating.borrow().next_expiry;
+        poll_timer(&mut self.timer, due_at, context);
     }
 }
 
@@ -198,71 +163,25 @@ impl<A: Hosted> ActorTurn<'_, A> {
     }
 
     pub(super) fn snapshot_if_due(&mut self) {
-        let inner = &self.here.0;
-        let is_due = inner.wants_snapshot.get()
-            && inner
-                .last_snapshot_at
-                .get()
-                .is_none_or(|at| at.elapsed() >= SNAPSHOT_INTERVAL);
-        if is_due || inner.seating.borrow().has_changed {
-            self.write_snapshot();
-        }
-    }
-
-    fn write_snapshot(&mut self) {
-        let (inner, cell) = (&self.here.0, &self.here.0.cell);
-        if !cell.can_act() {
-            return;
-        }
-        let mut snapshot = inner.seating.borrow().encode();
-        snapshot.push(b'\n');
-        let encoded = append_checked(&mut snapshot, &self.actor.save());
-        let saved = encoded.and_then(|()| {
-            cell.kind
-                .write_snapshot(&cell.claim(), &snapshot)
-                .map_err(|error| error.to_string())
-        });
-        // Retry a failed snapshot.
-        inner.wants_snapshot.set(saved.is_err());
-        self.here.warn_once(
-            &inner.has_warned_of_snapshot,
-            "a snapshot could not be saved",
-            saved,
-        );
-        cell.kind
-            .services
-            .snapshot_bytes
-            .fetch_add(snapshot.len() as u64, Ordering::Relaxed);
-        inner.last_snapshot_at.set(Some(Instant::now()));
-        let mut seating = inner.seating.borrow_mut();
-        if let (true, Some(pool)) = (std::mem::take(&mut seating.has_changed), &seating.pool) {
-            cell.kind
-                .update_listing(pool, &cell.id, Some(seating.free_seats()));
+        if self.here.is_snapshot_due() {
+            self.here.write_snapshot(self.actor);
         }
     }
 }
 
-/// Appends a snapshot and checks that it can be decoded, so that an unreadable one never replaces a
-/// valid one. An infinite float, for example, is serialized as `null`.
-fn append_checked<T: Serialize + DeserializeOwned>(
-    snapshot: &mut Vec<u8>,
-    saved: &T,
-) -> Result<(), String> {
-    let start = snapshot.len();
-    serde_json::to_writer(&mut *snapshot, saved).map_err(|error| error.to_string())?;
-    serde_json::from_slice::<T>(&snapshot[start..])
-        .map(drop)
-        .map_err(|error| format!("it cannot be deserialized: {error}"))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_snapshot_that_cannot_be_decoded_is_rejected() {
-        assert_eq!(
-            [1.5, f64::INFINITY]
-                .map(|saved| super::append_checked(&mut vec![b'x'], &saved).is_ok()),
-            [true, false]
-        );
+/// Makes the task wake at `due_at`.
+pub(super) fn poll_timer(
+    timer: &mut Option<Pin<Box<Sleep>>>,
+    due_at: Option<Instant>,
+    context: &mut Context<'_>,
+) {
+    if timer.as_ref().map(|timer| timer.deadline()) != due_at {
+        *timer = due_at.map(|at| Box::pin(sleep_until(at)));
+    }
+    if timer
+        .as_mut()
+        .is_some_and(|timer| timer.poll_unpin(context).is_ready())
+    {
+        context.waker().wake_by_ref();
     }
 }

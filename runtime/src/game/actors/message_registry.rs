@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::cell::ActorTurn;
 use super::wire::CallStatus;
-use super::{ActorError, Hosted};
+use super::{ActorError, Hosted, json};
 use crate::rpc::Responder;
 
 /// Decodes a message, hands it to the actor, and sends the reply.
@@ -89,7 +89,7 @@ where
     M: Message<Result: Serialize> + DeserializeOwned + 'static,
 {
     match serde_json::from_slice::<M>(json) {
-        Ok(message) => turn.handle(message, |reply| match serde_json::to_vec(&reply) {
+        Ok(message) => turn.handle(message, |reply| match json::encode(&reply) {
             Ok(json) => CallStatus::Done.send(responder, &json),
             Err(error) => {
                 CallStatus::Failed(format!("its reply cannot be serialized as JSON: {error}"))

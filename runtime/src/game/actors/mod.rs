@@ -12,6 +12,7 @@
 //!   `message_registry` (the message registry), `seat_assignment` (a match's players)
 //! - `matchmaking/`: pools, queues and the matchmaker
 
+mod actor_future;
 mod actor_ref;
 mod cell;
 mod context;
@@ -20,6 +21,7 @@ mod error;
 mod handle;
 mod host;
 mod hosted;
+mod json;
 mod kind;
 mod matchmaking;
 mod message_registry;
@@ -27,6 +29,7 @@ mod placement_record;
 mod router;
 mod seat;
 mod seat_assignment;
+mod snapshot;
 mod task;
 mod updates;
 mod wire;

@@ -2,29 +2,29 @@
 //!
 //! An actor may run only while its node holds a lease. The mailbox checks the lease before every
 //! queued call. Timers bypass the mailbox, so this task also checks the lease before every poll of
-//! the actor's future. The task cannot access the actor itself: only a future inside the actor's
-//! `actix` context can, and the [`Driver`] is that future.
+//! the actor's future. Calls run in the [`Driver`], a future inside the actor's `actix` context.
+//! The task takes the snapshots that are due after each poll, because the driver does not run while
+//! the actor waits or once it has stopped.
 
-use std::cell::Cell as Flag;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::rc::Rc;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use actix::dev::ContextFut;
-use actix::{ActorContext as _, AsyncContext as _};
+use actix::AsyncContext as _;
 use bytes::Bytes;
-use futures::FutureExt as _;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
 
-use super::cell::{ActorCell, DesiredState, ExitReason};
+use super::actor_future::ActorFuture;
+use super::cell::{ActorCell, ActorCells, DesiredState, ExitReason};
 use super::context::HostData;
-use super::driver::{Driver, DriverState};
+use super::driver::{Driver, poll_timer};
 use super::kind::ENDED_TOMBSTONE;
 use super::seat_assignment::Seating;
+use super::snapshot::Header;
 use super::wire::EventHeader;
 use super::{Here, Hosted};
 
@@ -35,6 +35,7 @@ const STARTUP_WINDOW: Duration = Duration::from_secs(5);
 /// Everything needed to start an actor. Dropping it notifies the host that the actor has exited.
 pub(super) struct ActorTask<A: Hosted> {
     pub(super) cell: Arc<ActorCell<A>>,
+    pub(super) cells: Arc<ActorCells<A>>,
     pub(super) snapshot: Bytes,
     pub(super) data: HostData,
     /// The number of consecutive failed starts before this one.
@@ -43,9 +44,12 @@ pub(super) struct ActorTask<A: Hosted> {
 }
 
 struct RunningActor<A: Hosted> {
-    future: ContextFut<A, actix::Context<A>>,
+    future: ActorFuture<A>,
     here: Here<A>,
-    state: Rc<DriverState>,
+    epoch: u64,
+    snapshot_timer: Option<Pin<Box<Sleep>>>,
+    /// Whether the actor has stopped, and only its saves and awards remain.
+    has_stopped: bool,
 }
 
 impl<A: Hosted> ActorTask<A> {
@@ -79,7 +83,7 @@ impl<A: Hosted> ActorTask<A> {
             let exit = std::task::ready!(polled).unwrap_or_else(|message| {
                 let has_run_message = running
                     .as_ref()
-                    .is_some_and(|running| running.state.has_run_job.get());
+                    .is_some_and(|running| running.here.0.has_run_job.get());
                 let failures = if has_run_message || started.elapsed() > STARTUP_WINDOW {
                     0
                 } else {
@@ -106,32 +110,37 @@ impl<A: Hosted> ActorTask<A> {
                 return Poll::Pending;
             }
         };
-        let RunningActor {
-            future,
-            here,
-            state,
-        } = match running {
+        let running = match running {
             Some(running) => running,
             None => running.insert(
                 self.restore(epoch)
                     .map_err(|error| format!("its snapshot cannot be deserialized: {error}"))?,
             ),
         };
-        state.desired.set(desired);
+        let here = &running.here;
+        here.0.desired.set(desired);
         // A new epoch means that the other side of a partition has overwritten the snapshot and the
         // pool's entry.
-        here.0.seating.borrow_mut().has_changed |= state.epoch.replace(epoch) != epoch;
-        if future.poll_unpin(context).is_pending() {
-            let exit = if here.0.wants_snapshot.get() {
+        here.0.seating.borrow_mut().has_changed |=
+            std::mem::replace(&mut running.epoch, epoch) != epoch;
+        running.has_stopped = running.has_stopped || running.future.poll(context).is_ready();
+        if here.0.has_moved.get() {
+            return Poll::Ready(Ok(if here.0.wants_snapshot.get() {
                 ExitReason::Aborted
             } else {
                 ExitReason::Moved
-            };
-            return if state.has_moved.get() {
-                Poll::Ready(Ok(exit))
-            } else {
-                Poll::Pending
-            };
+            }));
+        }
+        if !running.has_stopped || here.has_pending_writes() {
+            if here.is_snapshot_due() {
+                here.write_snapshot(running.future.actor(here.0.actor_address.get()));
+            }
+            poll_timer(
+                &mut running.snapshot_timer,
+                here.next_snapshot_at(),
+                context,
+            );
+            return Poll::Pending;
         }
         let ActorCell { kind, id, .. } = &*self.cell;
         if !self.cell.can_act() {
@@ -148,21 +157,21 @@ impl<A: Hosted> ActorTask<A> {
     fn restore(&mut self, epoch: u64) -> serde_json::Result<RunningActor<A>> {
         let snapshot = std::mem::take(&mut self.snapshot);
         let (seating, saved) = Seating::parse(&snapshot)?;
+        let header = Header::parse(&snapshot)?;
+        let saved = saved.map(serde_json::from_slice).transpose()?;
         let here = Here::new(Arc::clone(&self.cell), seating, Arc::clone(&self.data));
-        let actor = A::begin(here.clone(), saved.map(serde_json::from_slice).transpose()?);
-        let (has_moved, has_run_job) = Default::default();
-        let state = Rc::new(DriverState {
-            desired: Flag::new(DesiredState::Run),
-            epoch: Flag::new(epoch),
-            has_moved,
-            has_run_job,
-        });
+        let actor = A::begin(here.clone(), saved);
+        for award in header.awards {
+            drop(here.begin_award(award));
+        }
         let mut ctx = actix::Context::new();
-        ctx.spawn(Driver::new(here.clone(), Rc::clone(&state)));
+        ctx.spawn(Driver::new(here.clone()));
         Ok(RunningActor {
-            future: ctx.into_future(actor),
+            future: ActorFuture::new(ctx, actor, &self.cells.layout),
             here,
-            state,
+            epoch,
+            snapshot_timer: None,
+            has_stopped: false,
         })
     }
 }
@@ -181,8 +190,6 @@ impl<A: Hosted> Drop for ActorTask<A> {
 
 impl<A: Hosted> Drop for RunningActor<A> {
     fn drop(&mut self) {
-        // Otherwise `actix` would poll once more and call `stopped` on an actor that is only
-        // moving.
-        self.future.ctx().terminate();
+        self.here.abandon_writes();
     }
 }

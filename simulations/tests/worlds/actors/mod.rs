@@ -14,5 +14,6 @@ mod leaderboards;
 mod locks;
 mod pools;
 mod queues;
+mod results;
 mod storm;
 mod tally;

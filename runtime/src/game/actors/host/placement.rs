@@ -290,6 +290,7 @@ impl<A: Hosted> ActorHost<A> {
         self.cells.by_id.write().insert(id, Arc::clone(&cell));
         ActorTask {
             cell,
+            cells: Arc::clone(&self.cells),
             snapshot,
             data: Arc::clone(&self.data),
             failures,
