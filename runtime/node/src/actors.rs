@@ -254,6 +254,7 @@ fn actor_error(error: ActorError) -> CodedError {
         ActorError::NotReached { .. } => "NOTSENT",
         ActorError::Unknown { .. } => "UNKNOWN",
         ActorError::NoSeat { .. } => "NOSEAT",
+        ActorError::Failed { .. } => "FAILED",
         ActorError::Replaced => "REPLACED",
         ActorError::Node(error) => return command_error(error),
         _ => "ERR",

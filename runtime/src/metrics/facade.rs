@@ -47,13 +47,13 @@ pub(crate) fn spawn_publisher(node: Node) -> JoinSet<()> {
     task
 }
 
-/// Pairs of metric name and member name.
-type MemberSeries = BTreeSet<(&'static str, String)>;
+/// Gauges, each as its name, a label and that label's value.
+type LabelledSeries = BTreeSet<(&'static str, &'static str, String)>;
 
-/// Publishes the metrics and returns the per-member series that were set. A series in `before` that
-/// no longer has a value is set to NaN, because the facade cannot remove a series.
-fn publish(node: &Node, me: &str, before: &MemberSeries) -> MemberSeries {
-    let mut series = MemberSeries::new();
+/// Publishes the metrics and returns the labelled gauges that were set. One in `before` that no
+/// longer has a value is set to NaN, because the facade cannot remove a series.
+fn publish(node: &Node, me: &str, before: &LabelledSeries) -> LabelledSeries {
+    let mut series = LabelledSeries::new();
     for Metric {
         name,
         is_counter,
@@ -72,13 +72,24 @@ fn publish(node: &Node, me: &str, before: &MemberSeries) -> MemberSeries {
             MetricValues::PerMember(values) => {
                 for (member, value) in values {
                     gauge!(name, "node" => me.to_owned(), "member" => member.clone()).set(value);
-                    series.insert((name, member));
+                    series.insert((name, "member", member));
+                }
+            }
+            MetricValues::PerKind(values) => {
+                for (kind, value) in values {
+                    let labels = [("node", me.to_owned()), ("kind", kind.clone())];
+                    if is_counter {
+                        counter!(name, &labels).absolute(value);
+                    } else {
+                        gauge!(name, &labels).set(value as f64);
+                        series.insert((name, "kind", kind));
+                    }
                 }
             }
         }
     }
-    for (name, member) in before.difference(&series) {
-        gauge!(*name, "node" => me.to_owned(), "member" => member.clone()).set(f64::NAN);
+    for (name, label, value) in before.difference(&series) {
+        gauge!(*name, "node" => me.to_owned(), *label => value.clone()).set(f64::NAN);
     }
     series
 }

@@ -23,6 +23,13 @@ pub(crate) fn render(node: &Node) -> String {
             MetricValues::PerMember(values) => values.iter().for_each(|(member, value)| {
                 let _ = writeln!(text, "{name}{{member=\"{member}\"}} {value}");
             }),
+            MetricValues::PerKind(values) => values.iter().for_each(|(kind, value)| {
+                let kind = kind
+                    .replace('\\', "\\\\")
+                    .replace('"', "\\\"")
+                    .replace('\n', "\\n");
+                let _ = writeln!(text, "{name}{{kind=\"{kind}\"}} {value}");
+            }),
         }
     }
     text

@@ -1,12 +1,14 @@
 //! The current values of a node's metrics.
 //!
 //! `/metrics` and the `metrics` facade export them under the same names. The node's own counters
-//! and gauges are listed in [`metric_names`], and the per-member gauges here.
+//! and gauges are listed in [`metric_names`], and the metrics per member and per kind of
+//! actor here.
 
 use headcount_cluster::{MemberDetails, MemberState};
 
 use super::metric_names;
 use crate::Node;
+use crate::game::actors::stats::{self, KindStats};
 
 type ReadSystem = fn(&Node) -> Option<u64>;
 
@@ -55,6 +57,47 @@ const MEMBER_GAUGES: &[(&str, &str, ReadMember)] = &[
     ),
 ];
 
+type ReadKind = fn(&KindStats) -> u64;
+
+/// The metrics of each kind of actor.
+const KIND_METRICS: &[(&str, &str, ReadKind)] = &[
+    (
+        "headcount_actors_running",
+        "Actors of the kind on this node.",
+        |stats| stats.actors,
+    ),
+    (
+        "headcount_actors_failed",
+        "Actors of the kind, in the whole cluster, that were stopped after repeated panics.",
+        |stats| stats.failed,
+    ),
+    (
+        "headcount_actors_unreadable",
+        "Actors of the kind whose snapshot this node could not read.",
+        |stats| stats.unreadable,
+    ),
+    (
+        "headcount_actor_restarts_total",
+        "Restarts of actors after a panic.",
+        |stats| stats.restarts,
+    ),
+    (
+        "headcount_actor_mailbox_messages",
+        "Calls waiting in the mailboxes of the kind's actors on this node.",
+        |stats| stats.queued,
+    ),
+    (
+        "headcount_actor_dropped_messages_total",
+        "One-way messages to actors that this node dropped.",
+        |stats| stats.dropped,
+    ),
+    (
+        "headcount_actor_slow_handlers_total",
+        "Times that an actor held its thread for more than 100 ms.",
+        |stats| stats.slow_handlers,
+    ),
+];
+
 /// A metric and its current values.
 pub(crate) struct Metric {
     pub(crate) name: &'static str,
@@ -70,6 +113,8 @@ pub(crate) enum MetricValues {
     Version,
     /// One value per member name.
     PerMember(Vec<(String, f64)>),
+    /// One value per kind of actor.
+    PerKind(Vec<(String, u64)>),
 }
 
 /// All metrics of a node, with each name appearing once.
@@ -119,8 +164,19 @@ pub(crate) fn collect(node: &Node) -> impl Iterator<Item = Metric> {
             values: MetricValues::PerMember(members.iter().filter_map(value).collect()),
         }
     });
+    let kinds = stats::by_kind(&node.services);
+    let kind_metrics = KIND_METRICS.iter().map(move |(name, help, read)| {
+        let values = kinds.iter().map(|(kind, it)| (kind.clone(), read(it)));
+        Metric {
+            name,
+            help,
+            is_counter: name.ends_with("_total"),
+            values: MetricValues::PerKind(values.collect()),
+        }
+    });
     node_metrics
         .chain([is_ready, build_info])
         .chain(system_metrics)
         .chain(member_metrics)
+        .chain(kind_metrics)
 }

@@ -50,6 +50,11 @@ impl Responder {
         }
     }
 
+    /// Whether this is a request rather than a one-way message.
+    pub(crate) fn expects_reply(&self) -> bool {
+        self.number != 0
+    }
+
     /// Sends the reply, or an error if it exceeds `max_message_bytes`.
     pub(crate) fn reply(self, value: Bytes) {
         let (bytes, limit) = (value.len(), self.dispatcher.limits().max_message_bytes);

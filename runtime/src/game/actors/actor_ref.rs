@@ -10,6 +10,8 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::cell::{ActorTurn, Rejection};
+use super::forwarding::handle_rejected;
 use super::router::ActorRouter;
 use super::wire::ActorCall;
 use super::{ActorError, Actors, Hosted, Updates, json};
@@ -42,16 +44,19 @@ impl<A: Hosted> ActorRef<A> {
         A: Handler<M>,
         M: Message<Result: DeserializeOwned + Send> + Serialize + Send + 'static,
     {
-        let Actors { router, cells } = &self.actors;
+        let Actors { router, cells, .. } = &self.actors;
         let (name, deadline) = (cells.calls.name_of::<M>()?, Instant::now() + router.timeout);
         if let Some(cell) = cells.get(&self.id) {
             let (reply, replied) = oneshot::channel();
-            cell.push(Box::new(move |turn| match turn {
-                Ok(turn) if !reply.is_closed() => {
-                    turn.handle(message, |value| drop(reply.send(Ok(value))));
-                }
-                Ok(_) | Err(_) => drop(reply.send(Err(message))),
-            }));
+            cell.push(
+                measure(&message)?,
+                Box::new(move |turn| match turn {
+                    Ok(turn) if !reply.is_closed() => {
+                        turn.handle(message, |value| drop(reply.send(Ok(value))));
+                    }
+                    Ok(_) | Err(_) => drop(reply.send(Err(message))),
+                }),
+            );
             message = match timeout_at(deadline, replied).await {
                 Ok(Ok(Ok(value))) => return Ok(value),
                 Ok(Ok(Err(unhandled))) => unhandled,
@@ -85,8 +90,8 @@ impl<A: Hosted> ActorRef<A> {
             .await
     }
 
-    /// Sends a message without waiting. Delivery is at most once: the message is lost if the actor
-    /// is moving or its mailbox is full.
+    /// Sends a message without waiting. Delivery is at most once: the message is lost if the
+    /// actor's mailbox is full, or its host crashes or stops hosting.
     ///
     /// # Errors
     /// [`ActorError::NoSuchActor`] if the actor is not in the local replica,
@@ -100,9 +105,18 @@ impl<A: Hosted> ActorRef<A> {
         let Some(cell) = self.actors.cells.get(&self.id) else {
             return self.tell_by_name(name, &message);
         };
-        cell.push(Box::new(move |turn| {
-            drop(turn.map(|turn| turn.handle(message, drop)));
-        }));
+        let actor = self.clone();
+        let bytes = measure(&message)?;
+        let job = move |turn: Result<ActorTurn<'_, A>, Rejection>| match turn {
+            Ok(turn) => turn.handle(message, drop),
+            Err(rejection) => {
+                let Actors { router, cells, .. } = &actor.actors;
+                handle_rejected(&router.kind, cells, &actor.id, &rejection, || {
+                    Ok(ActorCall::Message(name).encode(&actor.id, &json::encode(&message)?))
+                });
+            }
+        };
+        cell.push(bytes, Box::new(job));
         Ok(())
     }
 
@@ -159,7 +173,14 @@ impl<A: Hosted> fmt::Debug for ActorRef<A> {
 }
 
 fn encode(message: &impl Serialize) -> Result<Vec<u8>, ActorError> {
-    json::encode(message).map_err(|error| {
-        ActorError::invalid(format!("the message cannot be serialized as JSON: {error}"))
-    })
+    json::encode(message).map_err(|error| not_json(&error))
+}
+
+/// The approximate size of a message that is passed without serialization.
+fn measure(message: &impl Serialize) -> Result<usize, ActorError> {
+    json::measure(message).map_err(|error| not_json(&error))
+}
+
+fn not_json(error: &str) -> ActorError {
+    ActorError::invalid(format!("the message cannot be serialized as JSON: {error}"))
 }

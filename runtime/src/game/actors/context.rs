@@ -13,8 +13,9 @@ use tokio::time::Instant;
 use super::cell::{ActorCell, DesiredState};
 use super::seat_assignment::Seating;
 use super::snapshot::{Award, PendingWrites};
-use super::wire::EventHeader;
+use super::wire::{EventHeader, append_sequence_number};
 use super::{ActorError, Actors, Hosted, json};
+use crate::name_lists::Names;
 
 /// The value that a host shares with all its actors.
 pub(super) type HostData = Arc<dyn Any + Send + Sync>;
@@ -33,8 +34,11 @@ pub(super) struct HereInner<A: Hosted> {
     pub(super) writes: RefCell<Option<Box<PendingWrites>>>,
     /// The requested state, as of the current poll.
     pub(super) desired: Flag<DesiredState>,
+    pub(super) has_called_moving: Flag<bool>,
     pub(super) has_moved: Flag<bool>,
-    pub(super) has_run_job: Flag<bool>,
+    /// Whether a call's handler is running, or the actor is waiting for it.
+    pub(super) is_in_handler: Flag<bool>,
+    pub(super) next_event_number: Flag<u16>,
     /// The actor's address in memory, or zero until the driver has seen it.
     pub(super) actor_address: Flag<usize>,
     data: HostData,
@@ -56,7 +60,9 @@ impl<A: Hosted> Here<A> {
             writes: RefCell::default(),
             desired: Flag::new(DesiredState::Run),
             has_moved: Flag::default(),
-            has_run_job: Flag::default(),
+            has_called_moving: Flag::default(),
+            is_in_handler: Flag::default(),
+            next_event_number: Flag::default(),
             actor_address: Flag::default(),
             data,
             has_warned_of_snapshot: Flag::default(),
@@ -82,16 +88,31 @@ impl<A: Hosted> Here<A> {
 
     /// Sends an event to the actor's players and followers, on all nodes.
     pub fn emit(&self, event: &A::Event) {
-        if self.0.cell.can_act() {
-            let sent = json::encode(event).and_then(|json| {
-                self.0
-                    .cell
-                    .kind
-                    .publish(self.id(), &EventHeader::Event, &json)
-                    .map_err(|it| it.to_string())
-            });
-            self.warn_once(&self.0.has_warned_of_event, "an event was not sent", sent);
+        self.publish(&EventHeader::Event, event);
+    }
+
+    /// Sends an event to one player or to several, in order with the actor's other events. Other
+    /// players and followers never receive it.
+    ///
+    /// An absent player does not receive it later, so send private state again in
+    /// [`joined`](Hosted::joined).
+    pub fn emit_to(&self, players: impl Names, event: &A::Event) {
+        self.publish(&EventHeader::EventFor(players.names()), event);
+    }
+
+    fn publish(&self, header: &EventHeader, event: &A::Event) {
+        if !self.0.cell.can_act() {
+            return;
         }
+        // An event that is not sent uses up its number, so its readers get a gap.
+        let number = self.0.next_event_number.get();
+        self.0.next_event_number.set(number.wrapping_add(1));
+        let sent = json::encode(event).and_then(|mut json| {
+            append_sequence_number(&mut json, number);
+            let published = self.0.cell.kind.publish(self.id(), header, &json);
+            published.map_err(|error| error.to_string())
+        });
+        self.warn_once(&self.0.has_warned_of_event, "an event was not sent", sent);
     }
 
     /// Requests a snapshot. The host takes it after the handler returns, but no sooner than one
@@ -188,7 +209,7 @@ impl<A: Hosted> Here<A> {
         {
             let (kind, id) = (&self.0.cell.kind.name, self.id());
             tracing::warn!(node = %self.node(), "{what} for the actor {id:?} of kind {kind:?}, which keeps running; \
-                this warning is logged once: {reason}");
+                this warning is logged once: {}", reason.escape_debug());
         }
     }
 }

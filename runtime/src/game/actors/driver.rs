@@ -5,6 +5,7 @@
 //! `ctx.wait`.
 
 use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use actix::{ActorContext as _, ActorFuture, AsyncContext as _};
@@ -40,6 +41,7 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
     ) -> Poll<()> {
         let here = &self.here.clone();
         here.0.actor_address.set(address(actor));
+        here.0.is_in_handler.set(false);
         for _ in 0..MAX_JOBS_PER_POLL {
             let mut turn = ActorTurn { actor, ctx, here };
             if !turn.ctx.waiting() {
@@ -53,8 +55,9 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
                 self.poll_idle(&mut turn, context);
                 return Poll::Pending;
             };
-            here.0.has_run_job.set(true);
+            here.0.is_in_handler.set(true);
             job(Ok(turn));
+            here.0.is_in_handler.set(ctx.waiting());
         }
         context.waker().wake_by_ref();
         Poll::Pending
@@ -103,8 +106,12 @@ impl<A: Hosted> Driver<A> {
         let gone = seating.expire_reservations(
             |player| expect_ready(presence.sismember(&key, player)) != Ok(false),
             now,
+            A::JOIN_TIMEOUT,
             A::COMEBACK,
         );
+        for (player, _) in &gone {
+            cell.kind.index_seat(&cell.id, player, false);
+        }
         if self.watch.is_none() {
             // The node has reached `max_watches`, so poll instead.
             seating.next_expiry = Some(now + SNAPSHOT_INTERVAL);
@@ -125,11 +132,24 @@ impl<A: Hosted> Driver<A> {
     fn poll_idle(&mut self, turn: &mut ActorTurn<'_, A>, context: &mut Context<'_>) {
         let inner = &self.here.0;
         let desired = inner.desired.get();
-        let is_idle = inner.pending_replies.get() == 0 && !self.here.has_pending_writes();
-        if desired == DesiredState::Move || desired == DesiredState::Drain && is_idle {
+        let is_idle = || inner.pending_replies.get() == 0 && !self.here.has_pending_writes();
+        if desired == DesiredState::MoveWhenIdle && is_idle() {
+            // An actor that cannot be saved stays where its state is.
+            if self.here.write_snapshot(turn.actor) {
+                inner.cell.commit_move();
+            } else {
+                inner.cell.cancel_move();
+            }
+        }
+        let can_move =
+            || desired == DesiredState::Move || desired == DesiredState::Drain && is_idle();
+        if can_move() && !inner.has_called_moving.replace(true) {
+            turn.actor.moving(turn.ctx);
+        }
+        if can_move() && !turn.ctx.waiting() {
+            inner.has_moved.set(true);
             let is_saved = self.here.write_snapshot(turn.actor);
             inner.wants_snapshot.set(!is_saved);
-            inner.has_moved.set(true);
             // Suspend the actor, so that no timer runs after the final snapshot.
             return turn
                 .ctx
@@ -150,6 +170,10 @@ impl<A: Hosted> ActorTurn<'_, A> {
             .seating
             .borrow_mut()
             .handle(call, player, Instant::now());
+        if has_seat && matches!(call, SeatCall::Reserve | SeatCall::Join) {
+            let kind = &self.here.0.cell.kind;
+            kind.index_seat(self.here.id(), player, true);
+        }
         if has_seat && call == SeatCall::Join {
             drop(self.here.0.cell.kind.publish(
                 self.here.id(),
@@ -158,11 +182,19 @@ impl<A: Hosted> ActorTurn<'_, A> {
             ));
             self.actor.joined(player, self.ctx);
         }
-        self.snapshot_if_due();
+        self.prepare_reply();
         has_seat
     }
 
-    pub(super) fn snapshot_if_due(&mut self) {
+    /// Makes the effects of a handler visible before its reply is.
+    pub(super) fn prepare_reply(&mut self) {
+        self.snapshot_if_due();
+        if self.ctx.state().stopping() {
+            self.here.0.cell.is_stopping.store(true, Ordering::Release);
+        }
+    }
+
+    fn snapshot_if_due(&mut self) {
         if self.here.is_snapshot_due() {
             self.here.write_snapshot(self.actor);
         }

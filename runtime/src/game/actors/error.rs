@@ -45,6 +45,16 @@ pub enum ActorError {
         "a player in this party entered the queue again, and the newer ticket replaced this one"
     )]
     Replaced,
+    /// The actor cannot be created, because a [failed actor](super::Actors::failed) has this id.
+    #[error(
+        "the actor {id:?} has failed and its snapshot is kept; restart or discard it: {reason}"
+    )]
+    Failed {
+        /// The actor's id.
+        id: String,
+        /// Its last panic.
+        reason: String,
+    },
     /// The call is invalid. Retrying it unchanged will not help.
     #[error("{reason}")]
     Invalid {

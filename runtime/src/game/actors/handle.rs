@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use headcount_cluster::NodeId;
 use headcount_presence::Error;
-use tokio_util::sync::DropGuard;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::cell::ActorCells;
-use super::host::start_host;
+use super::failed::{self, FailedActor, FailureRecord};
+use super::host::{HostOptions, HostSignals, start_host};
 use super::kind::ActorKind;
 use super::matchmaking::Matchmaker;
 use super::router::ActorRouter;
@@ -89,6 +90,7 @@ use crate::game::lease::NodeServices;
 pub struct Actors<A: Hosted> {
     pub(super) router: ActorRouter,
     pub(super) cells: Arc<ActorCells<A>>,
+    options: HostOptions,
 }
 
 /// A guard that keeps this node hosting a kind. When it is dropped or the node leaves, the actors
@@ -98,6 +100,8 @@ pub struct Actors<A: Hosted> {
 #[doc(alias = "HostGuard")]
 pub struct Hosting {
     _stop: DropGuard,
+    drain: CancellationToken,
+    drained: CancellationToken,
 }
 
 /// A match in a pool's list.
@@ -122,6 +126,7 @@ impl<A: Hosted> Actors<A> {
         Self {
             cells: ActorCells::for_kind(&kind),
             router: ActorRouter::new(kind),
+            options: HostOptions::default(),
         }
     }
 
@@ -133,7 +138,28 @@ impl<A: Hosted> Actors<A> {
         Self {
             router: self.router.timeout(timeout),
             cells: Arc::clone(&self.cells),
+            options: self.options,
         }
+    }
+
+    /// Returns a handle whose [`host`](Self::host) runs at most this many actors. It exceeds that
+    /// only to take over actors for which no other host has room.
+    ///
+    /// If all hosts state a capacity, rebalancing gives them actors in proportion to it.
+    #[must_use]
+    pub fn capacity(&self, actors: usize) -> Self {
+        let mut handle = self.clone();
+        handle.options.capacity = Some(actors);
+        handle
+    }
+
+    /// Returns a handle whose [`host`](Self::host) gives open handlers and [`Hosted::moving`] this
+    /// long to finish when it stops hosting or its node leaves. The default is two seconds.
+    #[must_use]
+    pub fn handover_timeout(&self, timeout: Duration) -> Self {
+        let mut handle = self.clone();
+        handle.options.handover_timeout = timeout.min(Duration::from_hours(24 * 365));
+        handle
     }
 
     /// The former name of [`timeout`](Self::timeout).
@@ -160,11 +186,20 @@ impl<A: Hosted> Actors<A> {
             return Err(Error::Closed.into());
         }
         let stop = kind.services.leaving.child_token();
+        let signals = HostSignals::new(stop.clone());
         let hosting = Hosting {
             _stop: stop.clone().drop_guard(),
+            drain: signals.drain.clone(),
+            drained: signals.drained.clone(),
         };
-        start_host::<A>(Arc::clone(kind), Arc::new(data), stop.clone()).await?;
-        start_host::<Matchmaker>(kind.matchmaker_kind(), Arc::new(()), stop).await?;
+        start_host::<A>(Arc::clone(kind), Arc::new(data), self.options, signals).await?;
+        start_host::<Matchmaker>(
+            kind.matchmaker_kind(),
+            Arc::new(()),
+            HostOptions::default(),
+            HostSignals::new(stop),
+        )
+        .await?;
         Ok(hosting)
     }
 
@@ -172,10 +207,22 @@ impl<A: Hosted> Actors<A> {
     /// calls `ctx.stop()`.
     ///
     /// # Errors
-    /// [`ActorError`]. It is safe to retry.
+    /// [`ActorError::Failed`] if a failed actor has this id, or any error of a call. It is safe to
+    /// retry.
     pub async fn create(&self, id: impl AsRef<str>) -> Result<ActorRef<A>, ActorError> {
         let actor = self.get(id);
-        self.router.call(actor.id(), ActorCall::Create, &[]).await?;
+        let check_not_failed = || match FailureRecord::read(&self.router.kind, actor.id()) {
+            Some(FailureRecord { reason, .. }) => Err(ActorError::Failed {
+                id: actor.id().to_owned(),
+                reason,
+            }),
+            None => Ok(()),
+        };
+        // A host of release 0.1.2 does not check this.
+        check_not_failed()?;
+        if let Err(error) = self.router.call(actor.id(), ActorCall::Create, &[]).await {
+            return check_not_failed().and(Err(error));
+        }
         // Wait for the claim to replicate, so that `tell` finds the actor. It may already have
         // ended.
         drop(self.router.wait_for_claim(actor.id()).await);
@@ -225,6 +272,55 @@ impl<A: Hosted> Actors<A> {
             .collect();
         matches.sort_by(|a, b| a.id.cmp(&b.id));
         matches
+    }
+
+    /// Returns the matches in which a player has a seat, taken or reserved, sorted by id. It reads
+    /// the local replica.
+    pub fn matches_of(&self, player: impl AsRef<str>) -> Vec<ActorRef<A>> {
+        let ids = self.router.kind.seats_of(player.as_ref());
+        ids.into_iter().map(|id| self.get(id)).collect()
+    }
+
+    /// Returns the actors of this kind that were stopped because they kept panicking, sorted by id.
+    /// Their snapshots are kept for a week.
+    pub fn failed(&self) -> Vec<FailedActor> {
+        let kind = &self.router.kind;
+        let name = kind.display_name();
+        let mut failed = failed::list(&kind.services);
+        failed.retain(|actor| actor.kind == name);
+        failed
+    }
+
+    /// Starts a [failed](Self::failed) actor again from its snapshot. Returns false if no failed
+    /// actor has this id.
+    ///
+    /// # Errors
+    /// [`ActorError::Invalid`] if an actor with this id exists, or [`ActorError::Node`].
+    pub async fn restart(&self, id: impl AsRef<str>) -> Result<bool, ActorError> {
+        let kind = &self.router.kind;
+        failed::restart(&kind.services, &kind.display_name(), id.as_ref()).await
+    }
+
+    /// Deletes a [failed](Self::failed) actor and its snapshot, which frees its id. Returns false
+    /// if no failed actor has this id.
+    ///
+    /// # Errors
+    /// [`ActorError::Node`].
+    pub fn discard(&self, id: impl AsRef<str>) -> Result<bool, ActorError> {
+        let kind = &self.router.kind;
+        failed::discard(&kind.services, &kind.display_name(), id.as_ref())
+    }
+}
+
+impl Hosting {
+    /// Stops taking new actors, and waits until those on this host have ended. They keep running
+    /// here and still accept players. The host keeps draining if the future is dropped after its
+    /// first poll.
+    ///
+    /// Wrap it in a timeout if some actors may never end. They move when this guard is dropped.
+    pub async fn drain(&self) {
+        self.drain.cancel();
+        self.drained.cancelled().await;
     }
 }
 

@@ -23,9 +23,16 @@ pub trait Hosted: Actor<Context = Context<Self>> {
     /// The type of the events that [`Here::emit`] sends to players and followers, as JSON.
     type Event: Serialize + DeserializeOwned + Send + 'static;
 
-    /// How long a seat stays reserved for a player who has disconnected or has not joined yet.
+    /// How long a seat stays reserved for a player who has disconnected.
     #[doc(alias = "reconnect_timeout")]
     const COMEBACK: Duration = Duration::from_secs(10);
+
+    /// How long a seat stays reserved for a player who has been matched but has not joined yet.
+    const JOIN_TIMEOUT: Duration = Self::COMEBACK;
+
+    /// Whether running actors may be moved to even out the load. A move restarts the actor's timers
+    /// and cancels its spawned futures.
+    const REBALANCE: bool = true;
 
     /// Registers the messages that callers may send.
     fn calls(calls: &mut Calls<Self>);
@@ -47,4 +54,10 @@ pub trait Hosted: Actor<Context = Context<Self>> {
     /// [`COMEBACK`](Self::COMEBACK). In a match created by a queue, it is also called for a player
     /// who never joined, provided that another player did.
     fn left(&mut self, _player: &str, _ctx: &mut Self::Context) {}
+
+    /// Called on the old host before the actor moves gracefully, after its last handler and before
+    /// its final snapshot. The move waits for `ctx.wait` until the
+    /// [handover timeout](super::Actors::handover_timeout). It is not called after a crash or panic.
+    #[doc(alias("on_deactivate", "passivate"))]
+    fn moving(&mut self, _ctx: &mut Self::Context) {}
 }

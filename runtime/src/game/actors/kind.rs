@@ -3,15 +3,18 @@
 //! The key names are part of the format of stored data, which is at version 1.
 //! `docs/internals/actors.md` lists them.
 
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, OnceLock};
 
 use bytes::Bytes;
-use headcount_cluster::{NodeId, rendezvous};
+use headcount_cluster::NodeId;
 use headcount_presence::{Error, Presence as _};
 
 use super::placement_record::PlacementClaim;
+use super::seat_assignment::Seating;
 use super::wire::{CallStatus, EventHeader, with_header};
+use crate::game::lease::counters::KindCounters;
 use crate::game::lease::{NodeServices, expect_ready};
+use crate::rpc::transport::Recipients;
 use crate::rpc::{Requests, Responder};
 
 /// The tombstone snapshot of an actor that has ended. It prevents the next host from restoring the
@@ -24,6 +27,7 @@ pub(super) struct ActorKind {
     pub(super) name: String,
     /// The request name that its hosts serve.
     pub(super) request_name: String,
+    counters: OnceLock<Arc<KindCounters>>,
     warn_once: Once,
 }
 
@@ -45,12 +49,29 @@ impl ActorKind {
         )
     }
 
-    fn with_escaped_name(services: &Arc<NodeServices>, name: String) -> Arc<Self> {
+    pub(super) fn with_escaped_name(services: &Arc<NodeServices>, name: String) -> Arc<Self> {
         Arc::new(Self {
             services: Arc::clone(services),
             request_name: format!("headcount:actors:{name}"),
             name,
+            counters: OnceLock::new(),
             warn_once: Once::new(),
+        })
+    }
+
+    /// The name that the program gave the kind.
+    pub(super) fn display_name(&self) -> String {
+        unescape(&self.name)
+    }
+
+    pub(super) fn is_matchmaker(&self) -> bool {
+        self.name.ends_with("%pools")
+    }
+
+    pub(super) fn counters(&self) -> &KindCounters {
+        self.counters.get_or_init(|| {
+            let mut all = self.services.kind_counters.lock();
+            Arc::clone(all.entry(self.name.clone()).or_default())
         })
     }
 
@@ -63,9 +84,15 @@ impl ActorKind {
         Requests::new(&self.services.dispatcher).nodes(&self.request_name)
     }
 
-    /// The preferred host of an actor.
-    pub(super) fn preferred_host(&self, id: &str) -> Option<NodeId> {
-        rendezvous::home(self.key("actor", id).as_bytes(), &self.hosts()).cloned()
+    /// Sends a request that gets no reply.
+    pub(super) fn send_one_way(&self, host: NodeId, request: Bytes) {
+        let dispatcher = &self.services.dispatcher;
+        if host == self.services.me {
+            dispatcher.send_to_self(&self.request_name, request);
+        } else {
+            let host = Recipients::Nodes(vec![host]);
+            dispatcher.send_one_way(&host, &self.request_name, &[&request]);
+        }
     }
 
     /// Reads an actor's claim from the local replica.
@@ -181,6 +208,50 @@ impl ActorKind {
         }
     }
 
+    /// Adds a match to its pool's lists and its players' indexes, or removes it from them.
+    pub(super) fn set_listed(&self, id: &str, seating: &Seating, is_listed: bool) {
+        if let Some(pool) = &seating.pool {
+            self.update_listing(pool, id, is_listed.then(|| seating.free_seats()));
+        }
+        for player in seating.players() {
+            self.index_seat(id, &player, is_listed);
+        }
+    }
+
+    /// Adds a match to the index of a player's seats, or removes it.
+    pub(super) fn index_seat(&self, id: &str, player: &str, has_seat: bool) {
+        let presence = &self.services.presence;
+        let key = self.key("seats", player);
+        // Errors are ignored here: a node that is full logs that itself.
+        if has_seat {
+            drop(expect_ready(presence.sadd(key, id)));
+        } else {
+            drop(expect_ready(presence.srem(key, id)));
+        }
+    }
+
+    /// The ids of the actors in which a player has a seat, sorted. The index may be stale after a
+    /// crash, so each entry is checked against the actor's snapshot.
+    pub(super) fn seats_of(&self, player: &str) -> Vec<String> {
+        let indexed = expect_ready(self.services.presence.smembers(self.key("seats", player)));
+        let mut ids: Vec<String> = (indexed.unwrap_or_default().iter())
+            .map(|id| String::from_utf8_lossy(id).into_owned())
+            .filter(|id| self.has_seat(id, player))
+            .collect();
+        ids.sort();
+        ids
+    }
+
+    pub(super) fn has_seat(&self, id: &str, player: &str) -> bool {
+        let claim = self.claim(id).ok().flatten();
+        let seating = claim.and_then(|claim| self.stored_seating(&claim));
+        seating.is_some_and(|seating| seating.contains(player))
+    }
+
+    pub(super) fn stored_seating(&self, claim: &PlacementClaim) -> Option<Seating> {
+        Some(Seating::parse(&self.latest_snapshot(claim)?).ok()?.0)
+    }
+
     /// The matches on the list `"pool"` or `"open"`, with their free seats.
     pub(super) fn listed_matches(&self, list: &str, pool: &str) -> Vec<(usize, String)> {
         let fields =
@@ -193,4 +264,9 @@ impl ActorKind {
         };
         fields.into_iter().filter_map(parse).collect()
     }
+}
+
+/// Reverses the escaping of a kind's name.
+pub(super) fn unescape(name: &str) -> String {
+    name.replace("%3A", ":").replace("%25", "%")
 }

@@ -115,7 +115,7 @@ impl<A: Hosted> ActorTurn<'_, A> {
             .handle(message, self.ctx)
             .handle(self.ctx, Some(sender));
         if let Ok(value) = receiver.try_recv() {
-            self.snapshot_if_due();
+            self.prepare_reply();
             return reply(value);
         }
         let guard = self.here.reply_guard();

@@ -7,9 +7,11 @@
 //! # Layout
 //! - public API: `hosted`, `context`, `handle`, `actor_ref`, `updates`, `seat`, `error`
 //! - shared by all nodes: `kind` (key layout), `placement_record` (which node runs an actor),
-//!   `wire` (wire format), `router` (routing)
-//! - on a host: `host/` (placement), `cell` (the mailbox), `task` and `driver` (the actor's task),
-//!   `message_registry` (the message registry), `seat_assignment` (a match's players)
+//!   `host_status` (the load of each host), `failed` (failed actors), `wire` and `json` (formats),
+//!   `router` (routing), `stats` (metrics)
+//! - on a host: `host/` (placement), `cell` (the mailbox), `forwarding` (undelivered messages),
+//!   `task`, `driver` and `actor_future` (the actor's task), `snapshot` (saves and awards),
+//!   `supervision` (restarts), `message_registry`, `seat_assignment` (a match's players)
 //! - `matchmaking/`: pools, queues and the matchmaker
 
 mod actor_future;
@@ -18,8 +20,11 @@ mod cell;
 mod context;
 mod driver;
 mod error;
+pub(crate) mod failed;
+mod forwarding;
 mod handle;
 mod host;
+pub(crate) mod host_status;
 mod hosted;
 mod json;
 mod kind;
@@ -30,6 +35,8 @@ mod router;
 mod seat;
 mod seat_assignment;
 mod snapshot;
+pub(crate) mod stats;
+mod supervision;
 mod task;
 mod updates;
 mod wire;
@@ -37,6 +44,7 @@ mod wire;
 pub use self::actor_ref::ActorRef;
 pub use self::context::Here;
 pub use self::error::ActorError;
+pub use self::failed::FailedActor;
 pub use self::handle::{Actors, Hosting, Listed};
 pub use self::hosted::Hosted;
 pub use self::matchmaking::{Found, Pool};

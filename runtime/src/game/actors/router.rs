@@ -14,11 +14,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::ActorError;
 use super::error::check_name;
+use super::host_status::Hosts;
 use super::kind::ActorKind;
 use super::placement_record::PlacementClaim;
 use super::wire::{ActorCall, CallStatus};
 use crate::game::lease::RETRY_BACKOFF;
-use crate::rpc::transport::Recipients;
 use crate::rpc::{RequestError, Requests, envelope};
 
 /// The default call timeout. It is longer than a failover with the default settings.
@@ -91,17 +91,7 @@ impl ActorRouter {
         let claim = kind
             .claim(id)?
             .ok_or_else(|| ActorError::NoSuchActor { id: id.to_owned() })?;
-        if claim.node == kind.services.me {
-            kind.services
-                .dispatcher
-                .send_to_self(&kind.request_name, request);
-        } else {
-            kind.services.dispatcher.send_one_way(
-                &Recipients::Nodes(vec![claim.node]),
-                &kind.request_name,
-                &[&request],
-            );
-        }
+        kind.send_one_way(claim.node, request);
         Ok(())
     }
 
@@ -157,10 +147,29 @@ impl ActorRouter {
             {
                 Err(Error::Closed.into())
             }
-            ActorCall::Create => self.kind.preferred_host(id).ok_or_else(|| self.no_host(id)),
+            ActorCall::Create => self.host_for_create(id),
             ActorCall::Message(_) | ActorCall::Seat(..) => {
                 Ok(self.lookup_claim(id, deadline).await?.node)
             }
+        }
+    }
+
+    fn host_for_create(&self, id: &str) -> Result<NodeId, ActorError> {
+        let hosts = Hosts::read(&self.kind);
+        let key = self.kind.key("actor", id);
+        let host = match self.kind.claim(id)? {
+            // Only its own host knows at once that an actor has ended.
+            Some(claim) if hosts.contains(&claim.node) => return Ok(claim.node),
+            Some(_) => hosts.for_existing(&key, None),
+            None => hosts.for_new(&key),
+        };
+        match host {
+            Some(host) => Ok(host.clone()),
+            None if hosts.0.is_empty() => Err(self.no_host(id)),
+            None => Err(not_reached(
+                id,
+                "all hosts are draining or at their capacity; add a host",
+            )),
         }
     }
 

@@ -1,7 +1,8 @@
 //! Seat assignment of a match. Only the match tracks its seats, and they are part of its snapshot.
 //!
 //! A connected player has an ephemeral entry in a set, owned by a session on the player's node.
-//! While that entry is missing, the seat stays reserved for up to `Hosted::COMEBACK`.
+//! While that entry is missing, the seat stays reserved for up to `Hosted::COMEBACK`, or
+//! `Hosted::JOIN_TIMEOUT` if the player has not joined yet.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -92,6 +93,10 @@ impl Seating {
         self.players.keys().cloned().collect()
     }
 
+    pub(super) fn contains(&self, player: &str) -> bool {
+        self.players.contains_key(player)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.players.is_empty()
     }
@@ -139,11 +144,17 @@ impl Seating {
         &mut self,
         is_connected: impl Fn(&str) -> bool,
         now: Instant,
-        grace: Duration,
+        join_timeout: Duration,
+        reconnect_timeout: Duration,
     ) -> Vec<(String, bool)> {
         let reports_no_shows =
             self.is_group && self.players.values().any(|player| player.has_joined);
         let gone = self.players.extract_if(.., |name, player| {
+            let grace = if player.has_joined {
+                reconnect_timeout
+            } else {
+                join_timeout
+            };
             player.reserved_until = player
                 .reserved_until
                 .or(now.checked_add(grace))

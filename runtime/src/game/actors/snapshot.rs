@@ -30,6 +30,10 @@ pub(super) const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Header {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) awards: Vec<Award>,
+    /// The number of the next event. Only the final snapshot before a move has it, because any
+    /// other restore is a gap.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) next_event: Option<u16>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,7 +69,7 @@ impl Header {
             header: &'a Header,
         }
 
-        if self.awards.is_empty() {
+        if self.awards.is_empty() && self.next_event.is_none() {
             return seating.encode();
         }
         let line = Line {
@@ -107,7 +111,9 @@ impl<A: Hosted> Here<A> {
             Some(writes) => (writes.awards.clone(), std::mem::take(&mut writes.waiters)),
             None => Default::default(),
         };
-        let mut snapshot = Header { awards }.encode(&inner.seating.borrow());
+        let next_event = Some(inner.next_event_number.get());
+        let next_event = next_event.filter(|number| inner.has_moved.get() && *number > 0);
+        let mut snapshot = Header { awards, next_event }.encode(&inner.seating.borrow());
         snapshot.push(b'\n');
         let written = append_checked(&mut snapshot, &saved)
             .map_err(ActorError::invalid)
@@ -269,7 +275,7 @@ impl<A: Hosted> Here<A> {
         }
     }
 
-    pub(super) fn exited(&self) -> ActorError {
+    fn exited(&self) -> ActorError {
         ActorError::unknown(
             self.id(),
             "it stopped on this host before its snapshot was confirmed",

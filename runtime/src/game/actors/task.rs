@@ -25,12 +25,12 @@ use super::driver::{Driver, poll_timer};
 use super::kind::ENDED_TOMBSTONE;
 use super::seat_assignment::Seating;
 use super::snapshot::Header;
+use super::supervision::{Failure, PanicSite};
 use super::wire::EventHeader;
 use super::{Here, Hosted};
 
-/// A panic within this time after the start, and before any job has run, counts as a failure to
-/// restore the actor.
-const STARTUP_WINDOW: Duration = Duration::from_secs(5);
+/// A poll that takes longer than this counts as a slow handler.
+const SLOW_HANDLER_TIME: Duration = Duration::from_millis(100);
 
 /// Everything needed to start an actor. Dropping it notifies the host that the actor has exited.
 pub(super) struct ActorTask<A: Hosted> {
@@ -38,7 +38,7 @@ pub(super) struct ActorTask<A: Hosted> {
     pub(super) cells: Arc<ActorCells<A>>,
     pub(super) snapshot: Bytes,
     pub(super) data: HostData,
-    /// The number of consecutive failed starts before this one.
+    /// The number of consecutive failures before this start.
     pub(super) failures: u8,
     pub(super) exits: mpsc::UnboundedSender<Arc<str>>,
 }
@@ -55,45 +55,39 @@ struct RunningActor<A: Hosted> {
 impl<A: Hosted> ActorTask<A> {
     pub(super) fn start(self) {
         let cell = Arc::clone(&self.cell);
-        cell.kind
-            .services
-            .actor_count
-            .fetch_add(1, Ordering::Relaxed);
-        cell.kind
-            .services
-            .threads
-            .for_actor(&cell.id)
-            .spawn(move || self.into_task());
+        let kind = &cell.kind;
+        kind.services.actor_count.fetch_add(1, Ordering::Relaxed);
+        kind.counters().actors.fetch_add(1, Ordering::Relaxed);
+        cell.thread.spawner.spawn(move || self.into_task());
     }
 
     fn into_task(mut self) -> impl Future<Output = ()> {
-        let (started, mut running) = (Instant::now(), None);
+        let started = Instant::now();
+        let mut running = None;
         std::future::poll_fn(move |context| {
-            let polled = catch_unwind(AssertUnwindSafe(|| self.poll(&mut running, context)))
-                .unwrap_or_else(|panic| {
-                    let message = panic
-                        .downcast_ref::<&str>()
-                        .copied()
-                        .or(panic.downcast_ref::<String>().map(String::as_str));
-                    Poll::Ready(Err(format!(
-                        "it panicked: {}",
-                        message.unwrap_or("no message")
-                    )))
-                });
-            let exit = std::task::ready!(polled).unwrap_or_else(|message| {
-                let has_run_message = running
-                    .as_ref()
-                    .is_some_and(|running| running.here.0.has_run_job.get());
-                let failures = if has_run_message || started.elapsed() > STARTUP_WINDOW {
-                    0
-                } else {
-                    self.failures + 1
-                };
-                ExitReason::Failed(message.into(), failures)
+            let cell = Arc::clone(&self.cell);
+            let polled_at = Instant::now();
+            let polled = cell.thread.run(Arc::clone(&cell) as _, || {
+                let polled = catch_unwind(AssertUnwindSafe(|| self.poll(&mut running, context)))
+                    .unwrap_or_else(|panic| {
+                        let site = running
+                            .as_ref()
+                            .map_or(PanicSite::Other, RunningActor::site);
+                        let failure =
+                            Failure::new::<A>(&*panic, site, self.failures, started.elapsed());
+                        Poll::Ready(ExitReason::Failed(Box::new(failure)))
+                    });
+                if polled.is_ready() {
+                    // A panic in a destructor has been printed, and changes nothing.
+                    drop(catch_unwind(AssertUnwindSafe(|| drop(running.take()))));
+                }
+                polled
             });
-            running = None;
-            self.cell.record_exit(exit);
-            Poll::Ready(())
+            if polled_at.elapsed() > SLOW_HANDLER_TIME {
+                let slow_handlers = &cell.kind.counters().slow_handlers;
+                slow_handlers.fetch_add(1, Ordering::Relaxed);
+            }
+            polled.map(|exit| cell.record_exit(exit))
         })
     }
 
@@ -101,9 +95,9 @@ impl<A: Hosted> ActorTask<A> {
         &mut self,
         running: &mut Option<RunningActor<A>>,
         context: &mut Context<'_>,
-    ) -> Poll<Result<ExitReason, String>> {
+    ) -> Poll<ExitReason> {
         let (desired, epoch) = match self.cell.poll_desired(context.waker()) {
-            Some((DesiredState::Abort, _)) => return Poll::Ready(Ok(ExitReason::Aborted)),
+            Some((DesiredState::Abort, _)) => return Poll::Ready(ExitReason::Aborted),
             Some(wanted) => wanted,
             None => {
                 self.cell.reject_queued();
@@ -112,10 +106,10 @@ impl<A: Hosted> ActorTask<A> {
         };
         let running = match running {
             Some(running) => running,
-            None => running.insert(
-                self.restore(epoch)
-                    .map_err(|error| format!("its snapshot cannot be deserialized: {error}"))?,
-            ),
+            None => match self.restore(epoch) {
+                Ok(restored) => running.insert(restored),
+                Err(error) => return Poll::Ready(ExitReason::Unreadable(error.to_string().into())),
+            },
         };
         let here = &running.here;
         here.0.desired.set(desired);
@@ -124,12 +118,15 @@ impl<A: Hosted> ActorTask<A> {
         here.0.seating.borrow_mut().has_changed |=
             std::mem::replace(&mut running.epoch, epoch) != epoch;
         running.has_stopped = running.has_stopped || running.future.poll(context).is_ready();
+        self.cell
+            .is_stopping
+            .store(running.has_stopped, Ordering::Release);
         if here.0.has_moved.get() {
-            return Poll::Ready(Ok(if here.0.wants_snapshot.get() {
+            return Poll::Ready(if here.0.wants_snapshot.get() {
                 ExitReason::Aborted
             } else {
                 ExitReason::Moved
-            }));
+            });
         }
         if !running.has_stopped || here.has_pending_writes() {
             if here.is_snapshot_due() {
@@ -144,14 +141,13 @@ impl<A: Hosted> ActorTask<A> {
         }
         let ActorCell { kind, id, .. } = &*self.cell;
         if !self.cell.can_act() {
-            return Poll::Ready(Ok(ExitReason::Aborted));
+            return Poll::Ready(ExitReason::Aborted);
         }
         // These may fail: the removal of the claim also signals the end.
         drop(kind.write_snapshot(&self.cell.claim(), ENDED_TOMBSTONE));
-        here.pool()
-            .inspect(|pool| kind.update_listing(pool, id, None));
+        kind.set_listed(id, &here.0.seating.borrow(), false);
         drop(kind.publish(id, &EventHeader::Ended { failure: None }, &[]));
-        Poll::Ready(Ok(ExitReason::Ended))
+        Poll::Ready(ExitReason::Ended)
     }
 
     fn restore(&mut self, epoch: u64) -> serde_json::Result<RunningActor<A>> {
@@ -160,6 +156,7 @@ impl<A: Hosted> ActorTask<A> {
         let header = Header::parse(&snapshot)?;
         let saved = saved.map(serde_json::from_slice).transpose()?;
         let here = Here::new(Arc::clone(&self.cell), seating, Arc::clone(&self.data));
+        here.0.next_event_number.set(header.next_event.unwrap_or(0));
         let actor = A::begin(here.clone(), saved);
         for award in header.awards {
             drop(here.begin_award(award));
@@ -179,12 +176,22 @@ impl<A: Hosted> ActorTask<A> {
 impl<A: Hosted> Drop for ActorTask<A> {
     fn drop(&mut self) {
         self.cell.record_exit(ExitReason::Aborted);
-        self.cell
-            .kind
-            .services
-            .actor_count
-            .fetch_sub(1, Ordering::Release);
+        let kind = &self.cell.kind;
+        kind.counters().actors.fetch_sub(1, Ordering::Relaxed);
+        kind.services.actor_count.fetch_sub(1, Ordering::Release);
         drop(self.exits.send(Arc::clone(&self.cell.id)));
+    }
+}
+
+impl<A: Hosted> RunningActor<A> {
+    fn site(&self) -> PanicSite {
+        if self.here.0.is_in_handler.get() {
+            PanicSite::Handler
+        } else if self.here.0.pending_replies.get() > 0 {
+            PanicSite::PendingReply
+        } else {
+            PanicSite::Other
+        }
     }
 }
 

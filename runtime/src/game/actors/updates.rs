@@ -3,6 +3,8 @@
 //! Events are sent over pub/sub, so the notification that the actor has ended can be lost. An idle
 //! stream therefore checks whether the actor's placement record (its *claim*) still exists. After
 //! each gap in the events, a player also verifies that it still has its seat.
+//!
+//! Events are numbered, because pub/sub may report a gap only after the events that follow it.
 
 use std::fmt;
 use std::pin::Pin;
@@ -20,7 +22,7 @@ use tokio::time::timeout;
 
 use super::ActorError;
 use super::router::ActorRouter;
-use super::wire::{ActorCall, EventHeader, SeatCall};
+use super::wire::{ActorCall, EventHeader, SeatCall, sequence_number};
 use crate::rpc::envelope;
 
 /// The idle time after which a reader checks whether the actor still exists.
@@ -58,6 +60,10 @@ struct UpdateReader {
     /// Whether the subscription may still contain events from before the player joined.
     is_before_seat: bool,
     needs_seat_check: bool,
+    /// The number of the next event, unless a gap has just been reported.
+    next_number: Option<u16>,
+    /// An event that revealed a gap, and follows its report.
+    deferred: Option<(EventHeader, Bytes)>,
     has_ended: bool,
 }
 
@@ -85,6 +91,8 @@ impl<E: DeserializeOwned + Send + 'static> Updates<E> {
             player,
             subscription,
             needs_seat_check: false,
+            next_number: None,
+            deferred: None,
             has_ended: false,
         };
         let updates = futures::stream::unfold(reader, |mut reader| async {
@@ -109,11 +117,15 @@ impl UpdateReader {
         // row miss it.
         let mut was_missing = false;
         while !self.has_ended && self.verify_seat().await {
-            if let Ok(event) = timeout(IDLE_CHECK_INTERVAL, self.subscription.recv()).await {
+            if let Some(message) = self.deferred.take() {
+                if let Some(update) = self.handle_message(Some(message)) {
+                    return Some(update);
+                }
+            } else if let Ok(event) = timeout(IDLE_CHECK_INTERVAL, self.subscription.recv()).await {
                 self.has_ended = event.is_none();
-                if let Some(update) =
-                    event.map_or(Some(Update::Closed), |event| self.handle_event(event))
-                {
+                if let Some(update) = event.map_or(Some(Update::Closed), |event| {
+                    self.handle_message(decode_event(event))
+                }) {
                     return Some(update);
                 }
             } else if let Ok(claim) = self.router.kind.claim(&self.id) {
@@ -135,21 +147,41 @@ impl UpdateReader {
         })
     }
 
-    fn handle_event<E: DeserializeOwned>(&mut self, event: Event) -> Option<Update<E>> {
-        match decode_event(event) {
+    fn handle_message<E: DeserializeOwned>(
+        &mut self,
+        message: Option<(EventHeader, Bytes)>,
+    ) -> Option<Update<E>> {
+        match message {
             Some((EventHeader::Seated, _)) => None,
-            Some((EventHeader::Event, json)) => {
+            Some((header @ (EventHeader::Event | EventHeader::EventFor(_)), json)) => {
+                let number = sequence_number(&json);
+                if self.next_number.zip(number).is_some_and(|(a, b)| a != b) {
+                    self.deferred = Some((header, json));
+                    return Some(self.gap());
+                }
+                self.next_number = number.map(|number| number.wrapping_add(1));
+                if let EventHeader::EventFor(players) = header
+                    && self
+                        .player
+                        .as_ref()
+                        .is_none_or(|own| !players.contains(own))
+                {
+                    return None;
+                }
                 Some(serde_json::from_slice(&json).map_or(Update::Gap, Update::Event))
             }
             Some((EventHeader::Ended { failure }, _)) => {
                 self.has_ended = true;
                 failure.map(Update::Failed)
             }
-            Some((EventHeader::Resumed, _)) | None => {
-                self.needs_seat_check = true;
-                Some(Update::Gap)
-            }
+            Some((EventHeader::Resumed, _)) | None => Some(self.gap()),
         }
+    }
+
+    fn gap<E>(&mut self) -> Update<E> {
+        self.needs_seat_check = true;
+        self.next_number = None;
+        Update::Gap
     }
 
     async fn verify_seat(&mut self) -> bool {

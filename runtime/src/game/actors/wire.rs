@@ -51,6 +51,25 @@ pub(super) enum EventHeader {
     },
     /// Marks the start of a player's updates. The player's name follows.
     Seated,
+    /// An event for these players only. Release 0.1.2 reports it as a gap.
+    EventFor(Vec<String>),
+}
+
+/// The digits of an event's sequence number, which follows its JSON in base 4. They are whitespace,
+/// so release 0.1.2 ignores them.
+const SEQUENCE_DIGITS: [u8; 4] = *b" \t\n\r";
+
+pub(super) fn append_sequence_number(json: &mut Vec<u8>, number: u16) {
+    let digit = |place: u16| SEQUENCE_DIGITS[usize::from((number >> (2 * place)) & 3)];
+    json.extend((0..8).rev().map(digit));
+}
+
+/// Returns `None` for an event of release 0.1.2.
+pub(super) fn sequence_number(json: &[u8]) -> Option<u16> {
+    json.last_chunk::<8>()?.iter().try_fold(0, |number, byte| {
+        let digit = SEQUENCE_DIGITS.iter().position(|digit| digit == byte)?;
+        Some(number << 2 | digit as u16)
+    })
 }
 
 impl ActorCall<'_> {
@@ -60,10 +79,6 @@ impl ActorCall<'_> {
 }
 
 impl CallStatus {
-    pub(super) fn moving() -> Self {
-        Self::Retry("it is moving to another node".to_owned())
-    }
-
     pub(super) fn send(&self, responder: Responder, value: &[u8]) {
         responder.reply(with_header(self, value));
     }
@@ -87,4 +102,20 @@ pub(super) fn with_header(header: &impl Serialize, value: &[u8]) -> Bytes {
     let mut bytes = envelope::encode(header);
     bytes.extend_from_slice(value);
     bytes.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_numbered_event_is_still_its_json() {
+        for number in [0, 1, 0x1b1b, u16::MAX] {
+            let mut json = br#""        ""#.to_vec();
+            assert_eq!(sequence_number(&json), None);
+            append_sequence_number(&mut json, number);
+            assert_eq!(sequence_number(&json), Some(number));
+            assert_eq!(serde_json::from_slice::<&str>(&json).unwrap(), "        ");
+        }
+    }
 }

@@ -6,10 +6,13 @@
 //!
 //! - `renewal`: the node's lease, which bounds how long it may hold actors and locks without
 //!   renewal
-//! - `threads`: the threads that run their tasks
+//! - `threads`: the threads that run their tasks; `watchdog`: reports a blocked actor thread
+//! - `counters`: the metrics of hosted actors
 
+pub(crate) mod counters;
 pub(crate) mod renewal;
 mod threads;
+pub(crate) mod watchdog;
 
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
@@ -26,15 +29,16 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use self::counters::KindCounters;
 use self::renewal::LeaseState;
 #[cfg(feature = "resp")]
 pub(crate) use self::threads::Spawner;
 pub(crate) use self::threads::Threads;
 use crate::rpc::Dispatcher;
 
-/// How long a leaving node waits for its actors to move. `RELEASE_TIMEOUT` then bounds the lease
-/// release.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a leaving node waits for its actors to move, beyond the time that their handlers get.
+/// `RELEASE_TIMEOUT` then bounds the lease release.
+const HANDOVER_MARGIN: Duration = Duration::from_secs(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The delays between retries of a command. They start short, because most retries only wait for a
@@ -54,6 +58,10 @@ pub(crate) struct NodeServices {
     pub(crate) leaving: CancellationToken,
     /// Tracks the hosts that have not finished handing over.
     pub(crate) hosts: TaskTracker,
+    /// The longest time that a host on this node gives its handlers when it stops.
+    pub(crate) handover_timeout: Mutex<Duration>,
+    /// By escaped kind name.
+    pub(crate) kind_counters: Mutex<BTreeMap<String, Arc<KindCounters>>>,
     pub(crate) actor_count: AtomicUsize,
     pub(crate) snapshot_bytes: AtomicU64,
     initial_origin: Origin,
@@ -77,6 +85,8 @@ impl NodeServices {
             leases: LeaseState::new(detection_time),
             leaving: CancellationToken::new(),
             hosts: TaskTracker::new(),
+            handover_timeout: Mutex::default(),
+            kind_counters: Mutex::default(),
             actor_count: AtomicUsize::new(0),
             snapshot_bytes: AtomicU64::new(0),
             initial_origin: me.origin(),
@@ -133,7 +143,8 @@ impl NodeServices {
     pub(crate) async fn leave(&self) {
         self.leaving.cancel();
         self.hosts.close();
-        let _ = timeout(HANDOVER_TIMEOUT, self.hosts.wait()).await;
+        let handover_timeout = *self.handover_timeout.lock() + HANDOVER_MARGIN;
+        let _ = timeout(handover_timeout, self.hosts.wait()).await;
         // Keep the lease while any actor remains: a handler that is blocking its thread may still
         // act.
         if self.actor_count.load(Ordering::Acquire) == 0 {

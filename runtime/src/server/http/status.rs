@@ -11,6 +11,8 @@ use serde::Serialize;
 
 use super::key_preview::{self, KeyPreview};
 use super::{members, warnings};
+use crate::game::actors::failed::{self, FailedActor};
+use crate::game::actors::stats::{self, KindStats};
 use crate::{Node, NodeStats};
 
 /// The number of busiest keys and topics reported.
@@ -18,6 +20,9 @@ const MAX_HOT_NAMES: usize = 10;
 
 /// The number of warnings reported per node.
 const MAX_WARNINGS: usize = 10;
+
+/// The number of failed actors reported.
+const MAX_FAILED_ACTORS: usize = 20;
 
 /// A status query that any node can answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +50,9 @@ struct Overview {
     troubles: BTreeMap<String, &'static str>,
     busiest_keys: Vec<HotName>,
     busiest_topics: Vec<HotName>,
+    /// By kind.
+    actors: BTreeMap<String, KindStats>,
+    failed_actors: Vec<FailedActor>,
     warnings: Vec<warnings::Warning>,
 }
 
@@ -107,6 +115,8 @@ fn overview(node: &Node) -> Bytes {
             };
             names.into_iter().map(busy).collect()
         });
+    let mut failed_actors = failed::list(&node.services);
+    failed_actors.truncate(MAX_FAILED_ACTORS);
     let me = node.me();
     to_json(&Overview {
         address: me.addr.to_string(),
@@ -123,6 +133,8 @@ fn overview(node: &Node) -> Bytes {
         troubles: troubles.collect(),
         busiest_keys,
         busiest_topics,
+        actors: stats::by_kind(&node.services),
+        failed_actors,
         warnings: warnings::recent(me.node.whole(), MAX_WARNINGS),
     })
 }

@@ -9,9 +9,10 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::game::actors::Hosted;
-use crate::game::actors::cell::{ActorCells, ActorTurn};
+use crate::game::actors::cell::{ActorCells, ActorTurn, Rejection};
+use crate::game::actors::forwarding::handle_rejected;
 use crate::game::actors::kind::ActorKind;
-use crate::game::actors::wire::{ActorCall, CallStatus};
+use crate::game::actors::wire::{ActorCall, CallStatus, SeatCall};
 use crate::rpc::{IncomingRequest, ReceiverEvent, RequestReceiver, Responder};
 
 /// A request to create an actor.
@@ -48,27 +49,48 @@ pub(super) fn receiver<A: Hosted>(
         let value = request.slice_ref(rest);
         match call {
             ActorCall::Message(name) => match cells.calls.by_name(name) {
-                Ok(serve) => enqueue(&cells, id, responder, deadline, move |turn, responder| {
-                    serve(turn, &value, responder);
-                }),
+                Ok(serve) if responder.expects_reply() => {
+                    let call = QueuedCall::new(&request, responder, deadline);
+                    call.enqueue(&cells, id, move |turn, responder| {
+                        serve(turn, &value, responder);
+                    });
+                }
+                Ok(serve) => {
+                    let cell = cells.get(id);
+                    let bytes = request.len();
+                    let reject = rejection_handler(&kind, &cells, id, request.clone());
+                    match cell {
+                        Some(cell) => cell.push(
+                            bytes,
+                            Box::new(move |turn| match turn {
+                                Ok(turn) => serve(turn, &value, responder),
+                                Err(rejection) => reject(rejection),
+                            }),
+                        ),
+                        // After a pause of this node, the message may be arbitrarily old.
+                        None if kind.services.term().is_none() => reject(Rejection::NoLease),
+                        None => reject(Rejection::Moving),
+                    }
+                }
                 Err(reason) => kind.reject_invalid(responder, reason),
             },
+            // All joins of a pool would wait for this reply.
+            ActorCall::Seat(SeatCall::Reserve, _)
+                if cells.get(id).is_some_and(|cell| cell.thread.is_blocked()) =>
+            {
+                CallStatus::NoSeat.send(responder, &[]);
+            }
             ActorCall::Seat(call, player) => {
                 let player = player.to_owned();
-                enqueue(
-                    &cells,
-                    id,
-                    responder,
-                    deadline,
-                    move |mut turn, responder| {
-                        if turn.handle_seat_call(call, &player) {
-                            CallStatus::Done
-                        } else {
-                            CallStatus::NoSeat
-                        }
-                        .send(responder, &[]);
-                    },
-                );
+                let queued = QueuedCall::new(&request, responder, deadline);
+                queued.enqueue(&cells, id, move |mut turn, responder| {
+                    if turn.handle_seat_call(call, &player) {
+                        CallStatus::Done
+                    } else {
+                        CallStatus::NoSeat
+                    }
+                    .send(responder, &[]);
+                });
             }
             ActorCall::Create => match create.try_reserve() {
                 Ok(permit) => permit.send(CreateRequest {
@@ -83,19 +105,63 @@ pub(super) fn receiver<A: Hosted>(
     })
 }
 
-fn enqueue<A: Hosted>(
-    cells: &ActorCells<A>,
+/// Returns a function that forwards or drops a one-way message.
+fn rejection_handler<A: Hosted>(
+    kind: &Arc<ActorKind>,
+    cells: &Arc<ActorCells<A>>,
     id: &str,
+    request: Bytes,
+) -> impl FnOnce(Rejection) + Send + use<A> {
+    let kind = Arc::clone(kind);
+    let cells = Arc::clone(cells);
+    let id = id.to_owned();
+    move |rejection| handle_rejected(&kind, &cells, &id, &rejection, || Ok(request))
+}
+
+/// A call whose caller waits for the reply.
+struct QueuedCall {
+    bytes: usize,
     responder: Responder,
     deadline: Instant,
-    serve: impl FnOnce(ActorTurn<'_, A>, Responder) + Send + 'static,
-) {
-    let Some(cell) = cells.get(id) else {
-        return CallStatus::moving().send(responder, &[]);
-    };
-    cell.push(Box::new(move |turn| match turn {
-        Ok(turn) if Instant::now() < deadline => serve(turn, responder),
-        Ok(_) => CallStatus::Retry("it was busy".to_owned()).send(responder, &[]),
-        Err(status) => status.send(responder, &[]),
-    }));
+}
+
+impl QueuedCall {
+    fn new(request: &[u8], responder: Responder, deadline: Instant) -> Self {
+        Self {
+            bytes: request.len(),
+            responder,
+            deadline,
+        }
+    }
+
+    fn enqueue<A: Hosted>(
+        self,
+        cells: &ActorCells<A>,
+        id: &str,
+        serve: impl FnOnce(ActorTurn<'_, A>, Responder) + Send + 'static,
+    ) {
+        let Self {
+            bytes,
+            responder,
+            deadline,
+        } = self;
+        let Some(cell) = cells.get(id) else {
+            let status = match cells.unreadable.lock().get(id) {
+                Some(snapshot) => CallStatus::Retry(format!(
+                    "it waits for a host that can read its snapshot: {}",
+                    snapshot.error
+                )),
+                None => Rejection::Moving.status(),
+            };
+            return status.send(responder, &[]);
+        };
+        cell.push(
+            bytes,
+            Box::new(move |turn| match turn {
+                Ok(turn) if Instant::now() < deadline => serve(turn, responder),
+                Ok(_) => CallStatus::Retry("it was busy".to_owned()).send(responder, &[]),
+                Err(rejection) => rejection.status().send(responder, &[]),
+            }),
+        );
+    }
 }

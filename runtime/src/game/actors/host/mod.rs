@@ -7,26 +7,34 @@
 //! an unknown outcome.
 //!
 //! - `dispatch`: dispatches incoming calls; `placement`: reconciles one actor
+//! - `rebalance`: evens out the load; `sweep`: deletes what a crash left behind
 
 mod dispatch;
 mod placement;
+mod rebalance;
+mod sweep;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
-use headcount_presence::{Error, Watch, WatchEvent};
+use headcount_presence::{ClusterPresence, Error, Presence as _, Watch, WatchEvent};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use self::dispatch::CreateRequest;
+use self::rebalance::{PlannedMove, REBALANCE_INTERVAL};
+use self::sweep::Sweep;
 use super::cell::{ActorCells, DesiredState};
 use super::context::HostData;
+use super::host_status::{HostStatus, Hosts};
 use super::kind::ActorKind;
 use super::{ActorError, Hosted};
 use crate::game::lease::renewal::LeaseTerm;
@@ -37,9 +45,11 @@ const MAX_CONCURRENT_CLAIMS: usize = 500;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long a moving actor has to send its outstanding replies, and then again to finish any
-/// `ctx.wait`.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a moving actor has for its final snapshot, once the time of its handlers is up.
+const FINAL_SNAPSHOT_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The minimum interval between updates of the status that change only its counts.
+const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a new host waits for the data files of absent nodes.
 const COLD_START_TIMEOUT: Duration = Duration::from_mins(1);
@@ -47,11 +57,39 @@ const COLD_START_TIMEOUT: Duration = Duration::from_mins(1);
 /// Capacity of the queue of claim changes. If it overflows, the host rereads all claims.
 const MAX_QUEUED_CHANGES: usize = 1 << 17;
 
+#[derive(Clone, Copy)]
+pub(super) struct HostOptions {
+    pub(super) capacity: Option<usize>,
+    pub(super) handover_timeout: Duration,
+}
+
+/// The signals between a host and its guard.
+pub(super) struct HostSignals {
+    /// Makes the host hand over its actors.
+    stop: CancellationToken,
+    /// Makes the host refuse new actors.
+    pub(super) drain: CancellationToken,
+    /// Cancelled by the host once it is draining and has no actors, or has stopped.
+    pub(super) drained: CancellationToken,
+}
+
 struct ActorHost<A: Hosted> {
     kind: Arc<ActorKind>,
     cells: Arc<ActorCells<A>>,
     data: HostData,
+    options: HostOptions,
     stop: CancellationToken,
+    drain: CancellationToken,
+    drained: CancellationToken,
+    /// Owns the published status.
+    session: ClusterPresence,
+    status_published_at: Cell<Instant>,
+    /// All hosts, as read for the current batch.
+    hosts: RefCell<Option<Rc<Hosts>>>,
+    /// The number of claims being made for actors that are not here yet.
+    claims_in_flight: Cell<usize>,
+    moves: RefCell<BTreeMap<Arc<str>, PlannedMove>>,
+    sweep: RefCell<Sweep>,
     exits: mpsc::UnboundedSender<Arc<str>>,
     /// The terms named by claims whose lease existed when last checked.
     live_terms: RefCell<BTreeSet<Box<str>>>,
@@ -71,11 +109,31 @@ struct Inputs {
     exits: mpsc::UnboundedReceiver<Arc<str>>,
 }
 
-/// Starts hosting a kind. When `stop` is cancelled, the host hands over its actors.
+impl Default for HostOptions {
+    fn default() -> Self {
+        Self {
+            capacity: None,
+            handover_timeout: Duration::from_secs(2),
+        }
+    }
+}
+
+impl HostSignals {
+    pub(super) fn new(stop: CancellationToken) -> Self {
+        Self {
+            stop,
+            drain: CancellationToken::new(),
+            drained: CancellationToken::new(),
+        }
+    }
+}
+
+/// Starts hosting a kind.
 pub(super) async fn start_host<A: Hosted>(
     kind: Arc<ActorKind>,
     data: HostData,
-    stop: CancellationToken,
+    options: HostOptions,
+    signals: HostSignals,
 ) -> Result<(), ActorError> {
     let (services, cells) = (Arc::clone(&kind.services), ActorCells::<A>::for_kind(&kind));
     let (create, creations) =
@@ -101,27 +159,41 @@ pub(super) async fn start_host<A: Hosted>(
         services.hosts.token(),
         services.shared_instance(&kind.name, || Mutex::new(())),
     );
+    let mut longest_timeout = services.handover_timeout.lock();
+    *longest_timeout = options.handover_timeout.max(*longest_timeout);
+    drop(longest_timeout);
+    let drained = signals.drained.clone().drop_guard();
     services.threads.node.spawn(async move || {
         // An earlier host of this kind may still be handing over its actors.
         let _guard = host_lock.lock().await;
         let (exit, exits) = mpsc::unbounded_channel();
-        let (live_terms, inherited, in_minority_at) = Default::default();
         let host = ActorHost {
+            session: kind.services.presence.session(),
             kind,
             cells,
             data,
-            stop,
+            options,
+            stop: signals.stop,
+            drain: signals.drain,
+            drained: signals.drained,
+            status_published_at: Cell::new(Instant::now()),
+            hosts: RefCell::default(),
+            claims_in_flight: Cell::default(),
+            moves: RefCell::default(),
+            sweep: RefCell::default(),
             exits: exit,
-            live_terms,
-            inherited,
-            in_minority_at,
+            live_terms: RefCell::default(),
+            inherited: RefCell::default(),
+            in_minority_at: Cell::default(),
         };
         tokio::select! {
             biased;
             () = host.hand_over_on_stop(serving) => {}
             () = host.run(Inputs { claims, creations, exits }) => {}
         }
-        drop(hosting);
+        host.cells.unreadable.lock().clear();
+        host.kind.counters().unreadable.store(0, Ordering::Relaxed);
+        drop((hosting, drained));
     });
     Ok(())
 }
@@ -130,13 +202,17 @@ impl<A: Hosted> ActorHost<A> {
     async fn hand_over_on_stop(&self, serving: Serving) {
         self.stop.cancelled().await;
         drop(serving);
-        for desired in [DesiredState::Drain, DesiredState::Move, DesiredState::Abort] {
+        for (desired, timeout) in [
+            (DesiredState::Drain, self.options.handover_timeout),
+            (DesiredState::Move, FINAL_SNAPSHOT_TIMEOUT),
+            (DesiredState::Abort, Duration::ZERO),
+        ] {
             self.cells
                 .by_id
                 .read()
                 .values()
                 .for_each(|cell| cell.request_state(desired));
-            sleep(DRAIN_TIMEOUT).await;
+            sleep(timeout).await;
         }
         std::future::pending::<()>().await;
     }
@@ -154,6 +230,9 @@ impl<A: Hosted> ActorHost<A> {
         let (mut term, mut ticks) = (None, interval(TICK_INTERVAL));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let started = Instant::now();
+        let mut rebalanced_at = started;
+        let mut rebalance_cursor = Arc::from("");
+        let mut known_hosts = Vec::new();
         if self.is_missing_files() {
             self.inherited.replace(
                 claims
@@ -177,13 +256,25 @@ impl<A: Hosted> ActorHost<A> {
                     let has_waited = started.elapsed() > COLD_START_TIMEOUT || !self.is_missing_files();
                     if self.refresh_terms(&mut term) || has_waited && !self.inherited.take().is_empty() {
                         self.mark_pending(None, &mut claims, &mut pending);
+                        self.schedule_sweep();
                     }
+                    if rebalanced_at.elapsed() >= REBALANCE_INTERVAL {
+                        rebalanced_at = Instant::now();
+                        self.rebalance(&mut rebalance_cursor);
+                        let before = std::mem::replace(&mut known_hosts, self.kind.hosts());
+                        if before.iter().any(|host| !known_hosts.contains(host)) {
+                            self.schedule_sweep();
+                        }
+                    }
+                    self.report_status();
+                    self.sweep_if_due();
                 }
                 1.. = creations.recv_many(&mut requests, MAX_CONCURRENT_CLAIMS) => {}
                 Some(id) = exits.recv() => drop(pending.insert(id, Instant::now())),
                 Some(event) = claims.next() => self.mark_pending(Some(event), &mut claims, &mut pending),
                 () = tokio::task::yield_now(), if !pending.is_empty() => {}
             }
+            self.hosts.take();
             // Finish creations first. Concurrent reconciliation would mistake a new claim for one
             // without an actor.
             join_all(requests.drain(..).map(|creation| self.create(creation))).await;
@@ -199,6 +290,41 @@ impl<A: Hosted> ActorHost<A> {
             };
             retry.extend(join_all(batch.map(reconcile)).await.into_iter().flatten());
         }
+    }
+
+    fn status(&self) -> HostStatus {
+        HostStatus {
+            actors: self.cells.by_id.read().len() + self.claims_in_flight.get(),
+            capacity: self.options.capacity,
+            is_draining: self.drain.is_cancelled() || self.stop.is_cancelled(),
+            unreadable: self.cells.unreadable.lock().len(),
+        }
+    }
+
+    /// Reports changes of the status to the other nodes, the metrics and the guard.
+    fn report_status(&self) {
+        let status = self.status();
+        let unreadable = &self.kind.counters().unreadable;
+        unreadable.store(status.unreadable as u64, Ordering::Relaxed);
+        if status.is_draining && status.actors == 0 {
+            self.drained.cancel();
+        }
+        if self.kind.is_matchmaker() {
+            return;
+        }
+        let suitability = |status: HostStatus| (status.room() > 0, status.unreadable > 0);
+        let published = HostStatus::read(&self.kind, &self.kind.services.me);
+        let is_urgent = published.map(suitability) != Some(suitability(status));
+        let is_due = self.status_published_at.get().elapsed() >= STATUS_INTERVAL;
+        if is_urgent || is_due && published != Some(status) {
+            status.publish(&self.kind, &self.session);
+            self.status_published_at.set(Instant::now());
+        }
+    }
+
+    fn hosts(&self) -> Rc<Hosts> {
+        let mut hosts = self.hosts.borrow_mut();
+        Rc::clone(hosts.get_or_insert_with(|| Rc::new(Hosts::read(&self.kind))))
     }
 
     fn is_missing_files(&self) -> bool {

@@ -8,34 +8,35 @@
 //! claims the actor again.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_cluster::NodeId;
 use headcount_presence::{Error, Presence as _};
 use tokio::time::Instant;
 
 use super::ActorHost;
 use super::dispatch::CreateRequest;
-use crate::game::actors::Hosted;
-use crate::game::actors::cell::{ActorCell, DesiredState, ExitReason};
+use crate::game::actors::cell::{
+    ActorCell, DesiredState, ExitReason, Rejection, UnreadableSnapshot,
+};
+use crate::game::actors::failed::FailureRecord;
 use crate::game::actors::placement_record::{PlacementClaim, RELEASED_TERM};
 use crate::game::actors::seat_assignment::Seating;
+use crate::game::actors::supervision::{Failure, MAX_FAILURES};
 use crate::game::actors::task::ActorTask;
 use crate::game::actors::wire::{CallStatus, EventHeader};
+use crate::game::actors::{ActorError, Hosted};
 use crate::game::lease::expect_ready;
 use crate::game::lease::renewal::LeaseTerm;
 
-/// How long other hosts wait for an actor's preferred host to take it over.
+/// How long other hosts wait for an actor's preferred host to take it over. Hosts without room
+/// wait twice as long.
 const PREFERRED_HOST_WAIT: Duration = Duration::from_secs(2);
 
 /// How long hosts may need to see each other's claims after a partition heals.
 const HEAL_WINDOW: Duration = Duration::from_secs(30);
-
-/// The number of consecutive failed starts after which an actor is ended.
-const MAX_FAILED_STARTS: u8 = 3;
-
-/// How long the snapshot of such an actor is kept, in seconds.
-const FAILED_SNAPSHOT_TTL_SECONDS: i64 = 7 * 24 * 60 * 60;
 
 /// Whether reconciliation is complete. Anything but `Ok(true)` is retried.
 type ReconcileResult = Result<bool, Error>;
@@ -57,8 +58,7 @@ impl<A: Hosted> ActorHost<A> {
         {
             None => CallStatus::Retry("its host has no lease".to_owned()),
             Some(term) => match self.claim_and_start(id, snapshot, term).await {
-                Ok(true) => CallStatus::Done,
-                Ok(false) => CallStatus::moving(),
+                Ok(status) => status,
                 Err(error @ Error::OutcomeUnknown) => CallStatus::Failed(error.to_string()),
                 Err(error) => CallStatus::Retry(error.to_string()),
             },
@@ -71,24 +71,59 @@ impl<A: Hosted> ActorHost<A> {
         id: Arc<str>,
         snapshot: Bytes,
         term: Arc<LeaseTerm>,
-    ) -> ReconcileResult {
+    ) -> Result<CallStatus, Error> {
+        let done_if = |is_done| {
+            if is_done {
+                CallStatus::Done
+            } else {
+                Rejection::Moving.status()
+            }
+        };
         let old = self.kind.claim(&id)?;
-        if old.as_ref().is_some_and(|old| !self.kind.has_ended(old)) {
-            return Ok(true);
+        if let Some(old) = old.as_ref().filter(|old| !self.kind.has_ended(old)) {
+            let cell = self.cells.get(&id);
+            let exists = match cell.filter(|cell| cell.claim().is_same_instance(old)) {
+                Some(cell) => !cell.is_stopping.load(Ordering::Acquire),
+                // The local replica may not show yet that the actor has ended.
+                None => self.kind.swap_claim(&id, Some(old), Some(old)).await?,
+            };
+            return Ok(done_if(exists));
+        }
+        if let Some(FailureRecord { reason, .. }) = FailureRecord::read(&self.kind, &id) {
+            let id = id.to_string();
+            let error = ActorError::Failed { id, reason };
+            return Ok(CallStatus::Invalid(error.to_string()));
+        }
+        if self.status().room() == 0 {
+            let reason = "its host is draining or at its capacity";
+            return Ok(CallStatus::Retry(reason.to_owned()));
         }
         let new = self.new_claim(&term, 1, self.kind.services.unique_token().into());
         if !snapshot.is_empty() {
             self.kind.write_snapshot(&new, &snapshot)?;
         }
-        let swapped = self.kind.swap_claim(&id, old.as_ref(), Some(&new)).await;
+        let swapped = self.acquire_claim(&id, old.as_ref(), &new).await;
         match swapped {
             Ok(true) => {
                 old.inspect(|old| self.delete_snapshots(old));
                 self.start_actor(id, new, term, snapshot, 0);
             }
-            Err(Error::OutcomeUnknown | Error::NotConfirmed { .. }) => {}
+            Err(Error::OutcomeUnknown | Error::NotConfirmed { .. }) => self.schedule_sweep(),
             Ok(false) | Err(_) => self.delete_snapshots(&new),
         }
+        swapped.map(done_if)
+    }
+
+    /// Replaces a claim with this host's. Meanwhile the actor counts towards the capacity.
+    async fn acquire_claim(
+        &self,
+        id: &str,
+        old: Option<&PlacementClaim>,
+        new: &PlacementClaim,
+    ) -> ReconcileResult {
+        self.claims_in_flight.update(|count| count + 1);
+        let swapped = self.kind.swap_claim(id, old, Some(new)).await;
+        self.claims_in_flight.update(|count| count - 1);
         swapped
     }
 
@@ -127,7 +162,10 @@ impl<A: Hosted> ActorHost<A> {
         }
         match claim {
             Some(claim) => self.reconcile_remote(id, &claim, since).await,
-            None => Ok(true),
+            None => {
+                self.cells.unreadable.lock().remove(id);
+                Ok(true)
+            }
         }
     }
 
@@ -143,28 +181,86 @@ impl<A: Hosted> ActorHost<A> {
             // The actor may still run on the other side of a partition, whose host must find a
             // claim to outrank.
             Some(ExitReason::Ended) if claim.is_minority && self.was_recently_in_minority() => {
-                Ok(self.stop.is_cancelled() && self.release(&cell.id, claim, true).await?)
+                Ok(self.stop.is_cancelled()
+                    && self.release(&cell.id, claim, &claim.node, true).await?)
             }
             Some(ExitReason::Ended) => self.end_actor(&cell.id, claim).await,
-            Some(ExitReason::Failed(reason, MAX_FAILED_STARTS..)) => {
-                self.end_failed(&cell.id, claim, &reason).await
-            }
-            Some(exit) if self.stop.is_cancelled() => {
-                self.release(&cell.id, claim, exit == ExitReason::Moved)
-                    .await
-            }
-            Some(ExitReason::Moved | ExitReason::Aborted) => {
-                self.take_over(&cell.id, claim, 0).await
-            }
-            Some(ExitReason::Failed(reason, failures)) => {
-                let is_taken = self.take_over(&cell.id, claim, failures).await?;
-                if is_taken {
-                    tracing::warn!(node = %claim.node, "the actor {:?} of kind {:?} is restarting from its last \
-                        snapshot, because {reason}", cell.id, self.kind.name);
+            Some(ExitReason::Unreadable(error)) => self.pass_on(&cell.id, claim, error).await,
+            Some(ExitReason::Failed(failure)) => self.supervise(&cell.id, claim, &failure).await,
+            Some(exit @ (ExitReason::Moved | ExitReason::Aborted)) => {
+                let is_saved = exit == ExitReason::Moved;
+                if self.stop.is_cancelled() {
+                    return self.release(&cell.id, claim, &claim.node, is_saved).await;
                 }
-                Ok(is_taken)
+                let target = self
+                    .moves
+                    .borrow()
+                    .get(&cell.id)
+                    .map(|it| it.target.clone());
+                let shared = self.kind.services.presence.shared();
+                match target {
+                    // Rebalancing is optional, so it must not risk the snapshot.
+                    Some(target) if shared.confirm_replication().await => {
+                        self.release(&cell.id, claim, &target, is_saved).await
+                    }
+                    Some(_) | None => self.take_over(&cell.id, claim, 0).await,
+                }
             }
         }
+    }
+
+    /// Restarts an actor that has panicked once its backoff is over, or stops it.
+    async fn supervise(
+        &self,
+        id: &Arc<str>,
+        claim: &PlacementClaim,
+        failure: &Failure,
+    ) -> ReconcileResult {
+        let Some(restart_at) = failure.restart_at else {
+            return self.end_failed(id, claim, &failure.reason).await;
+        };
+        if self.stop.is_cancelled() {
+            return self.release(id, claim, &claim.node, false).await;
+        }
+        if Instant::now() < restart_at || !self.take_over(id, claim, failure.count).await? {
+            return Ok(false);
+        }
+        self.kind
+            .counters()
+            .restarts
+            .fetch_add(1, Ordering::Relaxed);
+        tracing::warn!(node = %claim.node, "the actor {id:?} of kind {:?} is restarting from its last snapshot, \
+            because {}", self.kind.name, failure.reason.escape_debug());
+        Ok(true)
+    }
+
+    /// Releases an actor whose snapshot this host cannot read. The host does not claim it again
+    /// until the snapshot has changed.
+    async fn pass_on(
+        &self,
+        id: &Arc<str>,
+        claim: &PlacementClaim,
+        error: Box<str>,
+    ) -> ReconcileResult {
+        if self.cells.unreadable.lock().is_empty() {
+            tracing::error!(node = %claim.node, "this node cannot read the snapshot of the actor {id:?} of kind \
+                {:?}, which waits for a host that can; further such actors are only counted: {:.300}",
+                self.kind.name, error.escape_debug().to_string());
+        }
+        let hash = self.snapshot_hash(claim);
+        let snapshot = UnreadableSnapshot { hash, error };
+        self.cells
+            .unreadable
+            .lock()
+            .insert(Arc::clone(id), snapshot);
+        let hosts = self.hosts();
+        let next = hosts.for_existing(&self.kind.key("actor", id), Some(&claim.node));
+        self.release(id, claim, next.unwrap_or(&claim.node), true)
+            .await
+    }
+
+    fn snapshot_hash(&self, claim: &PlacementClaim) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&self.kind.latest_snapshot(claim).unwrap_or_default())
     }
 
     /// Reconciles a claim that has no local instance.
@@ -181,7 +277,7 @@ impl<A: Hosted> ActorHost<A> {
         };
         if *claim.term == term.name {
             return if self.stop.is_cancelled() {
-                self.release(id, claim, false).await
+                self.release(id, claim, &claim.node, false).await
             } else {
                 self.take_over(id, claim, 0).await
             };
@@ -200,11 +296,34 @@ impl<A: Hosted> ActorHost<A> {
         {
             return Ok(true);
         }
-        let can_take_over = since.elapsed() >= PREFERRED_HOST_WAIT
-            || self.kind.preferred_host(id).as_ref() == Some(&services.me);
-        Ok(can_take_over
+        let unreadable_hash = self.cells.unreadable.lock().get(id).map(|it| it.hash);
+        if unreadable_hash.is_some_and(|hash| hash == self.snapshot_hash(claim)) {
+            return Ok(true);
+        }
+        // The second check sees the claims that were begun while this one waited.
+        Ok(self.should_take_over(id, claim, since)
             && (&*claim.term == RELEASED_TERM || services.has_term_ended(&claim.term).await?)
+            && self.should_take_over(id, claim, since)
             && self.take_over(id, claim, 0).await?)
+    }
+
+    /// Whether it is this host's turn to take over an actor that has had no host for a while.
+    fn should_take_over(&self, id: &str, claim: &PlacementClaim, since: Instant) -> bool {
+        let me = &self.kind.services.me;
+        let hosts = self.hosts();
+        let has_room = self.status().room() > 0;
+        if since.elapsed() >= PREFERRED_HOST_WAIT * if has_room { 1 } else { 2 } {
+            return true;
+        }
+        // A released claim names the host that is to take over. Otherwise its node has failed, but
+        // may still be listed as a host.
+        let preferred = if &*claim.term == RELEASED_TERM && hosts.has_room(|it| *it == claim.node) {
+            &claim.node
+        } else {
+            let key = self.kind.key("actor", id);
+            hosts.for_existing(&key, Some(&claim.node)).unwrap_or(me)
+        };
+        preferred == me && (has_room || !hosts.has_room(|node| node != me))
     }
 
     /// Resumes an in-memory instance under this node's current term.
@@ -229,6 +348,7 @@ impl<A: Hosted> ActorHost<A> {
                     .presence
                     .persist(self.kind.key("saved", &new.creation_id)),
             ));
+            drop(FailureRecord::remove(&self.kind, &cell.id));
             cell.resume(new, term);
         }
         Ok(is_claimed)
@@ -248,7 +368,7 @@ impl<A: Hosted> ActorHost<A> {
             return Ok(false);
         };
         let new = self.new_claim(&term, self.epoch_after(old.epoch), old.creation_id.clone());
-        if !self.kind.swap_claim(id, Some(old), Some(&new)).await? {
+        if !self.acquire_claim(id, Some(old), &new).await? {
             return Ok(false);
         }
         let snapshot = self.kind.latest_snapshot(old).unwrap_or_default();
@@ -271,13 +391,11 @@ impl<A: Hosted> ActorHost<A> {
         snapshot: Bytes,
         failures: u8,
     ) {
-        if let Ok((seating, _)) = Seating::parse(&snapshot)
-            && let Some(pool) = &seating.pool
-        {
-            self.kind
-                .update_listing(pool, &id, Some(seating.free_seats()));
+        if let Ok((seating, _)) = Seating::parse(&snapshot) {
+            self.kind.set_listed(&id, &seating, true);
         }
         self.remove(&id);
+        self.cells.unreadable.lock().remove(&id);
         let cell = Arc::new(ActorCell::new(
             Arc::clone(&id),
             Arc::clone(&self.kind),
@@ -299,8 +417,14 @@ impl<A: Hosted> ActorHost<A> {
         .start();
     }
 
-    /// Releases an actor's claim so that another host can take over.
-    async fn release(&self, id: &str, claim: &PlacementClaim, is_saved: bool) -> ReconcileResult {
+    /// Releases an actor's claim so that another host can take over, preferably `next`.
+    async fn release(
+        &self,
+        id: &str,
+        claim: &PlacementClaim,
+        next: &NodeId,
+        is_saved: bool,
+    ) -> ReconcileResult {
         // The next host must have the snapshot before it sees the released claim.
         self.kind
             .services
@@ -314,6 +438,7 @@ impl<A: Hosted> ActorHost<A> {
                 id,
                 Some(claim),
                 Some(&PlacementClaim {
+                    node: next.clone(),
                     term: RELEASED_TERM.into(),
                     ..claim.clone()
                 }),
@@ -329,7 +454,8 @@ impl<A: Hosted> ActorHost<A> {
     }
 
     async fn end_actor(&self, id: &str, claim: &PlacementClaim) -> ReconcileResult {
-        let has_ended = self.kind.swap_claim(id, Some(claim), None).await?;
+        let removed = self.kind.swap_claim(id, Some(claim), None).await;
+        let has_ended = removed.inspect_err(|_| self.schedule_sweep())?;
         if has_ended {
             self.remove(id);
             self.delete_snapshots(claim);
@@ -338,22 +464,21 @@ impl<A: Hosted> ActorHost<A> {
     }
 
     async fn end_failed(&self, id: &str, claim: &PlacementClaim, reason: &str) -> ReconcileResult {
-        if !self.kind.swap_claim(id, Some(claim), None).await? {
+        let kind = &self.kind;
+        if kind.is_matchmaker() {
+            // It has no state, and the next player creates another.
+            return self.end_actor(id, claim).await;
+        }
+        if !FailureRecord::replace_claim(kind, id, claim, reason).await? {
             return Ok(false);
         }
-        let (kind, key) = (&self.kind, self.kind.key("saved", &claim.creation_id));
-        tracing::error!(node = %claim.node, "the actor {id:?} of kind {:?} failed {MAX_FAILED_STARTS} times in a row and was \
-            stopped, because {reason}. Its last snapshot is kept in the hash {key} for a week", kind.name);
+        tracing::error!(node = %claim.node, "the actor {id:?} of kind {:?} failed {MAX_FAILURES} times in a row and was \
+            stopped, because {}. Its last snapshot is kept for a week, and ACTORS RESTART starts it again",
+            kind.name, reason.escape_debug());
         self.remove(id);
-        let pool = kind
-            .latest_snapshot(claim)
-            .and_then(|snapshot| Seating::parse(&snapshot).ok()?.0.pool);
-        pool.inspect(|pool| kind.update_listing(pool, id, None));
-        expect_ready(
-            kind.services
-                .presence
-                .expire(key, FAILED_SNAPSHOT_TTL_SECONDS),
-        )?;
+        if let Some(seating) = kind.stored_seating(claim) {
+            kind.set_listed(id, &seating, false);
+        }
         kind.publish(
             id,
             &EventHeader::Ended {
@@ -380,7 +505,7 @@ impl<A: Hosted> ActorHost<A> {
         epoch + 1 + u64::from(epoch.is_multiple_of(2) == self.is_in_minority())
     }
 
-    fn was_recently_in_minority(&self) -> bool {
+    pub(super) fn was_recently_in_minority(&self) -> bool {
         self.in_minority_at
             .get()
             .is_some_and(|at| at.elapsed() < HEAL_WINDOW)
@@ -395,6 +520,7 @@ impl<A: Hosted> ActorHost<A> {
     }
 
     fn remove(&self, id: &str) {
+        self.moves.borrow_mut().remove(id);
         let cell = self.cells.by_id.write().remove(id);
         cell.inspect(|cell| cell.request_state(DesiredState::Abort));
     }

@@ -106,6 +106,8 @@ impl Hosted for Matchmaker {
     type Saved = ();
     type Event = ();
 
+    const REBALANCE: bool = false;
+
     fn calls(calls: &mut Calls<Self>) {
         calls
             .on::<Reserve>("reserve")

@@ -35,7 +35,7 @@ pub struct Pool<A: Hosted> {
 }
 
 /// A match found by the queue. Each player must [`join`](Actors::join) it within
-/// [`COMEBACK`](Hosted::COMEBACK).
+/// [`JOIN_TIMEOUT`](Hosted::JOIN_TIMEOUT).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 #[doc(alias = "MatchResult")]

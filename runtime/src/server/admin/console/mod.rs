@@ -5,11 +5,12 @@
 //! ([`RemoteConsole`](crate::RemoteConsole)).
 //!
 //! - `request`: command parser; `redis_commands`: fall-through to the Redis port's commands
-//! - `reply`: reply formatting; `report`: `MEMBERS`, `STATS`, `HELP`
+//! - `reply`: reply formatting; `report`: `MEMBERS`, `STATS`, `HELP`; `actors`: `ACTORS`
 //! - `subscriptions`: subscriptions and message forwarding; `session`: the server side of a remote
 //!   console
 //! - `remote`: the client side of a remote console
 
+pub mod actors;
 #[cfg(feature = "resp")]
 mod redis_commands;
 pub(crate) mod remote;
@@ -24,6 +25,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_presence::{Error, Presence, Reply};
 
+use self::actors::ActorsCommand;
 use self::request::ConsoleRequest;
 pub(crate) use self::session::AdminSession;
 pub use crate::server::tokenizer;
@@ -71,6 +73,11 @@ pub trait ConsoleNode: Sync {
         async { None }
     }
 
+    /// Returns the reply to `ACTORS`.
+    fn actors(&self, _command: ActorsCommand) -> impl Future<Output = String> + Send {
+        async { reply::error("ERR the Redis backend has no hosted actors") }
+    }
+
     /// Returns the reply to `STATS`.
     fn stats(&self) -> String;
 
@@ -115,6 +122,10 @@ impl ConsoleNode for Node {
     #[cfg(feature = "resp")]
     async fn execute_from_table(&self, argv: Vec<Bytes>) -> Option<Result<String, Error>> {
         redis_commands::execute(self, argv).await
+    }
+
+    async fn actors(&self, command: ActorsCommand) -> String {
+        command.execute(self).await
     }
 
     fn stats(&self) -> String {
@@ -195,6 +206,7 @@ pub async fn execute<N: ConsoleNode>(
             Ok(()) => reply::render(&Reply::Ok),
             Err(reason) => reply::error(&format!("ERR {reason}")),
         },
+        ConsoleRequest::Actors(command) => node.actors(command).await,
         ConsoleRequest::Stats => node.stats(),
         ConsoleRequest::Digest => format!("\"{:016x}\"\n", node.digest()?),
         ConsoleRequest::Ping(None) => "PONG\n".to_owned(),

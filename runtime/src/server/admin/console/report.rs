@@ -32,6 +32,8 @@ Cluster    MEMBERS, FORGET name (removes a node that will not return), STATS, DI
                         [message],
            PROCEED (stops waiting for the startup quorum),
            SAVE [nodes] (waits until this node, or that many nodes, have all writes on disk)
+Actors     ACTORS (the hosts of each kind), ACTORS FAILED, ACTORS RESTART kind [id], ACTORS \
+                        DISCARD kind id
 Redis      The other commands and options of the Redis port, such as MGET, TYPE, KEYS, SET .. XX \
                         and ZADD (COMMAND lists
            them), except FLUSHDB, FLUSHALL and those that need a connection, such as MULTI.

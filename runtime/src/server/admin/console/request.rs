@@ -8,6 +8,7 @@ use std::num::NonZeroUsize;
 
 use bytes::Bytes;
 
+use super::actors::ActorsCommand;
 use super::subscriptions::SubscriptionType;
 use crate::{Command, Error};
 
@@ -38,6 +39,7 @@ pub enum ConsoleRequest {
     Proceed,
     /// Waits until this many nodes have all current data on disk.
     Save(usize),
+    Actors(ActorsCommand),
     Stats,
     Digest,
     Ping(Option<Bytes>),
@@ -55,6 +57,7 @@ impl ConsoleRequest {
             | Self::RunOwned(_)
             | Self::RunAtomic(_)
             | Self::Subscribe(..)
+            | Self::Actors(_)
             | Self::Digest
             | Self::Save(_) => true,
             Self::WrongPrefix(_)
@@ -100,6 +103,7 @@ impl ConsoleRequest {
                     .map_err(|_| Error::NotAnInteger)?
                     .get(),
             ),
+            ("actors", _) => Self::Actors(ActorsCommand::parse(args)?),
             ("digest", 0) => Self::Digest,
             ("ping", 0 | 1) => Self::Ping(args.first().cloned()),
             ("help", _) => Self::Help,

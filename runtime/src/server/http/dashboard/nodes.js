@@ -1,4 +1,4 @@
-// The cluster tables: members, links, load and warnings.
+// The cluster tables: members, links, load, actors and warnings.
 import { bytes, element, number, row, time } from "./render.js";
 import { drawRing } from "./ring.js";
 import { hasFailingDisk, headline, withStates, worstFirst } from "./states.js";
@@ -59,6 +59,34 @@ function loadRows(answers) {
   });
   lastSample = { at, counts };
   return rows;
+}
+
+/** One row for each kind of actor on each host. Older releases report none. */
+function actorRows(answers) {
+  const hosted = answers.flatMap(([name, answer]) => Object.entries(answer.actors ?? {}).map(([kind, stats]) => ({ kind, name, stats })));
+  // Every node reports the failed actors of the cluster, and has a matchmaker kind for each kind that it hosts.
+  const isShown = ({ kind, stats }) => stats.actors + stats.restarts + stats.dropped + stats.unreadable > 0 || !(stats.failed || kind.endsWith("%pools"));
+  return hosted.filter(isShown).sort((a, b) => a.kind.localeCompare(b.kind)).map(({ kind, name, stats }) => row(
+    element("td", kind, "text"),
+    element("td", name),
+    ...[stats.actors, stats.queued].map((count) => element("td", number(count), "number")),
+    ...[stats.dropped, stats.slow_handlers, stats.restarts, stats.unreadable].map((count) => element("td", number(count), count ? "bad number" : "number")),
+  ));
+}
+
+/** `own` is the answer of the node that serves this page. */
+function showActors(answers, own) {
+  const rows = actorRows(answers);
+  const failed = Object.values(own?.actors ?? {}).reduce((sum, stats) => sum + stats.failed, 0);
+  byId("actors-section").hidden = !rows.length && !failed;
+  byId("failed-actors-title").textContent = `Failed actors: ${number(failed)}`;
+  updateTable("actors", rows);
+  updateTable("failed-actors", (own?.failed_actors ?? []).map(({ kind, id, node, reason }) => row(
+    element("td", kind, "text"),
+    element("td", id, "text"),
+    element("td", node),
+    element("td", reason, "bad text"),
+  )));
 }
 
 /** The busiest keys or topics, summed over all nodes. */
@@ -122,6 +150,7 @@ export function showNodes(members, responses, search) {
   drawRing(byId("ring"), nodes, (a, b) => Boolean(troubles[a]?.[b] || troubles[b]?.[a]));
   const unresponsive = sorted.filter(({ name }) => !responses[name]?.answer).map(({ name }) => row(element("td", name), element("td", "not responding", "bad")));
   updateTable("load", [...unresponsive, ...loadRows(answers)]);
+  showActors(answers, responses[me.name]?.answer);
   updateTable("keys", busiest(answers, "busiest_keys").map(([name, rate]) => {
     // A binary key is escaped as in the console, and cannot be typed into the search field.
     if (name.startsWith('"')) return busyRow(name, rate);

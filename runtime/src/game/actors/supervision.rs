@@ -1,0 +1,77 @@
+//! Supervision: whether and when an actor restarts after a panic.
+//!
+//! A panic in a call's handler does not count, because the call is not delivered again, and one
+//! caller's bad messages must not stop the actor for everyone. Any other panic is likely to recur
+//! from the same snapshot, so the actor restarts with a backoff and is eventually stopped.
+
+use std::any::Any;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Hosted;
+
+/// The number of consecutive failures after which an actor is stopped.
+pub(super) const MAX_FAILURES: u8 = 3;
+
+/// The delay before a restart, by the number of consecutive failures.
+const RESTART_DELAYS: [Duration; 4] = [
+    Duration::ZERO,
+    Duration::from_millis(200),
+    Duration::from_secs(2),
+    Duration::from_secs(10),
+];
+
+/// An actor that has run this much longer than its seat timeouts starts counting from zero.
+const RESET_AFTER: Duration = Duration::from_mins(1);
+
+const MAX_REASON_CHARS: usize = 500;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Failure {
+    pub(super) reason: String,
+    /// The number of consecutive failures.
+    pub(super) count: u8,
+    /// `None` if the actor is to be stopped.
+    pub(super) restart_at: Option<Instant>,
+}
+
+/// What an actor was doing when it panicked.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PanicSite {
+    /// Running a call's handler, or waiting for it.
+    Handler,
+    /// Running a timer or future while a reply was outstanding, so the call may be the cause.
+    PendingReply,
+    Other,
+}
+
+impl Failure {
+    /// `earlier` is the count with which the instance started.
+    pub(super) fn new<A: Hosted>(
+        panic: &(dyn Any + Send),
+        site: PanicSite,
+        earlier: u8,
+        uptime: Duration,
+    ) -> Self {
+        let message = panic
+            .downcast_ref::<&str>()
+            .copied()
+            .or(panic.downcast_ref::<String>().map(String::as_str))
+            .unwrap_or("no message");
+        let reset_after = RESET_AFTER.saturating_add(A::COMEBACK.max(A::JOIN_TIMEOUT));
+        let earlier = if uptime > reset_after { 0 } else { earlier };
+        let count = earlier.saturating_add(u8::from(site != PanicSite::Handler));
+        let backoff = RESTART_DELAYS[usize::from(count).min(RESTART_DELAYS.len() - 1)];
+        let delay = match site {
+            PanicSite::Handler => Some(Duration::ZERO),
+            PanicSite::PendingReply => Some(backoff),
+            PanicSite::Other => (count < MAX_FAILURES).then_some(backoff),
+        };
+        Self {
+            reason: format!("it panicked: {message:.MAX_REASON_CHARS$}"),
+            count,
+            restart_at: delay.map(|delay| Instant::now() + delay),
+        }
+    }
+}
