@@ -90,12 +90,11 @@ impl Pong {
         self.here.save();
         match &self.court.winner {
             None => _ = ctx.run_later(STEP, Self::step),
-            Some(winner) => self
-                .here
-                .award("wins", winner, 1)
-                .into_actor(self)
-                .map(|_, _, ctx| ctx.stop())
-                .wait(ctx),
+            Some(winner) => {
+                // The host saves the court and counts the award before the match ends.
+                drop(self.here.award("wins", winner, 1));
+                ctx.stop();
+            }
         }
     }
 

@@ -2,6 +2,9 @@
 //! and plain requests.
 //!
 //! `cargo bench -p headcount --bench actors`. All nodes are in this process, on loopback.
+//!
+//! The targets: a local `ask` takes at most 1.3 times as long as a plain `actix` message, 100,000
+//! idle actors need less than 200 MB, and an awaited save takes at most two round trips.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -11,7 +14,7 @@ mod measure;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use actix::{Actor, Context, Handler, Message};
+use actix::{Actor, Context, Handler, Message, ResponseFuture};
 use futures::StreamExt as _;
 use headcount::actors::{Actors, Calls, Here, Hosted, Hosting};
 use headcount::{Asked, Bytes, Node, Presence as _};
@@ -51,6 +54,47 @@ impl Hosted for Sum {
 
     fn save(&self) -> u64 {
         self.0
+    }
+}
+
+struct Ledger(Here<Self>);
+
+/// The reply is the time that the save took, in microseconds.
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "f64")]
+struct Commit;
+
+impl Actor for Ledger {
+    type Context = Context<Self>;
+}
+
+impl Handler<Commit> for Ledger {
+    type Result = ResponseFuture<f64>;
+
+    fn handle(&mut self, _: Commit, _: &mut Context<Self>) -> Self::Result {
+        let start = Instant::now();
+        let saved = self.0.save_and_wait();
+        Box::pin(async move {
+            saved.await.expect("a confirmed save");
+            start.elapsed().as_secs_f64() * 1e6
+        })
+    }
+}
+
+impl Hosted for Ledger {
+    type Saved = [u64; 16];
+    type Event = ();
+
+    fn calls(calls: &mut Calls<Self>) {
+        calls.on::<Commit>("commit");
+    }
+
+    fn begin(here: Here<Self>, _: Option<Self::Saved>) -> Self {
+        Self(here)
+    }
+
+    fn save(&self) -> Self::Saved {
+        [1_000_000; 16]
     }
 }
 
@@ -140,6 +184,16 @@ async fn bench_ask() {
         sums(&other).get("a"),
         other.requests(),
     );
+    let ledgers = nodes[0].actors::<Ledger>("ledger");
+    let _hosting = ledgers.host().await.expect("a host");
+    let ledger = ledgers.create("a").await.expect("an actor");
+    let median_save = async || {
+        let mut delays = Vec::new();
+        for _ in 0..3000 {
+            delays.push(ledger.ask(Commit).await.expect("a reply"));
+        }
+        median(delays)
+    };
     let mut rounds = Vec::new();
     for _ in 0..3 * ROUNDS {
         rounds.push([
@@ -148,10 +202,11 @@ async fn bench_ask() {
             median_micros(async || remote.ask(Add(1)).await.expect("a reply")).await,
             median_micros(async || requests.ask_bytes("0", "echo", "1").await.expect("a reply"))
                 .await,
+            median_save().await,
         ]);
     }
-    let [local, plain, remote, bytes] =
-        [0, 1, 2, 3].map(|at| median(rounds.iter().map(|round| round[at]).collect()));
+    let [local, plain, remote, bytes, save] =
+        [0, 1, 2, 3, 4].map(|at| median(rounds.iter().map(|round| round[at]).collect()));
     println!(
         "ask on the host: {local:.1} us; plain actix across threads {plain:.1} us; {:.2} times",
         local / plain
@@ -159,6 +214,10 @@ async fn bench_ask() {
     println!(
         "ask from another node: {remote:.1} us; ask_bytes {bytes:.1} us; {:.2} times",
         remote / bytes
+    );
+    println!(
+        "save_and_wait with one peer: {save:.1} us; {:.2} round trips of ask_bytes",
+        save / bytes
     );
     nodes.into_iter().chain([other]).for_each(Node::kill);
 }

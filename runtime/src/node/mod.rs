@@ -200,7 +200,8 @@ impl Node {
     /// nodes. Next it notifies its peers, which immediately remove its ephemeral entries. With a
     /// `data_dir`, it finally brings its data file up to date.
     ///
-    /// A node that hosts actors hands them over first, which takes up to four more seconds.
+    /// A node that hosts actors hands them over first, which takes up to four more seconds with the
+    /// default [handover timeout](Actors::handover_timeout).
     ///
     /// Dropping the future after its first poll does not cancel the leave.
     pub async fn leave(self) -> LeaveReport {

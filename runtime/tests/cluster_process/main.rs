@@ -35,6 +35,8 @@
 mod actors;
 mod ask;
 #[cfg(feature = "http")]
+mod blocked_actor;
+#[cfg(feature = "http")]
 mod cluster_size;
 mod commands;
 mod demo;

@@ -31,8 +31,8 @@ impl io::Write for ThreadLog {
     }
 }
 
-/// Three nodes that log their warnings. Those in `callers` send atomic commands all the time.
-fn busy_cluster(seed: u64, callers: &'static [&str]) -> Simulation {
+/// Makes all worlds record their warnings.
+pub(crate) fn capture_warnings() {
     static SUBSCRIBER: Once = Once::new();
     SUBSCRIBER.call_once(|| {
         let log = tracing_subscriber::fmt()
@@ -41,6 +41,11 @@ fn busy_cluster(seed: u64, callers: &'static [&str]) -> Simulation {
             .without_time();
         log.with_writer(|| ThreadLog).init();
     });
+}
+
+/// Three nodes that log their warnings. Those in `callers` send atomic commands all the time.
+fn busy_cluster(seed: u64, callers: &'static [&str]) -> Simulation {
+    capture_warnings();
     Simulation::new(seed).node(move |server| async move {
         if callers.contains(&server.name()) {
             for key in (0..20).cycle() {
@@ -53,7 +58,7 @@ fn busy_cluster(seed: u64, callers: &'static [&str]) -> Simulation {
     })
 }
 
-fn warnings_with(text: &str) -> Vec<String> {
+pub(crate) fn warnings_with(text: &str) -> Vec<String> {
     let has_text = |line: &&str| line.contains(text);
     LOG.with_borrow(|log| {
         String::from_utf8_lossy(log)

@@ -170,10 +170,6 @@ impl<A: Hosted> ActorTurn<'_, A> {
             .seating
             .borrow_mut()
             .handle(call, player, Instant::now());
-        if has_seat && matches!(call, SeatCall::Reserve | SeatCall::Join) {
-            let kind = &self.here.0.cell.kind;
-            kind.index_seat(self.here.id(), player, true);
-        }
         if has_seat && call == SeatCall::Join {
             drop(self.here.0.cell.kind.publish(
                 self.here.id(),
@@ -181,6 +177,10 @@ impl<A: Hosted> ActorTurn<'_, A> {
                 player.as_bytes(),
             ));
             self.actor.joined(player, self.ctx);
+        }
+        if has_seat && matches!(call, SeatCall::Reserve | SeatCall::Join) {
+            let kind = &self.here.0.cell.kind;
+            kind.index_seat(self.here.id(), player, true);
         }
         self.prepare_reply();
         has_seat

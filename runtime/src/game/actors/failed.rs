@@ -113,9 +113,8 @@ impl FailureRecord {
 
 /// Returns the failed actors of all kinds, sorted by kind and id.
 pub(crate) fn list(services: &Arc<NodeServices>) -> Vec<FailedActor> {
-    let describe = |(name, id, _)| {
+    let describe = |(name, id, _): (String, String, FailureRecord)| {
         let kind = ActorKind::with_escaped_name(services, name);
-        let id: String = id;
         let FailureRecord { node, reason, .. } = FailureRecord::read(&kind, &id)?;
         Some(FailedActor {
             kind: kind.display_name(),

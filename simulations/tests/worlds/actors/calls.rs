@@ -262,3 +262,19 @@ fn full_memory_stops_no_actor_and_only_delays_its_snapshot() {
         },
     );
 }
+
+#[test]
+fn create_right_after_an_actor_has_ended_starts_a_new_one() {
+    run_default(|world| {
+        for node in NODES {
+            on(world, node, async |tallies| {
+                for _ in 0..3 {
+                    let actor = tallies.create("a").await.unwrap();
+                    assert_eq!(actor.ask(TallyCommand::Add(1)).await, Ok(1));
+                    // The reply is lost, because the actor stops before it sends it.
+                    actor.ask(TallyCommand::Stop).await.unwrap_err();
+                }
+            });
+        }
+    });
+}

@@ -306,3 +306,37 @@ fn a_match_and_an_award_stored_by_version_1_are_restored() {
         });
     });
 }
+
+#[test]
+fn keys_without_an_actor_are_deleted_after_a_crash() {
+    run_default(|world| {
+        let [host, other, crashed] = create(world, "a");
+        ask(world, host, "a", TallyCommand::Add(7)).unwrap();
+        let _seat = on(world, other, async |tallies| {
+            tallies.join("a", "ann").await.unwrap()
+        });
+        world.on(crashed, async |presence| {
+            let failed_in_old_release = "headcount:saved:1:tally:kept";
+            presence
+                .hset(failed_in_old_release, 1, "\n1")
+                .await
+                .unwrap();
+            presence.expire(failed_in_old_release, 3600).await.unwrap();
+        });
+        world.run_for(secs(1));
+        let before = tally_keys(world, other);
+        world.on(crashed, async |presence| {
+            for (key, field) in [("saved", "1"), ("pool", "m"), ("open", "m")] {
+                let key = format!("headcount:{key}:1:tally:orphan");
+                presence.hset(key, field, 1).await.unwrap();
+            }
+            let seats = presence.sadd("headcount:seats:1:tally:bob", ["m", "a"]);
+            seats.await.unwrap();
+        });
+        world.run_for(secs(1));
+        assert_eq!(tally_keys(world, other).len(), before.len() + 5);
+        world.crash(crashed);
+        world.run_for(secs(40));
+        assert_eq!(tally_keys(world, other), before);
+    });
+}

@@ -3,12 +3,16 @@
 //! - `tally`: the test actor and its event log
 //! - `calls`: messages, snapshots and panics; `failover`: hosts that crash, pause, are partitioned
 //!   or leave
+//! - `results`: saves and awards; `supervision`: panics and full mailboxes; `events`
+//! - `deploys`: rebalancing, capacity, draining, and hosts of an incompatible version
 //! - `pools`, `queues`: matchmaking; `locks`, `leaderboards`
 //! - `storm`: all of it under random faults
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
 
 mod calls;
+mod deploys;
+mod events;
 mod failover;
 mod leaderboards;
 mod locks;
@@ -16,4 +20,5 @@ mod pools;
 mod queues;
 mod results;
 mod storm;
+mod supervision;
 mod tally;

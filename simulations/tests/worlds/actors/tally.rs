@@ -20,6 +20,9 @@ pub(super) const NODES: [&str; 3] = ["n0", "n1", "n2"];
 /// Restoring from a snapshot with this count panics.
 pub(super) const POISON: u64 = 1 << 40;
 
+/// With this count, the timer panics.
+pub(super) const TICK_POISON: u64 = 1 << 41;
+
 thread_local! {
     /// Each world has a thread of its own.
     pub(super) static LOG: RefCell<Vec<LogEntry>> = RefCell::default();
@@ -49,6 +52,8 @@ pub(super) enum TallyCommand {
     AddAfter(u64),
     /// Forwards a call along this chain of actors.
     Forward(Vec<String>),
+    /// Emits this text to these players.
+    Whisper(Vec<String>, String),
     Award,
     Close,
     Panic,
@@ -68,6 +73,12 @@ impl Tally {
         });
     }
 
+    fn check_count(&self, ctx: &mut Context<Self>) {
+        if self.count == TICK_POISON {
+            ctx.run_later(secs(1) / 20, |_, _| panic!("a poisoned\ntick"));
+        }
+    }
+
     fn add(&mut self, amount: u64) -> u64 {
         self.count += amount;
         self.here.emit(&self.count.to_string());
@@ -84,6 +95,7 @@ impl Actor for Tally {
         if self.here.pool().is_none() {
             ctx.run_interval(secs(1) / 10, |tally, _| tally.log("tick"));
         }
+        self.check_count(ctx);
     }
 
     fn stopped(&mut self, _: &mut Context<Self>) {
@@ -117,6 +129,7 @@ impl Hosted for Tally {
     }
 
     fn left(&mut self, player: &str, _: &mut Context<Self>) {
+        assert!(player != "cursed", "`left` has a bug");
         self.here.emit(&format!("-{player}"));
     }
 }
@@ -128,7 +141,11 @@ impl Handler<TallyCommand> for Tally {
         let mut wait = async { 0 }.boxed_local();
         match command {
             TallyCommand::Read => {}
-            TallyCommand::Add(amount) => _ = self.add(amount),
+            TallyCommand::Add(amount) => {
+                self.add(amount);
+                self.check_count(ctx);
+            }
+            TallyCommand::Whisper(players, text) => self.here.emit_to(players, &text),
             TallyCommand::Mark(text) => {
                 self.log(&format!("mark {text}"));
                 self.add(1);
