@@ -33,6 +33,7 @@ mod manual {
         Presence: "../docs/presence.md",
         Rooms: "../docs/rooms.md",
         Requests: "../docs/requests.md",
+        ActorOperations: "../docs/actor-operations.md",
         Actors: "../docs/actors.md",
         Rankings: "../docs/rankings.md",
         Recipes: "../docs/recipes.md",
