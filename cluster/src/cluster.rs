@@ -32,6 +32,7 @@ use crate::net::event_queue::EventSender;
 use crate::net::hub::Hub;
 use crate::net::{Datagrams, Listener, World, listener};
 use crate::ports;
+use crate::probe::Probe;
 
 /// Attempts to find a port that is free for both TCP and UDP, when the operating system chooses the
 /// port.
@@ -95,12 +96,13 @@ impl Cluster {
         let (events, receiver) = EventSender::new();
         let (started_tx, started) = oneshot::channel();
         // From here on an early return drops the cluster, and with it every task.
-        let (to_links, fallback) = Gossip::fallback_channel();
+        let (senders, receivers) = Gossip::channels();
         let cluster = Self {
-            hub: Rc::new(Hub::new(config, world, events, started_tx, to_links)),
+            hub: Rc::new(Hub::new(config, world, events, started_tx, senders)),
         };
         let hub = &cluster.hub;
-        hub.spawn(forward_tcp_fallback(Rc::clone(hub), fallback));
+        hub.spawn(forward_tcp_fallback(Rc::clone(hub), receivers.to_links));
+        hub.spawn(forward_probes(Rc::clone(hub), receivers.probes));
         let pumping = Rc::clone(hub);
         hub.spawn(async move { pumping.events.pump().await });
         hub.spawn(listener::run(Rc::clone(hub), listener));
@@ -308,6 +310,13 @@ async fn forward_tcp_fallback(hub: Rc<Hub>, mut fallback: mpsc::Receiver<Fallbac
     }
 }
 
+/// Passes received liveness probes to the core until the node stops.
+async fn forward_probes(hub: Rc<Hub>, mut probes: mpsc::Receiver<(SocketAddr, Probe)>) {
+    while let Some((from, probe)) = probes.recv().await {
+        hub.drive(|core, _| core.handle_probe(from, probe));
+    }
+}
+
 /// The main loop: feeds gossip and time to the core, and supervises the gossip task.
 async fn run_main_loop(hub: Rc<Hub>, datagrams: Arc<dyn Datagrams>) {
     let mut rounds = interval(hub.config.gossip_interval);
@@ -358,7 +367,7 @@ async fn start_gossip(hub: &Hub, datagrams: &Arc<dyn Datagrams>) -> Result<LiveW
         &hub.me(),
         Arc::clone(datagrams),
         counters,
-        hub.to_links.clone(),
+        hub.gossip_senders.clone(),
     )
     .await
     .map_err(|error| error.to_string())?;

@@ -17,7 +17,11 @@ use crate::member::{GoneReason, Member};
 pub enum ClusterEvent {
     /// A member is seen for the first time, or again after it was Down.
     MemberUp(Member),
-    /// A member has not responded for the detection time.
+    /// There is evidence that this incarnation has ended: no node can reach it and its port is
+    /// closed, or a newer one has appeared. `MemberDown` or `MemberGone` follows. A partition can
+    /// produce the same evidence.
+    MemberCrashed(Origin),
+    /// A member has crashed, or has not responded for the detection time.
     MemberDown(Member),
     /// A member will not come back under this incarnation.
     MemberGone(Member, GoneReason),
@@ -83,6 +87,9 @@ pub enum ClusterEvent {
     /// This node has compared its clock with its peers' clocks, and has corrected it. Reported
     /// once.
     ClockCompared,
+    /// The wall clock has advanced further than the monotonic clock: it was set, or the machine was
+    /// suspended. Cluster time does not follow the jump.
+    ClockJumped,
     /// This node cannot continue, because another live process has taken its name.
     Superseded {
         /// The process that now has the name.

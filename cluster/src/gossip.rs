@@ -39,6 +39,7 @@ use crate::knobs::Knob;
 use crate::limits::{HARD_MAX_INCARNATIONS, MAX_BROKEN_LINKS, MAX_DATAGRAM_BYTES};
 use crate::member::Member;
 use crate::network::Datagrams;
+use crate::probe::Probe;
 
 /// How long chitchat remembers a dead incarnation; digests omit it after half of this time. A node
 /// that returns later is rediscovered. Our own membership table remembers it for the whole grace
@@ -65,6 +66,24 @@ const DIGEST_VERSIONS_BYTES: usize = 24;
 /// like datagrams.
 const MAX_FALLBACK_MESSAGES: usize = 256;
 
+/// The capacity of the queue of received liveness probes. Excess probes are dropped.
+const MAX_QUEUED_PROBES: usize = 1_024;
+
+/// The channels on which the gossip socket passes on what is not for chitchat.
+#[derive(Debug, Clone)]
+pub(crate) struct GossipSenders {
+    /// Gossip that must be sent over a link.
+    to_links: mpsc::Sender<FallbackMessage>,
+    /// Received liveness probes, with their source addresses.
+    probes: mpsc::Sender<(SocketAddr, Probe)>,
+}
+
+/// The receiving ends of [`GossipSenders`].
+pub(crate) struct GossipReceivers {
+    pub(crate) to_links: mpsc::Receiver<FallbackMessage>,
+    pub(crate) probes: mpsc::Receiver<(SocketAddr, Probe)>,
+}
+
 /// A gossip message that is carried over a link (the TCP fallback).
 #[derive(Debug)]
 pub(crate) struct FallbackMessage {
@@ -78,6 +97,7 @@ pub(crate) struct FallbackMessage {
 /// A running chitchat under one identity. Dropping it stops it at once.
 pub(crate) struct Gossip {
     handle: ChitchatHandle,
+    datagrams: Arc<dyn Datagrams>,
     from_links: mpsc::Sender<FallbackMessage>,
     known: Arc<KnownIds>,
 }
@@ -88,18 +108,18 @@ impl Gossip {
         me: &Member,
         datagrams: Arc<dyn Datagrams>,
         counters: Arc<DatagramCounters>,
-        to_links: mpsc::Sender<FallbackMessage>,
+        senders: GossipSenders,
     ) -> anyhow::Result<Self> {
         let (from_links, fallback) =
             mpsc::channel(Knob::FallbackMessages.cap(MAX_FALLBACK_MESSAGES));
         let known = Arc::new(KnownIds::default());
         let transport = GossipTransport {
             node: config.node.clone(),
-            datagrams,
+            datagrams: Arc::clone(&datagrams),
             counters,
             known: Arc::clone(&known),
             cluster: cluster_id(config).into(),
-            to_links,
+            senders,
             from_links: Arc::new(Mutex::new(Some(fallback))),
         };
         let keys = vec![
@@ -109,18 +129,30 @@ impl Gossip {
         let handle = spawn_chitchat(chitchat_config(config, me), keys, &transport).await?;
         Ok(Self {
             handle,
+            datagrams,
             from_links,
             known,
         })
     }
 
-    /// Creates the TCP fallback channel. Gossip sends to it, and the receiver forwards the messages
-    /// to links.
-    pub(crate) fn fallback_channel() -> (
-        mpsc::Sender<FallbackMessage>,
-        mpsc::Receiver<FallbackMessage>,
-    ) {
-        mpsc::channel(Knob::FallbackMessages.cap(MAX_FALLBACK_MESSAGES))
+    /// Creates the channels from the gossip socket, which outlast a restart of gossip.
+    pub(crate) fn channels() -> (GossipSenders, GossipReceivers) {
+        let to_links = mpsc::channel(Knob::FallbackMessages.cap(MAX_FALLBACK_MESSAGES));
+        let probes = mpsc::channel(MAX_QUEUED_PROBES);
+        let senders = GossipSenders {
+            to_links: to_links.0,
+            probes: probes.0,
+        };
+        let receivers = GossipReceivers {
+            to_links: to_links.1,
+            probes: probes.1,
+        };
+        (senders, receivers)
+    }
+
+    /// Sends a liveness probe. A probe that cannot be sent counts as lost.
+    pub(crate) async fn send_probe(&self, to: SocketAddr, probe: Probe) {
+        let _ = self.datagrams.send_to(&probe.encode(), to).await;
     }
 
     /// Delivers a gossip message that arrived over a link.
@@ -368,7 +400,7 @@ struct GossipTransport {
     counters: Arc<DatagramCounters>,
     known: Arc<KnownIds>,
     cluster: Arc<str>,
-    to_links: mpsc::Sender<FallbackMessage>,
+    senders: GossipSenders,
     /// Taken by the only socket that is opened.
     from_links: Arc<Mutex<Option<mpsc::Receiver<FallbackMessage>>>>,
 }
@@ -409,7 +441,7 @@ impl GossipSocket {
     /// Sends `outgoing` over the link to the node at `peer_addr`, if there is one.
     fn send_over_link(&self, peer_addr: SocketAddr, is_udp_blocked: bool) {
         let message = Bytes::copy_from_slice(&self.outgoing);
-        let _ = self.transport.to_links.try_send(FallbackMessage {
+        let _ = self.transport.senders.to_links.try_send(FallbackMessage {
             peer_addr,
             message,
             is_udp_blocked,
@@ -420,21 +452,31 @@ impl GossipSocket {
     async fn next_message(
         &mut self,
     ) -> std::io::Result<(SocketAddr, Result<ChitchatMessage, &'static str>)> {
-        tokio::select! {
-                   biased;
-                   Some(FallbackMessage { peer_addr, message, .. }) = self.from_links.recv() => {
-                       self.reply_over_link = true;
-        self.fallback.record_link_message(peer_addr, self.opened_at.elapsed());
-                       Ok((peer_addr, self.transport.parse(&message)))
-                   }
-                   received = self.transport.datagrams.recv_from(&mut self.incoming) => {
-                       let (length, from) = received?;
-                       self.reply_over_link = false;
-                       self.fallback.record_datagram(from);
-                       self.transport.counters.udp_blocked.lock().unwrap_or_else(PoisonError::into_inner).remove(&from);
-                       Ok((from, self.transport.parse(self.incoming.get(..length).unwrap_or_default())))
-                   }
-               }
+        loop {
+            let (length, from) = tokio::select! {
+                biased;
+                Some(FallbackMessage { peer_addr, message, .. }) = self.from_links.recv() => {
+                    self.reply_over_link = true;
+                    self.fallback.record_link_message(peer_addr, self.opened_at.elapsed());
+                    return Ok((peer_addr, self.transport.parse(&message)));
+                }
+                received = self.transport.datagrams.recv_from(&mut self.incoming) => received?,
+            };
+            let datagram = self.incoming.get(..length).unwrap_or_default();
+            if let Some(probe) = Probe::parse(datagram) {
+                let _ = self.transport.senders.probes.try_send((from, probe));
+                continue;
+            }
+            self.reply_over_link = false;
+            self.fallback.record_datagram(from);
+            self.transport
+                .counters
+                .udp_blocked
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .remove(&from);
+            return Ok((from, self.transport.parse(datagram)));
+        }
     }
 }
 
@@ -624,7 +666,7 @@ mod tests {
             counters: Arc::default(),
             known: Arc::default(),
             cluster: "demo".into(),
-            to_links: mpsc::channel(1).0,
+            senders: Gossip::channels().0,
             from_links: Arc::default(),
         }
     }

@@ -11,7 +11,7 @@
 //! - [`id`], [`clock`]: the origin and the timestamp of a write
 //! - [`codec`]: binary serialization; [`ports`]: port ranges
 //! - [`rendezvous`]: the choice of a key's home node
-//! - [`member`]: a member's identity and state
+//! - [`member`]: a member's identity and state; [`probe`]: liveness probes
 //! - [`keyring`]: cluster keys; [`config`]: settings
 //! - [`link`]: frames, handshake decisions and the bounded outbox
 //! - [`event`]: the events reported to the layer above; `error`: startup errors
@@ -49,6 +49,7 @@ pub mod member;
 pub mod net;
 mod network;
 pub mod ports;
+pub mod probe;
 pub mod rendezvous;
 pub mod timing;
 

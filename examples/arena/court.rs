@@ -12,7 +12,7 @@ const SERVE_SPEED: f64 = 0.012;
 const MAX_SPEED: f64 = 0.05;
 
 /// Steps for which the ball rests before a serve.
-pub(crate) const SERVE_DELAY_STEPS: u32 = 30;
+const SERVE_DELAY_STEPS: u32 = 30;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Court {

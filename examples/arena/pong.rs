@@ -7,7 +7,7 @@ use actix::prelude::*;
 use headcount::actors::{Calls, Here, Hosted};
 use serde::{Deserialize, Serialize};
 
-use crate::court::{Court, SERVE_DELAY_STEPS};
+use crate::court::Court;
 
 const STEP: Duration = Duration::from_millis(33);
 
@@ -42,8 +42,7 @@ impl Hosted for Pong {
     }
 
     fn begin(here: Here<Self>, saved: Option<Court>) -> Self {
-        let mut court = saved.unwrap_or_else(Court::new);
-        court.rest = SERVE_DELAY_STEPS; // pause, so that the players can find the ball again
+        let court = saved.unwrap_or_else(Court::new);
         Self { here, court }
     }
 

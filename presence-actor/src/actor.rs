@@ -314,7 +314,9 @@ impl PresenceActor {
             | ClusterEvent::Frame { .. }
             | ClusterEvent::Excluded(_)
             | ClusterEvent::SeedsTried { .. }
+            | ClusterEvent::MemberCrashed(_)
             | ClusterEvent::ClockCompared
+            | ClusterEvent::ClockJumped
             | ClusterEvent::Refused
             | ClusterEvent::Alone { .. } => {}
         }

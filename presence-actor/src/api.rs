@@ -73,9 +73,9 @@ use crate::values::Values;
 ///   reads the producer's. This includes their atomic commands on other home nodes. It requires
 ///   release 0.1.3 or later on all nodes.
 /// - If the home node fails, the call is retried on the next home node with the same call ID once
-///   the failure is detected (`detection_time`). The new home node first catches up with all
-///   remaining nodes. A command is therefore not executed again, nor an element popped again, if
-///   any of them has received the first result.
+///   the failure is detected. The new home node first catches up with all remaining nodes. A
+///   command is therefore not executed again, nor an element popped again, if any of them has
+///   received the first result.
 /// - Two nodes are never the home node of a key at the same time as long as some node can reach
 ///   both: each node grants a one-second lease to one membership view at a time. This requires
 ///   clocks that run at about the same rate, but not synchronized clocks.

@@ -11,6 +11,7 @@ impl Core {
     /// Answers a hello. If a link request is accepted, the shell calls
     /// [`handle_accepted`](Self::handle_accepted) after sending the answer.
     pub fn handle_hello(&mut self, hello: &Hello, version: u16) -> HelloReply {
+        self.crash_detection.cancel(hello.member.origin());
         let me = self.me.clone();
         let notice = hello
             .notice

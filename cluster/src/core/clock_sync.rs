@@ -26,6 +26,9 @@ use crate::timing::DISCOVERY_ROUNDS;
 /// The largest difference between the median and the corrected clock that is ignored.
 const TOLERANCE_MS: u64 = 50;
 
+/// The longest suspension of the machine that the safety margin of a home node's lease covers.
+const MAX_HARMLESS_JUMP_MS: i64 = 500;
+
 /// A clock further from the median than this causes a warning.
 const MAX_SKEW_MS: u64 = 1_000;
 
@@ -161,6 +164,9 @@ impl Core {
         let step_ms = wall.0.wrapping_sub(expected.0) as i64;
         let is_stepped = step_ms.unsigned_abs() > TOLERANCE_MS;
         if is_stepped {
+            if step_ms > MAX_HARMLESS_JUMP_MS {
+                self.emit(ClusterEvent::ClockJumped);
+            }
             self.clock_sync.correction.by_ms =
                 self.clock_sync.correction.by_ms.saturating_sub(step_ms);
             for clock in self

@@ -4,7 +4,8 @@
 //! Gone. If that produces no link, because the dialing node does not know the other node or cannot
 //! reach it, the node with the larger name dials too. Neither dials while a link exists. A *dial*
 //! is one connection attempt with its handshake. Its purpose is to probe a seed, to establish a
-//! link, or to tell a process that its incarnation has been declared Gone.
+//! link, to check whether a member has crashed, or to tell a process that its incarnation has been
+//! declared Gone.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -37,7 +38,9 @@ pub enum DialResult {
     Accepted(Member, u16),
     /// The remote node refused this one.
     Refused(Refusal),
-    /// No headcount node answered, for this reason.
+    /// The connection was refused, with this error: nothing listens there, or a firewall rejects it.
+    PortClosed(String),
+    /// No headcount node answered, for any other reason.
     Unreachable(String),
 }
 
@@ -59,6 +62,8 @@ pub(super) enum DialPurpose {
     Link(NodeId),
     /// To notify an incarnation that it is Gone.
     Notice(Origin),
+    /// To test an incarnation's port, for the crash check with this number.
+    CrashCheck(Origin, u64),
 }
 
 /// The redial state for one incarnation of a peer.
@@ -95,7 +100,7 @@ impl Core {
         notice: Option<GoneNotice>,
     ) {
         let intent = match purpose {
-            DialPurpose::Probe(_) => Intent::Join,
+            DialPurpose::Probe(_) | DialPurpose::CrashCheck(..) => Intent::Join,
             DialPurpose::Link(_) => Intent::Link,
             DialPurpose::Notice(_) => Intent::GoneNotice,
         };
@@ -160,6 +165,10 @@ impl Core {
                 self.set_timer(NOTICE_INTERVAL, Timer::Notice(origin));
                 None
             }
+            DialPurpose::CrashCheck(origin, check) => {
+                self.handle_check_dial(origin, check, &result);
+                None
+            }
             DialPurpose::Link(node) => self.handle_link_dial(number, &node, &identity, result),
         }
     }
@@ -213,7 +222,7 @@ impl Core {
                 self.handle_refusal(node, identity, &refusal);
                 refusal.to_string()
             }
-            DialResult::Unreachable(reason) => reason,
+            DialResult::PortClosed(reason) | DialResult::Unreachable(reason) => reason,
         };
         self.record_dial_failure(node, &failed);
         self.schedule_redial(node);

@@ -118,6 +118,7 @@ impl Core {
         });
         self.outputs.push_back(Output::GossipWith(peer.addr));
         self.check_link(&peer.node, link.number());
+        self.update_checks_for_link(&link);
         Some(link)
     }
 
@@ -165,6 +166,7 @@ impl Core {
                 self.log.record_early_silence(self.now, link.peer());
             }
             self.drop_link(&link.peer().node, reason);
+            self.check_lost_peer(link);
         }
     }
 
@@ -187,7 +189,11 @@ impl Core {
 
     /// Closes the link to a node, if there is one.
     pub(super) fn drop_link(&mut self, node: &NodeId, reason: &str) {
-        if let Some(ActiveLink { link, .. }) = self.links.remove(node) {
+        if let Some(ActiveLink { link, clock, .. }) = self.links.remove(node) {
+            if let Some(clock) = clock {
+                self.crash_detection
+                    .record_round_trip(link.peer().origin(), clock.round_trip);
+            }
             self.stop_link(&link, reason);
             self.report_link_down(&link, reason, false);
         }

@@ -1,9 +1,10 @@
 //! The membership state machine: which nodes this node considers Up, Down and Gone.
 //!
-//! A member is alive while gossip reports it or its link delivers data. The inputs are gossip's
-//! live set, evidence from links (a handshake, data, a leave) and the time. The outputs are
-//! [`MembershipEvent`]s. The shells handle gossip, sockets and timers. Each incarnation moves from
-//! Up to Down, and from there to Up or Gone. Invariants, which tests cite by number:
+//! A member is alive while gossip reports it or its link delivers data, unless there is evidence of
+//! a crash. The inputs are gossip's live set, evidence from links (a handshake, data, a leave, a
+//! crash) and the time. The outputs are [`MembershipEvent`]s. The shells handle gossip, sockets and
+//! timers. Each incarnation moves from Up to Down, and from there to Up or Gone. Invariants, which
+//! tests cite by number:
 //! 1. a Gone incarnation never returns, for as long as the list of Gone incarnations (the *fence*)
 //!    remembers it;
 //! 2. each name has at most one incarnation that is not Gone, and it is the highest that was seen;
@@ -65,9 +66,19 @@ struct MemberEntry {
     contact_until: Duration,
     up_since: Duration,
     down_since: Option<Duration>,
+    /// Set while it is Down because of a crash.
+    crash: Option<Crash>,
     /// The members to which it reports having no link. Version 0.1.0 reports nothing.
     broken_links: Option<BTreeSet<Origin>>,
     version: Option<String>,
+}
+
+/// Gossip reports a crashed member as alive for seconds, and peers still relay its last heartbeats.
+/// So only a handshake brings it back, or a heartbeat that arrives too late to be one of those.
+#[derive(Debug)]
+struct Crash {
+    ignore_heartbeats_until: Duration,
+    last_heartbeat: Option<u64>,
 }
 
 /// A membership change.
@@ -77,6 +88,8 @@ pub enum MembershipEvent {
     Up(Member),
     /// The member has stopped responding.
     Down(Member),
+    /// The member is Down, because there is evidence that its process has exited.
+    Crashed(Member),
     /// Will not come back under this incarnation.
     Gone(Member, GoneReason),
     /// A newer live process has this node's own name. Emitted once.
@@ -148,6 +161,46 @@ impl Membership {
             && let Some(entry) = self.admit(member)
         {
             entry.contact_until = entry.contact_until.max(alive_until);
+        }
+    }
+
+    /// Marks a member Down at once, because no node can reach it and its port is closed.
+    pub fn handle_crash(&mut self, now: Duration, member: &Member) {
+        self.advance(now);
+        let entry = self.members.get_mut(&member.node);
+        if let Some(entry) = entry.filter(|entry| entry.member == *member)
+            && entry.down_since.is_none()
+        {
+            entry.down_since = Some(now);
+            entry.crash = Some(Crash {
+                ignore_heartbeats_until: now + self.detection_time,
+                last_heartbeat: None,
+            });
+            self.events
+                .push_back(MembershipEvent::Crashed(member.clone()));
+        }
+    }
+
+    /// Handles the number of each incarnation's latest gossip heartbeat, which can show that a
+    /// member has not crashed after all.
+    pub fn handle_heartbeats(&mut self, now: Duration, heartbeats: &[(Origin, u64)]) {
+        let mut alive = Vec::new();
+        for entry in self.members.values_mut() {
+            let Some(crash) = &mut entry.crash else {
+                continue;
+            };
+            let origin = entry.member.origin();
+            let Some((_, number)) = heartbeats.iter().find(|(of, _)| *of == origin) else {
+                continue;
+            };
+            let last = crash.last_heartbeat.replace(*number);
+            if now >= crash.ignore_heartbeats_until && last.is_some_and(|last| last < *number) {
+                entry.crash = None;
+                alive.extend(entry.in_gossip.then(|| entry.member.clone()));
+            }
+        }
+        for member in alive {
+            self.admit(&member);
         }
     }
 
@@ -334,7 +387,11 @@ impl Membership {
             self.observe_leave(member);
             return;
         }
-        match self.admit(member) {
+        let entry = match self.members.get_mut(&member.node) {
+            Some(entry) if entry.crash.is_some() && entry.member == *member => Some(entry),
+            Some(_) | None => self.admit(member),
+        };
+        match entry {
             Some(entry) => {
                 entry.in_gossip = true;
                 entry.broken_links.clone_from(&live_node.broken_links);
@@ -399,12 +456,14 @@ impl Membership {
                 contact_until: Duration::ZERO,
                 up_since: now,
                 down_since: None,
+                crash: None,
                 broken_links: None,
                 version: None,
             }
         });
         if entry.down_since.take().is_some() {
             entry.up_since = now;
+            entry.crash = None;
             events.push_back(MembershipEvent::Up(member.clone()));
         }
         Some(entry)
@@ -550,7 +609,34 @@ mod tests {
         }
     }
 
-    use MembershipEvent::{Down, Gone, Superseded, Up};
+    use MembershipEvent::{Crashed, Down, Gone, Superseded, Up};
+
+    #[test]
+    fn gossip_revives_a_crashed_member_only_with_a_late_heartbeat() {
+        let mut harness = Harness::new();
+        let b = member("b", 1);
+        harness.see(std::slice::from_ref(&b));
+        harness.core.handle_crash(harness.now, &b);
+        assert_eq!(harness.events(), [Crashed(b.clone())]);
+        for (heartbeat, expected) in [(7, None), (8, None), (8, None), (9, Some(Up(b.clone())))] {
+            assert_eq!(harness.run(seconds(1)), []);
+            assert_eq!(harness.see(std::slice::from_ref(&b)), []);
+            harness
+                .core
+                .handle_heartbeats(harness.now, &[(b.origin(), heartbeat)]);
+            assert_eq!(harness.events().pop(), expected, "{:?}", harness.now);
+        }
+    }
+
+    #[test]
+    fn a_handshake_revives_a_crashed_member_at_once() {
+        let mut harness = Harness::new();
+        let b = member("b", 1);
+        harness.see(std::slice::from_ref(&b));
+        harness.core.handle_crash(harness.now, &b);
+        harness.core.handle_contact(harness.now, &b);
+        assert_eq!(harness.events(), [Crashed(b.clone()), Up(b)]);
+    }
 
     #[test]
     fn a_member_goes_up_down_and_up_again() {
@@ -847,6 +933,7 @@ mod tests {
         See(Vec<(u8, u64, bool)>),
         Contact(u8, u64),
         Leave(u8, u64),
+        Crash(u8, u64),
         Wait(u64),
     }
 
@@ -856,6 +943,7 @@ mod tests {
             4 => proptest::collection::vec((0_u8..3, 0_u64..4, proptest::bool::weighted(0.1)), 0..4).prop_map(Step::See),
             1 => who().prop_map(|(node, incarnation)| Step::Contact(node, incarnation)),
             1 => who().prop_map(|(node, incarnation)| Step::Leave(node, incarnation)),
+            1 => who().prop_map(|(node, incarnation)| Step::Crash(node, incarnation)),
             2 => (0_u64..400).prop_map(Step::Wait),
         ]
     }
@@ -880,6 +968,7 @@ mod tests {
                         harness.core.handle_contact(harness.now, &named(node, incarnation));
                     }
                     Step::Leave(node, incarnation) => harness.core.handle_leave(named(node, incarnation).origin()),
+                    Step::Crash(node, incarnation) => harness.core.handle_crash(harness.now, &named(node, incarnation)),
                     Step::Wait(seconds) => {
                         harness.now += Duration::from_secs(seconds);
                         harness.core.handle_tick(harness.now);
@@ -891,7 +980,7 @@ mod tests {
                             prop_assert!(!gone.contains(&member), "invariant 1");
                             prop_assert_ne!(announced.insert(member, true), Some(true));
                         }
-                        Down(member) => prop_assert_eq!(announced.insert(member, false), Some(true)),
+                        Down(member) | Crashed(member) => prop_assert_eq!(announced.insert(member, false), Some(true)),
                         Gone(member, _) => {
                             prop_assert!(announced.remove(&member).is_some(), "invariant 3");
                             prop_assert!(gone.insert(member), "invariant 3");

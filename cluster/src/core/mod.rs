@@ -17,6 +17,7 @@
 //! - `dialing`: outbound connections, and which node of a pair dials; `accepting`: inbound
 //!   handshakes
 //! - `links`: link registration, heartbeats and closing
+//! - `crash_detection`: the evidence that a member's process has exited
 //! - `clock_sync`: cluster time
 //! - [`tcp_fallback`]: TCP fallback for gossip
 //! - `reachability`: broken links, and the nodes that are excluded because of them
@@ -26,6 +27,7 @@
 
 mod accepting;
 mod clock_sync;
+mod crash_detection;
 mod dialing;
 mod leave;
 mod links;
@@ -47,6 +49,7 @@ use rand::{RngExt, SeedableRng};
 
 pub use self::clock_sync::ClockSample;
 use self::clock_sync::ClockSync;
+use self::crash_detection::CrashDetection;
 pub use self::dialing::DialResult;
 use self::dialing::{Dialer, PendingDial};
 pub use self::leave::LeaveOutcome;
@@ -65,6 +68,7 @@ use crate::id::{Incarnation, NodeId, Origin};
 use crate::link::Link;
 use crate::link::handshake::Hello;
 use crate::member::{GoneReason, Member, MemberDetails, MemberState};
+use crate::probe::Probe;
 
 /// An action for the shell to perform.
 #[derive(Debug)]
@@ -90,6 +94,8 @@ pub enum Output {
     StartGossip,
     /// Begin a gossip exchange with an address.
     GossipWith(SocketAddr),
+    /// Send a liveness probe as a datagram, from the gossip socket.
+    SendProbe(SocketAddr, Probe),
     /// Publish by gossip that this node has left.
     PublishLeft,
     /// Publish by gossip the live nodes to which this node has no link, replacing the previous set.
@@ -133,6 +139,8 @@ enum Timer {
     Reincarnate,
     /// Check whether the graceful leave has finished.
     Leave,
+    /// Probe the members that may have crashed.
+    CrashChecks,
 }
 
 /// The cluster protocol state of one node.
@@ -148,6 +156,7 @@ pub struct Core {
     /// Incarnations whose last link was lost and not replaced, so that nothing proves they are
     /// alive.
     lost_links: BTreeSet<Origin>,
+    crash_detection: CrashDetection,
     reachability: Reachability,
     clock_sync: ClockSync,
     last_link: u64,
@@ -189,6 +198,7 @@ impl Core {
             me,
             links: BTreeMap::new(),
             lost_links: BTreeSet::new(),
+            crash_detection: CrashDetection::default(),
             reachability: Reachability::default(),
             clock_sync: ClockSync::new(wall, now),
             last_link: 0,
@@ -281,6 +291,7 @@ impl Core {
                 Timer::CheckLink(node, number) => self.check_link(&node, number),
                 Timer::Reincarnate => self.reincarnate_if_requested(),
                 Timer::Leave => {}
+                Timer::CrashChecks => self.advance_checks(),
             }
         }
     }
@@ -320,6 +331,14 @@ impl Core {
         self.now = self.now.max(now);
         self.log_pause();
         self.membership.handle_live(self.now, live);
+        self.process_membership_events();
+    }
+
+    /// Handles the number of each incarnation's latest gossip heartbeat.
+    pub fn handle_heartbeats(&mut self, now: Duration, heartbeats: &[(Origin, u64)]) {
+        self.now = self.now.max(now);
+        self.record_heartbeats(heartbeats);
+        self.membership.handle_heartbeats(self.now, heartbeats);
         self.process_membership_events();
     }
 
@@ -371,15 +390,14 @@ impl Core {
                     self.emit(ClusterEvent::MemberUp(member));
                 }
                 MembershipEvent::Down(member) => {
-                    let (node, grace) = (&member.node, self.config.grace);
-                    let silent = format_args!(
-                        "{node} is not responding; its ephemeral entries are hidden until it \
-                         returns, and are removed if it does not return within {grace:?}. Restart \
-                         it if its process has exited; otherwise check its machine and network"
-                    );
-                    self.log
-                        .state_change(self.now, &member, Level::Warning, silent);
-                    self.emit(ClusterEvent::MemberDown(member));
+                    let advice = "Restart it if its process has exited; otherwise check its machine and network";
+                    self.handle_member_down(member, advice);
+                }
+                MembershipEvent::Crashed(member) => {
+                    self.emit(ClusterEvent::MemberCrashed(member.origin()));
+                    let advice = "Its port refuses connections, so its process has probably \
+                                  exited: restart it, or else check the firewalls";
+                    self.handle_member_down(member, advice);
                 }
                 MembershipEvent::Gone(member, reason) => self.handle_member_gone(member, reason),
                 MembershipEvent::Superseded(by) => self.handle_superseded(by),
@@ -390,7 +408,19 @@ impl Core {
         }
         if has_changed {
             self.sync_dialers();
+            self.answer_check_requests();
         }
+    }
+
+    fn handle_member_down(&mut self, member: Member, advice: &str) {
+        let (node, grace) = (&member.node, self.config.grace);
+        let line = format_args!(
+            "{node} is not responding; its ephemeral entries are hidden until it returns, and are \
+             removed if it does not return within {grace:?}. {advice}"
+        );
+        self.log
+            .state_change(self.now, &member, Level::Warning, line);
+        self.emit(ClusterEvent::MemberDown(member));
     }
 
     fn handle_member_gone(&mut self, member: Member, reason: GoneReason) {
@@ -405,6 +435,10 @@ impl Core {
             self.drop_link(&member.node, description);
         }
         self.remove_dialer(&member);
+        // An older version keeps using its lease when it reincarnates without a restart.
+        if self.crash_detection.forget(member.origin()) && reason == GoneReason::Superseded {
+            self.emit(ClusterEvent::MemberCrashed(member.origin()));
+        }
         self.emit(ClusterEvent::MemberGone(member, reason));
     }
 }

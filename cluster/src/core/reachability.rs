@@ -124,10 +124,10 @@ impl Core {
     }
 
     /// Records the numbers of the members' last gossip heartbeats.
-    pub fn handle_heartbeats(&mut self, now: Duration, heartbeats: &[(Origin, u64)]) {
+    pub(super) fn record_heartbeats(&mut self, heartbeats: &[(Origin, u64)]) {
         for (origin, number) in heartbeats {
             if let Some(health) = self.reachability.links.get_mut(origin) {
-                health.record_heartbeat(*number, now, &self.config);
+                health.record_heartbeat(*number, self.now, &self.config);
             }
         }
     }

@@ -309,7 +309,9 @@ impl Core {
             DialResult::Accepted(member, _) => ProbeOutcome::Accepted(vec![member]),
             DialResult::Refused(Refusal::Yourself) => ProbeOutcome::OwnAddress,
             DialResult::Refused(refusal) => ProbeOutcome::Refused(refusal),
-            DialResult::Unreachable(why) => ProbeOutcome::Unreachable(why),
+            DialResult::PortClosed(why) | DialResult::Unreachable(why) => {
+                ProbeOutcome::Unreachable(why)
+            }
         };
         let is_own_cluster = |refusal: &Refusal| {
             is_permanent(refusal) && !matches!(refusal, Refusal::OtherCluster { .. })

@@ -9,6 +9,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::clock::{ClockStatus, Correction, WallMs};
+use crate::id::Origin;
 
 /// The traffic class of a frame. Order is preserved within a class, but not between classes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,6 +56,21 @@ pub enum ControlFrame {
     /// A gossip message that cannot be delivered over UDP. Requires
     /// [`PROTOCOL_WITH_PINGS`](super::handshake::PROTOCOL_WITH_PINGS) or later.
     Gossip(Bytes),
+    /// Asks whether a member is unreachable from the peer too. Requires
+    /// [`PROTOCOL_WITH_PROBES`](super::handshake::PROTOCOL_WITH_PROBES) or later.
+    CheckRequest {
+        /// The member that may have crashed.
+        member: Origin,
+        /// A number chosen by the sender.
+        check: u64,
+    },
+    /// The reply to a check request. There is none if the member is reachable.
+    CheckConfirmed {
+        /// The member that is unreachable.
+        member: Origin,
+        /// The request's number.
+        check: u64,
+    },
 }
 
 impl ControlFrame {
@@ -66,6 +82,16 @@ impl ControlFrame {
             Self::LeaveAck => Bytes::from_static(&[3]),
             Self::Ping(number) => [&[4], &number.to_le_bytes()[..]].concat().into(),
             Self::Gossip(message) => [&[6], &message[..]].concat().into(),
+            Self::CheckRequest { member, check } => {
+                [&[8], &member.0.to_le_bytes()[..], &check.to_le_bytes()]
+                    .concat()
+                    .into()
+            }
+            Self::CheckConfirmed { member, check } => {
+                [&[9], &member.0.to_le_bytes()[..], &check.to_le_bytes()]
+                    .concat()
+                    .into()
+            }
             Self::Pong {
                 ping,
                 wall,
@@ -109,6 +135,14 @@ impl ControlFrame {
             }
             [6, message @ ..] => Ok(Self::Gossip(Bytes::copy_from_slice(message))),
             [7, fields @ ..] if let Some(pong) = parse_corrected_pong(fields) => Ok(pong),
+            [8, numbers @ ..] if let Some((member, check)) = parse_u64_pair(numbers) => {
+                let member = Origin(member);
+                Ok(Self::CheckRequest { member, check })
+            }
+            [9, numbers @ ..] if let Some((member, check)) = parse_u64_pair(numbers) => {
+                let member = Origin(member);
+                Ok(Self::CheckConfirmed { member, check })
+            }
             other => Err(FrameError::UnknownControl {
                 first_byte: other.first().copied(),
                 bytes: other.len(),

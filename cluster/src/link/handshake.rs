@@ -34,6 +34,10 @@ pub const PROTOCOL_WITH_PINGS: u16 = 2;
 /// [clock correction](crate::clock::Correction).
 pub const PROTOCOL_WITH_CORRECTIONS: u16 = 6;
 
+/// The first link protocol version in which nodes answer [liveness probes](crate::probe) and
+/// [check requests](super::frame::ControlFrame::CheckRequest).
+pub const PROTOCOL_WITH_PROBES: u16 = 6;
+
 /// What every handshake message begins with.
 const MAGIC: [u8; 8] = *b"\x89hdcnt\r\n";
 

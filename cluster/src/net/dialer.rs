@@ -32,12 +32,23 @@ pub(crate) enum DialError {
 }
 
 impl DialError {
-    /// Extracts the refusal if the handshake failed because the keys differ.
-    fn refusal(&self) -> Option<Refusal> {
-        let Self::Handshake(error) = self else {
-            return None;
-        };
-        error.get_ref()?.downcast_ref().cloned()
+    fn into_result(self) -> DialResult {
+        match &self {
+            Self::Connect(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                DialResult::PortClosed(self.to_string())
+            }
+            // The handshake failed because the keys differ.
+            Self::Handshake(error)
+                if let Some(refusal) = error.get_ref().and_then(|inner| inner.downcast_ref()) =>
+            {
+                DialResult::Refused(Refusal::clone(refusal))
+            }
+            Self::Connect(_)
+            | Self::ConnectTimeout(_)
+            | Self::Handshake(_)
+            | Self::HandshakeTimeout(_)
+            | Self::Protocol(_) => DialResult::Unreachable(self.to_string()),
+        }
     }
 }
 
@@ -60,13 +71,7 @@ pub(crate) async fn dial(hub: Rc<Hub>, number: u64, to: SocketAddr, hello: Box<H
             (Some(stream), DialResult::Accepted(member, version))
         }
         Ok((_, HelloReply::Refused(refusal))) => (None, DialResult::Refused(refusal)),
-        Err(error) => (
-            None,
-            error.refusal().map_or_else(
-                || DialResult::Unreachable(error.to_string()),
-                DialResult::Refused,
-            ),
-        ),
+        Err(error) => (None, error.into_result()),
     };
     let link = hub.drive(|core, now| core.handle_dial_result(now, number, result));
     if let (Some(stream), Some(link)) = (stream, link) {

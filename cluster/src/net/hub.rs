@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -27,7 +27,7 @@ use crate::config::ClusterConfig;
 use crate::core::{Core, Output};
 use crate::counters::ClusterStats;
 use crate::error::StartError;
-use crate::gossip::{DatagramCounters, FallbackMessage, Gossip};
+use crate::gossip::{DatagramCounters, Gossip, GossipSenders};
 use crate::member::Member;
 
 /// How long the main loop sleeps when the core has no timer pending.
@@ -44,8 +44,7 @@ pub(crate) struct Hub {
     /// Notified after the core was driven, because a graceful leave may have finished.
     pub(crate) progressed: Notify,
     pub(crate) datagram_counters: Arc<DatagramCounters>,
-    /// The TCP fallback channel, for gossip that cannot be delivered over UDP.
-    pub(crate) to_links: mpsc::Sender<FallbackMessage>,
+    pub(crate) gossip_senders: GossipSenders,
     pub(crate) pending: PendingHandshakes,
     pub(crate) admission: Admission,
     started_at: Instant,
@@ -65,7 +64,7 @@ impl Hub {
         world: World,
         events: EventSender,
         started: oneshot::Sender<Result<(), StartError>>,
-        to_links: mpsc::Sender<FallbackMessage>,
+        gossip_senders: GossipSenders,
     ) -> Self {
         let config = Rc::new(config);
         let core = Core::new(
@@ -79,7 +78,7 @@ impl Hub {
             wake: Notify::new(),
             progressed: Notify::new(),
             datagram_counters: Arc::default(),
-            to_links,
+            gossip_senders,
             pending: PendingHandshakes::default(),
             admission: Admission::new(),
             started_at: Instant::now(),
@@ -129,6 +128,11 @@ impl Hub {
                 self.spawn(dialer::dial(Rc::clone(self), number, to, hello));
             }
             Output::GossipWith(addr) => self.gossip_with(addr),
+            Output::SendProbe(to, probe) => {
+                if let Some(gossip) = self.gossip() {
+                    self.spawn(async move { gossip.send_probe(to, probe).await });
+                }
+            }
             Output::StartGossip => {
                 self.is_gossip_requested.set(true);
                 self.wake.notify_one();

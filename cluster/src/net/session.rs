@@ -148,6 +148,12 @@ async fn deliver(
                         );
                     });
                 }
+                ControlFrame::CheckRequest { member, check } => {
+                    hub.drive(|core, now| core.handle_check_request(now, link, member, check));
+                }
+                ControlFrame::CheckConfirmed { member, check } => {
+                    hub.drive(|core, now| core.handle_check_confirmed(now, link, member, check));
+                }
                 ControlFrame::Leave => return Ok(true),
                 ControlFrame::LeaveAck => {
                     link.mark_leave_acked();

@@ -15,6 +15,7 @@ impl State {
     pub fn handle_cluster(&mut self, event: &ClusterEvent, now: WallMs) {
         match event {
             ClusterEvent::MemberUp(member) => self.handle_member_up(member, now),
+            ClusterEvent::MemberCrashed(origin) => self.handle_member_crashed(*origin),
             ClusterEvent::MemberDown(member) => self.handle_member_down(member, now),
             ClusterEvent::MemberGone(member, reason) => {
                 self.handle_member_gone(member, *reason, now);
@@ -35,6 +36,7 @@ impl State {
             ClusterEvent::Reincarnated { new, .. } => self.handle_reincarnated(new, now),
             ClusterEvent::SeedsTried { accepted } => self.handle_seeds_tried(*accepted),
             ClusterEvent::ClockCompared => self.handle_clock_compared(now),
+            ClusterEvent::ClockJumped => self.discard_held_leases(now),
             ClusterEvent::Refused => self.handle_refused(),
             ClusterEvent::Alone { tried } => self.handle_alone(tried.clone()),
             ClusterEvent::Frame { .. }
@@ -57,6 +59,7 @@ impl State {
         let ix = self.replica.add_peer(member);
         self.replica.origins.get_mut(ix).is_member = true;
         self.atomic.timed_out.remove(&member.node);
+        self.atomic.crashed.remove(&member.origin());
         self.replica.change_status(ix, OriginStatus::Up, now);
         let peer = self.peers.get_or_add(member);
         if !peer.up {
@@ -65,6 +68,22 @@ impl State {
         }
         self.atomic_member_changed();
         self.update_readiness();
+    }
+
+    /// Stops waiting for the leases of a member that has crashed. With `majority` they must expire
+    /// instead, because a partition can look like a crash.
+    pub fn handle_member_crashed(&mut self, origin: Origin) {
+        if !self.requires_majority() {
+            self.atomic.crashed.insert(origin, self.uptime.uptime());
+            self.atomic.lease.release_grant(origin);
+            self.wake_atomic();
+        }
+    }
+
+    /// Whether an origin has recently crashed, so that its leases may be revoked before they
+    /// expire. Always `false` with `majority`.
+    pub fn has_crashed(&self, origin: Origin) -> bool {
+        self.atomic.crashed.contains_key(&origin)
     }
 
     /// Marks a member Down and hides its ephemeral entries.

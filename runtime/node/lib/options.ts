@@ -39,6 +39,7 @@ export interface NodeOptions {
   /** Persists the data in a subdirectory of this directory, named after the node. */
   dataDir?: string;
   gossipInterval?: Time;
+  /** How long a peer may be silent before it is down: 400 ms to 20 s, 3 s by default. A crash is detected sooner. */
   detectionTime?: Time;
   grace?: Time;
   homeRequires?: "any" | "majority";

@@ -104,6 +104,16 @@ impl NodeBuilder {
         self
     }
 
+    /// Sets how long a peer may be silent before it is Down: 400 ms to 20 s at the default gossip
+    /// interval, and 3 s by default. Use the same value on all nodes.
+    ///
+    /// A shorter time speeds up failover after a power loss or a partition, but a pause of that
+    /// length then counts as a failure. A crashed process is detected sooner in any case.
+    pub fn detection_time(mut self, time: Duration) -> Self {
+        self.config.detection_time = time;
+        self
+    }
+
     /// Sets how long peers keep the hidden ephemeral entries of an unresponsive node before
     /// removing them.
     pub fn grace(mut self, grace: Duration) -> Self {

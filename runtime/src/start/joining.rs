@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::Arc;
 
 use headcount_cluster::{Cluster, ClusterConfig, ClusterEvent, World};
 use headcount_presence::Limits;
@@ -11,6 +11,7 @@ use headcount_presence::core::{Restore, State};
 use tokio::sync::mpsc;
 
 use crate::config::Config;
+use crate::game::lease::renewal::LeaseTiming;
 use crate::node::NodeError;
 use crate::persistence::{self, DataFile, DiskStorage, FileStorage};
 
@@ -26,7 +27,7 @@ pub(super) struct Joined {
     pub(super) events: mpsc::Receiver<ClusterEvent>,
     pub(super) state: State,
     pub(super) file: Option<DataFile>,
-    pub(super) detection_time: Duration,
+    pub(super) lease_timing: LeaseTiming,
 }
 
 impl JoinConfig {
@@ -45,11 +46,12 @@ impl JoinConfig {
         world: World,
         simulated: Option<Box<dyn DiskStorage>>,
     ) -> Result<Joined, NodeError> {
-        let (seed, now, detection_time) = (
-            world.rng_seed,
-            world.clock.now(),
-            self.cluster.detection_time(),
-        );
+        let seed = world.rng_seed;
+        let now = world.clock.now();
+        let lease_timing = LeaseTiming {
+            detection_time: self.cluster.detection_time(),
+            clock: Arc::clone(&world.clock),
+        };
         // Prefer the port with the newest data file: overlapping restarts leave it under a later
         // port of the range.
         let name = self.cluster.node.clone();
@@ -64,7 +66,7 @@ impl JoinConfig {
                 events,
                 state,
                 file: None,
-                detection_time,
+                lease_timing,
             });
         };
         let storage = match simulated {
@@ -79,7 +81,7 @@ impl JoinConfig {
             cluster,
             events,
             file: Some(file),
-            detection_time,
+            lease_timing,
         })
     }
 }

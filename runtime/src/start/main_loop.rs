@@ -89,10 +89,16 @@ impl Runner {
                 member,
                 state,
                 reason,
-            } => self.node.member_cache.update_member(member, state, reason),
+            } => {
+                self.node.services.leases.handle_member_change();
+                self.node.member_cache.update_member(member, state, reason);
+            }
             PresenceEvent::DeclareGone(origin, reason) => self.cluster.declare_gone(origin, reason),
             PresenceEvent::ClockAssumed => self.cluster.trust_clock(),
-            PresenceEvent::Reincarnated(me) => self.node.member_cache.update_me(me),
+            PresenceEvent::Reincarnated(me) => {
+                self.node.services.leases.handle_reincarnation();
+                self.node.member_cache.update_me(me);
+            }
             PresenceEvent::Superseded(by) => return Some(StopReason::Superseded { by }),
         }
         None

@@ -115,7 +115,7 @@ async fn run(
         events,
         mut state,
         file,
-        detection_time,
+        lease_timing,
     } = match starting {
         Ok(joined) => joined,
         Err(error) => return drop(started.send(Err(error))),
@@ -159,7 +159,7 @@ async fn run(
         presence,
         Arc::clone(&dispatcher),
         threads,
-        detection_time,
+        lease_timing,
     ));
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {

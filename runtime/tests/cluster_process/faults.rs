@@ -11,6 +11,32 @@ use rustix::process::Signal;
 
 use crate::process::{cluster, state_of};
 
+/// The part of the log line for a Down node that only crash detection writes.
+pub(crate) const CRASH_DETECTED: &str = "Its port refuses connections";
+
+#[test]
+fn killed_nodes_are_detected_by_their_closed_ports() {
+    let [a, b, c, d] = cluster(["a", "b", "c", "d"]);
+    for node in [&a, &b] {
+        node.logs("linked with c");
+        node.logs("linked with d");
+    }
+    a.logs("linked with b");
+    c.signal(Signal::KILL);
+    d.signal(Signal::KILL);
+    let assert_detected = |at: &crate::process::Node, name: &str| {
+        let down = format!("{name} is not responding");
+        at.logs(&down);
+        at.logs(CRASH_DETECTED);
+        assert!(at.log_lines(&down)[0].contains(CRASH_DETECTED));
+    };
+    for (at, name) in [(&a, "c"), (&a, "d"), (&b, "c"), (&b, "d")] {
+        assert_detected(at, name);
+    }
+    b.kill();
+    assert_detected(&a, "b");
+}
+
 #[test]
 fn after_sigkill_ephemeral_entries_disappear_and_shared_entries_remain() {
     let [mut a, mut b, mut c] = cluster(["a", "b", "c"]);

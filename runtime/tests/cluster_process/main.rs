@@ -10,6 +10,7 @@
 //! - `commands`: replication of console commands
 //! - `joining`: live and dead seeds, and refusals
 //! - `faults`: crashes, pauses, restarts and graceful leaves
+//! - `firewall`: packet filters that look like a crash, in network namespaces
 //! - `cluster_size`: nodes that wait for the expected cluster size
 //! - `demo`: `headcount demo`
 //! - `emit`: `headcount emit`
@@ -42,6 +43,8 @@ mod demo;
 mod deploy;
 mod emit;
 mod faults;
+#[cfg(target_os = "linux")]
+mod firewall;
 mod full_shutdown;
 #[cfg(feature = "http")]
 mod http;

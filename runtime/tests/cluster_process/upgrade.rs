@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use rustix::process::Signal;
 
+use crate::faults::CRASH_DETECTED;
 use crate::process::{Node, Plan, state_of};
 
 /// The released binary, which `./test --long` builds.
@@ -156,4 +157,25 @@ fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
     assert_eq!(client.read_reply(), r#"*["message" "chat" "hello"]"#);
     assert!(new.ask("STATS").contains(&"links_lost:0".to_owned()));
     assert_eq!(old.ask("DIGEST"), new.ask("DIGEST"));
+}
+
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn beside_a_released_node_a_crash_takes_the_detection_time() {
+    let bare = ["a", "b", "old"].map(Plan::new);
+    let [a, b, old] = bare.clone().map(|plan| plan.seeds(&bare));
+    let mut nodes = vec![a.spawn(), b.spawn(), old.binary(released_binary()).spawn()];
+    for node in &mut nodes {
+        node.ready();
+        node.ask("SUBSCRIBE chat");
+    }
+    let mut ticket = 0;
+    assert_healthy(&mut nodes, &["(empty array)".to_owned()], &mut ticket);
+    // First the released node cannot confirm a crash, and then its own cannot be checked.
+    for name in ["b", "old"] {
+        nodes.remove(1).kill();
+        nodes[0].logs(&format!("{name} is not responding"));
+        assert_healthy(&mut nodes, &["(empty array)".to_owned()], &mut ticket);
+    }
+    assert!(nodes[0].log_lines(CRASH_DETECTED).is_empty());
 }

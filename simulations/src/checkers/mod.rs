@@ -11,6 +11,7 @@ mod causality;
 mod clock_bounds;
 mod concurrent_expiry;
 mod convergence;
+mod crash_detection;
 mod durability;
 mod ephemeral;
 mod expiry;
@@ -68,5 +69,6 @@ pub fn check(history: &History) -> Vec<Verdict> {
         leaks::check(history),
         limits::check(history),
         atomic::check_visibility(history),
+        crash_detection::check(history),
     ]
 }

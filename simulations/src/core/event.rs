@@ -42,6 +42,9 @@ pub(crate) enum Segment {
     Close(&'static str),
 }
 
+/// The close reason for a connection attempt that was refused.
+pub(crate) const PORT_CLOSED: &str = "the connection was refused";
+
 /// The timers of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Timer {

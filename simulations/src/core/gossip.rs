@@ -14,6 +14,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use headcount_cluster::core::membership::LiveNode;
+use headcount_cluster::probe::Probe;
 use headcount_cluster::{ClusterConfig, Member, Origin};
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt};
@@ -74,6 +75,7 @@ impl Table {
 #[derive(Debug)]
 pub(crate) struct Incarnation {
     pub(crate) member: Member,
+    origin: Origin,
     /// Each set of broken links that it published, with its heartbeat at the time.
     published: Vec<(u32, BTreeSet<Origin>)>,
 }
@@ -81,6 +83,7 @@ pub(crate) struct Incarnation {
 impl Incarnation {
     pub(crate) fn new(member: Member) -> Self {
         Self {
+            origin: member.origin(),
             member,
             published: Vec::new(),
         }
@@ -121,6 +124,8 @@ pub(crate) enum Message {
     Syn(Table),
     SynAck(Table),
     Ack,
+    /// A liveness probe, which is for the cluster core.
+    Probe(Probe),
 }
 
 impl Message {
@@ -138,6 +143,7 @@ impl Message {
             Self::Syn(_) => 1,
             Self::SynAck(_) => 2,
             Self::Ack => 3,
+            Self::Probe(probe) => 4 + u64::from(probe.is_reply),
         };
         self.table().map_or(0, |table| table.0.hash) ^ kind
     }
@@ -145,7 +151,7 @@ impl Message {
     fn table(&self) -> Option<&Table> {
         match self {
             Self::Syn(table) | Self::SynAck(table) => Some(table),
-            Self::Ack => None,
+            Self::Ack | Self::Probe(_) => None,
         }
     }
 }
@@ -228,8 +234,17 @@ impl Gossip {
         match message {
             Message::Syn(_) => Some(Message::SynAck(self.table(now))),
             Message::SynAck(_) => Some(Message::Ack),
-            Message::Ack => None,
+            Message::Ack | Message::Probe(_) => None,
         }
+    }
+
+    /// The latest heartbeat of each known incarnation.
+    pub(crate) fn heartbeats(&self, incarnations: &[Incarnation]) -> Vec<(Origin, u64)> {
+        let known = self.heartbeats.iter().zip(incarnations);
+        known
+            .filter(|(heartbeat, _)| **heartbeat > 0)
+            .map(|(heartbeat, incarnation)| (incarnation.origin, u64::from(*heartbeat)))
+            .collect()
     }
 
     /// Starts a round, and returns the indexes of the incarnations to contact.

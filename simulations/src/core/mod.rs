@@ -39,13 +39,13 @@ use headcount_cluster::ClusterConfig;
 use headcount_cluster::knobs::KnobGuard;
 
 use self::connection::Endpoint;
-use self::event::{Event, Segment};
+use self::event::{Event, PORT_CLOSED, Segment};
 use self::jobs::Jobs;
 use self::machine::{Input, Machine};
 use self::net::{Net, wire_size};
 use self::process::{Process, ProcessParams, addr_of};
 use crate::plan::{Plan, Settings};
-use crate::{entropy, knobs};
+use crate::{entropy, knobs, scenarios};
 
 /// How many of the machines act as seed nodes.
 const SEED_NODES: usize = 3;
@@ -71,10 +71,12 @@ impl CoreWorld {
     /// Creates the world for a plan and starts all of its nodes. It does not run the plan's steps.
     pub fn of(plan: &Plan) -> Self {
         let knobs = KnobGuard::set(&knobs::for_plan(plan));
-        Self {
+        let mut world = Self {
             _knobs: Some(knobs),
             ..Self::new(plan.seed, plan.nodes, &plan.settings)
-        }
+        };
+        world.net.firewalls_reject = scenarios::firewalls_reject(plan);
+        world
     }
 
     /// Creates a world and starts `nodes` nodes simultaneously.
@@ -208,7 +210,12 @@ impl CoreWorld {
             is_open && (process_id == running_id || process_id.is_none()) && running_id.is_some();
         match (is_known, is_end) {
             (false, true) => self.net.close_silently(to),
-            (false, false) => self.net.send_reset(to),
+            (false, false) if running_id.is_none() && matches!(segment, Segment::Hello(_)) => {
+                self.net.send_reset(to, PORT_CLOSED);
+            }
+            (false, false) => self
+                .net
+                .send_reset(to, "the peer does not know the connection"),
             (true, _) if machine.is_paused => machine.buffer_input(Input::Segment { to, segment }),
             (true, _) => self.handle_input(node, Input::Segment { to, segment }),
         }

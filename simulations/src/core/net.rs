@@ -16,7 +16,7 @@ use rand::rngs::SmallRng;
 
 use super::clock::SharedTime;
 use super::connection::{Connections, Endpoint};
-use super::event::{Event, Segment, Timer};
+use super::event::{Event, PORT_CLOSED, Segment, Timer};
 use super::gossip::{Incarnation, Message};
 use super::queue::EventQueue;
 use super::trace::Trace;
@@ -47,6 +47,8 @@ pub(crate) struct Net {
     latency: (u64, u64),
     /// The directions that have, or have had, a fault.
     wires: BTreeMap<(u32, u32), Wire>,
+    /// Whether a blocked direction rejects streams instead of dropping their packets.
+    pub(crate) firewalls_reject: bool,
     pub(crate) connections: Connections,
     /// Every incarnation so far. Gossip refers to them by index.
     pub(crate) incarnations: Vec<Incarnation>,
@@ -64,6 +66,7 @@ impl Net {
             rng: SmallRng::seed_from_u64(seed),
             latency: micros(latency_ms),
             wires: BTreeMap::new(),
+            firewalls_reject: false,
             connections: Connections::default(),
             incarnations: Vec::new(),
             fault_counts: BTreeMap::new(),
@@ -109,6 +112,19 @@ impl Net {
         self.wires
             .get(&(from, to))
             .is_some_and(Wire::blocks_streams)
+    }
+
+    /// Resets the connections between two machines, if the firewall that now blocks a direction
+    /// between them rejects packets.
+    pub(crate) fn reset_if_rejected(&mut self, from: u32, to: u32) {
+        if self.firewalls_reject {
+            let between = self
+                .connections
+                .endpoints(|half, peer| (half.node, peer.node) == (from, to));
+            for end in between {
+                self.reset_connection(end);
+            }
+        }
     }
 
     /// Restores a cut wire. Blocked data follows at the next retransmission. Returns whether it was
@@ -297,7 +313,15 @@ impl Net {
     /// Connects and sends the hello, which takes one round trip plus the hello's latency.
     pub(crate) fn dial(&mut self, from: u32, process_id: u32, to: u32, hello: Segment) -> Endpoint {
         let end = self.connections.open(from, process_id, to);
-        self.send(end, hello);
+        if self.firewalls_reject && self.blocks_streams(from, to) {
+            self.count_fault(FaultKind::Cut);
+            self.close_silently(end.peer());
+            let segment = Segment::Close(PORT_CLOSED);
+            let at = self.now + random_between(&mut self.rng, self.latency);
+            self.queue.schedule(at, Event::Segment { to: end, segment });
+        } else {
+            self.send(end, hello);
+        }
         end
     }
 
@@ -393,12 +417,12 @@ impl Net {
     }
 
     /// Responds to a segment for a closed end with a reset, as a kernel does.
-    pub(crate) fn send_reset(&mut self, end: Endpoint) {
+    pub(crate) fn send_reset(&mut self, end: Endpoint, reason: &'static str) {
         let Some(half) = self.connections.half_mut(end) else {
             return;
         };
         half.is_open = true;
-        self.close(end, "the peer does not know the connection");
+        self.close(end, reason);
     }
 
     /// The open ends of a process.
@@ -446,7 +470,8 @@ impl Net {
         let breaks =
             matches!(segment, Segment::Frame(Class::Bulk, _)) && self.take_snapshot_break(from, to);
         if breaks {
-            self.break_connection(end);
+            self.count_fault(FaultKind::BreakSnapshot);
+            self.reset_connection(end);
             return;
         }
         if is_blocked {
@@ -534,8 +559,7 @@ impl Net {
     }
 
     /// Resets a connection at both ends immediately. Data in flight is lost.
-    fn break_connection(&mut self, end: Endpoint) {
-        self.count_fault(FaultKind::BreakSnapshot);
+    fn reset_connection(&mut self, end: Endpoint) {
         for to in [end, end.peer()] {
             self.queue.schedule(
                 self.now,

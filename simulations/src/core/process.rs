@@ -24,7 +24,7 @@ use rand::rngs::SmallRng;
 
 use super::clock::MachineClock;
 use super::connection::Endpoint;
-use super::event::{Segment, Timer};
+use super::event::{PORT_CLOSED, Segment, Timer};
 use super::gossip::{Gossip, Incarnation, Message};
 use super::net::Net;
 use super::shell::{Scheduler, Shell};
@@ -152,10 +152,13 @@ impl Process {
 
     /// Handles a datagram.
     pub(crate) fn handle_datagram(&mut self, net: &mut Net, from: u32, message: &Message) {
-        self.tcp_fallback.record_datagram(addr_of(from));
         let Some(gossip) = &mut self.gossip else {
             return;
         };
+        if let Message::Probe(probe) = message {
+            return self.core.handle_probe(addr_of(from), *probe);
+        }
+        self.tcp_fallback.record_datagram(addr_of(from));
         if let Some(reply) = gossip.handle(net.now, message) {
             net.send_datagram(self.node, from, reply);
         }
@@ -185,7 +188,11 @@ impl Process {
                 }
             }
             Segment::Close(reason) => {
-                self.finish_dial(net, to, DialResult::Unreachable(reason.to_owned()));
+                let outcome = match reason {
+                    PORT_CLOSED => DialResult::PortClosed(reason.to_owned()),
+                    _ => DialResult::Unreachable(reason.to_owned()),
+                };
+                self.finish_dial(net, to, outcome);
                 if let Some(link) = self.links.get(&to) {
                     self.core.handle_lost(from_micros(net.now), link, reason);
                 }
@@ -275,6 +282,9 @@ impl Process {
                     self.send_syn(net, addr, syn);
                 }
             }
+            Output::SendProbe(addr, probe) => {
+                net.send_datagram(self.node, node_at(addr), Message::Probe(probe));
+            }
             Output::PublishLeft => {
                 if let Some(gossip) = &mut self.gossip {
                     gossip.announce_left();
@@ -338,6 +348,11 @@ impl Process {
         }
         self.core
             .handle_round(from_micros(net.now), self.machine_clock.now());
+        if let Some(gossip) = &self.gossip {
+            let heartbeats = gossip.heartbeats(&net.incarnations);
+            self.core
+                .handle_heartbeats(from_micros(net.now), &heartbeats);
+        }
         self.drain_core(net);
         if let Some(shell) = &self.shell {
             shell.shared().write(State::handle_gossip);
@@ -470,6 +485,12 @@ impl Process {
                         (wall, correction),
                         self.machine_clock.now(),
                     );
+                }
+                Ok(ControlFrame::CheckRequest { member, check }) => {
+                    self.core.handle_check_request(now, &link, member, check);
+                }
+                Ok(ControlFrame::CheckConfirmed { member, check }) => {
+                    self.core.handle_check_confirmed(now, &link, member, check);
                 }
                 Ok(ControlFrame::Leave) => self.core.handle_peer_leave(now, &link),
                 Ok(ControlFrame::LeaveAck) => link.mark_leave_acked(),

@@ -43,6 +43,7 @@ impl Stage for CoreWorld {
             Fault::Cut { from, to } => {
                 let now = self.net.now;
                 self.wire(from, to).cut_since.get_or_insert(now);
+                self.net.reset_if_rejected(from as u32, to as u32);
                 false
             }
             Fault::Lose { from, to, percent } => {
@@ -74,6 +75,7 @@ impl Stage for CoreWorld {
             } => {
                 let now = self.net.now;
                 self.wire(from, to).streams_blocked_since.get_or_insert(now);
+                self.net.reset_if_rejected(from as u32, to as u32);
                 false
             }
             Fault::Narrow {

@@ -159,7 +159,7 @@ pub(crate) enum Wait {
 pub(crate) enum DialOutcome {
     /// The packet was lost.
     Lost,
-    /// Nothing is listening. The refusal arrives at this time.
+    /// Nothing is listening, or a firewall rejects it. The refusal arrives at this time.
     Refused(Duration),
     /// The connection is established. The caller learns of it at this time.
     Connected(Endpoint, Duration),
@@ -229,6 +229,21 @@ impl Fabric {
             }
             changed
         })
+    }
+
+    /// Makes a blocked direction refuse connections, and resets those between the two machines.
+    pub(crate) fn reject(&self, from: usize, to: usize) {
+        let now = self.now();
+        self.with(|state| {
+            let at = state.route_index(from, to);
+            state.routes[at].reject();
+            for connection in state.connections.values_mut() {
+                let machines = connection.sides.each_ref().map(|side| side.machine);
+                if machines == [from, to] || machines == [to, from] {
+                    connection.reset(now, &mut state.woken);
+                }
+            }
+        });
     }
 
     /// Removes the bandwidth limit from one direction. Returns whether there was one.
@@ -576,6 +591,9 @@ impl State {
         let at = self.route_index(from, target);
         if self.routes[at].blocks_streams() {
             count_fault(&mut self.fault_counts, FaultKind::Cut);
+            if self.routes[at].rejects_streams() {
+                return DialOutcome::Refused(now);
+            }
             return DialOutcome::Lost;
         }
         let reply_at = self.arrival(target, from, now);
@@ -713,12 +731,7 @@ impl State {
         let counts = side.meter.read(taken);
         let route = &mut self.routes[forward];
         if counts.snapshot && route.take_snapshot_break(&mut self.fault_counts) {
-            for side in &mut connection.sides {
-                side.inbox.clear();
-                side.last_arrival = now;
-                side.push(now, SegmentPayload::Reset, FrameCounts::default());
-                self.woken.extend(side.reader.take());
-            }
+            connection.reset(now, &mut self.woken);
             return Poll::Ready(Ok(room));
         }
         let arrives = route.send_segment(now, room, &mut self.rng, &mut self.fault_counts);
@@ -826,6 +839,18 @@ impl State {
         }
         socket.reader = Some(context.waker().clone());
         Err(Wait::Wake)
+    }
+}
+
+impl Connection {
+    /// Resets both ends immediately. Data in flight is lost.
+    fn reset(&mut self, now: Duration, woken: &mut Vec<Waker>) {
+        for side in &mut self.sides {
+            side.inbox.clear();
+            side.last_arrival = now;
+            side.push(now, SegmentPayload::Reset, FrameCounts::default());
+            woken.extend(side.reader.take());
+        }
     }
 }
 

@@ -63,6 +63,8 @@ pub(crate) struct Route {
     default_latency: (Duration, Duration),
     latency_override: Option<(Duration, Duration)>,
     cut: bool,
+    /// Whether blocked streams are rejected instead of dropped.
+    rejects: bool,
     loss_percent: u8,
     duplicate_percent: u8,
     clogged_until: Duration,
@@ -78,6 +80,7 @@ impl Route {
             default_latency,
             latency_override: None,
             cut: false,
+            rejects: false,
             loss_percent: 0,
             duplicate_percent: 0,
             clogged_until: Duration::ZERO,
@@ -96,8 +99,19 @@ impl Route {
         self.cut || self.bytes_per_second == Some(0)
     }
 
+    /// Whether connection attempts are refused.
+    pub(crate) fn rejects_streams(&self) -> bool {
+        self.rejects && self.blocks_streams()
+    }
+
+    /// Makes the route reject the streams that it blocks, until a cut is next ended.
+    pub(crate) fn reject(&mut self) {
+        self.rejects = true;
+    }
+
     /// Cuts or restores the route. Returns whether its state changed.
     pub(crate) fn set_cut(&mut self, cut: bool) -> bool {
+        self.rejects &= cut || self.bytes_per_second == Some(0);
         std::mem::replace(&mut self.cut, cut) != cut
     }
 

@@ -20,7 +20,7 @@ use super::server::{Server, ServerFn, ServerResult};
 use super::trace::Trace;
 use super::world::World;
 use crate::plan::Plan;
-use crate::{entropy, knobs};
+use crate::{entropy, knobs, scenarios};
 
 /// How many of the machines act as seed nodes.
 const SEED_NODES: usize = 3;
@@ -51,6 +51,8 @@ pub struct Simulation {
     /// Whether to start all machines before the scenario begins.
     auto_start: bool,
     knobs: Vec<(Knob, usize)>,
+    /// Whether a plan's partitions and TCP filters reject packets instead of dropping them.
+    pub(crate) firewalls_reject: bool,
 }
 
 impl Simulation {
@@ -78,6 +80,7 @@ impl Simulation {
             keeps_trace: true,
             auto_start: false,
             knobs: Vec::new(),
+            firewalls_reject: false,
         };
         simulation.named(names)
     }
@@ -97,6 +100,7 @@ impl Simulation {
         simulation.keeps_trace = false;
         simulation.auto_start = true;
         simulation.knobs = knobs::for_plan(plan);
+        simulation.firewalls_reject = scenarios::firewalls_reject(plan);
         let (min, max) = plan.settings.latency_ms;
         let ms = |ms: u32| Duration::from_millis(u64::from(ms));
         simulation.latency(ms(min)..ms(max))

@@ -198,5 +198,15 @@ impl World {
             | Fault::Mend { .. }
             | Fault::Widen { .. } => {}
         }
+        if self.simulation.firewalls_reject
+            && let Fault::Cut { from, to }
+            | Fault::Narrow {
+                from,
+                to,
+                bytes_per_second: 0,
+            } = *fault
+        {
+            fabric.reject(from, to);
+        }
     }
 }

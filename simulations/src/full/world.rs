@@ -38,7 +38,7 @@ const MAX_RECENT_ACTIONS: usize = 12;
 
 /// A running simulation: machines, the network between them, and virtual time.
 pub struct World {
-    simulation: Simulation,
+    pub(super) simulation: Simulation,
     time: Arc<VirtualTime>,
     pub(super) fabric: Arc<Fabric>,
     pub(super) machines: Vec<Machine>,
@@ -302,6 +302,29 @@ impl World {
         self.record_action(format!("{to} no longer receives from {from}"));
         let (from, to) = self.direction(from, to);
         self.fabric.set_cut(from, to, true);
+    }
+
+    /// Cuts one direction as a firewall does that rejects packets instead of dropping them: the
+    /// connections between the two machines are reset, and new ones from `from` are refused.
+    /// [`mend`](Self::mend) and [`heal`](Self::heal) end it.
+    #[track_caller]
+    pub fn reject(&mut self, from: &str, to: &str) {
+        self.record_action(format!(
+            "a firewall rejects all traffic from {from} to {to}"
+        ));
+        let (from, to) = self.direction(from, to);
+        self.fabric.set_cut(from, to, true);
+        self.fabric.reject(from, to);
+    }
+
+    /// Like [`reject`](Self::reject), but datagrams still pass. [`heal`](Self::heal) ends it.
+    #[track_caller]
+    pub fn reject_tcp(&mut self, from: &str, to: &str) {
+        self.record_action(format!("a firewall rejects TCP from {from} to {to}"));
+        let (from, to) = self.direction(from, to);
+        self.fabric
+            .update_route(from, to, |route| route.set_bandwidth(Some(0)));
+        self.fabric.reject(from, to);
     }
 
     /// Restores one direction. Data that was blocked on connections is delivered, unless one side

@@ -10,6 +10,7 @@
 mod big_room;
 mod clock_jump;
 mod cold_restart;
+mod crashes;
 mod cut_off;
 mod dead_seed;
 mod deadline_race;
@@ -28,6 +29,7 @@ mod one_way_partition;
 mod parting;
 mod popped_twice;
 mod races;
+mod rejecting_firewall;
 mod reply_channel;
 mod rolling_deploy;
 mod slow_subscriber;
@@ -42,7 +44,7 @@ mod wrong_clock_restart;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use crate::generator::PlanBuilder;
+use crate::generator::{PlanBuilder, SeededRng};
 use crate::plan::Plan;
 
 /// A named plan generator.
@@ -105,6 +107,8 @@ const ADDED: &[Scenario] = &[
     wrong_clock_restart::SCENARIO,
     stale_majority::SCENARIO,
     deleted_counters::SCENARIO,
+    crashes::SCENARIO,
+    rejecting_firewall::SCENARIO,
 ];
 
 pub(crate) const DELETED_COUNTERS: &str = deleted_counters::SCENARIO.name;
@@ -113,6 +117,9 @@ pub(crate) const FULL_SHUTDOWN: &str = full_shutdown::SCENARIO.name;
 /// The suffix of the variants that shrink internal limits. It is part of the name so that a saved
 /// plan records it.
 const KNOBS_SUFFIX: &str = "+knobs";
+
+/// Separates the choice of firewalls from the other choices derived from the seed.
+const REJECT_STREAM: u64 = 0x7265_6a65_6374;
 
 /// The `+knobs` variant of each scenario, in the order of [`all`].
 static VARIANTS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
@@ -138,6 +145,15 @@ pub fn by_name(name: &str) -> Option<&'static Scenario> {
 /// A scenario's name without `+knobs`.
 pub(crate) fn base_name(name: &str) -> &str {
     name.strip_suffix(KNOBS_SUFFIX).unwrap_or(name)
+}
+
+/// Whether the partitions and TCP filters of a plan reject packets instead of dropping them. It
+/// follows from the scenario and the seed, because a saved plan has no field for it.
+pub(crate) fn firewalls_reject(plan: &Plan) -> bool {
+    let name = base_name(&plan.scenario);
+    name == rejecting_firewall::SCENARIO.name
+        || name == wide_storm::SCENARIO.name
+            && SeededRng::new(plan.seed).fork(REJECT_STREAM).percent(50)
 }
 
 /// The scenario that a seed runs in a swarm by default, always as its `+knobs` variant. Three of

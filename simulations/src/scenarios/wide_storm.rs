@@ -1,5 +1,5 @@
 //! A `storm`, plus handoffs of data, reboots with a wrong clock, full shutdowns and links of
-//! unequal speed.
+//! unequal speed. For half of the seeds, its firewalls reject packets instead of dropping them.
 //!
 //! These are not part of `storm` itself, so that its recorded seeds keep their plans.
 

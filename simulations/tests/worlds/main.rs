@@ -2,6 +2,7 @@
 //!
 //! - `determinism`, `getrandom`: the same seed gives the same history
 //! - `joining`, `leaving`, `crashes`, `partition`: membership changes, and their effect on entries
+//! - `crash_detection`: crashes, and the firewalls that look like them
 //! - `deploy`: starts and rolling restarts; `cold_seeds`: all seed nodes restart together
 //! - `persistence`: clusters that lose power
 //! - `clocks`: wrong clocks; `log`: what the warnings blame
@@ -20,6 +21,7 @@
 mod actors;
 mod clocks;
 mod cold_seeds;
+mod crash_detection;
 mod crashes;
 mod deploy;
 mod determinism;

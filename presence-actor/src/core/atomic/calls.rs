@@ -323,7 +323,7 @@ impl State {
         self.requires_majority() && !self.peers.is_empty()
     }
 
-    pub(super) fn requires_majority(&self) -> bool {
+    pub(crate) fn requires_majority(&self) -> bool {
         self.limits.home_requires == HomeRequires::Majority
     }
 

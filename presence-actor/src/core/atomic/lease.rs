@@ -11,6 +11,8 @@
 //! former home node that were never replicated have earlier timestamps than the new home node's
 //! writes ([`timestamps`](super::timestamps)).
 //!
+//! With `any`, a grant also ends when its holder is found to have crashed.
+//!
 //! Among connected nodes, a view change waits for no timer. A home node first confirms the commands
 //! it has executed, then releases its leases by requesting leases for the new view. A node that had
 //! to deny a request grants it as soon as it can.
@@ -20,6 +22,7 @@
 //! both. A clock adjustment or a paused process distorts only one of the two measures.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Hlc, NodeId, Origin, WallMs};
@@ -57,6 +60,8 @@ const RESPONSE_TIMEOUT: Period = Period {
 const MIN_TIMESTAMP_RANGE: u64 = 1 << 16;
 /// Milliseconds within which a lease request is not repeated in the same round.
 const MIN_REQUEST_INTERVAL_MS: u64 = 100;
+/// How long a crash is remembered. By then, the node's leases have expired anyway.
+const CRASH_RETENTION: Duration = Duration::from_mins(10);
 
 #[derive(Debug, Clone, Copy)]
 struct Period {
@@ -154,6 +159,11 @@ impl ViewLease {
         self.denied_requests.remove(&peer);
     }
 
+    /// Ends this node's grant to a peer early.
+    pub(crate) fn release_grant(&mut self, peer: Origin) {
+        self.granted.remove(&peer);
+    }
+
     /// Discards the grant that a peer gave before it started to vote. It has caught up since, so
     /// the grant's version vector may lack results that its vote vouches for. A home node that is
     /// already serving has those results.
@@ -210,6 +220,20 @@ impl State {
             self.report_unresponsive(now);
         }
         serving
+    }
+
+    /// Stops using the leases that this node holds or has requested. Its machine may have been
+    /// suspended, which neither gossip rounds nor cluster time show.
+    pub(crate) fn discard_held_leases(&mut self, now: WallMs) {
+        let lease = &mut self.atomic.lease;
+        lease.held.clear();
+        lease.requests.clear();
+        lease.waiting_since = None;
+        if let Some(grants) = &mut lease.handover {
+            grants.clear();
+        }
+        self.check_lease(now);
+        self.wake_atomic();
     }
 
     /// Reports the unresponsive nodes that this home node is serving without.
@@ -414,6 +438,9 @@ impl State {
         self.atomic.timed_out.retain(|_, since| {
             age.since(*since) < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
         });
+        self.atomic
+            .crashed
+            .retain(|_, since| age.since(*since) < CRASH_RETENTION);
         self.atomic.restarted.retain(|_, since| {
             age.since(*since) < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
         });
@@ -550,15 +577,26 @@ impl State {
         if request.sent_at.round >= known.sent_at.round {
             *known = request;
         }
+        let is_latest = number == lease.last_request;
         if !lease.serving {
-            for (origin, seq) in vector {
-                let known = lease.required_vector.entry(origin).or_default();
-                *known = seq.max(*known);
-            }
+            self.require_vector(vector, from);
         }
-        if number == lease.last_request && request.until <= used && used < Hlc(u64::MAX) {
+        if is_latest && request.until <= used && used < Hlc(u64::MAX) {
             self.send_lease_requests(now);
         }
+    }
+
+    /// Makes serving wait for the operations that a granting node has applied.
+    fn require_vector(&mut self, vector: WireVector, from: Origin) {
+        for (origin, seq) in vector {
+            let known = self.atomic.lease.required_vector.entry(origin).or_default();
+            *known = seq.max(*known);
+            // The last operations of a crashed node are no longer in flight.
+            if self.has_crashed(origin) {
+                self.record_needed(&[(origin, seq)], from);
+            }
+        }
+        self.fetch_missing();
     }
 
     /// Handles a view change: discards all held leases and routes calls to their new home nodes.

@@ -71,6 +71,8 @@ pub(crate) struct AtomicState {
     /// Nodes whose process ended without handing over its data, and when. Kept until a successor
     /// votes.
     restarted: BTreeMap<NodeId, Uptime>,
+    /// Origins that have crashed, and when. Empty with `majority`.
+    pub(crate) crashed: BTreeMap<Origin, Uptime>,
     blocking_pops: BlockingPops,
     waiters: Waiters,
     queue: CallQueue,

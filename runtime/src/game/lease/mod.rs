@@ -26,7 +26,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::renewal::LeaseState;
+use self::renewal::{LeaseState, LeaseTiming};
 #[cfg(feature = "resp")]
 pub(crate) use self::threads::Spawner;
 pub(crate) use self::threads::Threads;
@@ -67,14 +67,14 @@ impl NodeServices {
         presence: ClusterPresence,
         dispatcher: Arc<Dispatcher>,
         threads: Threads,
-        detection_time: Duration,
+        timing: LeaseTiming,
     ) -> Self {
         Self {
             me: me.node.clone(),
             presence,
             dispatcher,
             threads,
-            leases: LeaseState::new(detection_time),
+            leases: LeaseState::new(timing),
             leaving: CancellationToken::new(),
             hosts: TaskTracker::new(),
             actor_count: AtomicUsize::new(0),
@@ -87,9 +87,14 @@ impl NodeServices {
 
     /// Returns a token that is unique across all nodes and restarts.
     pub(crate) fn unique_token(&self) -> String {
+        self.token_of(self.initial_origin)
+    }
+
+    /// Returns a unique token that begins with an origin of this node.
+    fn token_of(&self, origin: Origin) -> String {
         format!(
             "{:016x}{:x}",
-            self.initial_origin.0,
+            origin.0,
             self.next_token.fetch_add(1, Ordering::Relaxed)
         )
     }

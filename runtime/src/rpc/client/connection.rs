@@ -117,7 +117,9 @@ impl ClientConnection {
                         ControlFrame::LeaveAck
                         | ControlFrame::Ping(_)
                         | ControlFrame::Pong { .. }
-                        | ControlFrame::Gossip(_) => {}
+                        | ControlFrame::Gossip(_)
+                        | ControlFrame::CheckRequest { .. }
+                        | ControlFrame::CheckConfirmed { .. } => {}
                     },
                     Class::Bulk => {}
                 }

@@ -4,6 +4,7 @@
 //! - `calls`: messages, snapshots and panics; `failover`: hosts that crash, pause, are partitioned
 //!   or leave
 //! - `pools`, `queues`: matchmaking; `locks`, `leaderboards`
+//! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `storm`: all of it under random faults
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
@@ -11,6 +12,7 @@
 mod calls;
 mod failover;
 mod leaderboards;
+mod leases;
 mod locks;
 mod pools;
 mod queues;

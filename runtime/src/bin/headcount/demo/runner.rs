@@ -15,7 +15,7 @@ use crate::args::DemoArgs;
 /// Time between two rounds of the players.
 const TICK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The timeout for a condition. The longest expected wait is crash detection, which takes 3 s.
+/// The timeout for a condition. The longest expected wait is the start, which takes 3 s.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The nodes, their players and the display.

@@ -1,0 +1,264 @@
+//! What a failed server costs its players, after a crash and after a silent failure.
+//!
+//! `cargo bench -p headcount --bench failover` runs each node as a process on loopback, and this
+//! process is one of the survivors. `SIGSTOP` stands for a silent failure. It needs Unix.
+
+#![allow(clippy::disallowed_methods)] // it measures real time
+
+#[allow(dead_code)] // the rest is for the other benchmarks
+mod measure;
+
+use std::cell::Cell;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use actix::{Actor, Context, Handler, Message};
+use futures::StreamExt as _;
+use futures::future::join_all;
+use headcount::actors::{Actors, Calls, Here, Hosted};
+use headcount::{HomeRequires, MemberState, Node, Presence as _, Watching as _};
+use measure::median;
+use serde::{Deserialize, Serialize};
+use tokio::time::{sleep, timeout};
+
+const VICTIM: &str = "victim";
+const ACTORS: usize = 1_000;
+const ROUNDS: usize = 3;
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const ROUND_TIMEOUT: Duration = Duration::from_mins(2);
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Case {
+    nodes: usize,
+    is_silent: bool,
+    needs_majority: bool,
+    detection_ms: u64,
+}
+
+struct Match;
+
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "()")]
+struct Ping;
+
+impl Actor for Match {
+    type Context = Context<Self>;
+}
+
+impl Handler<Ping> for Match {
+    type Result = ();
+
+    fn handle(&mut self, _: Ping, _: &mut Context<Self>) {}
+}
+
+impl Hosted for Match {
+    type Saved = ();
+    type Event = ();
+
+    fn calls(calls: &mut Calls<Self>) {
+        calls.on::<Ping>("ping");
+    }
+
+    fn begin(_: Here<Self>, _: Option<()>) -> Self {
+        Self
+    }
+
+    fn save(&self) {}
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    if let [flag, name, seed, case] = &args[..]
+        && flag == "--serve"
+    {
+        return serve(name, seed, serde_json::from_str(case).expect("a case")).await;
+    }
+    println!("seconds from the failure, median of {ROUNDS} runs (the longest in parentheses)");
+    println!(
+        "nodes  failure  home_requires  detection_time  entries gone  longest atomic  {ACTORS} actors answer"
+    );
+    for (nodes, is_silent, needs_majority, detection_ms) in [
+        (3, false, false, 3_000),
+        (3, false, true, 3_000),
+        (3, true, false, 3_000),
+        (3, true, false, 1_000),
+        (3, true, false, 400),
+        (30, false, false, 3_000),
+        (30, true, false, 3_000),
+    ] {
+        report(Case {
+            nodes,
+            is_silent,
+            needs_majority,
+            detection_ms,
+        })
+        .await;
+    }
+}
+
+async fn report(case: Case) {
+    let mut rounds = Vec::new();
+    for _ in 0..ROUNDS {
+        let round = timeout(ROUND_TIMEOUT, measure_failover(case)).await;
+        rounds.push(round.expect("a failover within two minutes"));
+    }
+    let [entries, atomic, actors] = [0, 1, 2].map(|column| {
+        let times: Vec<f64> = rounds.iter().map(|row| row[column].as_secs_f64()).collect();
+        let longest = times.iter().copied().fold(0.0, f64::max);
+        format!("{:.2} ({longest:.2})", median(times))
+    });
+    println!(
+        "{:5}  {:7}  {:13}  {:14}  {entries:12}  {atomic:14}  {actors}",
+        case.nodes,
+        if case.is_silent { "silent" } else { "kill -9" },
+        if case.needs_majority {
+            "majority"
+        } else {
+            "any"
+        },
+        format!("{} ms", case.detection_ms),
+    );
+}
+
+async fn start(name: &str, seed: Option<&str>, case: Case) -> Node {
+    let requires = if case.needs_majority {
+        HomeRequires::Majority
+    } else {
+        HomeRequires::Any
+    };
+    let builder = Node::builder(name)
+        .listen("127.0.0.1:0")
+        .seeds(seed)
+        .home_requires(requires)
+        .detection_time(Duration::from_millis(case.detection_ms));
+    let node = builder.start().await.expect("a node");
+    node.ready().await.expect("a ready node");
+    node
+}
+
+fn matches(node: &Node) -> Actors<Match> {
+    node.actors("match")
+}
+
+/// Runs a host that reports when the victim's player is gone. It ends with its standard input.
+async fn serve(name: &str, seed: &str, case: Case) {
+    std::thread::spawn(|| {
+        std::io::stdin().lines().for_each(drop);
+        std::process::exit(0);
+    });
+    let node = start(name, Some(seed), case).await;
+    let _hosting = matches(&node).host().await.expect("a host");
+    let presence = node.presence();
+    let mut changes = presence.watch("online").await.expect("a watch");
+    if name == VICTIM {
+        presence
+            .owned()
+            .sadd("online", "ada")
+            .await
+            .expect("a write");
+    }
+    writeln!(std::io::stdout(), "ready").expect("a parent");
+    while presence.scard("online").await != Ok(0) {
+        changes.next().await;
+    }
+    presence.incr("noticed").await.expect("a write");
+    std::future::pending::<()>().await;
+}
+
+/// A node's process, which is killed on drop.
+struct Server(Child);
+
+impl Server {
+    fn start(name: &str, seed: &Node, case: Case) -> Self {
+        let case = serde_json::to_string(&case).expect("JSON");
+        let mut command = Command::new(std::env::current_exe().expect("this executable"));
+        command.args(["--serve", name, &seed.me().addr.to_string(), &case]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut server = Self(command.spawn().expect("a process"));
+        let output = BufReader::new(server.0.stdout.take().expect("a pipe"));
+        assert!(output.lines().next().is_some(), "{name} has exited");
+        server
+    }
+
+    fn fail(&mut self, is_silent: bool) {
+        if is_silent {
+            let pid = self.0.id().to_string();
+            let stop = ["-c", "kill -STOP $0", &pid];
+            Command::new("sh").args(stop).status().expect("a shell");
+        } else {
+            self.0.kill().expect("a running process");
+        }
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Returns the time until the victim's entry is gone on all nodes, the longest atomic command, and
+/// the time until all of the victim's actors have answered.
+async fn measure_failover(case: Case) -> [Duration; 3] {
+    let node = start("observer", None, case).await;
+    // The victim is the only host at first, so that it gets all the actors.
+    let mut victim = Server::start(VICTIM, &node, case);
+    let matches = matches(&node);
+    let ids: Vec<String> = (0..ACTORS).map(|id| id.to_string()).collect();
+    for created in join_all(ids.iter().map(|id| matches.create(id.clone()))).await {
+        created.expect("an actor");
+    }
+    let _hosting = matches.host().await.expect("a host");
+    let _others: Vec<Server> = (2..case.nodes)
+        .map(|index| Server::start(&format!("n{index}"), &node, case))
+        .collect();
+    sleep(Duration::from_secs(3)).await;
+    let members = node.members().current();
+    assert!(members.iter().all(|(_, state)| *state == MemberState::Up));
+    assert_eq!(node.stats().presence.actors, 0, "the victim has them all");
+
+    let presence = node.presence();
+    let is_over = Cell::new(false);
+    let longest = Cell::new(Duration::ZERO);
+    let counting = join_all((0..20).map(async |key| {
+        while !is_over.get() {
+            let began = Instant::now();
+            let counted = presence.atomic().incr(format!("count {key}")).await;
+            longest.set(longest.get().max(began.elapsed()));
+            counted.expect("an atomic command");
+            sleep(POLL_INTERVAL * 4).await;
+        }
+    }));
+    let failing = async {
+        sleep(Duration::from_secs(1)).await;
+        victim.fail(case.is_silent);
+        let failed_at = Instant::now();
+        let entries = async {
+            let others = (case.nodes - 2).to_string();
+            while presence.scard("online").await != Ok(0)
+                || presence.get("noticed").await != Ok(Some(others.clone().into()))
+            {
+                sleep(POLL_INTERVAL).await;
+            }
+            failed_at.elapsed()
+        };
+        let actors = async {
+            join_all(ids.iter().map(
+                async |id| {
+                    while matches.get(id.clone()).ask(Ping).await.is_err() {}
+                },
+            ))
+            .await;
+            failed_at.elapsed()
+        };
+        let times = tokio::join!(entries, actors);
+        is_over.set(true);
+        times
+    };
+    let (_, (entries, actors)) = tokio::join!(counting, failing);
+    node.kill();
+    [entries, longest.get(), actors]
+}

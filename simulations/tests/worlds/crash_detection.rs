@@ -1,0 +1,170 @@
+//! Crash detection: how soon a dead process is Down, and the firewalls that look like one.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use headcount::HomeRequires::{Any, Majority};
+use headcount::{MemberState, Presence};
+use headcount_simulations::{Simulation, World};
+
+use crate::inspect::{members, secs, set, value};
+use crate::seeds::seeds;
+
+const HALF_A_SECOND: Duration = Duration::from_millis(500);
+
+/// Starts all nodes, each with its name as an ephemeral member of `online`.
+fn start(world: &mut World) {
+    world.start_all();
+    for node in world
+        .running()
+        .into_iter()
+        .map(str::to_owned)
+        .collect::<Vec<_>>()
+    {
+        let name = node.clone();
+        world.on(&node, async move |presence| {
+            presence.owned().sadd("online", name).await.unwrap();
+        });
+    }
+    world.settle();
+}
+
+/// Increments keys of every home node, and returns how long that took.
+fn count(world: &mut World, node: &str) -> Duration {
+    let began = world.now();
+    world.on(node, async |presence| {
+        let atomic = presence.atomic();
+        for counted in join_all((0..20).map(|key| atomic.incr(key.to_string()))).await {
+            counted.unwrap();
+        }
+    });
+    world.now().saturating_sub(began)
+}
+
+/// Asserts for ten seconds that every node considers every other Up.
+#[track_caller]
+fn assert_all_stay_up(world: &mut World) {
+    for _ in 0..200 {
+        world.run_for(HALF_A_SECOND / 10);
+        for observer in world.running() {
+            for other in world.running() {
+                let state = world.state_of(other, observer);
+                assert_eq!(state, Some(MemberState::Up), "{other} at {observer}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_entries_of_crashed_nodes_are_hidden_within_half_a_second_and_stay_hidden() {
+    for (nodes, victims) in [(2, 1), (3, 1), (3, 2), (5, 2)] {
+        for (seed, requires) in seeds(&[])
+            .into_iter()
+            .zip([Any, Majority].into_iter().cycle())
+        {
+            let simulation = Simulation::new(seed).nodes(nodes);
+            simulation
+                .configure(|config| config.home_requires = requires)
+                .run(|world| {
+                    start(world);
+                    (0..victims).for_each(|node| world.crash(&format!("n{node}")));
+                    for _ in 0..12 {
+                        world.run_for(HALF_A_SECOND);
+                        for node in world.running() {
+                            assert_eq!(members(world, node, "online"), set(&world.running()));
+                        }
+                    }
+                });
+        }
+    }
+}
+
+#[test]
+fn atomic_commands_wait_for_a_crashed_homes_lease_only_with_majority() {
+    for seed in seeds(&[]) {
+        for (requires, expected) in [(Any, secs(0)..secs(7) / 10), (Majority, secs(1)..secs(3))] {
+            Simulation::new(seed)
+                .configure(|config| config.home_requires = requires)
+                .run(|world| {
+                    start(world);
+                    count(world, "n0");
+                    world.crash("n2");
+                    let took = count(world, "n0");
+                    assert!(expected.contains(&took), "{requires}: {took:?}");
+                    assert_eq!(value(world, "n0", "7").as_deref(), Some("2"));
+                });
+        }
+    }
+}
+
+#[test]
+fn a_node_that_loses_power_or_is_paused_is_down_only_after_the_detection_time() {
+    for fail in [World::power_off as fn(&mut World, &str), World::pause] {
+        Simulation::new(1).run(|world| {
+            start(world);
+            fail(world, "n2");
+            let took = world.until("n2 is Down", secs(5), |world| {
+                world.state_of("n2", "n0") == Some(MemberState::Down)
+            });
+            assert!(took >= secs(2), "{took:?}");
+        });
+    }
+}
+
+#[test]
+fn a_node_whose_tcp_is_rejected_stays_up_even_with_packet_loss() {
+    for seed in seeds(&[]) {
+        Simulation::new(seed).run(|world| {
+            start(world);
+            for other in ["n0", "n1"] {
+                for (from, to) in [(other, "n2"), ("n2", other)] {
+                    world.lose(from, to, 10);
+                    world.reject_tcp(from, to);
+                }
+            }
+            assert_all_stay_up(world);
+        });
+    }
+}
+
+#[test]
+fn a_node_that_one_peer_can_reach_stays_up() {
+    for seed in seeds(&[]) {
+        Simulation::new(seed).nodes(4).run(|world| {
+            start(world);
+            // For n0, both n2 and n3 look crashed, and n1 agrees about n3. But n2 reaches n3.
+            for (one, other) in [("n0", "n2"), ("n0", "n3"), ("n1", "n3")] {
+                world.reject(one, other);
+                world.reject(other, one);
+            }
+            assert_all_stay_up(world);
+        });
+    }
+}
+
+#[test]
+fn a_firewall_that_rejects_everything_is_a_partition_and_heals_as_one() {
+    for (seed, length) in seeds(&[]).into_iter().zip([1, 5, 40].into_iter().cycle()) {
+        Simulation::new(seed).run(|world| {
+            start(world);
+            let before = world.node("n2").me();
+            for other in ["n0", "n1"] {
+                world.reject(other, "n2");
+                world.reject("n2", other);
+            }
+            world.run_for(HALF_A_SECOND);
+            assert_eq!(members(world, "n0", "online"), set(&["n0", "n1"]));
+            assert_eq!(members(world, "n2", "online"), set(&["n2"]));
+            count(world, "n0");
+            count(world, "n2");
+            world.run_for(secs(length) / 4);
+            world.heal();
+            world.settle();
+            for node in ["n0", "n1", "n2"] {
+                assert_eq!(members(world, node, "online"), set(&["n0", "n1", "n2"]));
+                assert_eq!(value(world, node, "7").as_deref(), Some("2"));
+            }
+            assert_eq!(world.node("n2").me(), before);
+        });
+    }
+}
