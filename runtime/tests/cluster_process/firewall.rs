@@ -12,7 +12,7 @@ use crate::faults::CRASH_DETECTED;
 use crate::process::{Node, Plan, state_of};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-const DOWN: &str = "is not responding";
+const DOWN: &str = "its ephemeral entries are hidden";
 const EXCLUDED: &str = "links with live nodes are broken";
 
 /// Resets pass, because they are the rejections of the other machines.

@@ -255,9 +255,9 @@ fn with_require_join_unreachable_seeds_are_fatal_and_are_listed() {
 }
 
 #[test]
-fn a_joiner_that_waits_for_a_dead_node_logs_this_under_its_own_name() {
+fn a_joiner_that_waits_for_a_silent_node_logs_this_under_its_own_name() {
     let [a, _b, c] = cluster(["a", "b", "c"]);
-    c.kill();
+    c.pause();
     let joiner = Plan::new("joiner").seeds([&a.plan]).start();
     let logged = joiner.log_lines("joining: waiting for c");
     assert!(

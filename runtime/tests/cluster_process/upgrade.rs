@@ -175,7 +175,9 @@ fn beside_a_released_node_a_crash_takes_the_detection_time() {
     for name in ["b", "old"] {
         nodes.remove(1).kill();
         nodes[0].logs(&format!("{name} is not responding"));
-        assert_healthy(&mut nodes, &["(empty array)".to_owned()], &mut ticket);
+        ticket += 1;
+        let next = nodes[0].ask("HOMED INCR ticket");
+        assert_eq!(next, [format!("(integer) {ticket}")]);
     }
     assert!(nodes[0].log_lines(CRASH_DETECTED).is_empty());
 }

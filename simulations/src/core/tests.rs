@@ -167,8 +167,12 @@ fn five_nodes_form_a_cluster_and_replicate_a_write() {
 }
 
 #[test]
-fn a_crashed_node_is_down_within_seconds_and_gone_after_the_grace_period() {
-    for seed in 0..10 {
+fn a_dead_node_is_down_within_seconds_and_gone_after_the_grace_period() {
+    let deaths = [
+        (Fault::Crash { node: 0 }, 150..500),
+        (Fault::PowerOff { node: 0 }, 1_500..4_500),
+    ];
+    for (seed, (fault, expected_ms)) in (0..10).zip(deaths.into_iter().cycle()) {
         let mut world = settled(CoreWorld::new(
             seed,
             5,
@@ -181,11 +185,11 @@ fn a_crashed_node_is_down_within_seconds_and_gone_after_the_grace_period() {
         world.on(0, async |presence| {
             presence.owned().sadd("lobby", "alice").await.unwrap()
         });
-        world.inject(&Fault::Crash { node: 0 });
+        world.inject(&fault);
         let down = world.until("it is Down for all", 10_000, |world| {
             (1..5).all(|node| world.state_of(node, 0) == Some(MemberState::Down))
         });
-        assert!((1_500..4_500).contains(&down), "{down} ms");
+        assert!(expected_ms.contains(&down), "{down} ms");
         assert_eq!(world.scard(1, "lobby"), 0);
         let gone = world.until("it is Gone for all", 15_000, |world| {
             (1..5).all(|node| world.state_of(node, 0).is_none())

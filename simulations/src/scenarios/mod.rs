@@ -244,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_swarm_runs_every_scenario() {
-        let names: BTreeSet<&str> = (0..2 * ALL.len() as u64)
+        let names: BTreeSet<&str> = (0..8 * ADDED.len() as u64)
             .map(|seed| base_name(of_seed(seed).name))
             .collect();
         assert_eq!(names, all().map(|scenario| scenario.name).collect());

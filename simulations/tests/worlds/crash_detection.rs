@@ -168,3 +168,28 @@ fn a_firewall_that_rejects_everything_is_a_partition_and_heals_as_one() {
         });
     }
 }
+
+/// To a process, a suspension looks like a wall clock that jumps while the monotonic one does not.
+#[test]
+fn a_home_node_does_not_use_its_old_lease_after_a_suspension() {
+    for (suspended_ms, waits) in [(400, false), (600, true)] {
+        Simulation::new(1).run(|world| {
+            start(world);
+            let members = world.node("n0").members().current();
+            let is_own = |key: &String| {
+                let names = members.iter().map(|(member, _)| &member.node);
+                headcount_cluster::home(key.as_bytes(), names) == Some(&members[0].0.node)
+            };
+            let key = (0..20).map(|key| key.to_string()).find(is_own).unwrap();
+            count(world, "n0");
+            world.partition(&["n0"], &["n1", "n2"]);
+            world.set_clock("n0", suspended_ms);
+            world.run_for(HALF_A_SECOND / 2);
+            let began = world.now();
+            world.on("n0", async |presence| {
+                presence.atomic().incr(key).await.unwrap()
+            });
+            assert_eq!(world.now() > began + secs(1), waits, "{suspended_ms} ms");
+        });
+    }
+}
