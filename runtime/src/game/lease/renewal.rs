@@ -71,6 +71,16 @@ pub(crate) struct LeaseTerm {
     deadline: Mutex<Option<Deadline>>,
 }
 
+/// Ends a term also if the node's thread panics. That closes the node's port, so peers revoke the
+/// lease while other threads of this process are still running.
+struct EndOnDrop(Arc<LeaseTerm>);
+
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        self.0.end();
+    }
+}
+
 /// A point in time by both clocks. It has passed as soon as either clock says so.
 #[derive(Debug, Clone, Copy)]
 struct Deadline {
@@ -209,8 +219,8 @@ impl NodeServices {
                 continue;
             };
             *self.leases.current.lock() = Some(Arc::clone(&term));
-            self.renew(&term, deadline).await;
-            term.end();
+            let term = EndOnDrop(term);
+            self.renew(&term.0, deadline).await;
             tracing::warn!(node = %self.me, "this node could not renew its lease within {:?}: it was paused, \
                 suspended or partitioned, or its clock was set ahead. Its locks are released, and its actors are \
                 suspended or fail over to other nodes", self.leases.duration);
