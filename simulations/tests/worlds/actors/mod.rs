@@ -3,6 +3,8 @@
 //! - `tally`: the test actor and its event log
 //! - `calls`: messages, snapshots and panics; `failover`: hosts that crash, pause, are partitioned
 //!   or leave
+//! - `results`: saves and awards; `supervision`: panics and full mailboxes; `events`
+//! - `deploys`: rebalancing, capacity, draining, and hosts of an incompatible version
 //! - `pools`, `queues`: matchmaking; `locks`, `leaderboards`
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `storm`: all of it under random faults
@@ -10,11 +12,15 @@
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
 
 mod calls;
+mod deploys;
+mod events;
 mod failover;
 mod leaderboards;
 mod leases;
 mod locks;
 mod pools;
 mod queues;
+mod results;
 mod storm;
+mod supervision;
 mod tally;
