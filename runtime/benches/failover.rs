@@ -56,6 +56,8 @@ impl Hosted for Match {
     type Saved = ();
     type Event = ();
 
+    const REBALANCE: bool = false;
+
     fn calls(calls: &mut Calls<Self>) {
         calls.on::<Ping>("ping");
     }

@@ -161,6 +161,7 @@ async fn run(
         threads,
         lease_timing,
     ));
+    services.register();
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {
         shared,
