@@ -6,6 +6,7 @@
 //! - `results`: saves and awards; `supervision`: panics and full mailboxes; `events`
 //! - `deploys`: rebalancing, capacity, draining, and hosts of an incompatible version
 //! - `pools`, `queues`: matchmaking; `locks`, `leaderboards`
+//! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `storm`: all of it under random faults
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
@@ -15,6 +16,7 @@ mod deploys;
 mod events;
 mod failover;
 mod leaderboards;
+mod leases;
 mod locks;
 mod pools;
 mod queues;
