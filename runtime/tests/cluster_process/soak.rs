@@ -24,8 +24,9 @@ const TICK: Duration = Duration::from_millis(100);
 /// Matches last up to this many ticks, so that some end during each fault.
 const MAX_TICKS: u64 = 400;
 
-/// How long the matches and their keys may remain after the last fault.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(80);
+/// How long the matches and their keys may remain after the last fault. The pool's matchmaker ends
+/// after an idle minute.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(100);
 
 struct Duel {
     here: Here<Self>,
@@ -164,7 +165,7 @@ fn leftover_keys(host: &mut Node) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "takes up to two minutes"]
+#[ignore = "takes about two minutes"]
 fn each_match_has_one_winner_and_leaves_no_key_under_kills_pauses_and_restarts() {
     if let Ok(args) = std::env::var(HOST_ENV) {
         return run_host(&args);
