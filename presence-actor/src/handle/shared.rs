@@ -247,15 +247,23 @@ impl Shared {
     /// Waits for at most `subscribe_wait` until every reachable, ready peer has applied this node's
     /// writes so far.
     pub async fn wait_for_replication(&self) {
-        self.confirm_replication().await;
-    }
-
-    /// Like [`wait_for_replication`](Self::wait_for_replication), and returns whether they have.
-    pub async fn confirm_replication(&self) -> bool {
         let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
         self.write_topics(State::request_acks);
         self.wait_until(wait, |state| state.is_replicated(seq))
-            .await
+            .await;
+    }
+
+    /// Like [`wait_for_replication`](Self::wait_for_replication), but returns whether the writes
+    /// would survive this node. Being cut off does not count as success while a peer is still Up,
+    /// or while a required majority is missing.
+    pub async fn confirm_replication(&self) -> bool {
+        let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
+        self.write_topics(State::request_acks);
+        let is_confirmed = |state: &State| {
+            let is_alone = || state.peers_needed(crate::Ack::All) == Ok(0);
+            state.is_replicated(seq) && (state.count_peers_acked(seq) > 0 || is_alone())
+        };
+        self.wait_until(wait, is_confirmed).await && !self.read(|state, _| state.lacks_majority())
     }
 
     /// Waits until enough peers have confirmed, or fails with the number that confirmed in time.

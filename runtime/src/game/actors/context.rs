@@ -123,7 +123,7 @@ impl<A: Hosted> Here<A> {
         }
     }
 
-    /// Takes a snapshot as soon as the actor yields, and waits until every node that is Up has it.
+    /// Takes a snapshot as soon as the actor yields, and waits until every reachable node has it.
     /// A handler that replies only then is never rolled back by the crash of its host.
     ///
     /// The save continues if the future is dropped.

@@ -45,8 +45,8 @@ type Measured<T = ()> = Result<T, serde_json::Error>;
 /// Defines serializer methods that add the size of their last argument.
 macro_rules! scalars {
     ($($method:ident($($ignored:ty,)* => $type:ty);)*) => {$(
-        fn $method(self, $(_: $ignored,)* value: $type) -> Measured {
-            self.bytes += size_of_val(&value);
+        fn $method(self, $(_: $ignored,)* _: $type) -> Measured {
+            self.bytes += size_of::<$type>();
             Ok(())
         }
     )*};

@@ -265,8 +265,13 @@ impl<A: Hosted> Here<A> {
         let Some(writes) = slot.as_mut() else { return };
         if let Some(at) = writes.awards.iter().position(|other| Some(other) == award) {
             writes.awards.remove(at);
-            // The stored snapshot still lists the award.
-            self.save();
+            // The stored snapshot still lists the award, and a leaderboard recognizes a repeat only
+            // for a limited time.
+            if writes.awards.is_empty() {
+                self.0.last_snapshot_at.set(None);
+            }
+            self.0.wants_snapshot.set(true);
+            self.0.cell.wake();
         }
         writes.count -= 1;
         if writes.count == 0 {

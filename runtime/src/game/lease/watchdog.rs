@@ -73,13 +73,13 @@ impl ActorThread {
     /// Pings the thread for ever. Must run on another thread.
     pub(super) async fn watch(&self, node: &NodeId) {
         loop {
-            let (ping, mut pong) = oneshot::channel();
+            let (ping, mut reply) = oneshot::channel();
             self.spawner.spawn(async move || _ = ping.send(()));
             let mut seen = self.turn.lock().number;
             let mut stalled_checks = 0_u32;
             loop {
                 sleep(CHECK_INTERVAL).await;
-                let has_replied = pong.try_recv() != Err(TryRecvError::Empty);
+                let has_replied = reply.try_recv() != Err(TryRecvError::Empty);
                 let number = self.turn.lock().number;
                 let has_progressed = std::mem::replace(&mut seen, number) != number || has_replied;
                 stalled_checks = if has_progressed {

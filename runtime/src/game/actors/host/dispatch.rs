@@ -56,27 +56,15 @@ pub(super) fn receiver<A: Hosted>(
                     });
                 }
                 Ok(serve) => {
-                    let cell = cells.get(id);
-                    let bytes = request.len();
-                    let reject = rejection_handler(&kind, &cells, id, request.clone());
-                    match cell {
-                        Some(cell) => cell.push(
-                            bytes,
-                            Box::new(move |turn| match turn {
-                                Ok(turn) => serve(turn, &value, responder),
-                                Err(rejection) => reject(rejection),
-                            }),
-                        ),
-                        // After a pause of this node, the message may be arbitrarily old.
-                        None if kind.services.term().is_none() => reject(Rejection::NoLease),
-                        None => reject(Rejection::Moving),
-                    }
+                    enqueue_one_way(&kind, &cells, id, request.clone(), move |turn| {
+                        serve(turn, &value, responder);
+                    });
                 }
                 Err(reason) => kind.reject_invalid(responder, reason),
             },
             // All joins of a pool would wait for this reply.
             ActorCall::Seat(SeatCall::Reserve, _)
-                if cells.get(id).is_some_and(|cell| cell.thread.is_blocked()) =>
+                if cells.get(id).is_some_and(|it| it.thread.is_blocked()) =>
             {
                 CallStatus::NoSeat.send(responder, &[]);
             }
@@ -105,17 +93,32 @@ pub(super) fn receiver<A: Hosted>(
     })
 }
 
-/// Returns a function that forwards or drops a one-way message.
-fn rejection_handler<A: Hosted>(
+/// Queues a one-way message. If it is rejected, it is forwarded or dropped.
+fn enqueue_one_way<A: Hosted>(
     kind: &Arc<ActorKind>,
     cells: &Arc<ActorCells<A>>,
     id: &str,
     request: Bytes,
-) -> impl FnOnce(Rejection) + Send + use<A> {
+    serve: impl FnOnce(ActorTurn<'_, A>) + Send + 'static,
+) {
+    let Some(cell) = cells.get(id) else {
+        // After a pause of this node, the message may be arbitrarily old.
+        let rejection = match kind.services.term() {
+            Some(_) => Rejection::Moving,
+            None => Rejection::NoLease,
+        };
+        return handle_rejected(kind, cells, id, &rejection, || Ok(request));
+    };
     let kind = Arc::clone(kind);
     let cells = Arc::clone(cells);
-    let id = id.to_owned();
-    move |rejection| handle_rejected(&kind, &cells, &id, &rejection, || Ok(request))
+    let id = Arc::clone(&cell.id);
+    cell.push(
+        request.len(),
+        Box::new(move |turn| match turn {
+            Ok(turn) => serve(turn),
+            Err(rejection) => handle_rejected(&kind, &cells, &id, &rejection, || Ok(request)),
+        }),
+    );
 }
 
 /// A call whose caller waits for the reply.

@@ -160,13 +160,11 @@ impl<A: Hosted> ActorHost<A> {
                 }
             }
         }
-        match claim {
-            Some(claim) => self.reconcile_remote(id, &claim, since).await,
-            None => {
-                self.cells.unreadable.lock().remove(id);
-                Ok(true)
-            }
-        }
+        let Some(claim) = claim else {
+            self.cells.unreadable.lock().remove(id);
+            return Ok(true);
+        };
+        self.reconcile_remote(id, &claim, since).await
     }
 
     /// Reconciles a claim that belongs to a running or exited local instance.
