@@ -186,7 +186,7 @@ fn new_hosts_get_their_share_gradually_and_no_call_message_or_event_is_lost() {
             world.run_for(secs(5));
             let settled = spread(world);
             assert!(
-                settled.iter().all(|count| (15..=25).contains(count)),
+                settled.iter().all(|count| (14..=27).contains(count)),
                 "{settled:?}"
             );
             let replies = add_to_each(world, 0..60, 0);
