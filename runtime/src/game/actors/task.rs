@@ -35,12 +35,17 @@ const SLOW_HANDLER_TIME: Duration = Duration::from_millis(100);
 /// Everything needed to start an actor. Dropping it notifies the host that the actor has exited.
 pub(super) struct ActorTask<A: Hosted> {
     pub(super) cell: Arc<ActorCell<A>>,
-    pub(super) cells: Arc<ActorCells<A>>,
-    pub(super) snapshot: Bytes,
-    pub(super) data: HostData,
+    /// Boxed and freed at the start, so that an idle actor's task stays small.
+    pub(super) startup: Option<Box<Startup<A>>>,
     /// The number of consecutive failures before this start.
     pub(super) failures: u8,
     pub(super) exits: mpsc::UnboundedSender<Arc<str>>,
+}
+
+pub(super) struct Startup<A: Hosted> {
+    pub(super) cells: Arc<ActorCells<A>>,
+    pub(super) snapshot: Bytes,
+    pub(super) data: HostData,
 }
 
 struct RunningActor<A: Hosted> {
@@ -151,11 +156,15 @@ impl<A: Hosted> ActorTask<A> {
     }
 
     fn restore(&mut self, epoch: u64) -> serde_json::Result<RunningActor<A>> {
-        let snapshot = std::mem::take(&mut self.snapshot);
+        let Startup {
+            cells,
+            snapshot,
+            data,
+        } = *self.startup.take().expect("a task restores its actor once");
         let (seating, saved) = Seating::parse(&snapshot)?;
         let header = Header::parse(&snapshot)?;
         let saved = saved.map(serde_json::from_slice).transpose()?;
-        let here = Here::new(Arc::clone(&self.cell), seating, Arc::clone(&self.data));
+        let here = Here::new(Arc::clone(&self.cell), seating, data);
         here.0.next_event_number.set(header.next_event.unwrap_or(0));
         let actor = A::begin(here.clone(), saved);
         for award in header.awards {
@@ -164,7 +173,7 @@ impl<A: Hosted> ActorTask<A> {
         let mut ctx = actix::Context::new();
         ctx.spawn(Driver::new(here.clone()));
         Ok(RunningActor {
-            future: ActorFuture::new(ctx, actor, &self.cells.layout),
+            future: ActorFuture::new(ctx, actor, &cells.layout),
             here,
             epoch,
             snapshot_timer: None,

@@ -25,7 +25,7 @@ use crate::game::actors::failed::FailureRecord;
 use crate::game::actors::placement_record::{PlacementClaim, RELEASED_TERM};
 use crate::game::actors::seat_assignment::Seating;
 use crate::game::actors::supervision::{Failure, MAX_FAILURES};
-use crate::game::actors::task::ActorTask;
+use crate::game::actors::task::{ActorTask, Startup};
 use crate::game::actors::wire::{CallStatus, EventHeader};
 use crate::game::actors::{ActorError, Hosted};
 use crate::game::lease::expect_ready;
@@ -406,9 +406,11 @@ impl<A: Hosted> ActorHost<A> {
         self.cells.by_id.write().insert(id, Arc::clone(&cell));
         ActorTask {
             cell,
-            cells: Arc::clone(&self.cells),
-            snapshot,
-            data: Arc::clone(&self.data),
+            startup: Some(Box::new(Startup {
+                cells: Arc::clone(&self.cells),
+                snapshot,
+                data: Arc::clone(&self.data),
+            })),
             failures,
             exits: self.exits.clone(),
         }
