@@ -36,6 +36,8 @@ pub(super) struct HereInner<A: Hosted> {
     pub(super) desired: Flag<DesiredState>,
     pub(super) has_called_moving: Flag<bool>,
     pub(super) has_moved: Flag<bool>,
+    /// Whether the actor has stopped, and only its saves and awards remain.
+    pub(super) has_stopped: Flag<bool>,
     /// Whether a call's handler is running, or the actor is waiting for it.
     pub(super) is_in_handler: Flag<bool>,
     pub(super) next_event_number: Flag<u16>,
@@ -60,6 +62,7 @@ impl<A: Hosted> Here<A> {
             writes: RefCell::default(),
             desired: Flag::new(DesiredState::Run),
             has_moved: Flag::default(),
+            has_stopped: Flag::default(),
             has_called_moving: Flag::default(),
             is_in_handler: Flag::default(),
             next_event_number: Flag::default(),

@@ -1,7 +1,8 @@
 //! Failed actors: those that were stopped after repeated panics, and whose snapshot is kept.
 //!
 //! A failed actor has a record instead of a claim. The record counts only while the snapshot exists,
-//! which expires after a week. Nothing here depends on the actor's type, so the console of any node
+//! which expires after a week. An actor that has both a record and a claim was passed on by a host
+//! on which it kept panicking. Nothing here depends on the actor's type, so the console of any node
 //! can restart an actor.
 
 use std::sync::Arc;
@@ -42,18 +43,60 @@ pub(super) struct FailureRecord {
     epoch: u64,
     pub(super) creation_id: Box<str>,
     pub(super) reason: String,
+    /// Whether the host is stopping the actor rather than passing it on.
+    is_final: bool,
 }
 
 impl FailureRecord {
     /// Returns the record of an actor if it has failed and its snapshot is still kept.
     pub(super) fn read(kind: &ActorKind, id: &str) -> Option<Self> {
-        let json = expect_ready(kind.services.presence.hget(FAILED_KEY, field(kind, id)));
-        let record: Self = serde_json::from_slice(&json.ok()??).ok()?;
+        let record = Self::stored(kind, id).filter(|record| record.is_final)?;
         let is_running = kind
             .claim(id)
             .ok()?
             .is_some_and(|claim| claim.creation_id == record.creation_id);
         (!is_running && record.has_snapshot(kind)).then_some(record)
+    }
+
+    fn stored(kind: &ActorKind, id: &str) -> Option<Self> {
+        let json = expect_ready(kind.services.presence.hget(FAILED_KEY, field(kind, id)));
+        serde_json::from_slice(&json.ok()??).ok()
+    }
+
+    /// Whether an actor must be stopped instead of passed on: it has kept panicking on another host
+    /// too, or this host has already begun to stop it.
+    pub(super) fn is_final(kind: &ActorKind, id: &str, claim: &PlacementClaim) -> bool {
+        Self::stored(kind, id).is_some_and(|record| {
+            record.creation_id == claim.creation_id
+                && (record.node != claim.node || record.is_final)
+        })
+    }
+
+    /// Records that an actor keeps panicking on the host of its claim.
+    pub(super) fn write(
+        kind: &ActorKind,
+        id: &str,
+        claim: &PlacementClaim,
+        reason: &str,
+        is_final: bool,
+    ) -> Result<(), Error> {
+        let record = Self {
+            node: claim.node.clone(),
+            epoch: claim.epoch,
+            creation_id: claim.creation_id.clone(),
+            reason: reason.to_owned(),
+            is_final,
+        };
+        if !record.has_snapshot(kind) {
+            kind.write_snapshot(claim, &[])?;
+        }
+        let json = serde_json::to_vec(&record).expect("strings always serialize to JSON");
+        expect_ready(
+            kind.services
+                .presence
+                .hset(FAILED_KEY, field(kind, id), json),
+        )
+        .map(drop)
     }
 
     /// Replaces an actor's claim with a record. Returns false if the claim has changed.
@@ -64,23 +107,15 @@ impl FailureRecord {
         reason: &str,
     ) -> Result<bool, Error> {
         let presence = &kind.services.presence;
-        let record = Self {
-            node: claim.node.clone(),
-            epoch: claim.epoch,
-            creation_id: claim.creation_id.clone(),
-            reason: reason.to_owned(),
-        };
-        if !record.has_snapshot(kind) {
-            kind.write_snapshot(claim, &[])?;
-        }
-        let json = serde_json::to_vec(&record).expect("strings always serialize to JSON");
-        expect_ready(presence.hset(FAILED_KEY, field(kind, id), json))?;
+        let key = kind.key("saved", &claim.creation_id);
+        Self::write(kind, id, claim, reason, true)?;
+        expect_ready(presence.expire(&key, SNAPSHOT_TTL_SECONDS))?;
         // A host that sees the id as free must also see the record, or it would create a blank
         // actor.
         presence.shared().wait_for_replication().await;
         let is_replaced = kind.swap_claim(id, Some(claim), None).await?;
-        if is_replaced {
-            expect_ready(presence.expire(record.snapshot_key(kind), SNAPSHOT_TTL_SECONDS))?;
+        if !is_replaced {
+            expect_ready(presence.persist(&key))?;
         }
         Ok(is_replaced)
     }
@@ -89,14 +124,15 @@ impl FailureRecord {
         expect_ready(kind.services.presence.hdel(FAILED_KEY, field(kind, id))).map(drop)
     }
 
-    /// Returns the creation ids of a kind's records, and removes those whose snapshot has expired.
+    /// Returns the creation ids of a kind's failed actors, and removes the records that have no
+    /// snapshot.
     pub(super) fn prune(kind: &ActorKind) -> Result<Vec<Box<str>>, Error> {
         let mut kept = Vec::new();
         for (_, id, record) in records(&kind.services).filter(|(name, ..)| *name == kind.name) {
-            if record.has_snapshot(kind) {
-                kept.push(record.creation_id);
-            } else {
+            if !record.has_snapshot(kind) {
                 Self::remove(kind, &id)?;
+            } else if record.is_final {
+                kept.push(record.creation_id);
             }
         }
         Ok(kept)

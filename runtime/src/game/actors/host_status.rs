@@ -1,7 +1,7 @@
 //! Host status: the load that each host publishes, and the choice of a host from it.
 //!
 //! A status is an ephemeral entry, so it disappears with its host. Hosts of release 0.1.2 publish
-//! none. They are given new actors, but take no part in rebalancing.
+//! none. They are given new actors, and there is no rebalancing while they run.
 
 use headcount_cluster::{NodeId, rendezvous};
 use headcount_presence::{ClusterPresence, Presence as _};
@@ -21,6 +21,8 @@ pub(crate) struct HostStatus {
     pub(crate) is_draining: bool,
     /// The number of actors whose snapshot the host could not read.
     pub(crate) unreadable: usize,
+    /// Whether an actor has recently kept panicking on the host.
+    pub(crate) is_failing: bool,
 }
 
 /// The reachable hosts of a kind.
@@ -34,6 +36,11 @@ impl HostStatus {
             Some(capacity) => capacity.saturating_sub(self.actors),
             None => usize::MAX,
         }
+    }
+
+    /// Whether nothing suggests that the host runs a faulty version.
+    pub(super) fn is_healthy(&self) -> bool {
+        self.unreadable == 0 && !self.is_failing
     }
 
     pub(super) fn read(kind: &ActorKind, node: &NodeId) -> Option<Self> {
@@ -91,9 +98,13 @@ impl Hosts {
                 Some(node) != excluded && is_suitable(status)
             })
         };
-        among(|status| status.room() > 0 && status.unreadable == 0)
+        among(|status| status.room() > 0 && status.is_healthy())
             .or_else(|| among(|status| status.room() > 0))
             .or_else(|| among(|_| true))
+    }
+
+    pub(super) fn all_have_status(&self) -> bool {
+        self.0.iter().all(|(_, status)| status.is_some())
     }
 
     pub(super) fn contains(&self, node: &NodeId) -> bool {

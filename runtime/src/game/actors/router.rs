@@ -28,6 +28,10 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 /// unknown outcome.
 const RETRY_MARGIN: Duration = Duration::from_millis(150);
 
+/// How often an idempotent call is retried after an unknown outcome. It may be what makes the actor
+/// panic.
+const MAX_UNKNOWN_RETRIES: u32 = 3;
+
 #[derive(Clone)]
 pub(super) struct ActorRouter {
     pub(super) kind: Arc<ActorKind>,
@@ -60,12 +64,15 @@ impl ActorRouter {
         check_name("the actor id", id)?;
         let (deadline, request) = (Instant::now() + self.timeout, call.encode(id, value));
         let (mut backoff, mut unknown) = (RETRY_BACKOFF, None);
+        let mut unknown_retries = 0;
         loop {
             let error = match self.attempt(id, call, request.clone(), deadline).await {
                 Err(error @ ActorError::NotReached { .. }) => error,
                 Err(error @ ActorError::Unknown { .. })
-                    if !matches!(call, ActorCall::Message(_)) =>
+                    if !matches!(call, ActorCall::Message(_))
+                        && unknown_retries < MAX_UNKNOWN_RETRIES =>
                 {
+                    unknown_retries += 1;
                     unknown.insert(error).clone()
                 }
                 outcome => return outcome,

@@ -34,6 +34,9 @@ pub(super) struct Header {
     /// other restore is a gap.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) next_event: Option<u16>,
+    /// Whether the next host only has to complete the awards.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_stopped: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,7 +72,7 @@ impl Header {
             header: &'a Header,
         }
 
-        if self.awards.is_empty() && self.next_event.is_none() {
+        if self.awards.is_empty() && self.next_event.is_none() && !self.has_stopped {
             return seating.encode();
         }
         let line = Line {
@@ -90,6 +93,11 @@ impl<A: Hosted> Here<A> {
                 .get()
                 .is_none_or(|at| at.elapsed() >= SNAPSHOT_INTERVAL)
             || inner.seating.borrow().has_changed
+    }
+
+    pub(super) fn request_snapshot_now(&self) {
+        self.0.last_snapshot_at.set(None);
+        self.0.wants_snapshot.set(true);
     }
 
     /// When a requested snapshot will be due.
@@ -113,7 +121,12 @@ impl<A: Hosted> Here<A> {
         };
         let next_event = Some(inner.next_event_number.get());
         let next_event = next_event.filter(|number| inner.has_moved.get() && *number > 0);
-        let mut snapshot = Header { awards, next_event }.encode(&inner.seating.borrow());
+        let header = Header {
+            awards,
+            next_event,
+            has_stopped: inner.has_stopped.get(),
+        };
+        let mut snapshot = header.encode(&inner.seating.borrow());
         snapshot.push(b'\n');
         let written = append_checked(&mut snapshot, &saved)
             .map_err(ActorError::invalid)
@@ -247,8 +260,7 @@ impl<A: Hosted> Here<A> {
         writes
             .waiters
             .extend(self.0.cell.exit().is_none().then_some(waiter));
-        self.0.last_snapshot_at.set(None);
-        self.0.wants_snapshot.set(true);
+        self.request_snapshot_now();
         self.0.cell.wake();
         let (sender, receiver) = oneshot::channel();
         let here = self.clone();

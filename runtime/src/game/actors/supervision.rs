@@ -2,7 +2,8 @@
 //!
 //! A panic in a call's handler does not count, because the call is not delivered again, and one
 //! caller's bad messages must not stop the actor for everyone. Any other panic is likely to recur
-//! from the same snapshot, so the actor restarts with a backoff and is eventually stopped.
+//! from the same snapshot, so the actor restarts with a backoff. It is then passed to another host,
+//! in case only this one runs faulty code, and is stopped if it keeps panicking there too.
 
 use std::any::Any;
 use std::time::Duration;
@@ -25,15 +26,28 @@ const RESTART_DELAYS: [Duration; 4] = [
 /// An actor that has run this much longer than its seat timeouts starts counting from zero.
 const RESET_AFTER: Duration = Duration::from_mins(1);
 
+/// A handler's panic this soon after a start is *rapid*. The actor may be calling itself.
+const RAPID_PANIC_WINDOW: Duration = Duration::from_secs(1);
+
+/// The number of consecutive rapid panics after which restarts are delayed, and by how long.
+const MAX_RAPID_PANICS: u8 = 5;
+const RAPID_PANIC_DELAY: Duration = Duration::from_secs(2);
+
 const MAX_REASON_CHARS: usize = 500;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Failure {
     pub(super) reason: String,
-    /// The number of consecutive failures.
-    pub(super) count: u8,
+    pub(super) counts: PanicCounts,
     /// `None` if the actor is to be stopped.
     pub(super) restart_at: Option<Instant>,
+}
+
+/// An actor's consecutive panics on this host.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct PanicCounts {
+    failures: u8,
+    rapid: u8,
 }
 
 /// What an actor was doing when it panicked.
@@ -47,11 +61,11 @@ pub(super) enum PanicSite {
 }
 
 impl Failure {
-    /// `earlier` is the count with which the instance started.
+    /// `earlier` holds the counts with which the instance started.
     pub(super) fn new<A: Hosted>(
         panic: &(dyn Any + Send),
         site: PanicSite,
-        earlier: u8,
+        earlier: PanicCounts,
         uptime: Duration,
     ) -> Self {
         let message = panic
@@ -60,17 +74,30 @@ impl Failure {
             .or(panic.downcast_ref::<String>().map(String::as_str))
             .unwrap_or("no message");
         let reset_after = RESET_AFTER.saturating_add(A::COMEBACK.max(A::JOIN_TIMEOUT));
-        let earlier = if uptime > reset_after { 0 } else { earlier };
-        let count = earlier.saturating_add(u8::from(site != PanicSite::Handler));
+        let count = if uptime > reset_after {
+            0
+        } else {
+            earlier.failures
+        };
+        let count = count.saturating_add(u8::from(site != PanicSite::Handler));
+        let rapid = if uptime < RAPID_PANIC_WINDOW {
+            earlier.rapid.saturating_add(1)
+        } else {
+            0
+        };
         let backoff = RESTART_DELAYS[usize::from(count).min(RESTART_DELAYS.len() - 1)];
         let delay = match site {
+            PanicSite::Handler if rapid > MAX_RAPID_PANICS => Some(RAPID_PANIC_DELAY),
             PanicSite::Handler => Some(Duration::ZERO),
             PanicSite::PendingReply => Some(backoff),
             PanicSite::Other => (count < MAX_FAILURES).then_some(backoff),
         };
         Self {
             reason: format!("it panicked: {message:.MAX_REASON_CHARS$}"),
-            count,
+            counts: PanicCounts {
+                failures: count,
+                rapid,
+            },
             restart_at: delay.map(|delay| Instant::now() + delay),
         }
     }

@@ -25,7 +25,7 @@ use super::driver::{Driver, poll_timer};
 use super::kind::ENDED_TOMBSTONE;
 use super::seat_assignment::Seating;
 use super::snapshot::Header;
-use super::supervision::{Failure, PanicSite};
+use super::supervision::{Failure, PanicCounts, PanicSite};
 use super::wire::EventHeader;
 use super::{Here, Hosted};
 
@@ -37,8 +37,8 @@ pub(super) struct ActorTask<A: Hosted> {
     pub(super) cell: Arc<ActorCell<A>>,
     /// Boxed and freed at the start, so that an idle actor's task stays small.
     pub(super) startup: Option<Box<Startup<A>>>,
-    /// The number of consecutive failures before this start.
-    pub(super) failures: u8,
+    /// The panics before this start.
+    pub(super) failures: PanicCounts,
     pub(super) exits: mpsc::UnboundedSender<Arc<str>>,
 }
 
@@ -53,8 +53,6 @@ struct RunningActor<A: Hosted> {
     here: Here<A>,
     epoch: u64,
     snapshot_timer: Option<Pin<Box<Sleep>>>,
-    /// Whether the actor has stopped, and only its saves and awards remain.
-    has_stopped: bool,
 }
 
 impl<A: Hosted> ActorTask<A> {
@@ -122,10 +120,13 @@ impl<A: Hosted> ActorTask<A> {
         // pool's entry.
         here.0.seating.borrow_mut().has_changed |=
             std::mem::replace(&mut running.epoch, epoch) != epoch;
-        running.has_stopped = running.has_stopped || running.future.poll(context).is_ready();
-        self.cell
-            .is_stopping
-            .store(running.has_stopped, Ordering::Release);
+        if !here.0.has_stopped.get() && running.future.poll(context).is_ready() {
+            here.0.has_stopped.set(true);
+            // Its awards must not take effect unless the next host would know that it has stopped.
+            here.request_snapshot_now();
+        }
+        let has_stopped = here.0.has_stopped.get();
+        self.cell.is_stopping.store(has_stopped, Ordering::Release);
         if here.0.has_moved.get() {
             return Poll::Ready(if here.0.wants_snapshot.get() {
                 ExitReason::Aborted
@@ -133,7 +134,7 @@ impl<A: Hosted> ActorTask<A> {
                 ExitReason::Moved
             });
         }
-        if !running.has_stopped || here.has_pending_writes() {
+        if !has_stopped || here.has_pending_writes() {
             if here.is_snapshot_due() {
                 here.write_snapshot(running.future.actor(here.0.actor_address.get()));
             }
@@ -166,6 +167,7 @@ impl<A: Hosted> ActorTask<A> {
         let saved = saved.map(serde_json::from_slice).transpose()?;
         let here = Here::new(Arc::clone(&self.cell), seating, data);
         here.0.next_event_number.set(header.next_event.unwrap_or(0));
+        here.0.has_stopped.set(header.has_stopped);
         let actor = A::begin(here.clone(), saved);
         for award in header.awards {
             drop(here.begin_award(award));
@@ -177,7 +179,6 @@ impl<A: Hosted> ActorTask<A> {
             here,
             epoch,
             snapshot_timer: None,
-            has_stopped: false,
         })
     }
 }

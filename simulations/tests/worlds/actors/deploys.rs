@@ -22,6 +22,12 @@ const CURRENT: u8 = 0;
 const INCOMPATIBLE: u8 = 1;
 /// A version that opts out of rebalancing.
 const PINNED: u8 = 2;
+/// A version that panics whenever it starts a guild.
+const PANICKING: u8 = 3;
+/// A version whose `joined` hook panics.
+const PANICKING_JOIN: u8 = 4;
+/// A version that sends itself a message whose handler panics, whenever it starts.
+const PANICKING_CALL: u8 = 5;
 
 /// It asks for no snapshot, so only a graceful move keeps its state.
 struct Guild<const VERSION: u8> {
@@ -57,6 +63,14 @@ enum GuildCommand {
 
 impl<const VERSION: u8> Actor for Guild<VERSION> {
     type Context = Context<Self>;
+
+    fn started(&mut self, _: &mut Context<Self>) {
+        assert_ne!(VERSION, PANICKING);
+        if VERSION == PANICKING_CALL {
+            let myself = self.here.actors::<Self>("guild").get(self.here.id());
+            myself.tell(GuildCommand::Add(0)).unwrap();
+        }
+    }
 }
 
 impl<const VERSION: u8> Hosted for Guild<VERSION> {
@@ -81,6 +95,10 @@ impl<const VERSION: u8> Hosted for Guild<VERSION> {
         self.state.clone()
     }
 
+    fn joined(&mut self, _: &str, _: &mut Context<Self>) {
+        assert_ne!(VERSION, PANICKING_JOIN);
+    }
+
     fn moving(&mut self, ctx: &mut Context<Self>) {
         let count = |(), guild: &mut Self, _: &mut _| guild.state.moves += 1;
         sleep(secs(1) / 20).into_actor(self).map(count).wait(ctx);
@@ -91,6 +109,7 @@ impl<const VERSION: u8> Handler<GuildCommand> for Guild<VERSION> {
     type Result = ActorResponse<Self, (u64, u64)>;
 
     fn handle(&mut self, command: GuildCommand, ctx: &mut Context<Self>) -> Self::Result {
+        assert_ne!(VERSION, PANICKING_CALL);
         let add = |amount, guild: &mut Self| {
             guild.state.gold += amount;
             guild.here.emit(&guild.state.gold);
@@ -351,6 +370,70 @@ fn a_host_that_cannot_read_the_snapshots_passes_them_on() {
             );
         });
     }
+}
+
+#[test]
+fn a_canary_that_panics_gives_its_actors_back_and_gets_no_more() {
+    run(1, |world| {
+        let _old = ["n0", "n1"].map(|node| host::<CURRENT>(world, node));
+        add_to_each(world, 0..60, 500);
+        let _canary = host::<PANICKING>(world, "n2");
+        world.run_for(secs(15));
+        assert_eq!(guilds::<CURRENT>(world, "n3").failed(), []);
+        let replies = add_to_each(world, 0..60, 0);
+        assert!(replies.iter().all(|(gold, _)| *gold == 500), "{replies:?}");
+        assert!(replies.iter().any(|(_, moves)| *moves > 0));
+        world.run_for(secs(5));
+        assert_eq!(add_to_each(world, 0..60, 0), replies, "none moves again");
+    });
+}
+
+#[test]
+fn a_join_that_makes_the_actor_panic_is_retried_only_three_times() {
+    capture_warnings();
+    run(1, |world| {
+        let _host = host::<PANICKING_JOIN>(world, "n0");
+        add_to_each(world, 0..1, 0);
+        let joined = call(world, async |guilds| {
+            guilds.join("0", "ann").await.map(drop)
+        });
+        assert!(
+            matches!(joined, Err(ActorError::Unknown { .. })),
+            "{joined:?}"
+        );
+        world.run_for(secs(1));
+        assert_eq!(warnings_with("is restarting").len(), 4);
+    });
+}
+
+#[test]
+fn an_actor_that_keeps_sending_itself_a_fatal_message_backs_off() {
+    capture_warnings();
+    run(1, |world| {
+        let _host = host::<PANICKING_CALL>(world, "n0");
+        call(world, async |guilds| {
+            drop(guilds.create("0").await.unwrap())
+        });
+        world.run_for(secs(10));
+        let restarts = warnings_with("is restarting").len();
+        assert!((6..=11).contains(&restarts), "{restarts}");
+    });
+}
+
+#[test]
+fn actors_that_have_ended_on_a_minority_side_use_up_no_capacity() {
+    run(1, |world| {
+        world.crash("n1");
+        world.crash("n2");
+        world.run_for(secs(1));
+        let _host = host_with(world, "n0", |guilds| guilds.capacity(2));
+        call(world, async |guilds| {
+            for id in 0..3 {
+                let guild = guilds.create(id.to_string()).await.unwrap();
+                guild.ask(GuildCommand::Stop).await.unwrap();
+            }
+        });
+    });
 }
 
 #[test]

@@ -59,6 +59,14 @@ impl Actor for Duel {
             "once" if self.here.epoch() == 1 => {
                 ctx.run_later(secs(1), |duel, _| drop(duel.here.award("wins", "ann", 1)));
             }
+            // It does not record the winner in its state.
+            "stop" => {
+                ctx.run_later(secs(1), |duel, ctx| {
+                    let winner = format!("winner-{}", duel.here.epoch());
+                    drop(duel.here.award("wins", &winner, 1));
+                    ctx.stop();
+                });
+            }
             _ => {}
         }
     }
@@ -164,19 +172,21 @@ fn a_match_has_one_winner_if_its_host_crashes_in_the_wait_after_the_award() {
 
 #[test]
 fn the_next_host_completes_an_award_that_was_saved_but_not_counted() {
-    run(|world| {
-        let [host, other, _] = create(world, "once");
-        world.until("the snapshot", secs(3), |world| {
-            world.node(host).stats().presence.actor_saved_bytes > 0
+    for (id, expected) in [("once", "ann=1"), ("stop", "winner-1=1")] {
+        run(|world| {
+            let [host, other, _] = create(world, id);
+            world.until("the snapshot", secs(3), |world| {
+                world.node(host).stats().presence.actor_saved_bytes > 0
+            });
+            // The snapshot arrives, but its acknowledgement does not.
+            world.cut(other, host);
+            world.run_for(secs(1) / 2);
+            assert_eq!(wins(world, host), [""; 0]);
+            world.power_off(host);
+            world.run_for(secs(10));
+            assert_eq!(wins(world, other), [expected]);
         });
-        // The snapshot arrives, but its acknowledgement does not.
-        world.cut(other, host);
-        world.run_for(secs(1) / 2);
-        assert_eq!(wins(world, host), [""; 0]);
-        world.power_off(host);
-        world.run_for(secs(10));
-        assert_eq!(wins(world, other), ["ann=1"]);
-    });
+    }
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn failed_ids(world: &World, node: &str) -> Vec<String> {
 }
 
 fn wait_until_failed(world: &mut World, node: &str) {
-    world.until("the actor fails", secs(30), |world| {
+    world.until("the actor fails", secs(90), |world| {
         !failed_ids(world, node).is_empty()
     });
 }
@@ -52,9 +52,9 @@ fn a_match_whose_tick_panics_backs_off_and_then_stops_although_a_player_calls_it
         assert_eq!(received.last().unwrap(), "it panicked: a poisoned\ntick");
         assert_eq!(
             (log_count("started"), failed_ids(world, "n0")),
-            (3, vec![id])
+            (6, vec![id])
         );
-        assert_eq!(warnings_with(r"it panicked: a poisoned\ntick").len(), 3);
+        assert_eq!(warnings_with(r"it panicked: a poisoned\ntick").len(), 6);
         assert_eq!(tallies(&world.node("n0")).list("duel"), []);
     });
 }
@@ -66,7 +66,7 @@ fn a_deserted_match_whose_left_hook_panics_stops() {
             drop(tallies.pool("duel", 2).join("cursed").await.unwrap());
         });
         wait_until_failed(world, "n0");
-        assert_eq!(log_count("started"), 3);
+        assert_eq!(log_count("started"), 6);
     });
 }
 
@@ -94,9 +94,11 @@ fn a_failed_actor_keeps_its_id_and_snapshot_until_an_operator_restarts_or_discar
         wait_until_failed(world, other);
         let created = on(world, other, async |tallies| tallies.create("a").await);
         assert!(matches!(created, Err(ActorError::Failed { .. })));
+        let last = tallies(&world.node(other)).failed().remove(0).node;
+        assert_ne!(last.as_str(), host, "it was tried on a second host");
         assert_eq!(
             run_command(world, other, "ACTORS FAILED")[1..],
-            [format!(r#"tally a {host} "it panicked: a poisoned\ntick""#)]
+            [format!(r#"tally a {last} "it panicked: a poisoned\ntick""#)]
         );
 
         // The sweep after a crash leaves the snapshot alone.
@@ -112,7 +114,11 @@ fn a_failed_actor_keeps_its_id_and_snapshot_until_an_operator_restarts_or_discar
         );
         assert_eq!(failed_ids(world, other), [""; 0]);
         wait_until_failed(world, other);
-        assert_eq!(log_count("started"), 6, "it resumes from the same snapshot");
+        assert_eq!(
+            log_count("started"),
+            12,
+            "it resumes from the same snapshot"
+        );
 
         let restarted = on(world, other, async |tallies| tallies.restart("a").await);
         assert_eq!(restarted, Ok(true));

@@ -51,6 +51,9 @@ const FINAL_SNAPSHOT_TIMEOUT: Duration = Duration::from_millis(250);
 /// The minimum interval between updates of the status that change only its counts.
 const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How long other hosts avoid this one after an actor has kept panicking on it.
+const FAILING_WINDOW: Duration = Duration::from_mins(5);
+
 /// How long a new host waits for the data files of absent nodes.
 const COLD_START_TIMEOUT: Duration = Duration::from_mins(1);
 
@@ -89,6 +92,10 @@ struct ActorHost<A: Hosted> {
     /// The number of claims being made for actors that are not here yet.
     claims_in_flight: Cell<usize>,
     moves: RefCell<BTreeMap<Arc<str>, PlannedMove>>,
+    /// The ended actors whose claims are kept because of a partition.
+    lingering: RefCell<BTreeSet<Arc<str>>>,
+    /// When an actor last kept panicking here.
+    failed_at: Cell<Option<Instant>>,
     sweep: RefCell<Sweep>,
     exits: mpsc::UnboundedSender<Arc<str>>,
     /// The terms named by claims whose lease existed when last checked.
@@ -180,6 +187,8 @@ pub(super) async fn start_host<A: Hosted>(
             hosts: RefCell::default(),
             claims_in_flight: Cell::default(),
             moves: RefCell::default(),
+            lingering: RefCell::default(),
+            failed_at: Cell::default(),
             sweep: RefCell::default(),
             exits: exit,
             live_terms: RefCell::default(),
@@ -294,10 +303,15 @@ impl<A: Hosted> ActorHost<A> {
 
     fn status(&self) -> HostStatus {
         HostStatus {
-            actors: self.cells.by_id.read().len() + self.claims_in_flight.get(),
+            actors: self.cells.by_id.read().len() + self.claims_in_flight.get()
+                - self.lingering.borrow().len(),
             capacity: self.options.capacity,
             is_draining: self.drain.is_cancelled() || self.stop.is_cancelled(),
             unreadable: self.cells.unreadable.lock().len(),
+            is_failing: self
+                .failed_at
+                .get()
+                .is_some_and(|at| at.elapsed() < FAILING_WINDOW),
         }
     }
 
@@ -312,7 +326,7 @@ impl<A: Hosted> ActorHost<A> {
         if self.kind.is_matchmaker() {
             return;
         }
-        let suitability = |status: HostStatus| (status.room() > 0, status.unreadable > 0);
+        let suitability = |status: HostStatus| (status.room() > 0, status.is_healthy());
         let published = HostStatus::read(&self.kind, &self.kind.services.me);
         let is_urgent = published.map(suitability) != Some(suitability(status));
         let is_due = self.status_published_at.get().elapsed() >= STATUS_INTERVAL;

@@ -24,7 +24,7 @@ use crate::game::actors::cell::{
 use crate::game::actors::failed::FailureRecord;
 use crate::game::actors::placement_record::{PlacementClaim, RELEASED_TERM};
 use crate::game::actors::seat_assignment::Seating;
-use crate::game::actors::supervision::{Failure, MAX_FAILURES};
+use crate::game::actors::supervision::{Failure, MAX_FAILURES, PanicCounts};
 use crate::game::actors::task::{ActorTask, Startup};
 use crate::game::actors::wire::{CallStatus, EventHeader};
 use crate::game::actors::{ActorError, Hosted};
@@ -106,7 +106,7 @@ impl<A: Hosted> ActorHost<A> {
         match swapped {
             Ok(true) => {
                 old.inspect(|old| self.delete_snapshots(old));
-                self.start_actor(id, new, term, snapshot, 0);
+                self.start_actor(id, new, term, snapshot, PanicCounts::default());
             }
             Err(Error::OutcomeUnknown | Error::NotConfirmed { .. }) => self.schedule_sweep(),
             Ok(false) | Err(_) => self.delete_snapshots(&new),
@@ -149,6 +149,12 @@ impl<A: Hosted> ActorHost<A> {
                     return self.reclaim(&cell, None, self.epoch_after(own.epoch)).await;
                 }
                 Some(claim) if claim.creation_id == own.creation_id => self.remove(id),
+                // The removal of a failed actor's claim had an unknown outcome.
+                None if let Some(record) = FailureRecord::read(&self.kind, id)
+                    && record.creation_id == own.creation_id =>
+                {
+                    return self.report_failed(id, &own, &record.reason);
+                }
                 Some(_) | None => {
                     self.remove(id);
                     expect_ready(
@@ -179,6 +185,7 @@ impl<A: Hosted> ActorHost<A> {
             // The actor may still run on the other side of a partition, whose host must find a
             // claim to outrank.
             Some(ExitReason::Ended) if claim.is_minority && self.was_recently_in_minority() => {
+                self.lingering.borrow_mut().insert(Arc::clone(&cell.id));
                 Ok(self.stop.is_cancelled()
                     && self.release(&cell.id, claim, &claim.node, true).await?)
             }
@@ -201,7 +208,10 @@ impl<A: Hosted> ActorHost<A> {
                     Some(target) if shared.confirm_replication().await => {
                         self.release(&cell.id, claim, &target, is_saved).await
                     }
-                    Some(_) | None => self.take_over(&cell.id, claim, 0).await,
+                    Some(_) | None => {
+                        self.take_over(&cell.id, claim, PanicCounts::default())
+                            .await
+                    }
                 }
             }
         }
@@ -220,7 +230,7 @@ impl<A: Hosted> ActorHost<A> {
         if self.stop.is_cancelled() {
             return self.release(id, claim, &claim.node, false).await;
         }
-        if Instant::now() < restart_at || !self.take_over(id, claim, failure.count).await? {
+        if Instant::now() < restart_at || !self.take_over(id, claim, failure.counts).await? {
             return Ok(false);
         }
         self.kind
@@ -277,7 +287,7 @@ impl<A: Hosted> ActorHost<A> {
             return if self.stop.is_cancelled() {
                 self.release(id, claim, &claim.node, false).await
             } else {
-                self.take_over(id, claim, 0).await
+                self.take_over(id, claim, PanicCounts::default()).await
             };
         }
         if self.stop.is_cancelled() || self.live_terms.borrow().contains(&claim.term) {
@@ -302,7 +312,7 @@ impl<A: Hosted> ActorHost<A> {
         Ok(self.should_take_over(id, claim, since)
             && (&*claim.term == RELEASED_TERM || services.has_term_ended(&claim.term).await?)
             && self.should_take_over(id, claim, since)
-            && self.take_over(id, claim, 0).await?)
+            && self.take_over(id, claim, PanicCounts::default()).await?)
     }
 
     /// Whether it is this host's turn to take over an actor that has had no host for a while.
@@ -357,7 +367,7 @@ impl<A: Hosted> ActorHost<A> {
         &self,
         id: &Arc<str>,
         old: &PlacementClaim,
-        failures: u8,
+        failures: PanicCounts,
     ) -> ReconcileResult {
         if self.kind.has_ended(old) {
             return self.end_actor(id, old).await;
@@ -369,6 +379,9 @@ impl<A: Hosted> ActorHost<A> {
         if !self.acquire_claim(id, Some(old), &new).await? {
             return Ok(false);
         }
+        // The previous host may have died while it was stopping the actor as failed.
+        let key = self.kind.key("saved", &new.creation_id);
+        drop(expect_ready(self.kind.services.presence.persist(key)));
         let snapshot = self.kind.latest_snapshot(old).unwrap_or_default();
         // If this fails because the node is full, the old snapshot remains.
         if !snapshot.is_empty() {
@@ -387,7 +400,7 @@ impl<A: Hosted> ActorHost<A> {
         claim: PlacementClaim,
         term: Arc<LeaseTerm>,
         snapshot: Bytes,
-        failures: u8,
+        failures: PanicCounts,
     ) {
         if let Ok((seating, _)) = Seating::parse(&snapshot) {
             self.kind.set_listed(&id, &seating, true);
@@ -459,19 +472,40 @@ impl<A: Hosted> ActorHost<A> {
         if has_ended {
             self.remove(id);
             self.delete_snapshots(claim);
+            drop(FailureRecord::remove(&self.kind, id));
         }
         Ok(has_ended)
     }
 
+    /// Passes on an actor that keeps panicking, or stops it if that has been tried.
     async fn end_failed(&self, id: &str, claim: &PlacementClaim, reason: &str) -> ReconcileResult {
         let kind = &self.kind;
         if kind.is_matchmaker() {
             // It has no state, and the next player creates another.
             return self.end_actor(id, claim).await;
         }
-        if !FailureRecord::replace_claim(kind, id, claim, reason).await? {
-            return Ok(false);
+        self.failed_at.set(Some(Instant::now()));
+        let hosts = self.hosts();
+        let next = hosts.for_existing(&kind.key("actor", id), Some(&claim.node));
+        // A host of release 0.1.2 has no status, and would restart the actor without end.
+        if let Some(next) =
+            next.filter(|_| hosts.all_have_status() && !FailureRecord::is_final(kind, id, claim))
+        {
+            FailureRecord::write(kind, id, claim, reason, false)?;
+            let is_released = self.release(id, claim, next, false).await?;
+            if is_released {
+                tracing::warn!(node = %claim.node, "the actor {id:?} of kind {:?} keeps failing on this node and is \
+                    moving to {next}, because {}", kind.name, reason.escape_debug());
+            }
+            return Ok(is_released);
         }
+        Ok(FailureRecord::replace_claim(kind, id, claim, reason).await?
+            && self.report_failed(id, claim, reason)?)
+    }
+
+    /// Completes the stop of a failed actor whose claim has been removed.
+    fn report_failed(&self, id: &str, claim: &PlacementClaim, reason: &str) -> ReconcileResult {
+        let kind = &self.kind;
         tracing::error!(node = %claim.node, "the actor {id:?} of kind {:?} failed {MAX_FAILURES} times in a row and was \
             stopped, because {}. Its last snapshot is kept for a week, and ACTORS RESTART starts it again",
             kind.name, reason.escape_debug());
@@ -521,6 +555,7 @@ impl<A: Hosted> ActorHost<A> {
 
     fn remove(&self, id: &str) {
         self.moves.borrow_mut().remove(id);
+        self.lingering.borrow_mut().remove(id);
         let cell = self.cells.by_id.write().remove(id);
         cell.inspect(|cell| cell.request_state(DesiredState::Abort));
     }

@@ -75,7 +75,8 @@ impl<A: Hosted> ActorHost<A> {
 
 /// Returns the host to which this one should move actors in this round, and how many.
 fn plan<'a>(me: &NodeId, own: HostStatus, hosts: &'a Hosts) -> Option<(&'a NodeId, usize)> {
-    if own.is_draining {
+    // A host of release 0.1.2 may take any released actor, and stop it if it cannot read it.
+    if own.is_draining || !hosts.all_have_status() {
         return None;
     }
     let others = || {
@@ -87,7 +88,7 @@ fn plan<'a>(me: &NodeId, own: HostStatus, hosts: &'a Hosts) -> Option<(&'a NodeI
     let weight = |status: HostStatus| status.capacity.filter(|_| is_weighted).unwrap_or(1) as f64;
     let load = |status: HostStatus| status.actors as f64 / weight(status);
     let (target, theirs) = others()
-        .filter(|(_, status)| status.room() > 0 && status.unreadable == 0)
+        .filter(|(_, status)| status.room() > 0 && status.is_healthy())
         .min_by(|(_, a), (_, b)| load(*a).total_cmp(&load(*b)))?;
     let share = (own.actors + theirs.actors) as f64 * weight(own) / (weight(own) + weight(theirs));
     let surplus = own.actors.saturating_sub(share.ceil() as usize);
@@ -147,6 +148,9 @@ mod tests {
             let hosts = Hosts(vec![(me.clone(), Some(own)), (node, other)]);
             let count = plan(&me, own, &hosts).map_or(0, |(_, count)| count);
             assert_eq!(count, expected, "{own:?} {other:?}");
+            let released = (NodeId::new("released").unwrap(), None);
+            let mixed = Hosts([hosts.0, vec![released]].concat());
+            assert_eq!(plan(&me, own, &mixed), None);
         }
     }
 }
