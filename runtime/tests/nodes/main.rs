@@ -14,4 +14,5 @@ mod large_join;
 mod large_messages;
 mod late_joiner;
 mod members;
+mod stuck_rule;
 mod tracking;

@@ -16,7 +16,7 @@ use super::kind::ActorKind;
 use super::matchmaking::Matchmaker;
 use super::router::ActorRouter;
 use super::wire::ActorCall;
-use super::{ActorError, ActorRef, Hosted, Pool, Seat};
+use super::{ActorError, ActorRef, Hosted, Pool, Rules, Seat};
 use crate::game::lease::NodeServices;
 
 /// A handle to the actors of one kind on all nodes. Clones are cheap and can be used from any
@@ -195,7 +195,7 @@ impl<A: Hosted> Actors<A> {
         start_host::<A>(Arc::clone(kind), Arc::new(data), self.options, signals).await?;
         start_host::<Matchmaker>(
             kind.matchmaker_kind(),
-            Arc::new(()),
+            Arc::new(Rules::for_actor::<A>()),
             HostOptions::default(),
             HostSignals::new(stop),
         )

@@ -6,7 +6,7 @@ use actix::{Actor, Context};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Calls, Here};
+use super::{Calls, Here, Rules};
 
 /// An actor that runs on one node of the cluster at a time. It uses ordinary `actix` handlers and
 /// timers.
@@ -36,6 +36,10 @@ pub trait Hosted: Actor<Context = Context<Self>> {
 
     /// Registers the messages that callers may send.
     fn calls(calls: &mut Calls<Self>);
+
+    /// Registers the game's own matchmaking rules, which a pool selects with
+    /// [`rule`](super::Pool::rule).
+    fn rules(_rules: &mut Rules) {}
 
     /// Constructs the actor on a host. `saved` is its latest snapshot, or `None` if there is none.
     #[doc(alias("restore", "activate"))]

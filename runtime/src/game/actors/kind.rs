@@ -191,15 +191,19 @@ impl ActorKind {
         .map(drop)
     }
 
-    /// Lists a match with its number of free seats, or unlists it if `free` is `None`. Open matches
-    /// have a second list, so that a join does not read the full ones.
-    pub(super) fn update_listing(&self, pool: &str, id: &str, free: Option<usize>) {
-        let (presence, all, open) = (
-            &self.services.presence,
-            self.key("pool", pool),
-            self.key("open", pool),
-        );
-        for (key, free) in [(all, free), (open, free.filter(|free| *free > 0))] {
+    /// Lists a match with its number of free seats, or unlists it if `seating` is `None`. Open
+    /// matches and those that want backfill have lists of their own, so that the matchmaker does
+    /// not read the full ones.
+    pub(super) fn update_listing(&self, pool: &str, id: &str, seating: Option<&Seating>) {
+        let presence = &self.services.presence;
+        let free = seating.map(Seating::free_seats);
+        let backfill = seating.map(Seating::backfill_seats);
+        for (list, free) in [
+            ("pool", free),
+            ("open", free.filter(|free| *free > 0)),
+            ("backfill", backfill.filter(|free| *free > 0)),
+        ] {
+            let key = self.key(list, pool);
             // Errors are ignored here: a node that is full logs that itself.
             match free {
                 Some(free) => drop(expect_ready(presence.hset(key, id, free))),
@@ -211,7 +215,7 @@ impl ActorKind {
     /// Adds a match to its pool's lists and its players' indexes, or removes it from them.
     pub(super) fn set_listed(&self, id: &str, seating: &Seating, is_listed: bool) {
         if let Some(pool) = &seating.pool {
-            self.update_listing(pool, id, is_listed.then(|| seating.free_seats()));
+            self.update_listing(pool, id, is_listed.then_some(seating));
         }
         for player in seating.players() {
             self.index_seat(id, &player, is_listed);
@@ -252,7 +256,7 @@ impl ActorKind {
         Some(Seating::parse(&self.latest_snapshot(claim)?).ok()?.0)
     }
 
-    /// The matches on the list `"pool"` or `"open"`, with their free seats.
+    /// The matches on the list `"pool"`, `"open"` or `"backfill"`, with their free seats.
     pub(super) fn listed_matches(&self, list: &str, pool: &str) -> Vec<(usize, String)> {
         let fields =
             expect_ready(self.services.presence.hgetall(self.key(list, pool))).unwrap_or_default();

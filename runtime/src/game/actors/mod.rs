@@ -47,7 +47,7 @@ pub use self::error::ActorError;
 pub use self::failed::FailedActor;
 pub use self::handle::{Actors, Hosting, Listed};
 pub use self::hosted::Hosted;
-pub use self::matchmaking::{Found, Pool};
+pub use self::matchmaking::{Found, Lineup, Pool, Rules, Ticket};
 pub use self::message_registry::Calls;
 pub use self::seat::Seat;
 pub use self::updates::{Update, Updates};

@@ -148,7 +148,7 @@ impl ActorRouter {
                 Err(Error::Closed.into())
             }
             ActorCall::Create => self.host_for_create(id),
-            ActorCall::Message(_) | ActorCall::Seat(..) => {
+            ActorCall::Message(_) | ActorCall::Seat(..) | ActorCall::Admit => {
                 Ok(self.lookup_claim(id, deadline).await?.node)
             }
         }

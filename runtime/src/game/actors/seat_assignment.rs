@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::matchmaking::{Criteria, Ticket};
 use super::wire::SeatCall;
 
 /// The maximum number of seats in a match. Every join writes all of them to the snapshot.
@@ -21,11 +22,19 @@ pub(super) const MAX_SEATS: usize = 1000;
 pub(super) struct Seating {
     pub(super) pool: Option<String>,
     /// The number of seats, or `None` for `MAX_SEATS`.
-    seats: Option<usize>,
+    pub(super) seats: Option<usize>,
     is_closed: bool,
     /// Whether the players were chosen by a matchmaking queue.
     is_group: bool,
     players: BTreeMap<String, SeatedPlayer>,
+    /// The criteria of the queue that created the match. Release 0.1.2 drops this field and the
+    /// next two.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) criteria: Option<Criteria>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) tickets: Vec<Ticket>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    wants_backfill: bool,
     /// Whether the snapshot and the pool's list are out of date.
     #[serde(skip)]
     pub(super) has_changed: bool,
@@ -58,6 +67,16 @@ impl Seating {
             is_group,
             players,
             ..Self::default()
+        }
+    }
+
+    /// Creates the seating of a match that a queue has formed.
+    pub(super) fn for_tickets(pool: &str, criteria: Criteria, tickets: Vec<Ticket>) -> Self {
+        let players: Vec<String> = tickets.iter().flat_map(|it| it.players.clone()).collect();
+        Self {
+            tickets,
+            criteria: Some(criteria),
+            ..Self::for_match(pool, players.len(), &players, true)
         }
     }
 
@@ -113,6 +132,52 @@ impl Seating {
 
     pub(super) fn set_open(&mut self, is_open: bool) {
         self.has_changed |= std::mem::replace(&mut self.is_closed, !is_open) == is_open;
+    }
+
+    /// Returns false if no queue can backfill this match.
+    pub(super) fn set_backfill(&mut self, is_wanted: bool) -> bool {
+        if self.criteria.is_some() {
+            self.has_changed |= std::mem::replace(&mut self.wants_backfill, is_wanted) != is_wanted;
+        }
+        self.criteria.is_some()
+    }
+
+    /// The number of seats that the queue should fill.
+    pub(super) fn backfill_seats(&self) -> usize {
+        let seats = self.seats.filter(|_| self.wants_backfill).unwrap_or(0);
+        seats.saturating_sub(self.players.len())
+    }
+
+    /// The tickets, without the players who have left.
+    pub(super) fn seated_tickets(&self) -> Vec<Ticket> {
+        let mut tickets = self.tickets.clone();
+        tickets.retain_mut(|ticket| {
+            ticket.players.retain(|player| self.contains(player));
+            !ticket.players.is_empty()
+        });
+        tickets
+    }
+
+    /// Reserves seats for a backfill ticket that was chosen for the players `seated`. Returns
+    /// whether the ticket has seats. Repeating the call changes nothing.
+    pub(super) fn admit(&mut self, seated: &[String], ticket: &Ticket) -> bool {
+        let mut tickets = self.seated_tickets();
+        if tickets.contains(ticket) {
+            return true;
+        }
+        if !self.players.keys().eq(seated)
+            || ticket.players.len() > self.backfill_seats()
+            || ticket.players.iter().any(|player| self.contains(player))
+        {
+            return false;
+        }
+        let seat = |player: &String| (player.clone(), SeatedPlayer::default());
+        self.players.extend(ticket.players.iter().map(seat));
+        tickets.push(ticket.clone());
+        self.tickets = tickets;
+        self.has_changed = true;
+        self.needs_expiry_check = true;
+        true
     }
 
     /// Returns whether the player has a seat.

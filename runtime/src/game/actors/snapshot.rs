@@ -135,8 +135,7 @@ impl<A: Hosted> Here<A> {
             .fetch_add(snapshot.len() as u64, Ordering::Relaxed);
         let mut seating = inner.seating.borrow_mut();
         if let (true, Some(pool)) = (std::mem::take(&mut seating.has_changed), &seating.pool) {
-            cell.kind
-                .update_listing(pool, &cell.id, Some(seating.free_seats()));
+            cell.kind.update_listing(pool, &cell.id, Some(&seating));
         }
         written.is_ok()
     }

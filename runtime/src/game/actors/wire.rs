@@ -16,6 +16,8 @@ pub(super) enum ActorCall<'a> {
     Create,
     /// An operation on this player's seat.
     Seat(SeatCall, &'a str),
+    /// Reserves seats for a backfill ticket, which follows. Release 0.1.2 rejects it.
+    Admit,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -51,6 +51,11 @@ impl Threads {
         }
     }
 
+    /// Whether the node runs in a simulation, where it must start no threads.
+    pub(crate) fn is_simulated(&self) -> bool {
+        self.actors.is_empty()
+    }
+
     /// Returns the thread for a new instance of an actor, avoiding blocked threads.
     pub(crate) fn for_actor(&self, me: &NodeId, kind: &str, id: &str) -> Arc<ActorThread> {
         if self.actors.is_empty() {

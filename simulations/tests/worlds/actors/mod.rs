@@ -5,7 +5,7 @@
 //!   or leave
 //! - `results`: saves and awards; `supervision`: panics and full mailboxes; `events`
 //! - `deploys`: rebalancing, capacity, draining, and hosts of an incompatible version
-//! - `pools`, `queues`: matchmaking; `locks`, `leaderboards`
+//! - `pools`, `queues`, `tickets`: matchmaking; `locks`, `leaderboards`
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `storm`: all of it under random faults
 
@@ -24,3 +24,4 @@ mod results;
 mod storm;
 mod supervision;
 mod tally;
+mod tickets;

@@ -92,6 +92,12 @@ pub(super) fn receiver<A: Hosted>(
                     .send(responder, &[]);
                 });
             }
+            ActorCall::Admit => {
+                let queued = QueuedCall::new(&request, responder, deadline);
+                queued.enqueue(&cells, id, move |mut turn, responder| {
+                    turn.admit(&value).send(responder, &[]);
+                });
+            }
             ActorCall::Create => match create.try_reserve() {
                 Ok(permit) => permit.send(CreateRequest {
                     id: id.into(),

@@ -85,7 +85,8 @@ impl<A: Hosted> ActorHost<A> {
                 orphans.insert(Orphan::Snapshot { key });
             }
         }
-        for (_, Change { key, field, .. }) in self.scan("pool")?.chain(self.scan("open")?) {
+        let listings = self.scan("pool")?.chain(self.scan("open")?);
+        for (_, Change { key, field, .. }) in listings.chain(self.scan("backfill")?) {
             if let Some(id) = field
                 && kind.claim(&String::from_utf8_lossy(&id))?.is_none()
             {

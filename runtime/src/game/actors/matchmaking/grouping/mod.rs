@@ -1,0 +1,317 @@
+//! Party grouping: one *pass* over a pool's queue, which decides who plays with whom.
+//!
+//! A group is valid if its parties fill every team exactly, share a bucket of the [`index`], pass
+//! the game's rule, and have a rating spread within the tolerance of each. A pass has three steps:
+//!
+//! 1. `backfill`: running matches get the oldest ticket that suits them.
+//! 2. Each ticket, oldest first, is the *anchor* of a search among its neighbours by rating
+//!    (`windows`, or `rule_search` if the pool has a rule). If an old anchor's only partners do not
+//!    accept it yet, they are *held*: they stay out of other groups until their tolerance has grown.
+//! 3. Without a rule, a sweep in `windows` finds every valid group that remains.
+//!
+//! A search looks at a bounded number of neighbours, so a pass takes O(n log n).
+//!
+//! This module uses nothing else of the crate, because the benchmark compiles it by its path.
+
+mod backfill;
+mod balance;
+mod index;
+mod packing;
+mod rule_search;
+mod ticket;
+mod windows;
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use self::balance::{Member, balance};
+use self::index::{BucketNumbers, Index};
+use self::packing::Packer;
+pub(crate) use self::ticket::Criteria;
+pub use self::ticket::{Lineup, Ticket};
+
+/// How long a ticket must have waited before partners are held for it.
+pub(crate) const HOLD_AFTER: Duration = Duration::from_secs(5);
+
+/// How many more parties of each size than a match can take are tried on each side of an anchor.
+const EXTRA_NEIGHBOURS: usize = 8;
+
+pub(crate) type Rule = dyn Fn(&Lineup<'_>) -> bool + Send + Sync;
+
+/// The input of a pass. Every ticket is valid for the criteria.
+pub(crate) struct Pass {
+    pub(crate) criteria: Criteria,
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) vacancies: Vec<Vacancy>,
+    pub(crate) rule: Option<Arc<Rule>>,
+    /// How many of the oldest tickets get no wide search; see [`Outcome::wide_until`].
+    pub(crate) wide_from: usize,
+    /// Ends the pass early, with the groups that it has found.
+    pub(crate) stop: Arc<AtomicBool>,
+}
+
+/// A waiting ticket.
+#[derive(Debug, Clone)]
+pub(crate) struct Entry {
+    pub(crate) ticket: Arc<Ticket>,
+    pub(crate) waited: Duration,
+    /// The rating tolerance at first, and its growth in each second.
+    pub(crate) widening: (u32, u32),
+}
+
+/// A running match that asks for players.
+pub(crate) struct Vacancy {
+    /// The tickets of the players who have a seat.
+    pub(crate) tickets: Vec<Ticket>,
+    pub(crate) free: usize,
+}
+
+/// A ticket and its team. In an [`Outcome`], the ticket is a position in [`Pass::entries`]. During
+/// the search it is a *rank*: a position in the order of age, oldest first.
+pub(crate) type Placed = (usize, usize);
+
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    /// The tickets of each new match, by rating.
+    pub(crate) matches: Vec<Vec<Placed>>,
+    /// Each with the position of its vacancy.
+    pub(crate) backfills: Vec<(usize, Placed)>,
+    /// The groups that become valid by waiting.
+    pub(crate) held: Vec<Vec<Placed>>,
+    /// The tickets that made the rule panic, each with the message.
+    pub(crate) panics: Vec<(usize, String)>,
+    /// The rank at which the budget for wide searches with the rule ran out, if it did.
+    pub(crate) wide_until: Option<usize>,
+}
+
+struct Party<'a> {
+    /// Its position in [`Pass::entries`].
+    position: usize,
+    entry: &'a Entry,
+    size: usize,
+    class: usize,
+    rating: i64,
+    tolerance: i64,
+    buckets: Vec<usize>,
+    is_free: bool,
+}
+
+struct Search<'a> {
+    pass: &'a Pass,
+    /// By rank.
+    parties: Vec<Party<'a>>,
+    buckets: BucketNumbers<'a>,
+    index: Index,
+    packer: Packer,
+    /// The remaining steps for searches that fail.
+    budget: usize,
+    outcome: Outcome,
+}
+
+/// The ticket for which a search seeks partners.
+#[derive(Clone, Copy)]
+struct Anchor {
+    rank: usize,
+    /// Whether partners count with the tolerance that they will have at the anchor's age.
+    is_holding: bool,
+}
+
+impl Pass {
+    pub(crate) fn run(&self) -> Outcome {
+        let mut search = Search::new(self);
+        search.fill_vacancies();
+        for rank in 0..search.parties.len() {
+            if search.parties[rank].is_free && !search.is_stopped() {
+                search.serve(rank);
+            }
+        }
+        if self.rule.is_none() {
+            search.sweep();
+        }
+        search.outcome
+    }
+}
+
+impl Entry {
+    /// The largest rating spread that the party accepts once it has waited this long.
+    pub(crate) fn tolerance_after(&self, waited: Duration) -> i64 {
+        let (at_first, each_second) = self.widening;
+        let tolerance = f64::from(at_first) + f64::from(each_second) * waited.as_secs_f64();
+        i64::from(tolerance as u32)
+    }
+}
+
+impl<'a> Search<'a> {
+    fn new(pass: &'a Pass) -> Self {
+        let Pass {
+            criteria, entries, ..
+        } = pass;
+        let sizes = entries.iter().map(|entry| entry.ticket.players.len());
+        let packer = Packer::new(&sizes.collect(), criteria.teams, criteria.team_size());
+        let mut buckets = BucketNumbers::default();
+        let party = |(position, entry): (usize, &'a Entry)| Party {
+            position,
+            entry,
+            size: entry.ticket.players.len(),
+            class: packer.class_of(entry.ticket.players.len()),
+            rating: entry.ticket.rating.into(),
+            tolerance: entry.tolerance_after(entry.waited),
+            buckets: buckets.of(criteria, &entry.ticket),
+            is_free: true,
+        };
+        let mut parties: Vec<Party<'a>> = entries.iter().enumerate().map(party).collect();
+        parties.sort_by_cached_key(|party| Reverse(party.entry.waited));
+        let mut index = Index::new();
+        for (rank, party) in parties.iter().enumerate() {
+            index.insert(rank, party);
+        }
+        let budget = match pass.rule {
+            Some(_) => rule_search::BUDGET,
+            None => windows::budget(parties.len()),
+        };
+        Self {
+            pass,
+            parties,
+            buckets,
+            index,
+            packer,
+            budget,
+            outcome: Outcome::default(),
+        }
+    }
+
+    /// Matches a ticket, or holds partners for it.
+    fn serve(&mut self, rank: usize) {
+        self.index.remove(rank, &self.parties[rank]);
+        let mut neighbourhoods = Vec::new();
+        for at in 0..self.parties[rank].buckets.len() {
+            let bucket = self.parties[rank].buckets[at];
+            let neighbours = self.neighbours(rank, bucket, EXTRA_NEIGHBOURS);
+            if !self.can_fill(rank, &neighbours) {
+                continue;
+            }
+            let anchor = Anchor {
+                rank,
+                is_holding: false,
+            };
+            if let Some(group) = self.find(anchor, bucket, &neighbours) {
+                return self.add_match(&group);
+            }
+            neighbourhoods.push((bucket, neighbours));
+        }
+        if neighbourhoods.is_empty() {
+            // The parties within its tolerance cannot fill a match, so no group can include it.
+            return self.take(rank);
+        }
+        if self.parties[rank].entry.waited >= HOLD_AFTER {
+            let anchor = Anchor {
+                rank,
+                is_holding: true,
+            };
+            for (bucket, neighbours) in neighbourhoods {
+                if let Some(group) = self.find(anchor, bucket, &neighbours) {
+                    return self.hold(&group);
+                }
+            }
+        }
+        if self.parties[rank].is_free {
+            self.index.insert(rank, &self.parties[rank]);
+        }
+    }
+
+    fn neighbours(&self, rank: usize, bucket: usize, extra: usize) -> Vec<usize> {
+        let party = &self.parties[rank];
+        let limit = |size| self.packer.capacity(size) + extra;
+        self.index
+            .nearest(bucket, party.rating, party.tolerance, limit)
+    }
+
+    /// Whether some of these parties have the sizes to complete a match with this one.
+    fn can_fill(&mut self, rank: usize, others: &[usize]) -> bool {
+        let mut counts = vec![0; self.packer.classes()];
+        let mut players = self.parties[rank].size;
+        for party in others.iter().map(|other| &self.parties[*other]) {
+            counts[party.class] += 1;
+            players += party.size;
+        }
+        let class = self.parties[rank].class;
+        players >= self.pass.criteria.seats && self.packer.pack(class, &counts).is_some()
+    }
+
+    fn find(&mut self, anchor: Anchor, bucket: usize, neighbours: &[usize]) -> Option<Vec<Placed>> {
+        match self.pass.rule {
+            Some(_) => self.find_with_rule(anchor, bucket, neighbours),
+            None => self.find_by_rating(anchor, neighbours),
+        }
+    }
+
+    /// The neighbours that accept the anchor's rating, each with the spread that both accept.
+    fn candidates(&self, anchor: Anchor, neighbours: &[usize]) -> Vec<(usize, i64)> {
+        let own = &self.parties[anchor.rank];
+        let candidate = |rank: &usize| {
+            let party = &self.parties[*rank];
+            let mut tolerance = party.tolerance;
+            if anchor.is_holding {
+                tolerance = tolerance.max(party.entry.tolerance_after(own.entry.waited));
+            }
+            (party.is_free && (party.rating - own.rating).abs() <= tolerance)
+                .then_some((*rank, tolerance.min(own.tolerance)))
+        };
+        neighbours.iter().filter_map(candidate).collect()
+    }
+
+    fn add_match(&mut self, group: &[Placed]) {
+        let (ranks, mut teams): (Vec<usize>, Vec<usize>) = group.iter().copied().unzip();
+        let member = |rank: &usize| Member {
+            size: self.parties[*rank].size,
+            total: self.parties[*rank].rating * self.parties[*rank].size as i64,
+        };
+        let members: Vec<Member> = ranks.iter().map(member).collect();
+        let placed = |teams: &[usize]| -> Vec<Placed> {
+            ranks.iter().copied().zip(teams.iter().copied()).collect()
+        };
+        let panics = self.outcome.panics.len();
+        balance(&members, &mut teams, self.pass.criteria.teams, |teams| {
+            self.pass.rule.is_none()
+                || self.outcome.panics.len() == panics && self.accepts(&[], &placed(teams))
+        });
+        if self.outcome.panics.len() == panics {
+            let group = self.take_group(placed(&teams));
+            self.outcome.matches.push(group);
+        }
+    }
+
+    fn hold(&mut self, group: &[Placed]) {
+        let parties = || group.iter().map(|(rank, _)| &self.parties[*rank]);
+        let ratings = || parties().map(|party| party.rating);
+        let spread = ratings().max().unwrap_or(0) - ratings().min().unwrap_or(0);
+        // A bounded search may have missed this group, although it is valid already.
+        if parties().all(|party| spread <= party.tolerance) {
+            return self.add_match(group);
+        }
+        let group = self.take_group(group.to_vec());
+        self.outcome.held.push(group);
+    }
+
+    /// Takes a group's tickets, and returns it in the form of an [`Outcome`].
+    fn take_group(&mut self, mut group: Vec<Placed>) -> Vec<Placed> {
+        group.sort_unstable_by_key(|(rank, _)| (self.parties[*rank].rating, *rank));
+        for (rank, _) in &mut group {
+            self.take(*rank);
+            *rank = self.parties[*rank].position;
+        }
+        group
+    }
+
+    /// Removes a ticket from the rest of the pass.
+    fn take(&mut self, rank: usize) {
+        self.parties[rank].is_free = false;
+        self.index.remove(rank, &self.parties[rank]);
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.pass.stop.load(Ordering::Relaxed)
+    }
+}
