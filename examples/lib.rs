@@ -35,6 +35,7 @@ mod manual {
         Requests: "../docs/requests.md",
         ActorOperations: "../docs/actor-operations.md",
         Actors: "../docs/actors.md",
+        Matchmaking: "../docs/matchmaking.md",
         Rankings: "../docs/rankings.md",
         Recipes: "../docs/recipes.md",
         Guarantees: "../docs/guarantees.md",

@@ -79,7 +79,7 @@ async fn handle_player(
     .await?;
 
     let rating = arena.wins.place(&name).map_or(0, |ranked| ranked.points) as i32;
-    let pool = arena.matches.pool("duel", 2).widening(2, 2);
+    let pool = arena.matches.pool("duel", 2).teams(2).widening(2, 2);
     let id = if let Some(id) = id {
         id
     } else {

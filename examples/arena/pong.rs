@@ -7,7 +7,7 @@ use actix::prelude::*;
 use headcount::actors::{Calls, Here, Hosted};
 use serde::{Deserialize, Serialize};
 
-use crate::court::Court;
+use crate::court::{Court, Side};
 
 const STEP: Duration = Duration::from_millis(33);
 
@@ -52,6 +52,10 @@ impl Hosted for Pong {
 
     fn joined(&mut self, player: &str, _: &mut Context<Self>) {
         self.court.add_player(player);
+        // The matchmaker's first team plays on the left, whoever joins first.
+        let order = self.here.teams().concat();
+        let position = |side: &Side| order.iter().position(|name| *name == side.player);
+        self.court.sides.sort_by_key(position);
         self.emit_frame();
     }
 

@@ -2,12 +2,15 @@
 //! and plain requests.
 //!
 //! `cargo bench -p headcount --bench actors`. All nodes are in this process, on loopback.
+//! With the argument `pass`, it measures only the matchmaking pass.
 //!
 //! The targets: a local `ask` takes at most 1.3 times as long as a plain `actix` message, 100,000
-//! idle actors need less than 200 MB, and an awaited save takes at most two round trips.
+//! idle actors need less than 200 MB, an awaited save takes at most two round trips, and a
+//! matchmaking pass over 100,000 tickets takes at most a second.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
+mod matchmaking;
 #[allow(dead_code)] // the rest is for the other benchmarks
 mod measure;
 
@@ -100,10 +103,14 @@ impl Hosted for Ledger {
 
 #[tokio::main(worker_threads = 2)]
 async fn main() {
+    if std::env::args().any(|argument| argument == "pass") {
+        return matchmaking::bench_pass();
+    }
     // This runs first, while there is no freed memory to reuse.
     bench_idle().await;
     bench_ask().await;
     bench_queue().await;
+    matchmaking::bench_pass();
     bench_failover().await;
     bench_leaderboard().await;
 }

@@ -1,6 +1,6 @@
 import "./bundle-check.js";
 
-export { ActorRef, Actors, type Follower, type Found, type Listed, Pool, Seat } from "./actors.js";
+export { ActorRef, Actors, type Follower, type Found, type Listed, Pool, type QueueOptions, Seat } from "./actors.js";
 export type { HeadcountError } from "./errors.js";
 export { type Handler, type Member, Node, type NodeEvents, type NodeSource, type Told } from "./node.js";
 export type { Bytes, NodeOptions, Time } from "./options.js";

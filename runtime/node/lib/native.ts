@@ -6,6 +6,26 @@ export type Data = string | number | Uint8Array;
 /** A value returned by the native module. `undefined` means that the result is delivered later. */
 export type NativeValue = null | undefined | number | string | Buffer | NativeValue[];
 
+/** A pool and the options of its queue. `widening` has two numbers, or is empty for the default. */
+export interface PoolOptions {
+  name: string;
+  seats: number;
+  teams: number;
+  widening: number[];
+  equal: string[];
+  overlapping: string[];
+  rule?: string;
+  exclusive: boolean;
+}
+
+/** A matchmaking ticket. `attributes` is a JSON object. */
+export interface TicketFields {
+  party: string[];
+  rating: number;
+  attributes: string;
+  waitedMilliseconds: number;
+}
+
 /** An actor kind, the node that calls it, and the call timeout. */
 export interface ActorKind {
   node: number;
@@ -78,7 +98,7 @@ export interface Native {
   followActor(kind: ActorKind, id: string, stream: number): void;
   takeSeat(kind: ActorKind, name: string, seats: number | undefined, player: string, stream: number): void;
   leaveSeat(stream: number, holds: boolean): void;
-  queueParty(kind: ActorKind, pool: string, seats: number, widening: number[], party: string[], rating: number, stream: number): void;
+  queueParty(kind: ActorKind, pool: PoolOptions, ticket: TicketFields, stream: number): void;
 
   openEmitter(cluster: string, key: string | undefined, nodes: string[], wake: () => void, call: number): number;
   takeForEmitter(emitter: number): NativeValue[];

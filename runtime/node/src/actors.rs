@@ -26,7 +26,7 @@ thread_local! {
 }
 
 /// A placeholder type for an actor of any kind. It is never hosted.
-struct AnyActor;
+pub(crate) struct AnyActor;
 
 impl actix::Actor for AnyActor {
     type Context = actix::Context<Self>;
@@ -63,7 +63,7 @@ impl Kind {
     }
 
     /// Runs a call as a stream, so that JavaScript can cancel it.
-    fn spawn_call<F>(
+    pub(crate) fn spawn_call<F>(
         &self,
         stream: CallId,
         work: impl FnOnce(Actors<AnyActor>, ActorResponder) -> F,
@@ -86,13 +86,13 @@ impl Kind {
     }
 }
 
-struct ActorResponder {
+pub(crate) struct ActorResponder {
     queue: Arc<EventQueue>,
     stream: CallId,
 }
 
 impl ActorResponder {
-    fn reply(&self, text: impl ToString) {
+    pub(crate) fn reply(&self, text: impl ToString) {
         self.queue.push(
             self.stream,
             QueuedEvent::Reply(ReturnValue::Text(text.to_string())),
@@ -209,29 +209,6 @@ pub fn leave_seat(stream: CallId, holds: bool) {
     let _ = SEATS
         .with_borrow_mut(|seats| seats.remove(&stream))
         .map(|leave| leave.send(holds));
-}
-
-/// Queues a party. The result is the match, as JSON. `widening` has two numbers, or is empty for
-/// the default.
-#[napi]
-pub fn queue_party(
-    kind: Kind,
-    pool: String,
-    seats: u32,
-    widening: Vec<u32>,
-    party: Vec<String>,
-    rating: i32,
-    stream: CallId,
-) -> Result<(), CodedError> {
-    kind.spawn_call(stream, async move |actors, responder| {
-        let mut pool = actors.pool(pool, seats as usize);
-        if let [at_first, each_second] = widening[..] {
-            pool = pool.widening(at_first, each_second);
-        }
-        pool.queue(party, rating)
-            .await
-            .map(|found| responder.reply(json!(found)))
-    })
 }
 
 /// Drops all seats when this JavaScript thread exits.

@@ -12,7 +12,7 @@
 //!   for calling them
 //! - `streams`: subscriptions, watches and tracked sessions; `rooms`: this process's sockets;
 //!   `emitters`: sending to sockets from outside the cluster
-//! - `requests`: requests between nodes; `actors`: calls to hosted actors
+//! - `requests`: requests between nodes; `actors`: calls to hosted actors; `matchmaking`: queues
 
 // A test binary of this crate could not be linked, and `cargo test --workspace --lib` builds one.
 #![cfg(not(test))]
@@ -23,6 +23,7 @@ mod emitters;
 mod event_queue;
 mod fast_path;
 mod js_values;
+mod matchmaking;
 mod nodes;
 mod presence_handles;
 mod requests;

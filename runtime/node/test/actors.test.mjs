@@ -54,6 +54,37 @@ test("a queue matches only the players who are still waiting", async () => {
   assert.deepEqual([ann, ann.players], [bob, ["ann", "bob"]]);
 });
 
+test("a queue forms teams from the tickets whose attributes agree", async () => {
+  const pool = duels.pool("teams", 2).teams(2).equal("mode").overlapping("regions");
+  const queue = (player, mode, regions, { signal } = {}) => pool.queue(player, 0, { attributes: { mode, regions }, signal });
+  const waiting = new globalThis.AbortController();
+  const others = [queue("eve", "race", ["eu"], waiting), queue("fay", "flag", ["asia"], waiting)];
+  const [ann, bob] = await Promise.all([queue("ann", "flag", ["eu", "us"]), queue("bob", "flag", ["us"])]);
+  assert.deepEqual([ann, ann.teams.toSorted()], [bob, [["ann"], ["bob"]]]);
+  await assert.rejects(duels.pool("teams", 4).queue("gus", 0), { code: "ERR", message: /in use with 2 seats/ });
+  waiting.abort();
+  await Promise.all(others.map((other) => assert.rejects(other, { name: "AbortError" })));
+});
+
+test("a ticket keeps its waiting time, and replaces one in another exclusive pool", async () => {
+  const earlier = assert.rejects(duels.pool("first", 2).exclusive().queue("ann", 0), { code: "REPLACED" });
+  await duels.pool("solo", 1).queue("bob", 0);
+  const pool = duels.pool("second", 2).widening(0, 1).exclusive();
+  const [found] = await Promise.all([pool.queue("ann", 0, { waited: 3_600_000 }), pool.queue("bob", 3000, { waited: 3_600_000 })]);
+  assert.deepEqual(found.teams, [["ann", "bob"]]);
+  await earlier;
+});
+
+test("an invalid ticket is refused", async () => {
+  const pool = duels.pool("invalid", 2);
+  for (const attributes of [{ level: NaN }, { regions: new Set(["eu"]) }, ["eu"]]) {
+    await assert.rejects(pool.queue("ann", 0, { attributes }), { code: "BADOPTION" });
+  }
+  await assert.rejects(pool.queue("ann", 0, { waited: -1 }), { code: "BADOPTION" });
+  await assert.rejects(pool.equal("mode").queue("ann", 0), { code: "ERR", message: /no value/ });
+  await assert.rejects(pool.rule("missing").queue("ann", 0), { code: "ERR", message: /no matchmaking rule/ });
+});
+
 test("each invalid call fails with a code and a helpful message", async () => {
   const actor = await duels.create("mine");
   await assert.rejects(actor.ask("fly"), { code: "ERR", message: /only \["steer"\]/ });
