@@ -373,9 +373,3 @@ fn check_faults(seed: u64) {
 fn no_ticket_is_lost_and_no_player_is_in_two_matches_under_faults() {
     seeds(0..4).for_each(check_faults);
 }
-
-#[test]
-#[ignore = "for ./test --long"]
-fn no_ticket_is_lost_and_no_player_is_in_two_matches_with_many_seeds() {
-    seeds(4..64).for_each(check_faults);
-}

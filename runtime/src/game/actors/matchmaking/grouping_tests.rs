@@ -10,6 +10,12 @@ use super::grouping::{
     Criteria, Entry, HOLD_AFTER, Lineup, Outcome, Pass, Placed, Ticket, Vacancy,
 };
 
+impl std::fmt::Debug for Pass {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        (&self.criteria, &self.entries).fmt(f)
+    }
+}
+
 fn entry(size: usize, rating: i32, waited_ms: u64) -> Entry {
     let players = (0..size).map(|at| format!("{rating}/{waited_ms}/{at}"));
     Entry {
@@ -263,7 +269,10 @@ fn a_rule_finds_two_healers_among_a_thousand_others() {
     let mut entries: Vec<Entry> = (0..1000).map(|at| entry(1, at % 40, 1000)).collect();
     entries.extend([0, 39].map(|rating| with(entry(1, rating, 0), json!({ "healer": true }))));
     let mut pass = pass(2, 5, entries);
-    pass.rule = Some(Arc::new(one_healer_each));
+    pass.rule = Some(Arc::new(|lineup| {
+        let mut teams = lineup.teams().iter();
+        teams.all(|team| healers(team) <= 1 && team.len() - healers(team) <= 4)
+    }));
     let outcome = pass.run();
     let oldest_and_healers = [0, 1, 2, 3, 4, 5, 6, 7, 1000, 1001];
     assert_eq!(members(&outcome.matches), [oldest_and_healers]);

@@ -20,8 +20,9 @@ impl Rules {
     /// Registers a rule, which returns whether the tickets of a lineup may play together.
     ///
     /// The matchmaker calls it after each ticket that it adds, so a lineup that is not
-    /// [full](Lineup::is_full) must be accepted if more tickets could make it valid. The rule must
-    /// treat all teams alike, and return within microseconds.
+    /// [full](Lineup::is_full) must be accepted if more tickets could make it valid. Write upper
+    /// limits, which reject a hopeless lineup early. The rule must treat all teams alike, and
+    /// return within microseconds.
     ///
     /// # Panics
     /// If another rule is already registered under this name.
@@ -31,10 +32,10 @@ impl Rules {
     /// use headcount::actors::Rules;
     ///
     /// fn rules(rules: &mut Rules) {
-    ///     rules.add("one-healer", |lineup| {
+    ///     rules.add("one-healer-in-five", |lineup| {
     ///         lineup.teams().iter().all(|team| {
     ///             let healers = team.iter().filter(|it| it.attributes["role"] == "healer").count();
-    ///             healers == 1 || healers == 0 && !lineup.is_full()
+    ///             healers <= 1 && team.len() - healers <= 4
     ///         })
     ///     });
     /// }

@@ -21,24 +21,34 @@ impl<'a> BucketNumbers<'a> {
     /// Returns the buckets of a ticket.
     pub(super) fn of(&mut self, criteria: &Criteria, ticket: &'a Ticket) -> Vec<usize> {
         let equal = criteria.equal.iter().map(|name| &ticket.attributes[name]);
-        let mut keys: Vec<Vec<&Value>> = vec![equal.collect()];
-        for name in &criteria.overlapping {
-            let extend = |key: &Vec<&'a Value>| {
-                let elements = ticket.elements(name).iter();
-                elements
-                    .map(|element| [key, &[element][..]].concat())
-                    .collect::<Vec<_>>()
-            };
-            keys = keys.iter().flat_map(extend).collect();
-        }
-        let number = |key| {
-            let next = self.0.len();
-            *self.0.entry(key).or_insert(next)
-        };
-        let mut buckets: Vec<usize> = keys.into_iter().map(number).collect();
+        let mut key = Vec::with_capacity(criteria.equal.len() + criteria.overlapping.len());
+        key.extend(equal);
+        let mut buckets = Vec::new();
+        self.combine(ticket, &criteria.overlapping, &mut key, &mut buckets);
         buckets.sort_unstable();
         buckets.dedup();
         buckets
+    }
+
+    /// Adds the buckets whose keys continue with one element of each of these attributes.
+    fn combine(
+        &mut self,
+        ticket: &'a Ticket,
+        attributes: &[String],
+        key: &mut Vec<&'a Value>,
+        buckets: &mut Vec<usize>,
+    ) {
+        let Some((name, rest)) = attributes.split_first() else {
+            let next = self.0.len();
+            let known = self.0.get(key).copied();
+            return buckets
+                .push(known.unwrap_or_else(|| *self.0.entry(key.clone()).or_insert(next)));
+        };
+        for element in ticket.elements(name) {
+            key.push(element);
+            self.combine(ticket, rest, key, buckets);
+            key.pop();
+        }
     }
 
     /// Returns the buckets that all of these tickets are in.
@@ -53,8 +63,23 @@ impl<'a> BucketNumbers<'a> {
 }
 
 impl Index {
-    pub(super) fn new() -> Self {
-        Self(Vec::new())
+    /// Sorting is several times faster than inserting the parties one by one.
+    pub(super) fn new(parties: &[Party<'_>]) -> Self {
+        let mut lists: Vec<BTreeMap<usize, Vec<(i64, usize)>>> = Vec::new();
+        for (rank, party) in parties.iter().enumerate() {
+            for bucket in &party.buckets {
+                lists.resize_with(lists.len().max(bucket + 1), BTreeMap::new);
+                let list = lists[*bucket].entry(party.size).or_default();
+                list.push((party.rating, rank));
+            }
+        }
+        let sort = |(size, list): (usize, Vec<_>)| (size, BTreeSet::from_iter(list));
+        let buckets = lists.into_iter();
+        Self(
+            buckets
+                .map(|it| it.into_iter().map(sort).collect())
+                .collect(),
+        )
     }
 
     pub(super) fn insert(&mut self, rank: usize, party: &Party<'_>) {

@@ -163,10 +163,7 @@ impl<'a> Search<'a> {
         };
         let mut parties: Vec<Party<'a>> = entries.iter().enumerate().map(party).collect();
         parties.sort_by_cached_key(|party| Reverse(party.entry.waited));
-        let mut index = Index::new();
-        for (rank, party) in parties.iter().enumerate() {
-            index.insert(rank, party);
-        }
+        let index = Index::new(&parties);
         let budget = match pass.rule {
             Some(_) => rule_search::BUDGET,
             None => windows::budget(parties.len()),
@@ -203,7 +200,8 @@ impl<'a> Search<'a> {
         }
         if neighbourhoods.is_empty() {
             // The parties within its tolerance cannot fill a match, so no group can include it.
-            return self.take(rank);
+            self.parties[rank].is_free = false;
+            return;
         }
         if self.parties[rank].entry.waited >= HOLD_AFTER {
             let anchor = Anchor {

@@ -57,7 +57,7 @@ impl Search<'_> {
         let mut ranks: Vec<usize> = (0..self.parties.len()).collect();
         ranks.retain(|rank| self.parties[*rank].is_free);
         ranks.sort_by_key(|rank| Reverse(self.parties[*rank].tolerance));
-        self.index = Index::new();
+        self.index = Index::new(&[]);
         for rank in ranks {
             if self.is_stopped() {
                 return;
