@@ -35,8 +35,8 @@ pub(crate) fn bench_pass() {
                 start.elapsed()
             });
             times.sort();
-            let median = times[1];
-            println!("one pass, {name}: {count} tickets, {matches} matches, {median:.0?}");
+            let median = times[1].as_millis();
+            println!("one pass, {name}: {count} tickets, {matches} matches, {median} ms");
         }
     }
 }
