@@ -354,15 +354,24 @@ fn check_faults(seed: u64) {
         if seed % 4 == 3 {
             world.resume(host);
         }
+        // A match with no-shows leaves up to three players over.
+        world.run_for(secs(8));
+        for name in ["x", "y", "z"] {
+            drop(submit(world, others[0], ranked, player(name, 25, &["eu"])));
+        }
         let results = tasks.into_iter().map(|task| wait_for_task(world, task));
         let results: BTreeMap<String, Found> = results.flatten().collect();
         assert_eq!(results.len(), PLAYERS, "no ticket is lost");
+        let node_of = |name: &str| callers[name.parse::<usize>().unwrap() % callers.len()];
         for (name, found) in &results {
             assert!(found.players.contains(name) && found.players.len() == 4);
-            for other in &found.players {
-                assert_eq!(
-                    &results[other], found,
-                    "seed {seed}: {other} has two matches"
+            for other in found.players.iter().filter(|it| results.contains_key(*it)) {
+                // A matchmaker that is cut off can announce a match only to its own side.
+                let is_no_show = node_of(name) == host && node_of(other) != host;
+                assert!(
+                    results[other] == *found || is_no_show,
+                    "{other} is in {found:?} and in {:?}",
+                    results[other]
                 );
             }
         }
