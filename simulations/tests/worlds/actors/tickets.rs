@@ -114,7 +114,9 @@ fn player(name: &str, rating: i32, regions: &[&str]) -> Ticket {
 }
 
 fn sorted(mut teams: Vec<Vec<String>>) -> Vec<String> {
-    teams.iter_mut().for_each(|team| team.sort());
+    for team in &mut teams {
+        team.sort();
+    }
     teams.sort();
     teams.iter().map(|team| team.join(" ")).collect()
 }

@@ -272,8 +272,8 @@ mod tests {
         let combinations = |a: u8, b: u8| {
             let mut criteria = Criteria::new(2);
             criteria.overlapping = vec!["a".into(), "b".into()];
-            let ticket = ann().attribute("a", Vec::from_iter(0..a));
-            check(criteria, ticket.attribute("b", Vec::from_iter(0..b)))
+            let ticket = ann().attribute("a", (0..a).collect::<Vec<_>>());
+            check(criteria, ticket.attribute("b", (0..b).collect::<Vec<_>>()))
         };
         let teams = |teams, party: &[&str]| {
             let mut criteria = Criteria::new(4);
