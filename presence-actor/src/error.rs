@@ -97,6 +97,12 @@ pub enum Error {
          choose another name"
     )]
     ReservedTopic,
+    /// A limit of a topic's history is out of range, or a message id is malformed.
+    #[error("ERR {reason}")]
+    InvalidHistory {
+        /// What was expected.
+        reason: &'static str,
+    },
     /// The number of arguments does not fit the command.
     #[error("ERR wrong number of arguments for '{command}' command")]
     WrongArity {

@@ -14,6 +14,7 @@
 //! - `borrowed_bytes`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and
 //!   collections
 //! - `hot_names`: the most frequently used names
+//! - `stored_message`: message ids, and how a topic's history is stored
 //! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
 //!   they may carry
 //! - [`pubsub`]: topics, patterns, interest, subscriptions
@@ -26,7 +27,7 @@
 //! - [`core`]: the state machine that combines the above
 //! - [`api`]: the command trait; [`parsed_command`]: commands parsed from argument lists
 //! - `log`: log messages
-//! - [`handle`], [`local`], [`actor`], [`watch`], [`track`]: the shells
+//! - [`handle`], [`local`], [`actor`], [`watch`], [`track`], `history/`: the shells
 
 mod ack;
 pub mod actor;
@@ -43,6 +44,7 @@ mod dot;
 mod element;
 pub mod error;
 pub mod handle;
+mod history;
 mod home_requires;
 mod hot_names;
 mod inline_vec;
@@ -62,6 +64,7 @@ mod segmented_map;
 mod small_map;
 pub mod stats;
 mod store;
+mod stored_message;
 pub mod track;
 mod uptime;
 pub mod values;
@@ -94,6 +97,7 @@ pub use args::{Arg, ArgBytes, Args};
 pub use dot::Owner;
 pub use error::{Error, TryAgain};
 pub use handle::ClusterPresence;
+pub use history::{History, HistoryEvent, HistoryMessage, HistorySubscription};
 pub use home_requires::{HomeRequires, UnknownRequirement};
 pub use limits::Limits;
 pub use local::LocalPresence;
@@ -101,6 +105,7 @@ pub use parsed_command::Command;
 pub use pubsub::{Event, Subscribers, Subscription};
 pub use reply::{Reply, Ttl, Type};
 pub use stats::Stats;
+pub use stored_message::MessageId;
 pub use track::{Diff, PresenceDiffs, PresenceRef, Presences, Present, Tracked, Tracking};
 pub use values::Values;
 pub use watch::{Author, Change, ChangeKind, Watch, WatchEvent, Watching};

@@ -136,6 +136,19 @@ pub const MAX_OP_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// doubles the set's memory.
 pub const MAX_CACHED_MEMBERS: usize = 4096;
 
+/// The most messages that a topic's history may keep.
+pub const MAX_HISTORY_LEN: usize = 100_000;
+
+/// The highest age limit of a topic's history: ten years.
+pub const MAX_HISTORY_AGE: Duration = Duration::from_hours(24 * 3653);
+
+/// The most messages that one publish removes from a history, which bounds how long it holds the
+/// state lock. Later ones remove the rest.
+pub const MAX_TRIMMED_PER_PUBLISH: usize = 1024;
+
+/// The least time for which a history keeps its last id after all its messages have expired.
+pub const HISTORY_LINGER: Duration = Duration::from_mins(5);
+
 /// Maximum number of configured voters. Each must respond before a home node replies, and five
 /// already tolerate two failures.
 pub const MAX_VOTERS: usize = 31;

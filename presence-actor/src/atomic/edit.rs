@@ -1,4 +1,5 @@
-//! Read-modify-write commands that the Redis protocol server sends to a key's home node.
+//! Read-modify-write commands that the Redis protocol server and topic histories send to a key's
+//! home node.
 //!
 //! Each command produces operations and an [`AtomicReply`](super::AtomicReply) that all releases
 //! understand, so only the home node needs to support the command. Variants are numbered on the
@@ -35,6 +36,14 @@ pub enum Edit {
     },
     /// Removes and returns a random member, which the home node chooses with this seed.
     PopMember { seed: u64 },
+    /// Appends a message to a topic's history and trims it. Returns the message's id.
+    AppendMessage {
+        payload: Blob,
+        max_len: u32,
+        max_age_ms: Option<u64>,
+    },
+    /// Removes all messages of a topic's history.
+    ClearHistory,
 }
 
 /// The condition under which a value is written.
@@ -71,6 +80,11 @@ impl Edit {
         self.values().map(|value| value.len()).sum()
     }
 
+    /// Whether it changes a topic's history.
+    pub(crate) fn is_for_history(&self) -> bool {
+        matches!(self, Self::AppendMessage { .. } | Self::ClearHistory)
+    }
+
     /// The fields and values that it names.
     pub(crate) fn values(&self) -> impl Iterator<Item = &Blob> {
         let values = match self {
@@ -83,7 +97,8 @@ impl Edit {
                 value,
                 condition,
             } => [Some(field), value.as_ref(), condition.expected()],
-            Self::GetDel | Self::PopMember { .. } => [None; 3],
+            Self::AppendMessage { payload, .. } => [Some(payload), None, None],
+            Self::GetDel | Self::PopMember { .. } | Self::ClearHistory => [None; 3],
         };
         values.into_iter().flatten()
     }

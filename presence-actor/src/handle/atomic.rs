@@ -20,6 +20,36 @@ impl ClusterPresence {
     /// Executes a command on its key's home node.
     #[doc(hidden)] // for the Redis protocol
     pub async fn execute_atomic(&self, command: AtomicCommand) -> Result<AtomicReply> {
+        Ok(self.execute_on_home(command).await?.reply)
+    }
+
+    /// Like [`execute_atomic`](Self::execute_atomic), but the result survives the crash of any one
+    /// node. That needs a further wait only if this node was the home node.
+    pub(crate) async fn execute_replicated(&self, command: AtomicCommand) -> Result<AtomicReply> {
+        let Executed { reply, dot } = self.execute_on_home(command).await?;
+        let Some(dot) = dot else {
+            return Ok(reply);
+        };
+        let is_safe = |state: &State| {
+            dot.origin != state.origin()
+                || state.count_peers_with(dot) > 0
+                || state.is_replicated(dot.seq)
+        };
+        let wait = self.read(|state, _| (!is_safe(state)).then(|| state.limits().home_wait));
+        if let Some(wait) = wait {
+            let shared = &self.scope.shared;
+            shared.write_topics(State::request_acks);
+            if !shared.wait_until(wait, is_safe).await {
+                return Err(Error::NotConfirmed {
+                    confirmed: 0,
+                    wanted: 1,
+                });
+            }
+        }
+        Ok(reply)
+    }
+
+    async fn execute_on_home(&self, command: AtomicCommand) -> Result<Executed> {
         if command.may_add_entries() && !self.scope.owner.is_shared() {
             return Err(Error::HomedOwned);
         }
@@ -60,7 +90,7 @@ impl ClusterPresence {
             }
         };
         if wanted == 0 {
-            return Ok(reply);
+            return Ok(Executed { reply, dot });
         }
         shared.write_topics(State::request_acks);
         let element = pop_source.and_then(|(end, key)| Some((end, key, reply.value()?.clone())));
@@ -72,7 +102,7 @@ impl ClusterPresence {
         {
             Ok(()) => {
                 unconfirmed.element = None;
-                Ok(reply)
+                Ok(Executed { reply, dot })
             }
             Err(confirmed) => Err(match unconfirmed.element {
                 Some(_) => Error::TryAgain(TryAgain::PopNotConfirmed { confirmed, wanted }),

@@ -167,6 +167,15 @@ impl ClusterPresence {
         reached.map_err(|confirmed| Error::NotConfirmed { confirmed, wanted })
     }
 
+    /// Returns a handle with the same acknowledgement level whose entries are shared.
+    pub(crate) fn with_shared_entries(&self) -> Self {
+        if self.scope.owner.is_shared() {
+            self.clone()
+        } else {
+            self.with_new_scope(|_| Owner::SHARED)
+        }
+    }
+
     fn with_new_scope(&self, owner: impl FnOnce(&mut State) -> Owner) -> Self {
         Self {
             scope: HandleScope::new(&self.scope.shared, owner),

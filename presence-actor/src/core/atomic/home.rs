@@ -288,6 +288,7 @@ impl State {
         self.fence_before_command(command.key(), caller);
         let before = self.last_seq();
         let call = number.map(|number| self.call_context((caller.origin, number), now));
+        self.replica.earliest_stamp = self.earliest_stamp();
         let reply = self.replica.execute_atomic(command, call, now)?;
         self.process_atomic_write();
         let seq = self.last_seq();

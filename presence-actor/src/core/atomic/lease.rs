@@ -408,16 +408,21 @@ impl State {
             .held
             .values()
             .filter(|grant| grant.sent_at.is_within(LEASE_PERIOD, time));
-        let earliest = Hlc(lease.timestamps.used_before(lease.view).0.saturating_add(1));
         CallContext {
             caller,
             number,
-            earliest,
+            earliest: self.earliest_stamp(),
             latest: grants
                 .map(|grant| grant.until)
                 .min()
                 .unwrap_or(Hlc(u64::MAX)),
         }
+    }
+
+    /// The lowest timestamp above all that home nodes of other views may have written.
+    pub(super) fn earliest_stamp(&self) -> Hlc {
+        let lease = &self.atomic.lease;
+        Hlc(lease.timestamps.used_before(lease.view).0.saturating_add(1))
     }
 
     /// Renews leases while commands keep arriving.

@@ -29,6 +29,7 @@ use self::acks::LinkAcks;
 use self::anti_entropy::Repair;
 use self::comparison::CompareRequest;
 use self::snapshot_send::OutgoingSnapshot;
+use crate::atomic::AtomicCommand;
 use crate::atomic::Dot;
 use crate::core::State;
 use crate::core::atomic::quorum::PeerVote;
@@ -36,7 +37,7 @@ use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::pubsub::interest::SubscriptionKind;
 use crate::wire::{
     Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_EDITS,
-    LINK_PROTOCOL_WITH_PARTS, WireVector,
+    LINK_PROTOCOL_WITH_HISTORY, LINK_PROTOCOL_WITH_PARTS, WireVector,
 };
 
 /// Gossip rounds to wait for the first link to a peer: three seconds by default.
@@ -118,8 +119,14 @@ pub(crate) struct PeerLink {
 }
 
 impl PeerLink {
-    /// Whether the peer understands [`Edit`](crate::atomic::Edit)s.
-    pub(crate) fn supports_edits(&self) -> bool {
+    /// Whether the peer can execute a command as its home node.
+    pub(crate) fn supports(&self, command: &AtomicCommand) -> bool {
+        let AtomicCommand::Edit { edit, .. } = command else {
+            return true;
+        };
+        if edit.is_for_history() {
+            return self.version >= LINK_PROTOCOL_WITH_HISTORY;
+        }
         self.version >= LINK_PROTOCOL_WITH_EDITS
     }
 

@@ -126,6 +126,12 @@ impl State {
         self.readiness.ready.as_ref()
     }
 
+    /// Whether the replica of this running node is incomplete, because the node is not ready or is
+    /// merging a snapshot.
+    pub(crate) fn is_incomplete(&self) -> bool {
+        !self.closed && (self.ready().is_none() || self.snapshot_loader.is_merging())
+    }
+
     /// Records that every seed has been tried once, and that `accepted` of them accepted this node.
     pub fn handle_seeds_tried(&mut self, accepted: usize) {
         self.readiness.seeds_tried = Some(SeedsTried {

@@ -58,6 +58,12 @@ impl Replica {
                 condition,
             } => self.set_field(key, field, value.as_deref(), condition, call, now),
             Edit::PopMember { seed } => self.pop_member(key, *seed, call, now),
+            Edit::AppendMessage {
+                payload,
+                max_len,
+                max_age_ms,
+            } => self.append_message(key, payload, *max_len, *max_age_ms, call, now),
+            Edit::ClearHistory => self.clear_history(key, call, now),
         }
     }
 

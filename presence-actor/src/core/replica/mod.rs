@@ -16,6 +16,7 @@ pub(super) mod fence;
 mod folding;
 mod gone_origins;
 mod hashes;
+mod history;
 pub(crate) mod inspect;
 mod keys;
 mod lists;
@@ -34,7 +35,7 @@ mod write;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use headcount_cluster::{HlcClock, Member, NodeId, Origin, WallMs};
+use headcount_cluster::{Hlc, HlcClock, Member, NodeId, Origin, WallMs};
 
 pub use self::persistent_nodes::PERSISTENT_NODES_KEY;
 use self::write::EarlyErasure;
@@ -87,6 +88,8 @@ pub struct Replica {
     pub(super) has_logged: bool,
     /// Output for atomic commands. A command writes at most one such operation.
     pub(super) atomic_write: Option<AtomicWrite>,
+    /// Input for atomic commands: a timestamp above all that earlier home nodes may have used.
+    pub(super) earliest_stamp: Hlc,
     /// What home nodes have written for this node since its last [`fence`].
     pub(super) unfenced: WireVector,
     /// Output for the data file, if this node has one.
@@ -122,6 +125,7 @@ impl Replica {
             changes_missed: 0,
             has_logged: false,
             atomic_write: None,
+            earliest_stamp: Hlc::default(),
             unfenced: WireVector::new(),
             journal: None,
             freshness: Freshness::Current,

@@ -36,6 +36,28 @@ fn an_edit_for_a_home_of_an_older_release_fails_with_a_reason() {
 }
 
 #[test]
+fn a_history_whose_home_runs_0_1_2_fails_with_a_reason() {
+    let mut world = World::new(2);
+    world.cut(0, 1);
+    world.link_with_version(LINK_PROTOCOL_WITH_EDITS, 0, 1);
+    world.settle_and_prune();
+    let publish = Edit::AppendMessage {
+        payload: key("hello"),
+        max_len: 1,
+        max_age_ms: None,
+    };
+    for edit in [publish, Edit::ClearHistory] {
+        let key = key(&world.key_with_home(1));
+        let mut call = world.call(0, AtomicCommand::Edit { key, edit });
+        world.flush();
+        let Some(Err(Error::RefusedByHome { reason, .. })) = call.outcome() else {
+            panic!("{call:?}")
+        };
+        assert!(reason.contains("upgrade all nodes"), "{reason}");
+    }
+}
+
+#[test]
 fn the_next_home_does_not_repeat_an_edit_that_a_live_node_has_seen() {
     let field = |value: Option<&str>, condition| Edit::SetField {
         field: key("f"),

@@ -1,0 +1,163 @@
+//! Topic history: appends and trims on the home node, and reads on any node.
+//!
+//! Invariant: an id is greater than the last stored id, and not less than the current time. A
+//! history's key outlives its newest message by [`HISTORY_LINGER`], so ids also grow after the key
+//! has expired.
+
+use headcount_cluster::WallMs;
+
+use super::{CallContext, Replica};
+use crate::atomic::AtomicReply;
+use crate::borrowed_bytes::{Raw, RawList};
+use crate::dot::Owner;
+use crate::error::{Error, Result};
+use crate::home_requires::HomeRequires;
+use crate::limits::{HISTORY_LINGER, MAX_TRIMMED_PER_PUBLISH};
+use crate::op::Action;
+use crate::stored_message::{MessageId, StoredMessage};
+
+impl Replica {
+    /// Appends a message and trims the history. Returns the message's id.
+    pub(super) fn append_message(
+        &mut self,
+        key: &[u8],
+        payload: &[u8],
+        max_len: u32,
+        max_age_ms: Option<u64>,
+        call: Option<CallContext>,
+        now: WallMs,
+    ) -> Result<AtomicReply> {
+        self.check_key_and_memory(key)?;
+        let expires_at = max_age_ms.map_or(StoredMessage::NEVER, |age| now.plus_ms(age));
+        let message = self.next_message(key, payload, expires_at, now)?;
+        let reply = self.push_message(key, &message, call, now)?;
+        self.trim_history(key, max_len.max(1) as usize, now);
+        Ok(reply)
+    }
+
+    /// Removes all messages. The key keeps the last id until it expires.
+    pub(super) fn clear_history(
+        &mut self,
+        key: &[u8],
+        call: Option<CallContext>,
+        now: WallMs,
+    ) -> Result<AtomicReply> {
+        if self.list(key, now)?.is_none() {
+            return Ok(AtomicReply::Nil);
+        }
+        let marker = self.next_message(key, &[], StoredMessage::CLEARED, now)?;
+        self.remove_observed(key, now);
+        self.push_message(key, &marker, call, now)
+    }
+
+    /// Assigns the next id.
+    fn next_message<'a>(
+        &mut self,
+        key: &[u8],
+        payload: &'a [u8],
+        expires_at: WallMs,
+        now: WallMs,
+    ) -> Result<StoredMessage<'a>> {
+        self.purge_expired(key, now)?;
+        let last = self.elements(key, now)?.next_back().map(|(name, _)| name);
+        let previous = MessageId(last.map_or(0, |last| last.position.max(0) as u64));
+        // A partitioned predecessor may have used ids up to its timestamp bound.
+        let mut id = MessageId::first_at(now)
+            .max(MessageId(self.earliest_stamp.0))
+            .max(previous.next());
+        if let Some(last) = last.filter(|last| last.origin != self.origin()) {
+            // If the last id is ahead of the clock, the predecessor has been counting up from it.
+            id = id.max(MessageId::first_at(previous.time().plus_ms(1)));
+            // No node may see this message before the previous one, which is in another stream.
+            self.write_fence(vec![(last.origin, last.seq)]);
+        }
+        id.position().ok_or(Error::Overflow)?;
+        Ok(StoredMessage {
+            id,
+            previous,
+            expires_at,
+            payload,
+        })
+    }
+
+    fn push_message(
+        &mut self,
+        key: &[u8],
+        message: &StoredMessage<'_>,
+        call: Option<CallContext>,
+        now: WallMs,
+    ) -> Result<AtomicReply> {
+        let position = message.id.position().ok_or(Error::Overflow)?;
+        let reply = AtomicReply::Number(position);
+        let element = message.encode();
+        let action = Action::Push {
+            key: Raw(key),
+            position,
+            values: RawList([Raw(&element)].as_slice().into()),
+            owner: Owner::SHARED,
+        };
+        self.commit_with_reply(now, action, call.zip(Some(&reply)));
+        self.update_history_deadline(key, message, now);
+        Ok(reply)
+    }
+
+    /// Makes the key expire between one and two [`HISTORY_LINGER`] after its newest message, so
+    /// that most messages need no write for it.
+    fn update_history_deadline(&mut self, key: &[u8], newest: &StoredMessage<'_>, now: WallMs) {
+        let deadline = self.expires_at(key, now).flatten();
+        if newest.expires_at == StoredMessage::NEVER {
+            if deadline.is_some() {
+                self.write_expiry(key, None, now);
+            }
+            return;
+        }
+        let linger_ms = HISTORY_LINGER.as_millis() as u64;
+        let earliest = newest.expires_at.max(newest.id.time()).plus_ms(linger_ms);
+        let latest = earliest.plus_ms(linger_ms);
+        if !deadline.is_some_and(|at| (earliest..=latest).contains(&at)) {
+            self.write_expiry(key, Some(latest), now);
+        }
+    }
+
+    /// Removes the oldest messages while they are expired or too many. The newest always remains.
+    fn trim_history(&mut self, key: &[u8], max_len: usize, now: WallMs) {
+        for _ in 0..MAX_TRIMMED_PER_PUBLISH {
+            let Ok(Some(list)) = self.list(key, now) else {
+                return;
+            };
+            let Some((name, oldest)) = list.elements.first_key_value() else {
+                return;
+            };
+            let len = list.elements.len();
+            let is_live =
+                StoredMessage::decode(&oldest.value).is_some_and(|it| it.expires_at > now);
+            if len == 1 || len <= max_len && is_live {
+                return;
+            }
+            self.remove_element(key, *name, None, now);
+        }
+    }
+
+    /// The stored messages of a history, newest first, including expired ones.
+    ///
+    /// With `majority`, a home node has all acknowledged messages before it appends. A message that
+    /// its successor does not refer to was therefore never acknowledged: it was written by a
+    /// partitioned home node, and its call has failed or was executed again. Those are skipped.
+    pub(crate) fn messages_newest_first(
+        &self,
+        key: &[u8],
+        now: WallMs,
+    ) -> Result<impl Iterator<Item = StoredMessage<'_>> + use<'_>> {
+        let keeps_all = self.limits.home_requires != HomeRequires::Majority;
+        let mut expected = MessageId(u64::MAX);
+        let elements = self.elements(key, now)?.rev();
+        let messages = elements.filter_map(|(_, element)| StoredMessage::decode(element));
+        Ok(messages.filter(move |message| {
+            let is_kept = keeps_all || message.id <= expected;
+            if is_kept {
+                expected = message.previous;
+            }
+            is_kept
+        }))
+    }
+}
