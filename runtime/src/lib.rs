@@ -126,10 +126,12 @@
 //! - [`config`]: settings from a file, the environment and flags
 //! - `persistence/`: the data file in the node's data directory
 //! - `game/`: game features
+//!   - `game/disconnect_reason`: why a socket or a session has ended
 //!   - `game/rooms`: [`Rooms`], which groups the sockets of all nodes, and [`Emitter`], which
 //!     reaches them from other processes
 //!   - `game/socketio`: the adapter for socketioxide servers
 //!   - `game/lease`: a node's lease and worker threads
+//!   - `game/players`: [`Players`], sessions and the online status of friends
 //!   - `game/wait_queue`: first-come, first-served queues of nodes
 //!   - `game/lock`: [`Lock`], distributed locks
 //!   - `game/leaderboard`: [`Leaderboard`], players ranked by points
@@ -185,8 +187,10 @@ pub mod disk {
 pub use bytes::Bytes;
 pub use config::{Config, ConfigError};
 pub use game::actors;
+pub use game::disconnect_reason::DisconnectReason;
 pub use game::leaderboard::{Leaderboard, LeaderboardEntry};
 pub use game::lock::Lock;
+pub use game::players::{PlayerSession, Players, StatusChange, StatusChanges};
 pub use game::rooms::{
     Acks, Emitter, Packet, RoomChange, RoomChanges, Rooms, RoomsError, Selection, Socket,
     SocketEvent, SocketInfo,
@@ -204,6 +208,10 @@ pub use headcount_presence::{
     HomeRequires, Limits, LocalPresence, Presence, PresenceDiffs, PresenceRef, Presences, Present,
     Reply, Stats, Subscription, Tracked, Tracking, TryAgain, Ttl, Type, Values, Watch, WatchEvent,
     Watching,
+};
+#[doc(inline)]
+pub use headcount_presence::{
+    History, HistoryEvent, HistoryMessage, HistorySubscription, MessageId,
 };
 pub use name_lists::Names;
 pub use node::{

@@ -37,6 +37,7 @@ use crate::game::actors::{Actors, Hosted};
 use crate::game::leaderboard::Leaderboard;
 use crate::game::lease::NodeServices;
 use crate::game::lock::Lock;
+use crate::game::players::Players;
 use crate::game::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use crate::persistence::DiskHandle;
 use crate::rpc::{Asked, Dispatcher, Requests};
@@ -123,6 +124,11 @@ impl Node {
         self.namespaces
             .open(namespace.as_ref(), self.me().node, store, &self.dispatcher)
             .await
+    }
+
+    /// Returns a handle to the cluster's players: their sessions, and which of them are online.
+    pub fn players(&self) -> Players {
+        Players::new(&self.services)
     }
 
     /// Returns the adapter state that `socketioxide` servers need to reach each other's clients.

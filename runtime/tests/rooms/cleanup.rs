@@ -1,5 +1,7 @@
 //! Cleanup after sockets and nodes end.
 
+use headcount::DisconnectReason;
+
 use crate::backend::Backend;
 use crate::clients::{client, next, next_packet, servers};
 use crate::wait::until;
@@ -8,6 +10,7 @@ cases! {
     a_dropped_socket_leaves_all_rooms_and_frees_its_id,
     a_killed_nodes_sockets_leave_all_rooms_and_other_nodes_continue,
     a_node_that_leaves_ends_its_sockets,
+    a_disconnected_socket_knows_that_it_was_deliberate,
     namespaces_are_independent,
 }
 
@@ -63,6 +66,20 @@ async fn a_node_that_leaves_ends_its_sockets<B: Backend>() {
     })
     .await;
     assert_eq!(next(&mut alice).await, "the end");
+    assert_eq!(
+        alice.disconnect_reason(),
+        Some(DisconnectReason::NodeStopped)
+    );
+}
+
+async fn a_disconnected_socket_knows_that_it_was_deliberate<B: Backend>() {
+    let (mut nodes, rooms) = servers::<B>().await;
+    let mut alice = client(&rooms, 2, "alice", &["red"]).await;
+    assert_eq!(alice.disconnect_reason(), None);
+    rooms[0].to("alice").disconnect().await.unwrap();
+    assert_eq!(next(&mut alice).await, "the end");
+    nodes.leave_last().await;
+    assert_eq!(alice.disconnect_reason(), Some(DisconnectReason::Requested));
 }
 
 async fn namespaces_are_independent<B: Backend>() {

@@ -3,13 +3,14 @@
 //! It performs no I/O and only moves handles, because callers access it under a lock.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use headcount_presence::pubsub::Mailbox;
 
 use super::command::SocketFilter;
 use super::session::SocketSession;
 use super::socket::SocketEvent;
+use crate::game::disconnect_reason::DisconnectReason;
 
 /// A socket of this node.
 #[derive(Debug, Clone)]
@@ -20,6 +21,8 @@ pub(super) struct LocalSocket {
     pub(super) session: SocketSession,
     /// Whether the socket receives `Moved` events.
     pub(super) wants_moves: bool,
+    /// Set before the mailbox is closed.
+    pub(super) disconnect_reason: Arc<OnceLock<DisconnectReason>>,
 }
 
 impl LocalSocket {

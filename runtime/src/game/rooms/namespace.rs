@@ -24,6 +24,7 @@ use super::local_sockets::{LocalSocket, LocalSockets};
 use super::session::{SocketSession, SocketWrite};
 use super::socket::{Packet, SocketEvent};
 use super::{Rooms, RoomsError};
+use crate::game::disconnect_reason::DisconnectReason;
 use crate::rpc::transport::Recipients;
 use crate::rpc::{Dispatcher, IncomingRequest, ReceiverEvent, Requests, Serving, envelope};
 
@@ -315,6 +316,7 @@ impl Namespace {
                     .map(|_| socket.notify_moved(false, &rooms))
             }),
             RoomCommand::Disconnect { filter } => self.apply_to_each(&filter, |socket| {
+                let _ = socket.disconnect_reason.set(DisconnectReason::Requested);
                 self.disconnect(&socket.id, &socket.mailbox);
                 Ok(())
             }),
@@ -468,7 +470,10 @@ async fn run_commands(namespace: Weak<Namespace>, mut queue: CommandQueue<Receiv
         namespace
             .sockets
             .lock()
-            .for_each(&SocketFilter::default(), |socket| socket.mailbox.close());
+            .for_each(&SocketFilter::default(), |socket| {
+                let _ = socket.disconnect_reason.set(DisconnectReason::NodeStopped);
+                socket.mailbox.close();
+            });
     }
 }
 

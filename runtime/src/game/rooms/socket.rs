@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use super::acks::AckForwarder;
 use super::local_sockets::LocalSocket;
 use super::namespace::Namespace;
 use super::{Names, Rooms, RoomsError, Selection};
+use crate::game::disconnect_reason::DisconnectReason;
 
 /// A connected client, and the stream of events sent to it. Dropping the socket disconnects it and
 /// removes it from all rooms on all nodes.
@@ -25,6 +26,7 @@ pub struct Socket {
     namespace: Arc<Namespace>,
     id: Arc<str>,
     mailbox: Arc<Mailbox<SocketEvent>>,
+    disconnect_reason: Arc<OnceLock<DisconnectReason>>,
 }
 
 /// An event received by a socket.
@@ -105,12 +107,14 @@ impl Socket {
             mailbox: Arc::clone(&mailbox),
             session,
             wants_moves,
+            disconnect_reason: Arc::default(),
         };
         // Create the handle first, so that an error or a cancellation disconnects the socket.
         let socket = Self {
             namespace: Arc::clone(namespace),
             id,
             mailbox,
+            disconnect_reason: Arc::clone(&local.disconnect_reason),
         };
         namespace.connect(local, &data).await?;
         Ok(socket)
@@ -125,6 +129,12 @@ impl Socket {
     /// Cancel safe: no event is lost.
     pub async fn recv(&mut self) -> Option<SocketEvent> {
         self.next().await
+    }
+
+    /// Returns why the socket was disconnected, or `None` while it is connected. It is always set
+    /// once [`recv`](Self::recv) has returned `None`.
+    pub fn disconnect_reason(&self) -> Option<DisconnectReason> {
+        self.disconnect_reason.get().copied()
     }
 
     /// Joins rooms.
