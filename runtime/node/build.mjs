@@ -71,7 +71,7 @@ function stageSources() {
 function stageManual() {
   const docs = path.join(root, "docs");
   copy(docs, fs.readdirSync(docs).filter((name) => name.endsWith(".md")), path.join(staging, "docs"));
-  copy(docs, ["node.md"], path.join(staging, "test"));
+  copy(docs, ["node.md", "history.md", "players.md"], path.join(staging, "test"));
   const manual = fs.readFileSync(path.join(docs, "node.md"), "utf8");
   fs.writeFileSync(path.join(staging, "README.md"), manual.replace(/]\(([a-z-]*\.md)/g, "](docs/$1"));
 }

@@ -56,6 +56,19 @@ export interface Native {
   watchPresences(handle: number, topic: Data, stream: number): void;
   endStream(stream: number): void;
 
+  historyPublish(handle: number, topic: Data, maxLen: number | undefined, maxAge: number | undefined, message: Data, call: number): string | undefined;
+  historyClear(handle: number, topic: Data, call: number): null | undefined;
+  historyRecent(handle: number, topic: Data, count: number): NativeValue[];
+  historySubscribe(handle: number, topic: Data, after: string | null | undefined, stream: number): void;
+
+  lock(node: number, name: string, waits: boolean, stream: number): void;
+  login(node: number, account: string, status: Data, stream: number): void;
+  setStatus(stream: number, status: Data): void;
+  isGuardValid(stream: number): boolean;
+  releaseGuard(stream: number): void;
+  online(node: number, accounts: string[]): [string, string][];
+  followPlayers(node: number, accounts: string[], stream: number): void;
+
   openRooms(node: number, namespace: string, call: number): number;
   connectSocket(rooms: number, id: string, data: Data, stream: number): void;
   joinRooms(socket: number, rooms: string[]): void;

@@ -6,6 +6,8 @@ import { Dispatcher, nextCallId } from "./dispatcher.js";
 import { type HeadcountError, createError } from "./errors.js";
 import { native, modulePath } from "./native.js";
 import { type NodeOptions, toOptionError, toToml } from "./options.js";
+import { Lock } from "./lock.js";
+import { Players } from "./players.js";
 import { type Ending, Presence } from "./presence.js";
 import { Rooms } from "./rooms.js";
 
@@ -55,6 +57,8 @@ export interface NodeEvents {
  */
 export class Node extends EventEmitter<NodeEvents> {
   readonly presence: Presence;
+  /** The sessions and the online status of the cluster's players. */
+  readonly players: Players;
   /** @internal */
   readonly modulePath = modulePath;
   readonly #id: number;
@@ -66,6 +70,7 @@ export class Node extends EventEmitter<NodeEvents> {
     this.#id = id;
     this.#dispatcher = dispatcher;
     this.presence = new Presence(native.presence(id), dispatcher);
+    this.players = new Players(id, dispatcher);
     dispatcher.listen(0, {
       item: (member) => this.emit("member", JSON.parse(member as string) as Member),
       end: () => this.#end("it had stopped before"),
@@ -127,6 +132,16 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Opens a namespace of rooms, such as `"/"`, for sending packets to sockets on any node. */
   rooms(namespace: string): Promise<Rooms> {
     return this.openRooms(namespace, Rooms);
+  }
+
+  /** Acquires a cluster-wide lock, waiting until it is available. Waiters on all nodes get it in the order of their calls. */
+  async lock(name: string): Promise<Lock> {
+    return (await Lock.acquire(this.#id, this.#dispatcher, name, true)) as Lock;
+  }
+
+  /** Like `lock`, but resolves with `null` if another caller holds the lock, waits for it or has only just released it. */
+  tryLock(name: string): Promise<Lock | null> {
+    return Lock.acquire(this.#id, this.#dispatcher, name, false);
   }
 
   /** @internal */

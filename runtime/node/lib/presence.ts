@@ -1,7 +1,9 @@
 // A node's data and pub/sub API. Methods are named after the Redis commands.
-import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
+import { type Dispatcher, nextCallId } from "./dispatcher.js";
 import { type HeadcountError, createError } from "./errors.js";
+import { History, type HistoryOptions } from "./history.js";
 import { type Data, type NativeValue, fastPaths, native } from "./native.js";
+import { openStream } from "./streams.js";
 
 export type { Data } from "./native.js";
 
@@ -318,6 +320,11 @@ export class Presence<Value extends string | Buffer = string> {
     return this.#useFastPaths ? fastPaths.publish(this.#handle, topic, message) : ((await this.#run("PUBLISH", topic, message)) as number);
   }
 
+  /** Returns a topic that keeps its last messages. These topics are unrelated to those of `publish`. */
+  history(topic: Data, options: HistoryOptions = {}): History<Value> {
+    return new History(this.#handle, this.#dispatcher, topic, options);
+  }
+
   /** Lists the topics that have a subscriber anywhere in the cluster. */
   async channels(pattern?: string): Promise<string[]> {
     return ((await this.#run("CHANNELS", ...(pattern === undefined ? [] : [pattern]))) as Value[]).map(String);
@@ -365,22 +372,8 @@ export class Presence<Value extends string | Buffer = string> {
     return this.#openStream((stream) => native.watchPresences(this.#handle, topic, stream), callbacks, (item) => listener(JSON.parse(item as string) as PresenceDiff));
   }
 
-  async #openStream(start: (stream: number) => void, callbacks: Others, item: (item: NativeValue) => void): Promise<Ending> {
-    const stream = nextCallId();
-    start(stream);
-    this.#dispatcher.listen(stream, { item: (value) => invokeCallback(() => item(value)), end: (error) => callbacks.end?.(error) });
-    try {
-      await this.#dispatcher.waitFor(stream);
-    } catch (error) {
-      this.#dispatcher.remove(stream);
-      throw error;
-    }
-    return {
-      end: () => {
-        this.#dispatcher.remove(stream);
-        native.endStream(stream);
-      },
-    };
+  #openStream(start: (stream: number) => void, callbacks: Others, item: (item: NativeValue) => void): Promise<Ending> {
+    return openStream(this.#dispatcher, start, callbacks, item);
   }
 
   /** @internal */

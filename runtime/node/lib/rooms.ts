@@ -15,8 +15,8 @@ export interface SocketInfo {
 /** The callbacks of a connected client. */
 export interface Hears {
   packet(packet: string): void;
-  /** Called when the socket is disconnected from elsewhere, or its node stops. */
-  end?(): void;
+  /** Called when the socket is disconnected from elsewhere (`requested`), or its node stops (`nodeStopped`). */
+  end?(reason: "requested" | "nodeStopped"): void;
 }
 
 /** A room name. A number is converted to a string. */
@@ -118,7 +118,7 @@ export class Rooms extends Chosen {
         // An array reports a change of rooms, which can be queried instead.
         if (!Array.isArray(packet)) invokeCallback(() => callbacks.packet(String(packet)));
       },
-      end: () => callbacks.end?.(),
+      end: () => callbacks.end?.(this.dispatcher.isClosed ? "nodeStopped" : "requested"),
     });
     return new RoomSocket(id, socket, this.dispatcher);
   }

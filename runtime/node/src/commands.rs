@@ -81,7 +81,7 @@ pub fn compare_and_set(
 }
 
 /// Returns the result if it is immediately available. Otherwise delivers it to `call`.
-fn return_or_queue(
+pub(crate) fn return_or_queue(
     handle: &Handle,
     call: CallId,
     result: impl Future<Output = Result<ReturnValue, Error>> + Send + 'static,

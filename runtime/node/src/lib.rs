@@ -12,6 +12,7 @@
 //!   for calling them
 //! - `streams`: subscriptions, watches and tracked sessions; `rooms`: this process's sockets;
 //!   `emitters`: sending to sockets from outside the cluster
+//! - `history`: topic history; `guards`: locks and player sessions; `friends`: online status
 //! - `requests`: requests between nodes; `actors`: calls to hosted actors
 
 // A test binary of this crate could not be linked, and `cargo test --workspace --lib` builds one.
@@ -22,6 +23,9 @@ mod commands;
 mod emitters;
 mod event_queue;
 mod fast_path;
+mod friends;
+mod guards;
+mod history;
 mod js_values;
 mod nodes;
 mod presence_handles;
@@ -64,6 +68,7 @@ pub fn begin(env: Env) -> napi::Result<u32> {
         env.add_env_cleanup_hook((), |()| {
             actors::drop_all();
             streams::abort_all();
+            guards::drop_all();
             rooms::drop_all();
             emitters::drop_all();
             presence_handles::drop_all();

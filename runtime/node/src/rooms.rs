@@ -111,11 +111,8 @@ pub fn connect_socket(
         let socket: SharedSocket =
             Arc::new(Mutex::new(socket.map_err(|error| rooms_error(&error))?));
         SOCKETS.with_borrow_mut(|all| all.insert(stream, Arc::clone(&socket)));
-        let (socket, queue, rooms) = (
-            Arc::downgrade(&socket),
-            Arc::clone(&open.queue),
-            rooms.clone(),
-        );
+        let socket = Arc::downgrade(&socket);
+        let queue = Arc::clone(&open.queue);
         open.runtime.spawn(async move {
             let next = || {
                 poll_fn(|context| match socket.upgrade() {
@@ -143,7 +140,10 @@ pub fn connect_socket(
                 queue.push(stream, QueuedEvent::Item(item));
             }
             // If the node has left, the server continues alone and keeps its sockets.
-            if rooms.size("").await.is_ok() {
+            let reason = socket
+                .upgrade()
+                .and_then(|it| it.lock().disconnect_reason());
+            if reason != Some(headcount::DisconnectReason::NodeStopped) {
                 queue.push(stream, QueuedEvent::End);
             }
         });

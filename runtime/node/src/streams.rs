@@ -23,7 +23,7 @@ thread_local! {
 }
 
 /// Runs `work`, which queues its own events, until [`end_stream`].
-fn spawn_stream(
+pub(crate) fn spawn_stream(
     stream: CallId,
     handle: &Handle,
     work: impl Future<Output = Result<(), Error>> + Send + 'static,
