@@ -10,7 +10,7 @@
 //! - `mistakes`: errors in a scenario, reported at its own line
 //! - `plans`: each kind of fault in a plan
 //! - `servers`: user-defined servers
-//! - `topics`: messages
+//! - `topics`: messages; `history`: topics that keep them; `players`: sessions and friends
 //! - `requests`: requests between nodes; `rooms`: sockets and packets to them
 //! - `storm`: all of it at random
 //! - `inspect`, `seeds`: shared helpers
@@ -26,6 +26,7 @@ mod crashes;
 mod deploy;
 mod determinism;
 mod getrandom;
+mod history;
 mod inspect;
 mod joining;
 mod leaving;
@@ -34,6 +35,7 @@ mod mistakes;
 mod partition;
 mod persistence;
 mod plans;
+mod players;
 mod requests;
 mod rooms;
 mod seeds;
