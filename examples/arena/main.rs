@@ -6,8 +6,10 @@
 //! - `main`: one server: its node, its web page and its shutdown
 //! - `player`: a player's connection, from the matchmaking queue to the end of the match
 //! - `pong`: the match, a hosted actor; `court`: the rules
+//! - `chat`: a chat that keeps its last messages
 //! - `../launcher.rs`: the launcher for three local servers
 
+mod chat;
 mod court;
 #[path = "../launcher.rs"]
 mod launcher;
@@ -58,6 +60,7 @@ async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Res
     let page = Html(include_str!("page.html"));
     let routes = Router::new()
         .route("/", get(page))
+        .route("/chat", chat::route(&node))
         .route("/play", any(player::connect))
         .with_state(arena);
     println!("{name} is open at http://{address}");
