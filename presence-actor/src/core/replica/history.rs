@@ -59,15 +59,20 @@ impl Replica {
         now: WallMs,
     ) -> Result<StoredMessage<'a>> {
         self.purge_expired(key, now)?;
-        let last = self.elements(key, now)?.next_back().map(|(name, _)| name);
-        let previous = MessageId(last.map_or(0, |last| last.position.max(0) as u64));
+        let (last, element) = self.elements(key, now)?.next_back().unzip();
+        let last_id = MessageId(last.map_or(0, |last| last.position.max(0) as u64));
+        // The marker of a cleared history is not a message, so missing it is no gap.
+        let previous = element
+            .and_then(StoredMessage::decode)
+            .filter(|last| last.expires_at == StoredMessage::CLEARED)
+            .map_or(last_id, |marker| marker.previous);
         // A partitioned predecessor may have used ids up to its timestamp bound.
         let mut id = MessageId::first_at(now)
             .max(MessageId(self.earliest_stamp.0))
-            .max(previous.next());
+            .max(last_id.next());
         if let Some(last) = last.filter(|last| last.origin != self.origin()) {
             // If the last id is ahead of the clock, the predecessor has been counting up from it.
-            id = id.max(MessageId::first_at(previous.time().plus_ms(1)));
+            id = id.max(MessageId::first_at(last_id.time().plus_ms(1)));
             // No node may see this message before the previous one, which is in another stream.
             self.write_fence(vec![(last.origin, last.seq)]);
         }
