@@ -32,6 +32,8 @@ mod manual {
         GettingStarted: "../docs/getting-started.md",
         Presence: "../docs/presence.md",
         Rooms: "../docs/rooms.md",
+        History: "../docs/history.md",
+        Players: "../docs/players.md",
         Requests: "../docs/requests.md",
         ActorOperations: "../docs/actor-operations.md",
         Actors: "../docs/actors.md",
