@@ -15,14 +15,15 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use headcount::{Ack, Config, HomeRequires, Node, Presence as _};
 
-use crate::measure::{ROUNDS, median, start};
+use crate::measure::{median, start};
 
-const TURNS: usize = 15;
-const CALLS_PER_TURN: usize = 3000;
+const TURNS: usize = 9;
+const CALLS_PER_TURN: usize = 600;
 const TOPICS: usize = 60;
-const MAX_LEN: usize = 50;
+const MAX_LEN: usize = 10;
 const MESSAGE: &[u8; 100] = &[7; 100];
 const FRIENDS: usize = 200;
+const ROUNDS: usize = 101;
 
 fn main() {
     let filter = std::env::args().skip(1).find(|arg| !arg.starts_with('-'));
@@ -128,7 +129,7 @@ async fn friends() {
     let node = start("a", None).await;
     let players = node.players();
     let mut sessions = Vec::new();
-    println!("{FRIENDS} friends, all online; microseconds, median of {ROUNDS} rounds");
+    println!("{FRIENDS} friends, all online; microseconds, fastest of {ROUNDS} rounds");
     for online in [1_000, 100_000] {
         for n in sessions.len()..online {
             sessions.push(players.login(n.to_string(), "lobby").await.unwrap());
@@ -148,7 +149,7 @@ async fn friends() {
     }
 }
 
-/// The median time of a call, in microseconds.
+/// The shortest time of a call, in microseconds. Other load on the machine affects it least.
 async fn time(call: impl AsyncFn()) -> f64 {
     let mut times = Vec::new();
     for _ in 0..ROUNDS {
@@ -156,5 +157,5 @@ async fn time(call: impl AsyncFn()) -> f64 {
         call().await;
         times.push(started.elapsed().as_secs_f64() * 1e6);
     }
-    median(times)
+    times.into_iter().fold(f64::INFINITY, f64::min)
 }

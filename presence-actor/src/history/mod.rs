@@ -77,6 +77,7 @@ impl From<&StoredMessage<'_>> for HistoryMessage {
 impl ClusterPresence {
     /// Returns a handle to a topic that keeps its last 1,000 messages. The messages are shared
     /// entries, even if this handle writes ephemeral ones.
+    #[allow(clippy::needless_pass_by_value)] // as the arguments of all commands
     pub fn history(&self, topic: impl Arg) -> History {
         History {
             presence: self.with_shared_entries(),

@@ -145,7 +145,7 @@ fn partition_each_node(world: &mut World) {
 #[test]
 fn no_acknowledged_message_is_lost_when_each_node_crashes_or_leaves_in_turn() {
     for requires in [HomeRequires::Any, HomeRequires::Majority] {
-        for seed in seeds(0..2) {
+        for seed in seeds(0..3) {
             let (clients, stored) = run(seed, requires, |world| {
                 for node in NODES {
                     match seed % 3 {
