@@ -80,7 +80,7 @@ impl State {
         }
     }
 
-    /// Whether an origin has recently crashed, so that its leases may be revoked before they
+    /// Whether an origin has crashed, so that its leases may be revoked before they
     /// expire. Always `false` with `majority`.
     pub fn has_crashed(&self, origin: Origin) -> bool {
         self.atomic.crashed.contains_key(&origin)
@@ -173,6 +173,16 @@ impl State {
     /// Whether more than half of the members are Up, this node included.
     pub fn sees_majority(&self) -> bool {
         2 * self.peers.values().filter(|peer| peer.up).count() >= self.peers.len()
+    }
+
+    /// Whether at least half of the members that have not crashed are Down.
+    pub fn may_be_cut_off(&self) -> bool {
+        let peers = || {
+            self.peers
+                .iter()
+                .filter(|(origin, _)| !self.has_crashed(**origin))
+        };
+        2 * peers().filter(|(_, peer)| peer.up).count() < peers().count()
     }
 
     /// Notifies peers that these origins are Gone.

@@ -60,7 +60,7 @@ const RESPONSE_TIMEOUT: Period = Period {
 const MIN_TIMESTAMP_RANGE: u64 = 1 << 16;
 /// Milliseconds within which a lease request is not repeated in the same round.
 const MIN_REQUEST_INTERVAL_MS: u64 = 100;
-/// How long a crash is remembered. By then, the node's leases have expired anyway.
+/// How long a crash is remembered if the node is Gone. By then, its leases have expired anyway.
 const CRASH_RETENTION: Duration = Duration::from_mins(10);
 
 #[derive(Debug, Clone, Copy)]
@@ -443,9 +443,9 @@ impl State {
         self.atomic.timed_out.retain(|_, since| {
             age.since(*since) < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
         });
-        self.atomic
-            .crashed
-            .retain(|_, since| age.since(*since) < CRASH_RETENTION);
+        self.atomic.crashed.retain(|origin, since| {
+            self.peers.contains_key(origin) || age.since(*since) < CRASH_RETENTION
+        });
         self.atomic.restarted.retain(|_, since| {
             age.since(*since) < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
         });

@@ -133,7 +133,8 @@ impl<A: Hosted> Here<A> {
     ///
     /// # Errors
     /// [`ActorError::Invalid`] or [`ActorError::Node`] if the snapshot could not be written, and
-    /// [`ActorError::Unknown`] if it was not confirmed. The actor's state is not rolled back.
+    /// [`ActorError::Unknown`] if it was not confirmed, as on the minority side of a partition. The
+    /// actor's state is not rolled back.
     #[doc(alias("persist", "write_state"))]
     pub fn save_and_wait(&self) -> impl Future<Output = Result<(), ActorError>> + use<A> {
         let saved = self.begin_save();

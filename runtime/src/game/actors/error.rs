@@ -10,8 +10,8 @@ const MAX_NAME_BYTES: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ActorError {
-    /// The actor has ended, or was never created.
-    #[error("there is no actor {id:?}: it has ended, or was never created")]
+    /// The actor has ended or failed, or was never created.
+    #[error("there is no actor {id:?}: it has ended or failed, or was never created")]
     NoSuchActor {
         /// The actor's id.
         id: String,

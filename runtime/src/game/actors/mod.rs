@@ -35,6 +35,7 @@ mod router;
 mod seat;
 mod seat_assignment;
 mod snapshot;
+#[cfg(any(feature = "http", feature = "metrics"))]
 pub(crate) mod stats;
 mod supervision;
 mod task;

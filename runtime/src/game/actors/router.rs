@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::NodeId;
 use headcount_presence::Error;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::ActorError;
 use super::error::check_name;
@@ -77,10 +77,14 @@ impl ActorRouter {
                 }
                 outcome => return outcome,
             };
-            if Instant::now() + RETRY_MARGIN >= deadline {
+            // Check after the sleep, which a busy machine can prolong.
+            let retry_at = Instant::now() + backoff.next_span();
+            if retry_at + RETRY_MARGIN < deadline {
+                sleep_until(retry_at).await;
+            }
+            if retry_at.max(Instant::now()) + RETRY_MARGIN >= deadline {
                 return Err(unknown.unwrap_or(error));
             }
-            sleep(backoff.next_span()).await;
         }
     }
 
@@ -196,6 +200,11 @@ impl ActorRouter {
             .map_err(|error| match error {
                 RequestError::Closed => Error::Closed.into(),
                 RequestError::TooLarge { .. } => ActorError::invalid(error),
+                // The request had only what earlier attempts left of the timeout.
+                RequestError::DeadlineOver { node, .. } => {
+                    let within = self.timeout;
+                    ActorError::unknown(id, RequestError::DeadlineOver { node, within })
+                }
                 _ if error.may_have_been_executed() => ActorError::unknown(id, error),
                 _ if self.kind.hosts().is_empty() => self.no_host(id),
                 _ => not_reached(id, error),

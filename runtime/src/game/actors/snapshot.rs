@@ -176,6 +176,12 @@ impl<A: Hosted> Here<A> {
                     return Err(ActorError::unknown(here.id(), reason));
                 }
             }
+            // When the partition heals, the other side's instance replaces this one.
+            let shared = here.0.cell.kind.services.presence.shared();
+            if shared.read(|state, _| state.may_be_cut_off()) {
+                let reason = "its snapshot is not confirmed, because half of the nodes or more are unreachable";
+                return Err(ActorError::unknown(here.id(), reason));
+            }
             Ok(())
         })
     }

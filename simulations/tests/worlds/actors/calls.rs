@@ -140,10 +140,9 @@ fn an_actor_that_cannot_be_restored_stops_and_its_followers_learn_why() {
             tallies.get("a").tell(TallyCommand::Panic).unwrap();
             collect_updates(updates).await
         });
-        assert_eq!(
-            received,
-            ["gap", "gap", "gap", "it panicked: a poisoned save"]
-        );
+        let (last, gaps) = received.split_last().unwrap();
+        assert_eq!(last, "it panicked: a poisoned save");
+        assert_eq!(gaps, ["gap"; 6], "three starts on each of two hosts");
         assert!(matches!(
             ask(world, other, "a", TallyCommand::Read),
             Err(ActorError::NoSuchActor { .. })

@@ -236,3 +236,21 @@ fn with_majority_a_partitioned_host_confirms_no_save() {
         assert!(saved.unwrap_err().contains("confirmed"));
     });
 }
+
+#[test]
+fn a_host_that_is_alone_confirms_a_save_only_if_its_peers_have_crashed() {
+    for (fail, is_confirmed) in [
+        (World::crash as fn(&mut World, &str), true),
+        (World::pause, false),
+    ] {
+        run(|world| {
+            let [host, others @ ..] = create(world, "a");
+            for other in others {
+                fail(world, other);
+            }
+            world.run_for(secs(10));
+            let saved = divide(world, host, Divide(1.0, 2.0)).unwrap();
+            assert_eq!(saved.is_ok(), is_confirmed, "{saved:?}");
+        });
+    }
+}
