@@ -42,6 +42,9 @@ pub enum Error {
     /// The hash field's value is not a 64-bit signed integer.
     #[error("ERR hash value is not an integer")]
     HashValueNotAnInteger,
+    /// A score is NaN or is not a number at all, or the sum of two scores would be NaN.
+    #[error("ERR the score is not a number (NaN); check the calculation that produced it")]
+    NotANumber,
     /// The result would not fit into 64 bits.
     #[error("ERR increment or decrement would overflow")]
     Overflow,

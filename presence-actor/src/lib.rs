@@ -8,7 +8,7 @@
 //! # Layout
 //! A module may only use modules that are listed before it.
 //! - [`values`], [`reply`], [`error`], [`integer`], [`args`]: argument and result types; `ack`:
-//!   write acknowledgement levels
+//!   write acknowledgement levels; `score`: scores of sorted sets
 //! - `home_requires`, [`limits`], `batch_sizes`: settings, limits and batch sizes; [`stats`]:
 //!   metrics; `uptime`: the node's running time
 //! - `borrowed_bytes`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and
@@ -58,6 +58,7 @@ pub mod parsed_command;
 mod presences;
 pub mod pubsub;
 pub mod reply;
+mod score;
 mod segmented_map;
 mod small_map;
 pub mod stats;
@@ -81,6 +82,7 @@ pub mod internal {
     pub use crate::pubsub::glob::matches;
     pub use crate::pubsub::listener::{ListenerMessage, MessageListener, SHARD_PREFIX};
     pub use crate::pubsub::subscription_registry::SubscriptionId;
+    pub use crate::score::{ReplaceScore, Score, ScoreUpdate};
     pub use crate::store::index_memory::IndexMemory;
 }
 

@@ -28,6 +28,9 @@ pub(crate) const LINK_PROTOCOL_WITH_PARTS: u16 = 3;
 /// them.
 pub(crate) const LINK_PROTOCOL_WITH_AWAITS: u16 = 4;
 
+/// The first link protocol version in which home nodes update scores with fractions.
+pub(crate) const LINK_PROTOCOL_WITH_SCORES: u16 = 6;
+
 /// The first link protocol version in which home nodes execute [`Edit`](crate::atomic::Edit)s.
 pub(crate) const LINK_PROTOCOL_WITH_EDITS: u16 = 5;
 

@@ -2,7 +2,7 @@
 //!
 //! On few cores `redis-benchmark` is the bottleneck, so the result that counts is the servers' CPU
 //! time per command. Rounds alternate between the servers, and the median is shown. An argument
-//! selects commands by name.
+//! selects commands by name, or with `leaderboard` only the sorted set of a million members.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -13,7 +13,7 @@ mod measure;
 #[path = "../../cluster/tests/ports/mod.rs"]
 mod ports;
 
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -23,6 +23,8 @@ use crate::measure::median;
 use crate::ports::free_port;
 
 const ROUNDS: usize = 3;
+
+const PLAYERS: usize = 1_000_000;
 
 /// A command, and the number of subscribers to its channel. `__rand_int__` takes 10,000 values.
 const WORKLOADS: [(&str, usize); 10] = [
@@ -126,12 +128,23 @@ impl Server {
             / 1e3
     }
 
+    /// The resident size of the first process, in megabytes.
+    fn resident_mb(&self) -> f64 {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.processes[0].0.id()));
+        let status = status.expect("this needs Linux");
+        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let kilobytes =
+            line.and_then(|line| line.trim_end_matches("kB").trim().parse::<f64>().ok());
+        kilobytes.expect("a resident size") * 1024.0 / 1e6
+    }
+
     /// Microseconds of processor time for a command, and thousands of commands a second.
     fn measure(
         &self,
         command: &str,
         subscribers: usize,
         depth: usize,
+        names: usize,
     ) -> Result<[f64; 2], Unavailable> {
         let last = self.ports[self.ports.len() - 1];
         let subscribe = |_| {
@@ -147,7 +160,7 @@ impl Server {
             "-c",
             "50",
             "-r",
-            "10000",
+            &names.to_string(),
             "-P",
             &depth.to_string(),
             "-n",
@@ -194,8 +207,86 @@ fn send_command(port: u16, line: &str) -> io::Result<(TcpStream, u8)> {
     Ok((stream, first[0]))
 }
 
+/// Sends a command whose reply is one line, and returns how long that took.
+fn call(client: &mut BufReader<TcpStream>, line: &str) -> Duration {
+    let (start, mut reply) = (Instant::now(), String::new());
+    let sent = client.get_mut().write_all(format!("{line}\r\n").as_bytes());
+    sent.and_then(|()| client.read_line(&mut reply))
+        .expect("a reply");
+    assert!(reply.starts_with([':', '+']), "{reply}");
+    start.elapsed()
+}
+
+/// A sorted set of a million members with names of 19 bytes: memory, first read, reads and trimming.
+fn compare_leaderboard() -> Result<(), Unavailable> {
+    let servers = [Server::redis()?, Server::nodes(1)];
+    let connect = |server: &Server| {
+        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, server.ports[0]));
+        BufReader::new(stream.expect("a connection"))
+    };
+    let row = |name: &str, [redis, node]: [f64; 2]| {
+        println!("{name:<52}{redis:>9.2}{node:>9.2}{:>9.2}", node / redis);
+    };
+    println!(
+        "\n{:<52}{:>9}{:>9}{:>9}",
+        "a leaderboard of a million", "Redis", "1 node", "ratio"
+    );
+    let loaded = servers.each_ref().map(|server| {
+        let (mut client, mut other) = (connect(server), connect(server));
+        let empty_mb = server.resident_mb();
+        for first in (0..PLAYERS).step_by(1000) {
+            let member = |n: usize| format!("{} player:{n:012}", n * 7919 % 1_000_003);
+            let members: Vec<_> = (first..first + 1000).map(member).collect();
+            call(&mut client, &format!("ZADD board {}", members.join(" ")));
+        }
+        let (first_read, slowest) = std::thread::scope(|scope| {
+            let read = scope.spawn(|| call(&mut client, "ZCOUNT board 0 0"));
+            let mut slowest = call(&mut other, "SET other 1");
+            while !read.is_finished() {
+                slowest = slowest.max(call(&mut other, "SET other 1"));
+            }
+            (read.join().expect("the read succeeds"), slowest)
+        });
+        let ms = |time: Duration| time.as_secs_f64() * 1e3;
+        [server.resident_mb() - empty_mb, ms(first_read), ms(slowest)]
+    });
+    row("resident MB, with the index", loaded.map(|it| it[0]));
+    row("first read, ms", loaded.map(|it| it[1]));
+    row(
+        "slowest write of another client meanwhile, ms",
+        loaded.map(|it| it[2]),
+    );
+    for (name, command) in [
+        ("top ten", "ZREVRANGE board 0 9 WITHSCORES"),
+        ("rank", "ZREVRANK board player:__rand_int__"),
+    ] {
+        for depth in [16, 1] {
+            let mut samples = [Vec::new(), Vec::new()];
+            for round in 0..2 * ROUNDS {
+                samples[round % 2].push(servers[round % 2].measure(command, 0, depth, PLAYERS)?[0]);
+            }
+            row(
+                &format!("{name}, pipelines of {depth}: CPU us"),
+                samples.map(median),
+            );
+        }
+    }
+    let trimmed = servers.each_ref().map(|server| {
+        let before = server.cpu_micros();
+        call(&mut connect(server), "ZREMRANGEBYRANK board 0 -1001");
+        (server.cpu_micros() - before) / 1e3
+    });
+    row("keeping the top 1,000: CPU ms", trimmed);
+    Ok(())
+}
+
 fn compare() -> Result<(), Unavailable> {
     let filter = std::env::args().skip(1).find(|arg| !arg.starts_with('-'));
+    match filter.as_deref() {
+        Some("leaderboard") => return compare_leaderboard(),
+        None => compare_leaderboard()?,
+        Some(_) => {}
+    }
     let servers = [Server::redis()?, Server::nodes(1), Server::nodes(3)];
     for depth in [16, 1] {
         println!(
@@ -217,6 +308,7 @@ fn compare() -> Result<(), Unavailable> {
                     command,
                     subscribers,
                     depth,
+                    10_000,
                 )?);
             }
             let medians = |metric: usize| {

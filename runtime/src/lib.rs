@@ -132,7 +132,7 @@
 //!   - `game/lease`: a node's lease and worker threads
 //!   - `game/wait_queue`: first-come, first-served queues of nodes
 //!   - `game/lock`: [`Lock`], distributed locks
-//!   - `game/leaderboard`: [`Leaderboard`], players ranked by points
+//!   - `game/leaderboard`: [`Leaderboard`], players ranked by score
 //!   - `game/actors`: hosted [actors] and matchmaking
 //! - [`node`]: [`Node`] and its builder; `redis_backend/node.rs`: their equivalents for the Redis
 //!   backend

@@ -10,7 +10,7 @@ use headcount_cluster::WallMs;
 use serde::{Deserialize, Serialize};
 
 use crate::blob::Blob;
-use crate::integer::parse_integer;
+use crate::score::{Score, ScoreUpdate};
 
 /// A write that depends on what its key holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +35,9 @@ pub enum Edit {
     },
     /// Removes and returns a random member, which the home node chooses with this seed.
     PopMember { seed: u64 },
+    /// Updates the score in a field, unless the field is not a number or the result is NaN. Returns
+    /// its previous value. Since link protocol 6.
+    UpdateScore { field: Blob, update: ScoreUpdate },
 }
 
 /// The condition under which a value is written.
@@ -83,6 +86,7 @@ impl Edit {
                 value,
                 condition,
             } => [Some(field), value.as_ref(), condition.expected()],
+            Self::UpdateScore { field, .. } => [Some(field), None, None],
             Self::GetDel | Self::PopMember { .. } => [None; 3],
         };
         values.into_iter().flatten()
@@ -120,10 +124,10 @@ impl WriteCondition {
             ReplacePolicy::Always => true,
             ReplacePolicy::IfEqual(expected) => expected.equals(previous),
             ReplacePolicy::IfBelow(bound) => {
-                parse_integer(previous).is_ok_and(|number| number < *bound)
+                Score::parse(previous).is_ok_and(|score| score < Score::from(*bound))
             }
             ReplacePolicy::IfAbove(bound) => {
-                parse_integer(previous).is_ok_and(|number| number > *bound)
+                Score::parse(previous).is_ok_and(|score| score > Score::from(*bound))
             }
         }
     }

@@ -2,6 +2,7 @@ import "./bundle-check.js";
 
 export { ActorRef, Actors, type Follower, type Found, type Listed, Pool, Seat } from "./actors.js";
 export type { HeadcountError } from "./errors.js";
+export { Leaderboard, type LeaderboardEntry, type LeaderboardOptions } from "./leaderboard.js";
 export { type Handler, type Member, Node, type NodeEvents, type NodeSource, type Told } from "./node.js";
 export type { Bytes, NodeOptions, Time } from "./options.js";
 export { type Change, type Data, type Ending, type Others, Presence, type PresenceDiff, type Session, type Sessions } from "./presence.js";

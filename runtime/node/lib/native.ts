@@ -13,6 +13,14 @@ export interface ActorKind {
   milliseconds?: number;
 }
 
+/** A player on a leaderboard. */
+export interface LeaderboardEntry {
+  /** The rank, starting at 1. Players with equal scores share a rank and are listed by name. */
+  place: number;
+  player: string;
+  score: number;
+}
+
 /** Fast paths for the most common commands. */
 export interface FastPaths {
   get(handle: number, key: Data): string | null;
@@ -65,6 +73,15 @@ export interface Native {
   allRooms(rooms: number): string[];
   closeRooms(rooms: number): void;
   orderIn(rooms: number, to: string[], except: string[], operation: string, args: Data[], call: number): void;
+
+  openLeaderboard(node: number, key: string, isLowestFirst: boolean, call: number): void;
+  closeLeaderboard(id: number): void;
+  writeScore(id: number, operation: string, player: string, match: string, score: number, call: number): void;
+  topPlayers(id: number, count: number): LeaderboardEntry[];
+  placeOf(id: number, player: string): LeaderboardEntry | null;
+  playersAround(id: number, player: string, count: number): LeaderboardEntry[];
+  playersAmong(id: number, players: string[]): LeaderboardEntry[];
+  countPlayers(id: number): number;
 
   serve(node: number, name: string, isRaw: boolean, stream: number): void;
   reply(requestId: number, value: Data | null): void;

@@ -4,6 +4,7 @@ import { EventEmitter } from "node:events";
 import { Actors } from "./actors.js";
 import { Dispatcher, nextCallId } from "./dispatcher.js";
 import { type HeadcountError, createError } from "./errors.js";
+import { Leaderboard, type LeaderboardOptions } from "./leaderboard.js";
 import { native, modulePath } from "./native.js";
 import { type NodeOptions, toOptionError, toToml } from "./options.js";
 import { type Ending, Presence } from "./presence.js";
@@ -122,6 +123,11 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Returns a handle to the actors of a kind. The actors are hosted by Rust nodes. */
   actors(kind: string): Actors {
     return new Actors({ node: this.#id, name: kind }, this.#dispatcher);
+  }
+
+  /** Opens the leaderboard at `key`. This builds a sorted index, so keep the result, and `close` it when you are done. */
+  leaderboard(key: string, options: LeaderboardOptions = {}): Promise<Leaderboard> {
+    return Leaderboard.open(this.#id, this.#dispatcher, key, options);
   }
 
   /** Opens a namespace of rooms, such as `"/"`, for sending packets to sockets on any node. */

@@ -113,7 +113,7 @@ fn return_or_queue(
 
 /// The event for a failed command. Errors after which it has or may have taken effect share the
 /// code `ERR` with many others, so they also carry an outcome.
-fn error_event(error: &Error) -> QueuedEvent {
+pub(crate) fn error_event(error: &Error) -> QueuedEvent {
     match error {
         Error::NotConfirmed { .. } => {
             QueuedEvent::FailureWithOutcome(command_error(error), "unconfirmed")

@@ -10,6 +10,7 @@
 //! - `nodes`: starting, querying and stopping nodes
 //! - `presence_handles`: presence handles; `commands`: their commands; `fast_path`: the fast path
 //!   for calling them
+//! - `leaderboards`: scores and ranks
 //! - `streams`: subscriptions, watches and tracked sessions; `rooms`: this process's sockets;
 //!   `emitters`: sending to sockets from outside the cluster
 //! - `requests`: requests between nodes; `actors`: calls to hosted actors
@@ -23,6 +24,7 @@ mod emitters;
 mod event_queue;
 mod fast_path;
 mod js_values;
+mod leaderboards;
 mod nodes;
 mod presence_handles;
 mod requests;
@@ -66,6 +68,7 @@ pub fn begin(env: Env) -> napi::Result<u32> {
             streams::abort_all();
             rooms::drop_all();
             emitters::drop_all();
+            leaderboards::drop_all();
             presence_handles::drop_all();
             nodes::kill_all();
         })?;

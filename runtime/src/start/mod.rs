@@ -162,6 +162,7 @@ async fn run(
         lease_timing,
     ));
     services.register();
+    crate::game::leaderboard::sweeper::start(&services);
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {
         shared,

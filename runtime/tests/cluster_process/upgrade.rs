@@ -159,6 +159,31 @@ fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
     assert_eq!(old.ask("DIGEST"), new.ask("DIGEST"));
 }
 
+#[cfg(feature = "resp")]
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_released_home_node_is_never_sent_a_fractional_increment() {
+    let plan = Plan::new("old").binary(released_binary());
+    let mut old = plan.start();
+    let mut new = Plan::new("new")
+        .seeds([&plan])
+        .flags(&["--resp-listen", "127.0.0.1:0"])
+        .spawn();
+    let mut client =
+        crate::wire::Client::connect(new.ready().split_once(" resp=").unwrap().1.parse().unwrap());
+    let mut refused = 0;
+    for key in 0..20 {
+        assert_eq!(client.call(&format!("ZINCRBY z{key} 2 m")), r#""2""#);
+        let sum = client.call(&format!("ZINCRBY z{key} 0.5 m"));
+        let is_refused = sum.contains("it runs an older release");
+        refused += usize::from(is_refused);
+        let expected = if is_refused { r#""2""# } else { r#""2.5""# };
+        old.eventually_shows(&format!("HGET z{key} m"), &[expected]);
+    }
+    assert!((1..20).contains(&refused), "{refused}");
+    assert!(new.ask("STATS").contains(&"links_lost:0".to_owned()));
+}
+
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn beside_a_released_node_a_crash_takes_the_detection_time() {

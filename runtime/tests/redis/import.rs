@@ -190,7 +190,7 @@ async fn rejected_keys_are_counted_by_reason_and_the_rest_is_copied() {
 }
 
 #[tokio::test]
-async fn sorted_sets_with_integer_scores_become_hashes_on_request() {
+async fn sorted_sets_become_hashes_on_request() {
     let server = Server::start().await;
     for [key, score] in [["wins", "-3"], ["times", "1.5"], ["endless", "inf"]] {
         server
@@ -199,13 +199,9 @@ async fn sorted_sets_with_integer_scores_become_hashes_on_request() {
     }
     let target = LocalPresence::new();
     let report = run(&import(&server).sorted_sets(true), &target).await;
-    assert_eq!(
-        (
-            report.copied(),
-            report.refused[&ImportRefusal::Fractions].count
-        ),
-        (1, 2)
-    );
+    assert_eq!((report.copied(), report.refused.len()), (3, 0));
+    assert_eq!(target.hget("times", "ann").await.unwrap().unwrap(), "1.5");
+    assert_eq!(target.hget("endless", "ann").await.unwrap().unwrap(), "inf");
     assert_eq!(target.hget("wins", "ann").await.unwrap().unwrap(), "-3");
     assert_eq!(
         target.hget("wins", "bob").await.unwrap().unwrap(),

@@ -51,6 +51,9 @@ fn no_two_clients_get_the_same_sum_or_element() {
         "INCR n",
         "HINCRBY h f 1",
         "ZINCRBY y 1 m",
+        "ZINCRBY y 0.25 m",
+        "ZINCRBY y 0.1 n",
+        "ZINCRBY y 1 n",
         "APPEND s x",
         "LPOP list",
         "SPOP set",
@@ -82,6 +85,8 @@ fn of_clients_that_race_for_a_key_one_wins() {
         ("HSETNX h-KEY f ME", ":1"),
         ("ZADD z-KEY NX 1 m", ":1"),
         ("ZADD z-KEY GT CH 2 m", ":1"),
+        ("ZADD z-KEY GT CH 2.5 m", ":1"),
+        ("ZADD z-KEY LT CH 1 m", ":1"),
     ] {
         let command_for = |racer: usize, key: usize| {
             command

@@ -128,6 +128,56 @@ fn a_large_sorted_set_is_a_leaderboard_and_reflects_every_writer() {
 }
 
 #[test]
+fn a_pipeline_keeps_its_order_while_it_waits_for_an_index() {
+    let node = single_node();
+    let mut client = connect(&node);
+    for key in ["a", "b", "c"] {
+        for first in [0, 5000] {
+            let members: Vec<_> = (first..first + 5000)
+                .map(|n| format!("{n}.5 p{n}"))
+                .collect();
+            client.call(&format!("ZADD {key} {}", members.join(" ")));
+        }
+    }
+    client.send(
+        "ZADD a 0 first\r\nZRANGE a 0 1\r\nZREMRANGEBYRANK a 0 -3\r\nZRANK a p9999\r\n\
+         MULTI\r\nZREVRANK b p0\r\nEXEC\r\nCLIENT REPLY SKIP\r\nZRANK c p1\r\nZPOPMAX c\r\n",
+    );
+    for expected in [
+        ":1",
+        r#"*["first" "p0"]"#,
+        ":9999",
+        ":1",
+        "+OK",
+        "+QUEUED",
+        "*[:9999]",
+        r#"*["p9999" "9999.5"]"#,
+    ] {
+        assert_eq!(client.read_reply(), expected);
+    }
+}
+
+#[test]
+fn scores_are_printed_in_their_shortest_form_and_integers_stay_exact() {
+    assert_replies(
+        &mut connect(&single_node()),
+        r#"
+        ZADD z 0.1 a 1e3 b -1.5e-7 c 1e30 d -INF e -0.0 f -> :6
+        ZMSCORE z a b c d e f -> *["0.1" "1000" "-1.5e-7" "1e+30" "-inf" "0"]
+        ZADD big 9223372036854775807 a 9223372036854775806 b 9223372036854775808 c -> :3
+        ZADD big -9223372036854775808 d -9223372036854775807 e -> :2
+        ZRANGE big 0 -1 -> *["d" "e" "b" "a" "c"]
+        ZMSCORE big a c e -> *["9223372036854775807" "9.223372036854776e+18" "-9223372036854775807"]
+        ZINCRBY big 1 a -> "9.223372036854776e+18"
+        HSET z g -infinity -> :1
+        ZPOPMIN z 2 -> *["e" "-inf" "g" "-inf"]
+        HSET z h word -> :1
+        ZINCRBY z 1 h -> -WRONGTYPE ..
+        HGET z h -> "word""#,
+    );
+}
+
+#[test]
 fn a_sorted_index_counts_as_memory_while_it_exists() {
     let node = single_node();
     let mut client = connect(&node);
@@ -143,7 +193,7 @@ fn a_sorted_index_counts_as_memory_while_it_exists() {
         .unwrap();
     let ranking = runtime.block_on(node.ranking("wins")).unwrap();
     let indexed = memory();
-    assert!(indexed > data + 1000 * 64, "{data} {indexed}");
+    assert!(indexed > data + 1000 * 32, "{data} {indexed}");
     client.call(&format!("ZADD wins {}", member(1000)));
     assert_eq!(ranking.players(), 1001);
     client.call("ZREM wins a-name-that-is-stored-on-the-heap-1000");

@@ -122,7 +122,8 @@ fn a_command_over_a_limit_names_the_limit_and_writes_nothing() {
         MSET a 1 b 123456789 -> -ERR value of 9 bytes is over the limit of 8 (max_value_bytes)
         MSET a 1 b 2 c 3 -> -ERR 6 arguments are over the limit of 4 (max_arguments)
         SETRANGE a 9223372036854775807 x -> -ERR value of ..
-        ZADD a 1 x 1.5 y -> -ERR scores are 64-bit integers ..
+        ZADD a 1 x nan y -> -ERR value is not a valid float
+        ZINCRBY a 0.1234567 x -> -ERR ..
         SRANDMEMBER a -9223372036854775807 -> -ERR value is out of range..
         SELECT 1 -> -ERR DB index is out of range: headcount has one database..
         SELECT 0 -> +OK

@@ -348,10 +348,8 @@ impl State {
         if let Some(previous) = previous {
             self.send_atomic(previous, Frame::Cancel { number });
         }
-        let is_older = |peer: &Peer| peer.is_established() && !peer.link.supports_edits();
-        if matches!(command, AtomicCommand::Edit { .. })
-            && self.peers.get(&home).is_some_and(is_older)
-        {
+        let is_older = |peer: &Peer| peer.is_established() && !peer.link.supports(&command);
+        if self.peers.get(&home).is_some_and(is_older) {
             return self.fail_unsupported(number, home);
         }
         // Also on a node without peers, because others may join before the call is executed.

@@ -85,7 +85,8 @@ impl State {
         found.unwrap_or_else(|| self.origin())
     }
 
-    pub(crate) fn is_home(&self, key: &[u8]) -> bool {
+    /// Whether this node is the home node of a key, in its own view.
+    pub fn is_home(&self, key: &[u8]) -> bool {
         self.home_of(key) == self.origin()
     }
 }

@@ -30,13 +30,14 @@ use self::anti_entropy::Repair;
 use self::comparison::CompareRequest;
 use self::snapshot_send::OutgoingSnapshot;
 use crate::atomic::Dot;
+use crate::atomic::{AtomicCommand, Edit};
 use crate::core::State;
 use crate::core::atomic::quorum::PeerVote;
 use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::pubsub::interest::SubscriptionKind;
 use crate::wire::{
     Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_EDITS,
-    LINK_PROTOCOL_WITH_PARTS, WireVector,
+    LINK_PROTOCOL_WITH_PARTS, LINK_PROTOCOL_WITH_SCORES, WireVector,
 };
 
 /// Gossip rounds to wait for the first link to a peer: three seconds by default.
@@ -118,9 +119,16 @@ pub(crate) struct PeerLink {
 }
 
 impl PeerLink {
-    /// Whether the peer understands [`Edit`](crate::atomic::Edit)s.
-    pub(crate) fn supports_edits(&self) -> bool {
-        self.version >= LINK_PROTOCOL_WITH_EDITS
+    /// Whether the peer can execute a command as a home node.
+    pub(crate) fn supports(&self, command: &AtomicCommand) -> bool {
+        let AtomicCommand::Edit { edit, .. } = command else {
+            return true;
+        };
+        if matches!(edit, Edit::UpdateScore { .. }) {
+            self.version >= LINK_PROTOCOL_WITH_SCORES
+        } else {
+            self.version >= LINK_PROTOCOL_WITH_EDITS
+        }
     }
 
     /// Whether the peer understands calls and replies that name their dependencies, and serves

@@ -13,6 +13,7 @@ use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
 use crate::error::{Error, Result};
 use crate::op::Action;
+use crate::score::{Score, ScoreUpdate};
 
 impl Replica {
     pub(super) fn edit(
@@ -58,6 +59,9 @@ impl Replica {
                 condition,
             } => self.set_field(key, field, value.as_deref(), condition, call, now),
             Edit::PopMember { seed } => self.pop_member(key, *seed, call, now),
+            Edit::UpdateScore { field, update } => {
+                self.update_score(key, field, *update, call, now)
+            }
         }
     }
 
@@ -177,6 +181,32 @@ impl Replica {
         self.commit_with_reply(now, action, call.zip(Some(&reply)));
         self.clear_expiry_if_empty(key, now);
         Ok(reply)
+    }
+
+    fn update_score(
+        &mut self,
+        key: &[u8],
+        field: &[u8],
+        update: ScoreUpdate,
+        call: Option<CallContext>,
+        now: WallMs,
+    ) -> Result<AtomicReply> {
+        let previous = self.hash(key, now)?.get(field);
+        let score = previous.as_deref().map(Score::parse).transpose();
+        // The caller repeats this calculation on the reply, and reports any error.
+        let Ok(Some(new)) = score.and_then(|score| update.apply(score)) else {
+            return Ok(AtomicReply::from_value(previous.as_deref()));
+        };
+        let new = new.to_string();
+        self.limits.check_values("zadd", &[new.as_bytes()])?;
+        self.set_field(
+            key,
+            field,
+            Some(new.as_bytes()),
+            &WriteCondition::ALWAYS,
+            call,
+            now,
+        )
     }
 
     fn pop_member(

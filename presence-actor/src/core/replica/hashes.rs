@@ -135,11 +135,22 @@ impl Replica {
     /// `HDEL key field..`
     pub fn hdel(&mut self, key: &[u8], fields: &[&[u8]], now: WallMs) -> Result<usize> {
         self.limits.check_values("hdel", fields)?;
-        self.drop_fields(key, fields, now)
+        self.drop_batch(key, fields, now)
     }
 
     /// Like [`hdel`](Self::hdel), without a limit on the number of fields.
     pub fn drop_fields(&mut self, key: &[u8], fields: &[&[u8]], now: WallMs) -> Result<usize> {
+        /// Each field is looked up three times. A batch of this size stays in the processor's cache.
+        const BATCH: usize = 2048;
+        self.in_bulk(key, fields.len(), now, |replica| {
+            let batches = fields.chunks(BATCH);
+            batches
+                .map(|batch| replica.drop_batch(key, batch, now))
+                .sum()
+        })
+    }
+
+    fn drop_batch(&mut self, key: &[u8], fields: &[&[u8]], now: WallMs) -> Result<usize> {
         let hash = self.fields(key, now)?;
         let existing: BTreeSet<&[u8]> = fields
             .iter()

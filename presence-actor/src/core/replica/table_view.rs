@@ -87,6 +87,16 @@ impl Replica {
         }
     }
 
+    /// One step of a [scan](Table::scan) of the stored keys, including reserved and hidden ones.
+    /// Returns the next cursor.
+    pub fn scan_stored_keys(&self, cursor: u32, mut visit: impl FnMut(&[u8])) -> u32 {
+        let (segment, next) = self.keyspace.keys.segment_entries(cursor);
+        for (key, _) in segment {
+            visit(key);
+        }
+        next
+    }
+
     /// The members of a set. Empty if the key does not exist.
     pub fn members_of(&self, key: &[u8], now: WallMs) -> Result<Table<'_>> {
         Ok(Table {
@@ -153,6 +163,17 @@ impl<'a> Table<'a> {
             .get_key_value(name)
             .and_then(visible))
         .map(|(_, value)| value)
+    }
+
+    /// Copies a name. A long name that the table has shares its allocation.
+    pub fn share_name(self, name: &[u8]) -> Blob {
+        if name.len() > Blob::INLINE
+            && let TableSource::Fields(fields) = self.source
+            && let Some((stored, _)) = fields.registers.get_key_value(name)
+        {
+            return stored.clone();
+        }
+        name.into()
     }
 
     /// Iterates over all names and values, in no particular order.

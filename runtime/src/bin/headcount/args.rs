@@ -187,7 +187,7 @@ pub(crate) struct ImportArgs {
     /// Overwrite keys that have a different value in the cluster
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Also copy sorted sets with integer scores, as the hashes that leaderboards and Redis clients
+    /// Also copy sorted sets, as the hashes that leaderboards and Redis clients
     /// read
     #[arg(long)]
     pub(crate) sorted_sets: bool,

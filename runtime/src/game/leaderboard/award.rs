@@ -9,6 +9,9 @@
 //! written. A node that has confirmed the record with an atomic command therefore finds every
 //! recently counted match in one of the two.
 //!
+//! A record is marked as copied once the player's field has been written. A marked record without a
+//! field belongs to a deleted player or season, and is [deleted](super::sweeper) before the award.
+//!
 //! A node commits a player's pending awards in batches, from one task on the node's thread, where
 //! neither a cancelled nor a blocked caller can hold up the others. Nodes that conflict take turns:
 //! otherwise the record's home node, which needs no round trip, would always win.
@@ -17,19 +20,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount_presence::integer::parse_integer;
-use headcount_presence::{ClusterPresence, Error, Presence as _, TryAgain};
+use headcount_presence::internal::Score;
+use headcount_presence::{ClusterPresence, Error, Owner, Presence as _, TryAgain};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
 use super::receipts::Receipts;
-use super::record::{MatchHash, Record, match_hash, record_key};
+use super::record::{MAX_OVERHEAD_BYTES, MatchHash, Record, match_hash, record_key, rounded};
+use super::sweeper::{delete_record, seems_deleted};
 use crate::game::lease::{NodeServices, RETRY_BACKOFF};
 use crate::game::wait_queue::{WaitQueue, Wakeups};
 
-/// The most awards in one commit. It bounds the size of a record to 8 KiB.
+/// The most awards in one commit. It bounds the size of a record to about 8 KiB.
 const MAX_BATCH: usize = 1023;
 
 /// How long a node waits for one other node to finish its turn.
@@ -41,17 +45,28 @@ struct PendingAwards(Mutex<BTreeMap<String, VecDeque<Award>>>);
 
 struct Award {
     for_match: MatchHash,
-    points: i64,
+    operator: Operator,
     deadline: Instant,
     status: Status,
-    reply: oneshot::Sender<Result<i64, Error>>,
+    reply: oneshot::Sender<Result<Score, Error>>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// How an award changes the player's score.
+#[derive(Clone, Copy)]
+pub(super) enum Operator {
+    /// Like `Add`, but an integer total that overflows is an error.
+    AddPoints(i64),
+    Add(Score),
+    Set(Score),
+    KeepHighest(Score),
+    KeepLowest(Score),
+}
+
+#[derive(PartialEq, Eq)]
 enum Status {
     Pending,
-    /// The latest attempt left it out, because the total would overflow.
-    Overflows,
+    /// The latest attempt left it out, because the total would overflow or be NaN.
+    Rejected(Error),
     Committed,
 }
 
@@ -62,11 +77,24 @@ pub(crate) async fn award(
     for_match: &str,
     points: i64,
 ) -> Result<i64, Error> {
+    let operator = Operator::AddPoints(points);
+    let total = commit(presence, leaderboard, player, for_match, operator);
+    total.await.map(rounded)
+}
+
+/// Applies an operator once for the player and match, and returns the player's score.
+pub(super) async fn commit(
+    presence: &ClusterPresence,
+    leaderboard: &str,
+    player: &str,
+    for_match: &str,
+    operator: Operator,
+) -> Result<Score, Error> {
     let services = NodeServices::of(presence).ok_or(Error::Closed)?;
     let (reply, total) = oneshot::channel();
     let award = Award {
         for_match: match_hash(for_match),
-        points,
+        operator,
         deadline: Instant::now() + services.dispatcher.limits().home_wait,
         status: Status::Pending,
         reply,
@@ -169,8 +197,8 @@ impl Committer {
     /// Adds pending awards to the batch, and removes those that were cancelled or have timed out.
     fn fill_batch(&mut self) {
         let shared = self.services.presence.shared();
-        let max_words = shared.read(|state, _| state.limits().max_value_bytes) / 8;
-        let max_batch = max_words.saturating_sub(1).clamp(1, MAX_BATCH);
+        let max_bytes = shared.read(|state, _| state.limits().max_value_bytes);
+        let max_batch = (max_bytes.saturating_sub(MAX_OVERHEAD_BYTES) / 8).clamp(1, MAX_BATCH);
         let mut pending = self.pending.0.lock();
         let awards = pending.entry(self.key.clone()).or_default();
         let mut previous = std::mem::take(&mut self.batch).into_iter();
@@ -186,7 +214,7 @@ impl Committer {
         }
     }
 
-    fn finish_batch(&mut self, outcome: &Result<i64, Error>) {
+    fn finish_batch(&mut self, outcome: &Result<Score, Error>) {
         for award in self.batch.drain(..) {
             award.finish(outcome.clone());
         }
@@ -194,21 +222,36 @@ impl Committer {
 
     /// Commits the batch and copies the total to the hash. Returns the total, or `None` if another
     /// node changed the record in the meantime.
-    async fn attempt(&mut self) -> Result<Option<i64>, Error> {
+    async fn attempt(&mut self) -> Result<Option<Score>, Error> {
         let services = Arc::clone(&self.services);
         let presence = &services.presence;
-        let visible = presence.hget(&self.leaderboard, &self.player).await?;
-        let stored = presence.get(&self.key).await?;
+        let mut visible = presence.hget(&self.leaderboard, &self.player).await?;
+        let mut stored = presence.get(&self.key).await?;
+        let shared = presence.shared();
+        let field = (&*self.leaderboard, &*self.player);
         let record = Record::parse(stored.as_deref());
+        if shared.read(|state, now| seems_deleted(state, now, field, record)) {
+            if !delete_record(presence, field, stored.as_deref()).await? {
+                return Ok(None);
+            }
+            stored = None;
+            visible = None;
+        }
+        let mut record = Record::parse(stored.as_deref());
+        let has_old_peer = || shared.read(|state, _| state.has_peer_without_causality());
+        if stored.is_none() && !has_old_peer() {
+            let [salt @ .., _, _, _] = match_hash(&services.unique_token());
+            record.salt = salt;
+        }
         // The reply to an atomic command arrives after the receipts of all evicted matches.
         if record.is_full() && !self.confirm(stored.as_deref()).await? {
             return Ok(None);
         }
-        let base = match record.total {
-            Some(total) => total,
-            None => visible.as_deref().map_or(Ok(0), parse_integer)?,
+        let base = match (record.total, visible) {
+            (None, Some(visible)) => Some(Score::parse(&visible).or(Err(Error::NotAnInteger))?),
+            (total, _) => total,
         };
-        let receipts = Receipts::new(presence, &self.leaderboard, &self.player);
+        let receipts = Receipts::new(presence, &self.leaderboard, &self.player, record.salt);
         let (total, added) = self.add_up(base, record, &receipts)?;
         if added.is_empty() {
             return self.copy_total(stored.as_deref(), total).await;
@@ -216,8 +259,7 @@ impl Committer {
 
         let (new, evicted) = record.extended(total, &added);
         receipts.add(evicted)?;
-        let shared = presence.shared();
-        if !evicted.is_empty() && shared.read(|state, _| state.has_peer_without_causality()) {
+        if !evicted.is_empty() && has_old_peer() {
             shared.wait_for_replication().await;
         }
         let is_committed = presence
@@ -240,10 +282,10 @@ impl Committer {
     /// Returns the total with the batch's awards that were not counted before, and their matches.
     fn add_up(
         &mut self,
-        mut total: i64,
+        mut total: Option<Score>,
         record: Record<'_>,
         receipts: &Receipts<'_>,
-    ) -> Result<(i64, Vec<MatchHash>), Error> {
+    ) -> Result<(Score, Vec<MatchHash>), Error> {
         let mut counted: BTreeSet<MatchHash> = record.matches.iter().copied().collect();
         if record.is_full() {
             let matches: Vec<_> = self.batch.iter().map(|award| award.for_match).collect();
@@ -258,33 +300,57 @@ impl Committer {
             if counted.contains(&award.for_match) {
                 continue;
             }
-            if let Some(sum) = total.checked_add(award.points) {
-                total = sum;
-                counted.insert(award.for_match);
-                added.push(award.for_match);
-            } else {
-                award.status = Status::Overflows;
+            match award.operator.apply(total) {
+                Ok(new) => {
+                    total = Some(new);
+                    counted.insert(award.for_match);
+                    added.push(award.for_match);
+                }
+                Err(error) => award.status = Status::Rejected(error),
             }
         }
-        Ok((total, added))
+        Ok((total.unwrap_or_default(), added))
     }
 
     /// Copies a record's total to the hash. Returns `None` if the record has changed, because the
     /// copy may then have overwritten a newer one.
     async fn copy_total(
         &mut self,
-        record: Option<&[u8]>,
-        total: i64,
-    ) -> Result<Option<i64>, Error> {
+        stored: Option<&[u8]>,
+        total: Score,
+    ) -> Result<Option<Score>, Error> {
         let presence = &self.services.presence;
-        let visible = presence.hget(&self.leaderboard, &self.player).await?;
-        if record.is_some() && visible.is_none_or(|it| parse_integer(&it) != Ok(total)) {
-            self.is_copy_unconfirmed = true;
+        let record = Record::parse(stored);
+        let key = self.leaderboard.as_bytes();
+        let text = total.to_string();
+        let pair = [self.player.as_bytes(), text.as_bytes()];
+        // One lock covers the check and the write, so that the copy cannot undo a deletion.
+        let has_written = presence.shared().write(|state, now| {
+            let is_visible = state.hget(key, pair[0], now)?.as_deref() == Some(pair[1]);
+            // Whoever marks a record must write the field itself: later callers are sure to see
+            // this node's writes, but not those that it has read.
+            let must_write = stored.is_some()
+                && !(is_visible && record.is_copied)
+                && !seems_deleted(state, now, (&self.leaderboard, &self.player), record);
+            if must_write {
+                state.replica.hset(Owner::SHARED, key, &pair, now)?;
+            }
+            Ok::<_, Error>(must_write)
+        })?;
+        self.is_copy_unconfirmed |= has_written;
+        let is_current = if stored.is_some() && !record.is_copied {
+            let is_copied = true;
+            let marked = Record {
+                is_copied,
+                ..record
+            }
+            .encode();
             presence
-                .hset(&self.leaderboard, &self.player, total)
-                .await?;
-        }
-        let is_current = self.confirm(record).await?;
+                .compare_and_set(&self.key, stored, Some(&marked))
+                .await?
+        } else {
+            self.confirm(stored).await?
+        };
         self.is_copy_unconfirmed &= !is_current;
         Ok(is_current.then_some(total))
     }
@@ -296,10 +362,28 @@ impl Committer {
     }
 }
 
+impl Operator {
+    fn apply(self, previous: Option<Score>) -> Result<Score, Error> {
+        match self {
+            Self::AddPoints(points) => {
+                let previous = previous.unwrap_or_default();
+                match previous.to_integer() {
+                    Some(total) => Ok(total.checked_add(points).ok_or(Error::Overflow)?.into()),
+                    None => previous.plus(points.into()),
+                }
+            }
+            Self::Add(score) => previous.unwrap_or_default().plus(score),
+            Self::Set(score) => Ok(score),
+            Self::KeepHighest(score) => Ok(previous.map_or(score, |best| best.max(score))),
+            Self::KeepLowest(score) => Ok(previous.map_or(score, |best| best.min(score))),
+        }
+    }
+}
+
 impl Award {
-    fn finish(self, outcome: Result<i64, Error>) {
+    fn finish(self, outcome: Result<Score, Error>) {
         let outcome = match (self.status, outcome) {
-            (Status::Overflows, Ok(_)) => Err(Error::Overflow),
+            (Status::Rejected(error), Ok(_)) => Err(error),
             // `TryAgain` would claim that the award had no effect.
             (Status::Committed, Err(Error::TryAgain(_))) => Err(Error::OutcomeUnknown),
             (_, outcome) => outcome,

@@ -12,10 +12,12 @@ use std::collections::BTreeMap;
 
 use headcount_presence::integer::parse_integer;
 use headcount_presence::{ClusterPresence, Error, Presence as _, Ttl};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::record::{MatchHash, Record};
+use super::record::{MatchHash, Record, Salt};
 use crate::game::lease::expect_ready;
+
+pub(super) const RECEIPTS_PREFIX: &str = "headcount:receipts:1:";
 
 const GENERATION_MS: u64 = 60_000;
 
@@ -25,8 +27,8 @@ const KEPT_GENERATIONS: usize = 16;
 /// The TTL of all keys, which frees the receipts of a leaderboard that gets no more awards.
 const TTL_SECONDS: i64 = 7 * 24 * 3600;
 
-/// A receipt is this much of the player's hash, then the match's hash. The 15 bytes are stored
-/// without an allocation.
+/// A receipt is this much of the player's salted hash, then the match's hash. The 15 bytes are
+/// stored without an allocation.
 const PLAYER_HASH_BYTES: usize = 7;
 
 /// One player's receipts on a leaderboard.
@@ -37,11 +39,19 @@ pub(super) struct Receipts<'a> {
 }
 
 impl<'a> Receipts<'a> {
-    pub(super) fn new(presence: &'a ClusterPresence, leaderboard: &str, player: &str) -> Self {
+    pub(super) fn new(
+        presence: &'a ClusterPresence,
+        leaderboard: &str,
+        player: &str,
+        salt: Salt,
+    ) -> Self {
+        let mut seed = [0; 8];
+        seed[..salt.len()].copy_from_slice(&salt);
         Self {
             presence,
-            index_key: format!("headcount:receipts:1:{}:{leaderboard}", leaderboard.len()),
-            player_hash: xxh3_64(player.as_bytes()).to_le_bytes(),
+            index_key: format!("{RECEIPTS_PREFIX}{}:{leaderboard}", leaderboard.len()),
+            player_hash: xxh3_64_with_seed(player.as_bytes(), u64::from_le_bytes(seed))
+                .to_le_bytes(),
         }
     }
 

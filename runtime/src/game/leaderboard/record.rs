@@ -1,15 +1,33 @@
 //! A player's award record: the total and the latest matches, in one string.
 //!
-//! A record is a sequence of 8-byte little-endian words: the total, then the XXH3-64 hash of each
-//! match's id, newest first. Release 0.1.2 reads records of any length, and cuts those that it
-//! writes to 64 matches.
+//! A record is a sequence of 8-byte little-endian words: the total as an integer, then the XXH3-64
+//! hash of each match's id, newest first. A total that is not an integer is rounded in the first
+//! word, and follows the matches as a double. Last comes a trailer of 7 bytes: the format's version,
+//! flags and a salt.
+//!
+//! Release 0.1.2 reads records of any length and ignores the trailer. It writes records without a
+//! trailer, and cuts them to 64 matches.
 
+use headcount_presence::internal::Score;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A record keeps this many matches, or all those of its latest batch if that was larger.
 const KEPT_MATCHES: usize = 64;
 
+/// The most bytes that a record has in addition to its matches.
+pub(super) const MAX_OVERHEAD_BYTES: usize = 8 + 8 + 7;
+
+pub(super) const RECORD_PREFIX: &str = "headcount:awarded:1:";
+
+const VERSION: u8 = 2;
+const IS_COPIED: u8 = 1;
+const HAS_DOUBLE: u8 = 2;
+
 pub(super) type MatchHash = [u8; 8];
+
+/// Distinguishes a record's receipts from those of the player's deleted records. All zeros in
+/// records that release 0.1.2 may write.
+pub(super) type Salt = [u8; 5];
 
 pub(super) fn match_hash(for_match: &str) -> MatchHash {
     xxh3_64(for_match.as_bytes()).to_le_bytes()
@@ -17,27 +35,56 @@ pub(super) fn match_hash(for_match: &str) -> MatchHash {
 
 pub(super) fn record_key(leaderboard: &str, player: &str) -> String {
     format!(
-        "headcount:awarded:1:{}:{leaderboard}:{player}",
+        "{RECORD_PREFIX}{}:{leaderboard}:{player}",
         leaderboard.len()
     )
+}
+
+/// Splits `PREFIX` `LENGTH:LEADERBOARD` `REST` into the leaderboard and the rest.
+pub(super) fn split_key<'a>(key: &'a [u8], prefix: &str) -> Option<(&'a str, &'a str)> {
+    let key = str::from_utf8(key.strip_prefix(prefix.as_bytes())?).ok()?;
+    let (length, rest) = key.split_once(':')?;
+    rest.split_at_checked(length.parse().ok()?)
+}
+
+/// Rounds a score to the nearest integer.
+pub(super) fn rounded(score: Score) -> i64 {
+    score
+        .to_integer()
+        .unwrap_or_else(|| score.to_f64().round() as i64)
 }
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Record<'a> {
     /// `None` before the player's first award.
-    pub(super) total: Option<i64>,
+    pub(super) total: Option<Score>,
     pub(super) matches: &'a [MatchHash],
+    pub(super) salt: Salt,
+    /// Whether the player's field has been written. If it is missing, it was therefore deleted.
+    pub(super) is_copied: bool,
 }
 
 impl<'a> Record<'a> {
     pub(super) fn parse(stored: Option<&'a [u8]>) -> Self {
-        let words = stored.unwrap_or_default().as_chunks().0;
-        words
-            .split_first()
-            .map_or_else(Self::default, |(total, matches)| Self {
-                total: Some(i64::from_le_bytes(*total)),
-                matches,
-            })
+        let ([total, matches @ ..], trailer) = stored.unwrap_or_default().as_chunks() else {
+            return Self::default();
+        };
+        let (flags, salt) = match <[u8; 7]>::try_from(trailer) {
+            Ok([VERSION, flags, salt @ ..]) => (flags, salt),
+            _ => (IS_COPIED, Salt::default()),
+        };
+        let (total, matches) = match matches {
+            [matches @ .., double] if flags & HAS_DOUBLE != 0 => {
+                (Score::from_f64(f64::from_le_bytes(*double)).ok(), matches)
+            }
+            _ => (Some(i64::from_le_bytes(*total).into()), matches),
+        };
+        Self {
+            total,
+            matches,
+            salt,
+            is_copied: flags & IS_COPIED != 0,
+        }
     }
 
     /// Whether matches may have been evicted. If not, the record lists all the player's matches.
@@ -47,11 +94,29 @@ impl<'a> Record<'a> {
 
     /// Encodes the record with a new total and further matches, given oldest first. Also returns
     /// the matches that it no longer lists.
-    pub(super) fn extended(self, total: i64, added: &[MatchHash]) -> (Vec<u8>, &'a [MatchHash]) {
+    pub(super) fn extended(self, total: Score, added: &[MatchHash]) -> (Vec<u8>, &'a [MatchHash]) {
         let room = KEPT_MATCHES.saturating_sub(added.len());
         let (kept, evicted) = self.matches.split_at(room.min(self.matches.len()));
-        let mut encoded = total.to_le_bytes().to_vec();
-        encoded.extend(added.iter().rev().chain(kept).flatten());
-        (encoded, evicted)
+        let matches: Vec<_> = added.iter().rev().chain(kept).copied().collect();
+        let extended = Record {
+            total: Some(total),
+            matches: &matches,
+            ..self
+        };
+        (extended.encode(), evicted)
+    }
+
+    pub(super) fn encode(self) -> Vec<u8> {
+        let total = self.total.unwrap_or_default();
+        let mut flags = if self.is_copied { IS_COPIED } else { 0 };
+        let mut encoded = rounded(total).to_le_bytes().to_vec();
+        encoded.extend(self.matches.as_flattened());
+        if total.to_integer().is_none() {
+            flags |= HAS_DOUBLE;
+            encoded.extend(total.to_f64().to_le_bytes());
+        }
+        encoded.extend([VERSION, flags]);
+        encoded.extend(self.salt);
+        encoded
     }
 }

@@ -115,7 +115,7 @@ impl Import {
         self
     }
 
-    /// Sets whether to import sorted sets with integer scores. They are stored as hashes, which
+    /// Sets whether to import sorted sets. They are stored as hashes, which
     /// [`Leaderboard`](crate::Leaderboard) and the Redis protocol's sorted set commands read. By
     /// default they are [refused](ImportRefusal::ForeignType).
     pub fn sorted_sets(mut self, copy: bool) -> Self {

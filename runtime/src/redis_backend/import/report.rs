@@ -57,8 +57,8 @@ pub enum ImportRefusal {
     /// whole.
     #[error("a hash with per-field expiry; in headcount only whole keys expire")]
     ExpiringFields,
-    /// The key is a sorted set with a score that is not a 64-bit integer.
-    #[error("a sorted set with a non-integer score")]
+    /// The key is a sorted set with a score that is NaN. Before 0.1.3, fractions were refused too.
+    #[error("a sorted set with a score that is not a number")]
     Fractions,
 }
 

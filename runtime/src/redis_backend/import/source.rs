@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_presence::internal::Score;
 use headcount_presence::{Error, Limits, Type};
 use redis::{Cmd, Value};
 use tokio::time::timeout;
@@ -337,14 +338,12 @@ impl<'a> ImportSource<'a> {
     }
 }
 
-/// Converts a sorted set to a hash, if all its scores are integers.
+/// Converts a sorted set to a hash. Redis stores no NaN.
 fn scores_to_hash(scores: Vec<(Vec<u8>, f64)>) -> Option<BTreeMap<Bytes, Bytes>> {
-    let to_integer = |score: f64| {
-        (score.fract() == 0.0 && score.abs() < i64::MAX as f64).then_some(score as i64)
-    };
+    let to_text = |score| Some(Score::from_f64(score).ok()?.to_string());
     scores
         .into_iter()
-        .map(|(member, score)| Some((member.into(), to_integer(score)?.to_string().into())))
+        .map(|(member, score)| Some((member.into(), to_text(score)?.into())))
         .collect()
 }
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use headcount_presence::internal::{AtomicReply, Blob};
+use headcount_presence::internal::{AtomicReply, Blob, Score};
 
 use super::error::{ErrorReply, RespResult};
 use super::output::OutputBuffer;
@@ -158,10 +158,6 @@ pub(super) struct SimpleString(pub(super) &'static str);
 /// The null reply of a command that otherwise returns an array.
 pub(super) struct NullArray;
 
-/// An integer score, in a position where Redis returns a double.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Score(pub(super) i64);
-
 /// Human-readable text.
 pub(super) struct VerbatimText(pub(super) String);
 
@@ -213,11 +209,17 @@ bulk!(&str, String, Cow<'_, [u8]>, Bytes, Blob);
 
 impl ToResp for Score {
     fn write(self, out: &mut ReplyWriter) -> RespResult {
-        if !out.is_resp3() {
-            return out.put(itoa::Buffer::new().format(self.0));
+        let mut write = |text: &str| {
+            if !out.is_resp3() {
+                return out.put(text);
+            }
+            out.raw(b",").raw(text.as_bytes()).raw(b"\r\n");
+            Ok(())
+        };
+        match self.to_integer() {
+            Some(integer) => write(itoa::Buffer::new().format(integer)),
+            None => write(&self.to_string()),
         }
-        out.line(b',', self.0);
-        Ok(())
     }
 }
 

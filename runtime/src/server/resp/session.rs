@@ -25,6 +25,7 @@ use super::parser::{ParseLimits, RequestParser};
 use super::replies::ReplyWriter;
 use super::subscriptions::Subscriptions;
 use super::transaction::{self, Transaction};
+use crate::game::leaderboard::LiveIndex;
 
 /// The maximum number of commands in a batch.
 const MAX_BATCH: usize = 256;
@@ -234,7 +235,7 @@ impl Session {
             .resp
             .commands
             .fetch_add(done, Ordering::Relaxed);
-        done > 0
+        done > 0 || self.deferred.is_some()
     }
 
     /// Executes one command of the console, and waits until its reply is in the output.
@@ -249,7 +250,9 @@ impl Session {
         match resolved {
             Err(error) => self.out.error(&error),
             Ok(command) => {
-                self.prepare(command, args);
+                if let Some(index) = self.unbuilt_index(command, args) {
+                    index.wait_until_built().await;
+                }
                 match command.handler {
                     CommandHandler::Read(_) => {
                         shared.read(|state, now| self.run_read(command, args, state, now));
@@ -287,6 +290,16 @@ impl Session {
         let is_unmuted = resolved
             .as_ref()
             .is_ok_and(|command| command.has_flag(CommandFlags::UNMUTED));
+        if let Ok(command) = resolved
+            && let Some(index) = self.awaited_index(command, args)
+        {
+            // The request stays queued, and is executed after the wait.
+            self.defer(async move |_, _| {
+                index.wait_until_built().await;
+                Ok(())
+            });
+            return 0;
+        }
         let result = match resolved {
             Err(error) => {
                 self.transaction.iter_mut().for_each(Transaction::abort);
@@ -306,7 +319,6 @@ impl Session {
                 run(self, args)
             }
             Ok(command) => {
-                self.prepare(command, args);
                 drop(request);
                 let done = self.execute_batch(command, parser);
                 self.apply_reply_mode(Some(mark));
@@ -386,13 +398,25 @@ impl Session {
         !self.out.is_resp3() && !self.subscriptions.is_empty()
     }
 
-    /// Does the work that a command needs before the lock is taken.
-    pub(super) fn prepare(&self, command: &CommandSpec, args: Args<'_>) {
-        if command.has_flag(CommandFlags::USES_INDEX) {
-            self.server
-                .indexes
-                .ensure_indexed(&self.server.presence, args[0]);
+    /// Returns a sorted index that must be built before the client's next request can run.
+    #[inline]
+    fn awaited_index(&self, command: &CommandSpec, args: Args<'_>) -> Option<Arc<LiveIndex>> {
+        match &self.transaction {
+            None => self.unbuilt_index(command, args),
+            Some(transaction) if command.name == "exec" => transaction
+                .commands()
+                .find_map(|(command, args)| self.unbuilt_index(command, &args)),
+            Some(_) => None,
         }
+    }
+
+    /// Prepares the sorted index that a command reads, and returns it if it is still being built.
+    #[inline]
+    fn unbuilt_index(&self, command: &CommandSpec, args: Args<'_>) -> Option<Arc<LiveIndex>> {
+        if !command.has_flag(CommandFlags::USES_INDEX) {
+            return None;
+        }
+        self.server.indexes.prepare(&self.server.presence, args[0])
     }
 
     /// Executes a batch. Readers share the lock, so a batch that begins with a read ends before the

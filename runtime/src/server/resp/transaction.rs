@@ -35,6 +35,11 @@ struct QueuedCommand {
 }
 
 impl Transaction {
+    pub(super) fn commands(&self) -> impl Iterator<Item = (&'static CommandSpec, Argv<'_>)> {
+        let queued = self.queued.iter();
+        queued.map(|queued| (queued.command, queued.args()))
+    }
+
     pub(super) fn abort(&mut self) {
         *self = Self {
             is_aborted: true,
@@ -145,9 +150,6 @@ pub(super) fn exec(session: &mut Session, _: Args<'_>) -> RespResult {
 }
 
 fn run_queued(session: &mut Session, all: &[QueuedCommand]) {
-    for queued in all {
-        session.prepare(queued.command, &queued.args());
-    }
     let (mark, shared) = (session.out.mark(), Arc::clone(&session.server.node.shared));
     session.out.array(all.len());
     shared.write_and_send(|state, now| {

@@ -60,6 +60,16 @@ fn normalise(command: &[u8], reply: Frame) -> Frame {
         (_, Frame::Line(error)) if error.starts_with('-') => {
             Frame::Line(NormalisedReply::from_error(&error[1..]).to_string())
         }
+        (_, Frame::Line(double)) if double.starts_with(',') => {
+            Frame::Line(format!(",{}", canonical_score(&double[1..])))
+        }
+        (name, Frame::Bulk(text)) if name.starts_with('Z') => {
+            Frame::Bulk(canonical_score(&String::from_utf8_lossy(&text)).into())
+        }
+        (name, Frame::Aggregate(kind, items)) if name.starts_with('Z') && name != "ZRANDMEMBER" => {
+            let items = items.into_iter().map(|item| normalise(command, item));
+            Frame::Aggregate(kind, items.collect())
+        }
         ("TTL", Frame::Line(left)) if left.len() > 3 => Frame::Line(format!(
             "about {}",
             left[1..].parse::<i64>().unwrap().saturating_add(50).ilog2()
@@ -81,6 +91,12 @@ fn normalise(command: &[u8], reply: Frame) -> Frame {
         ) => sorted(kind, items, 1),
         (_, reply) => reply,
     }
+}
+
+/// Before version 7.2, Redis prints scores with 17 digits. It also keeps the sign of a zero.
+fn canonical_score(text: &str) -> String {
+    text.parse::<f64>()
+        .map_or(text.to_owned(), |score| format!("{:e}", score + 0.0))
 }
 
 fn clients(node: &Node, redis: &Redis, protocol: &str) -> [RefCell<Client>; 2] {

@@ -54,6 +54,8 @@ const TEMPLATES: &str = "
     MULTI ; HINCRBY a v i ; EXPIRE a s ; EXEC | MULTI ; INCR c ; EXPIRE c s ; EXEC | MULTI ; LPOP \
                          k i ; EXEC
     MULTI ; EXEC | MULTI ; SET k v ; GET ; EXEC | MULTI ; SET k v ; MULTI ; PING ; DISCARD
+    ZADD z f v f v | ZADD z CH f v | ZADD z add f v | ZADD z add add CH f v f v | ZINCRBY z f v
+    ZADD z add INCR f v | ZADD z add INCR i v | ZCOUNT z f f | ZRANGEBYSCORE z f b WITHSCORES
     MULTI ; ZADD z i v ; ZREVRANK z v ; EXEC";
 
 /// A placeholder's values, separated by `|`. Expiry times are minutes away or in the past.
@@ -65,6 +67,10 @@ fn choices(word: &str) -> String {
         "n" => "1|-1|7|0|x|01|1.0|9223372036854775808",
         "i" => "0|0|1|1|2|3|-1|-1|-2|-5|9",
         "b" => "-inf|+inf|-inf|inf|0|1|(1|(2|2.5|(-1.5|9|x",
+        "f" => {
+            "0.1|0.2|-1.5|2.5|.5|2.|+3|007|-0|1e3|1E-7|1e300|1.7e308|5e-324|inf|-inf|+Infinity|\
+             0x10|-0x1.8p1|0X.8|nan|1e999|1e-999|0e999|1e|0x|1_0|--1"
+        }
         "s" => "1000|5000|0|-1",
         "ms" => "1000000|5000000|0|-1",
         "at" => "4000000000|4000000001|1",

@@ -56,6 +56,17 @@ fn a_leaderboard_agrees_with_a_sorted_hash_after_each_write() {
                 };
                 assert!(top.iter().all(|ranked| ranked.place == better(ranked) + 1));
                 let at = top.iter().position(|ranked| ranked.player == player);
+                let mut lowest_first = top.clone();
+                lowest_first.sort_by_key(|entry| entry.points);
+                for entry in &mut lowest_first {
+                    entry.place = 1 + top.iter().filter(|it| it.points < entry.points).count();
+                }
+                let reversed = wins.clone().lowest_first();
+                assert_eq!(reversed.top(usize::MAX), lowest_first);
+                let neighbours = reversed.around(&player, 1);
+                assert_eq!(neighbours.is_empty(), at.is_none());
+                assert!(neighbours.iter().all(|entry| lowest_first.contains(entry)));
+                assert_eq!(wins.among(top.iter().map(|entry| &entry.player)), top);
                 assert_eq!(wins.place(&player), at.map(|at| top[at].clone()));
                 assert_eq!(
                     wins.around(&player, 2),
@@ -282,8 +293,13 @@ async fn award_as_released(node: &Node, id: u32) {
 #[test]
 fn nodes_of_the_previous_release_award_to_the_same_player() {
     run_default(|world| {
+        // These nodes do not announce the old release, so they would salt a record that they create.
+        let first = spawn(world, "n0", async |node| {
+            award_as_released(&node, 1000).await
+        });
+        wait_for_task(world, first);
         let old = spawn(world, "n0", async |node| {
-            for id in 1000..1070 {
+            for id in 1001..1070 {
                 award_as_released(&node, id).await;
             }
         });
@@ -401,5 +417,189 @@ fn an_award_on_a_node_that_has_left_fails() {
         world.leave("n0");
         let total = world.on("n1", async move |_| wins.award("ann", "a", 1).await);
         assert_eq!(total, Err(Error::Closed));
+    });
+}
+
+#[test]
+fn the_best_latest_or_summed_score_is_kept_once_for_each_match() {
+    run_default(|world| {
+        for node in NODES {
+            let task = spawn(world, node, async |node| {
+                let high = node.leaderboard("scores").await.unwrap();
+                let low = high.clone().lowest_first();
+                for (id, score) in [("a", 61.25), ("b", 59.5), ("c", 70.0), ("d", 60.75)] {
+                    high.keep_best("highest", id, -score).await.unwrap();
+                    low.keep_best("lowest", id, score).await.unwrap();
+                    high.add("sum", id, score).await.unwrap();
+                    high.set("latest", id, score).await.unwrap();
+                }
+                assert_eq!(high.set("latest", "a", 61.25).await, Ok(60.75));
+                assert_eq!(high.award("sum", "e", 1).await, Ok(253));
+                low.among(["sum", "nobody", "highest", "latest", "lowest", "sum"])
+            });
+            let entries = wait_for_task(world, task);
+            let ranks: Vec<_> = entries
+                .iter()
+                .map(|it| (it.place, &*it.player, it.score))
+                .collect();
+            let expected = [
+                (1, "highest", -59.5),
+                (2, "lowest", 59.5),
+                (3, "latest", 60.75),
+                (4, "sum", 252.5),
+            ];
+            assert_eq!(ranks, expected, "on {node}");
+        }
+    });
+}
+
+#[test]
+fn nan_is_refused_as_a_score_and_as_a_sum() {
+    run_alone(|world| {
+        let node = world.node("n0");
+        world.on("n0", async move |presence| {
+            let wins = node.leaderboard("wins").await.unwrap();
+            assert_eq!(wins.add("ann", "a", f64::NAN).await, Err(Error::NotANumber));
+            assert_eq!(wins.set("ann", "a", f64::NAN).await, Err(Error::NotANumber));
+            assert_eq!(
+                wins.keep_best("ann", "a", f64::NAN).await,
+                Err(Error::NotANumber)
+            );
+            presence.hset("wins", "bob", "nan").await.unwrap();
+            assert_eq!(wins.players(), 0);
+            assert_eq!(wins.add("ann", "a", f64::INFINITY).await, Ok(f64::INFINITY));
+            assert_eq!(
+                wins.add("ann", "b", f64::NEG_INFINITY).await,
+                Err(Error::NotANumber)
+            );
+            assert_eq!(wins.set("ann", "b", 1.0).await, Ok(1.0));
+        });
+    });
+}
+
+#[test]
+fn a_deleted_leaderboard_or_player_starts_from_zero() {
+    run_default(|world| {
+        for (at, node) in NODES.into_iter().enumerate() {
+            run_awards(world, node, 0..100);
+            assert_points(world, 100);
+            let task = spawn(world, NODES[(at + 1) % 3], async move |node| {
+                let presence = node.presence();
+                let deleted = if at == 0 {
+                    presence.hdel("wins", "ann").await
+                } else {
+                    presence.del("wins").await
+                };
+                assert_eq!(deleted, Ok(1));
+                // The same matches count again, also after the record is full.
+                award_all(node.clone(), 100..164).await;
+                award_all(node, 0..10).await;
+                assert_eq!(presence.hget("wins", "ann").await.unwrap().unwrap(), "74");
+                presence.del("wins").await.unwrap();
+            });
+            wait_for_task(world, task);
+            world.run_for(secs(1) / 10);
+        }
+    });
+}
+
+#[test]
+fn an_ended_season_leaves_no_keys_and_a_running_one_keeps_its_own() {
+    run_default(|world| {
+        let task = spawn(world, "n1", async |node| {
+            for key in ["daily", "weekly", "trimmed"] {
+                let board = node.leaderboard(key).await.unwrap();
+                let award = async |id: u32| board.award(&format!("p:{id}"), "a", 1).await.unwrap();
+                join_all((0..200).map(award)).await;
+            }
+            award_as_released(&node, 0).await;
+            let presence = node.presence();
+            presence.expire("daily", 1).await.unwrap();
+            presence.del(["weekly", "wins"]).await.unwrap();
+            let players: Vec<_> = (1..200).map(|id| format!("p:{id}")).collect();
+            presence.hdel("trimmed", &players[..]).await.unwrap();
+        });
+        wait_for_task(world, task);
+        world.crash("n1");
+        world.run_for(secs(6));
+        let mut left = keys(world, "headcount:awarded:");
+        left.extend(keys(world, "headcount:receipts:"));
+        let left: Vec<_> = left
+            .iter()
+            .map(|key| String::from_utf8_lossy(key))
+            .collect();
+        let expected = [
+            "headcount:awarded:1:7:trimmed:p:0",
+            "headcount:receipts:1:7:trimmed",
+            "headcount:receipts:1:7:trimmed:0",
+        ];
+        assert_eq!(left, expected);
+    });
+}
+
+/// A record whose field has not arrived yet looks like that of a deleted player.
+#[test]
+fn a_field_that_replicates_slowly_is_not_mistaken_for_a_deletion() {
+    for (first, second) in [("n0", "n1"), ("n1", "n2"), ("n2", "n0")] {
+        run_default(|world| {
+            world.slow_link(first, second, secs(3) / 5..secs(3) / 5);
+            for node in [first, second] {
+                let task = spawn(world, node, async move |it| {
+                    let wins = it.leaderboard("wins").await.unwrap();
+                    let award = async |id: u32| wins.award(&id.to_string(), node, 1).await;
+                    join_all((0..20).map(award)).await
+                });
+                let total = if node == first { 1 } else { 2 };
+                assert_eq!(wait_for_task(world, task), vec![Ok(total); 20]);
+            }
+        });
+    }
+}
+
+#[test]
+fn first_awards_that_a_crash_interrupts_count_once_when_retried() {
+    run_scenario(cluster(1, Majority), |world| {
+        let players = || (0..40).map(|id: u64| (id, id.to_string()));
+        drop(spawn(world, "n0", async move |node| {
+            let wins = node.leaderboard("wins").await.unwrap();
+            let award = async |(id, player): (u64, String)| {
+                sleep(secs(id) / 100).await;
+                wins.award(&player, "a", 1).await
+            };
+            join_all(players().map(award)).await;
+        }));
+        for peer in ["n1", "n2"] {
+            world.slow_link("n0", peer, secs(1) / 20..secs(1) / 20);
+        }
+        world.run_for(secs(2) / 5);
+        world.crash("n0");
+        world.run_for(secs(5));
+        let task = spawn(world, "n1", async move |node| {
+            let wins = node.leaderboard("wins").await.unwrap();
+            for (_, player) in players() {
+                wins.award(&player, "b", 2).await.unwrap();
+                assert_eq!(wins.award(&player, "a", 1).await, Ok(3), "{player}");
+            }
+        });
+        wait_for_task(world, task);
+    });
+}
+
+#[test]
+fn a_sum_of_the_previous_release_continues_with_fractions() {
+    run_default(|world| {
+        let task = spawn(world, "n0", async |node| {
+            for id in 0..3 {
+                award_as_released(&node, id).await;
+            }
+            sleep(secs(3)).await;
+            let wins = node.leaderboard("wins").await.unwrap();
+            assert_eq!(wins.award("ann", "2", 1).await, Ok(3));
+            assert_eq!(wins.add("ann", "3", 0.75).await, Ok(3.75));
+            // The previous release continues from the rounded sum.
+            award_as_released(&node, 4).await;
+            assert_eq!(wins.add("ann", "3", 0.75).await, Ok(5.0));
+        });
+        wait_for_task(world, task);
     });
 }

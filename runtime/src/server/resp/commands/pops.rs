@@ -12,7 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
-use headcount_presence::internal::{AtomicCommand, AtomicReply, Blob, Edit, End, WriteCondition};
+use headcount_presence::internal::{
+    AtomicCommand, AtomicReply, Blob, Edit, End, Score, WriteCondition,
+};
 use headcount_presence::{Error, Presence as _, TryAgain};
 use rand::RngExt as _;
 use tokio::time::{Instant, sleep};
@@ -23,7 +25,7 @@ use crate::game::lease::RETRY_BACKOFF;
 use crate::server::resp::ServerState;
 use crate::server::resp::context::{Args, WriteContext};
 use crate::server::resp::error::{ErrorReply, RespResult};
-use crate::server::resp::replies::{NullArray, ReplyWriter, Score};
+use crate::server::resp::replies::{NullArray, ReplyWriter};
 use crate::server::resp::session::Session;
 
 /// The maximum number of pops that one command has in flight.
@@ -165,8 +167,11 @@ pub(super) fn zpop(call: WriteContext<'_>, args: Args<'_>, is_highest: bool) -> 
                     popped.push(member);
                 }
                 Err(error) if popped.is_empty() || may_have_popped(&error) => {
-                    for (member, Score(score)) in popped {
-                        server.presence.hset(&*key, member, score).await?;
+                    for (member, score) in popped {
+                        server
+                            .presence
+                            .hset(&*key, member, score.to_string())
+                            .await?;
                     }
                     return Err(error.into());
                 }
@@ -190,21 +195,28 @@ async fn pop_min_or_max(
 ) -> RespResult<Result<Option<(Bytes, Score)>, Error>> {
     let (deadline, mut backoff) = (Instant::now() + server.limits.home_wait, RETRY_BACKOFF);
     let min_or_max = |index: &SortedScores| {
-        index.get_ascending(if is_highest {
+        let rank = if is_highest {
             index.len().checked_sub(1)?
         } else {
             0
-        })
+        };
+        let (score, member) = index.get(rank)?;
+        Some((*score, Bytes::copy_from_slice(member)))
     };
     while Instant::now() < deadline {
-        let found = server
-            .node
-            .shared
-            .read(|state, now| server.indexes.read(state, key, now, min_or_max))?;
-        let Some((score, member)) = found else {
+        server.indexes.wait_until_built(&server.presence, key).await;
+        let found = server.node.shared.read(|state, now| {
+            let Some((score, member)) = server.indexes.read(state, key, now, min_or_max)? else {
+                return RespResult::Ok(None);
+            };
+            // A hash command may have written the score in another notation.
+            let stored = state.hget(key, &member, now)?.unwrap_or_default();
+            Ok(Some((score, member, stored)))
+        })?;
+        let Some((score, member, stored)) = found else {
             return Ok(Ok(None));
         };
-        let condition = WriteCondition::if_equal(score.to_string().as_bytes());
+        let condition = WriteCondition::if_equal(&stored);
         let edit = Edit::SetField {
             field: (*member).into(),
             value: None,
@@ -219,7 +231,7 @@ async fn pop_min_or_max(
             .await
         {
             Ok(previous) if condition.allows(previous.value().map(|previous| &**previous)) => {
-                return Ok(Ok(Some((member, Score(score)))));
+                return Ok(Ok(Some((member, score))));
             }
             Ok(_) => sleep(backoff.next_span()).await,
             Err(error) => return Ok(Err(error)),

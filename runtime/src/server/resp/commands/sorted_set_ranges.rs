@@ -2,14 +2,14 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
 use headcount_presence::integer::parse_integer;
+use headcount_presence::internal::{Blob, Score};
 
-use super::arguments::{Options, index_range, parse_float};
+use super::arguments::{Options, index_range};
 use crate::game::leaderboard::SortedScores;
 use crate::server::resp::context::{Args, ReadContext, WriteContext};
 use crate::server::resp::error::{ErrorReply, RespResult};
-use crate::server::resp::replies::{NullArray, Score};
+use crate::server::resp::replies::NullArray;
 use crate::server::resp::sorted_index::parse_score;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,19 +21,27 @@ pub(super) enum RangeBy {
 /// A range of members selected by a command.
 enum MemberRange {
     Ranks(i64, i64),
-    Scores(Range<i128>),
+    Scores { min: Bound, max: Bound },
+}
+
+/// One end of a range of scores.
+struct Bound {
+    score: Score,
+    is_exclusive: bool,
 }
 
 impl MemberRange {
     fn parse(by: RangeBy, from: &[u8], to: &[u8], is_reversed: bool) -> RespResult<Self> {
         Ok(match (by, is_reversed) {
             (RangeBy::Rank, _) => Self::Ranks(parse_integer(from)?, parse_integer(to)?),
-            (RangeBy::Score, false) => {
-                Self::Scores(parse_bound(from, false)?..parse_bound(to, true)?)
-            }
-            (RangeBy::Score, true) => {
-                Self::Scores(parse_bound(to, false)?..parse_bound(from, true)?)
-            }
+            (RangeBy::Score, false) => Self::Scores {
+                min: Bound::parse(from)?,
+                max: Bound::parse(to)?,
+            },
+            (RangeBy::Score, true) => Self::Scores {
+                min: Bound::parse(to)?,
+                max: Bound::parse(from)?,
+            },
         })
     }
 
@@ -41,11 +49,18 @@ impl MemberRange {
     fn ranks(&self, index: &SortedScores, is_reversed: bool) -> Range<usize> {
         match self {
             Self::Ranks(start, stop) => index_range(*start, *stop, index.len()),
-            Self::Scores(scores) => {
-                let (start, end) = (
-                    index.count_below(scores.start),
-                    index.count_below(scores.end.max(scores.start)),
-                );
+            Self::Scores { min, max } => {
+                let start = if min.is_exclusive {
+                    index.count_up_to(min.score)
+                } else {
+                    index.count_below(min.score)
+                };
+                let end = if max.is_exclusive {
+                    index.count_below(max.score)
+                } else {
+                    index.count_up_to(max.score)
+                };
+                let end = end.max(start);
                 if is_reversed {
                     index.len() - end..index.len() - start
                 } else {
@@ -56,22 +71,15 @@ impl MemberRange {
     }
 }
 
-/// The lowest integer that satisfies a lower bound, or the lowest that exceeds an upper bound.
-fn parse_bound(arg: &[u8], is_upper: bool) -> RespResult<i128> {
-    let (number, is_exclusive) = arg
-        .strip_prefix(b"(")
-        .map_or((arg, false), |number| (number, true));
-    let (floor, ceiling) = if let Ok(exact) = parse_integer(number) {
-        (exact.into(), exact.into())
-    } else {
-        let number = parse_float(number).ok_or("ERR min or max is not a float")?;
-        (number.floor() as i128, number.ceil() as i128)
-    };
-    Ok(if is_exclusive == is_upper {
-        ceiling
-    } else {
-        i128::saturating_add(floor, 1)
-    })
+impl Bound {
+    fn parse(arg: &[u8]) -> RespResult<Self> {
+        let exclusive = arg.strip_prefix(b"(");
+        let score = Score::parse_bound(exclusive.unwrap_or(arg));
+        Ok(Self {
+            score: score.or(Err("ERR min or max is not a float"))?,
+            is_exclusive: exclusive.is_some(),
+        })
+    }
 }
 
 /// `ZRANGE`, or a legacy form whose name determines the range type and direction.
@@ -109,39 +117,35 @@ pub(super) fn zrange(
     }
     let range = MemberRange::parse(by, args[1], args[2], is_reversed)?;
     let or_unlimited = |number: i64| usize::try_from(number).unwrap_or(usize::MAX);
-    let found: Vec<(i64, Bytes)> =
-        call.server
-            .indexes
-            .read(call.state, args[0], call.now, |index| {
-                let ranks = range
-                    .ranks(index, is_reversed)
-                    .skip(if by == RangeBy::Score {
-                        or_unlimited(offset)
-                    } else {
-                        0
-                    });
-                let ascending = |rank| {
-                    if is_reversed {
-                        index.len() - 1 - rank
-                    } else {
-                        rank
-                    }
-                };
-                ranks
-                    .take(or_unlimited(count))
-                    .filter_map(|rank| index.get_ascending(ascending(rank)))
-                    .collect()
-            })?;
-    if with_scores {
-        return call.out.put_pairs(
-            found
-                .into_iter()
-                .map(|(score, member)| (member, Score(score))),
-        );
-    }
-    call.out
-        .array(found.len())
-        .put_all(found.into_iter().map(|(_, member)| member))
+    let skipped = if by == RangeBy::Score {
+        or_unlimited(offset)
+    } else {
+        0
+    };
+    let out = call.out;
+    let reply = |index: &SortedScores| {
+        let ranks = range.ranks(index, is_reversed);
+        let start = ranks.start.saturating_add(skipped).min(ranks.end);
+        let end = start.saturating_add(or_unlimited(count)).min(ranks.end);
+        let is_flat = with_scores && !out.is_resp3();
+        out.array((end - start) * if is_flat { 2 } else { 1 });
+        let put = |(score, member): &(Score, Blob)| match (with_scores, is_flat) {
+            (false, _) => out.put(&**member),
+            (true, true) => out.put_flat([(&**member, *score)]),
+            (true, false) => out.put((&**member, *score)),
+        };
+        if is_reversed {
+            index
+                .range(index.len() - end..index.len() - start)
+                .rev()
+                .try_for_each(put)
+        } else {
+            index.range(start..end).try_for_each(put)
+        }
+    };
+    call.server
+        .indexes
+        .read(call.state, args[0], call.now, reply)?
 }
 
 pub(super) fn zcount(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
@@ -180,7 +184,7 @@ pub(super) fn zrank(call: ReadContext<'_>, args: Args<'_>, is_reversed: bool) ->
         .server
         .indexes
         .read(call.state, args[0], call.now, |index| {
-            let rank = index.rank_ascending(score, args[1]);
+            let rank = index.rank(score, args[1]);
             if is_reversed {
                 index.len().saturating_sub(rank + 1)
             } else {
@@ -188,7 +192,7 @@ pub(super) fn zrank(call: ReadContext<'_>, args: Args<'_>, is_reversed: bool) ->
             }
         })?;
     if with_score {
-        call.out.put((rank, Score(score)))
+        call.out.put((rank, score))
     } else {
         call.out.put(rank)
     }
@@ -196,16 +200,15 @@ pub(super) fn zrank(call: ReadContext<'_>, args: Args<'_>, is_reversed: bool) ->
 
 pub(super) fn zremrange(call: WriteContext<'_>, args: Args<'_>, by: RangeBy) -> RespResult {
     let range = MemberRange::parse(by, args[1], args[2], false)?;
-    let to_remove: Vec<(i64, Bytes)> =
-        call.server
-            .indexes
-            .read(call.state, args[0], call.now, |index| {
-                range
-                    .ranks(index, false)
-                    .filter_map(|rank| index.get_ascending(rank))
-                    .collect()
-            })?;
-    let members: Vec<&[u8]> = to_remove.iter().map(|(_, member)| &**member).collect();
+    let select = |index: &SortedScores| -> Vec<Blob> {
+        let entries = index.range(range.ranks(index, false));
+        entries.map(|(_, member)| member.clone()).collect()
+    };
+    let to_remove = call
+        .server
+        .indexes
+        .read(call.state, args[0], call.now, select)?;
+    let members: Vec<&[u8]> = to_remove.iter().map(|member| &**member).collect();
     call.out.put(
         call.state
             .replica

@@ -1,19 +1,20 @@
-//! Score commands of sorted sets, which are stored as hashes of integers. Commands that need the
+//! Score commands of sorted sets, which are stored as hashes of numbers. Commands that need the
 //! members in sorted order are in `sorted_set_ranges`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use headcount_presence::Owner;
 use headcount_presence::internal::{
-    AtomicCommand, AtomicReply, Blob, Edit, ReplacePolicy, WriteCondition,
+    AtomicCommand, AtomicReply, Blob, Edit, ReplacePolicy, ReplaceScore, Score, ScoreUpdate,
+    WriteCondition,
 };
+use headcount_presence::{Error, Owner};
 
-use super::arguments::{Lowercase, parse_float};
+use super::arguments::Lowercase;
 use super::scan::{parse_sample_args, sample};
 use crate::server::resp::context::{Args, ReadContext, WriteContext};
 use crate::server::resp::error::{ErrorReply, RespResult};
-use crate::server::resp::replies::Score;
+use crate::server::resp::replies::ReplyWriter;
 use crate::server::resp::sorted_index::parse_score;
 
 /// The options of `ZADD`.
@@ -59,30 +60,25 @@ impl ZaddFlags {
             "ERR GT, LT, and/or NX options at the same time are not compatible"
         } else if self.incr && members > 1 {
             "ERR INCR option supports a single increment-element pair"
-        } else if self.incr && self.has_condition() {
-            "ERR headcount does not support ZADD INCR with NX, XX, GT or LT; use ZINCRBY"
         } else {
             return Ok(());
         };
         Err(message.into())
     }
 
-    fn condition(&self, score: i64) -> WriteCondition {
+    fn update(&self, score: Score) -> ScoreUpdate {
         let replace = match self {
-            Self { nx: true, .. } => ReplacePolicy::Never,
-            Self { gt: true, .. } => ReplacePolicy::IfBelow(score),
-            Self { lt: true, .. } => ReplacePolicy::IfAbove(score),
-            Self { .. } => ReplacePolicy::Always,
+            Self { nx: true, .. } => ReplaceScore::Never,
+            Self { gt: true, .. } => ReplaceScore::IfHigher,
+            Self { lt: true, .. } => ReplaceScore::IfLower,
+            Self { .. } => ReplaceScore::Always,
         };
-        WriteCondition {
+        ScoreUpdate {
+            score,
+            is_increment: self.incr,
             if_missing: !self.xx,
             replace,
         }
-    }
-
-    /// Whether the reply counts a member that was written.
-    fn is_counted(&self, previous: Option<&[u8]>, new: &[u8]) -> bool {
-        previous.is_none_or(|previous| self.ch && previous != new)
     }
 }
 
@@ -99,13 +95,14 @@ pub(super) fn zadd(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     };
     flags.check(pairs.len())?;
     if flags.incr {
-        return zincrby(call, &[key, pairs[0][0], pairs[0][1]]);
+        let [score, member] = pairs[0];
+        return increment(call, key, member, flags.update(parse_score_arg(score)?));
     }
     let scores = pairs
         .iter()
         .map(|[score, _]| parse_score_arg(score))
-        .collect::<RespResult<Vec<i64>>>()?;
-    let texts: Vec<String> = scores.iter().map(i64::to_string).collect();
+        .collect::<RespResult<Vec<Score>>>()?;
+    let texts: Vec<String> = scores.iter().map(Score::to_string).collect();
     let fields: Vec<&[u8]> = pairs
         .iter()
         .zip(&texts)
@@ -126,7 +123,8 @@ pub(super) fn zadd(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
             .insert(member, *score)
             .map(Cow::Borrowed)
             .or_else(|| hash.get(member));
-        counted += usize::from(flags.is_counted(previous.as_deref(), score));
+        let is_changed = |previous: &[u8]| Score::parse(previous) != Score::parse(score);
+        counted += usize::from(previous.is_none_or(|previous| flags.ch && is_changed(&previous)));
     }
     call.state
         .replica
@@ -138,20 +136,13 @@ fn zadd_atomic(
     call: WriteContext<'_>,
     key: Blob,
     flags: ZaddFlags,
-    members: Vec<(Blob, i64)>,
+    members: Vec<(Blob, Score)>,
 ) -> RespResult {
     call.deferred(async move |server, out| {
         let mut counted = 0;
         for (done, (field, score)) in members.into_iter().enumerate() {
-            let (condition, value) = (
-                flags.condition(score),
-                Blob::from(score.to_string().as_bytes()),
-            );
-            let edit = Edit::SetField {
-                field,
-                value: Some(value.clone()),
-                condition: condition.clone(),
-            };
+            let update = flags.update(score);
+            let edit = edit_for(field, update);
             let previous = match server
                 .presence
                 .execute_atomic(AtomicCommand::Edit {
@@ -169,28 +160,90 @@ fn zadd_atomic(
                     .into());
                 }
             };
-            let previous = previous.value().map(|previous| &**previous);
-            counted +=
-                usize::from(condition.allows(previous) && flags.is_counted(previous, &value));
+            let previous = previous_score(&previous)?;
+            let is_counted = |new| previous.is_none_or(|previous| flags.ch && previous != new);
+            counted += usize::from(update.apply(previous)?.is_some_and(is_counted));
             tokio::task::coop::consume_budget().await;
         }
         out.put(counted)
     })
 }
 
-pub(super) fn zincrby(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
-    let increment = AtomicCommand::Increment {
-        key: args[0].into(),
-        field: Some(args[2].into()),
-        by: parse_score_arg(args[1])?,
-        seconds: None,
+/// The edit that executes an update. Where it can, it is one that home nodes of release 0.1.2 know.
+fn edit_for(field: Blob, update: ScoreUpdate) -> Edit {
+    let (Some(integer), false) = (update.score.to_integer(), update.is_increment) else {
+        return Edit::UpdateScore { field, update };
     };
-    call.execute_atomic(increment, |out, sum| {
-        out.put(if let AtomicReply::Number(sum) = sum {
-            Some(Score(sum))
-        } else {
-            None
-        })
+    let replace = match update.replace {
+        ReplaceScore::Never => ReplacePolicy::Never,
+        ReplaceScore::Always => ReplacePolicy::Always,
+        ReplaceScore::IfHigher => ReplacePolicy::IfBelow(integer),
+        ReplaceScore::IfLower => ReplacePolicy::IfAbove(integer),
+    };
+    Edit::SetField {
+        field,
+        value: Some(integer.to_string().as_bytes().into()),
+        condition: WriteCondition {
+            if_missing: update.if_missing,
+            replace,
+        },
+    }
+}
+
+pub(super) fn zincrby(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let flags = ZaddFlags {
+        incr: true,
+        ..ZaddFlags::default()
+    };
+    increment(
+        call,
+        args[0],
+        args[2],
+        flags.update(parse_score_arg(args[1])?),
+    )
+}
+
+/// Adds to a score. An integer is added to an integer as a counter's increment, which merges with
+/// concurrent ones. Any other sum replaces the score.
+fn increment(call: WriteContext<'_>, key: &[u8], member: &[u8], update: ScoreUpdate) -> RespResult {
+    let is_unconditional = update.if_missing && update.replace == ReplaceScore::Always;
+    let by = update.score.to_integer().filter(|_| is_unconditional);
+    let mut count = by.map(|by| AtomicCommand::Increment {
+        key: key.into(),
+        field: Some(member.into()),
+        by,
+        seconds: None,
+    });
+    let replace = AtomicCommand::Edit {
+        key: key.into(),
+        edit: edit_for(member.into(), update),
+    };
+    let reply = move |out: &mut ReplyWriter, reply: AtomicReply| {
+        if let AtomicReply::Number(sum) = reply {
+            return out.put(Score::from(sum));
+        }
+        let sum = update.apply(previous_score(&reply)?);
+        out.put(sum.or(Err("ERR resulting score is not a number (NaN)"))?)
+    };
+    if let Some(command) = &count {
+        match call.state.try_reply_locally(command, call.now) {
+            Ok(Some(sum)) => return reply(call.out, sum),
+            Ok(None) => {}
+            Err(Error::HashValueNotAnInteger | Error::Overflow) => count = None,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let Some(count) = count else {
+        return call.execute_atomic(replace, reply);
+    };
+    call.deferred(async move |server, out| {
+        let result = match server.presence.execute_atomic(count).await {
+            Err(Error::HashValueNotAnInteger | Error::Overflow) => {
+                server.presence.execute_atomic(replace).await
+            }
+            result => result,
+        };
+        reply(out, result?)
     })
 }
 
@@ -200,7 +253,7 @@ pub(super) fn zscore(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
             .hash(args[0], call.now)?
             .get(args[1])
             .as_deref()
-            .map(stored_score)
+            .map(parse_score)
             .transpose()?,
     )
 }
@@ -209,7 +262,7 @@ pub(super) fn zmscore(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let hash = call.state.hash(args[0], call.now)?;
     let scores = args[1..]
         .iter()
-        .map(|member| hash.get(member).as_deref().map(stored_score).transpose());
+        .map(|member| hash.get(member).as_deref().map(parse_score).transpose());
     call.out.put(scores.collect::<RespResult<Vec<_>>>()?)
 }
 
@@ -223,30 +276,17 @@ pub(super) fn zrandmember(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let sampled = sample(call.state.hash(args[0], call.now)?, count, call.rng).into_iter();
     call.out.put_pairs(
         sampled
-            .map(|(member, value)| Ok((member, stored_score(&value)?)))
+            .map(|(member, value)| Ok((member, parse_score(&value)?)))
             .collect::<RespResult<Vec<_>>>()?
             .into_iter(),
     )
 }
 
-fn stored_score(value: &[u8]) -> RespResult<Score> {
-    parse_score(value).map(Score)
+/// The score that a field had before an edit.
+fn previous_score(reply: &AtomicReply) -> RespResult<Option<Score>> {
+    reply.value().map(|value| parse_score(value)).transpose()
 }
 
-/// Parses an integer score, written as `5`, `5.0` or `5e3`.
-fn parse_score_arg(arg: &[u8]) -> RespResult<i64> {
-    if let Some(score) = std::str::from_utf8(arg)
-        .ok()
-        .and_then(|text| text.parse().ok())
-    {
-        return Ok(score);
-    }
-    let score = parse_float(arg).ok_or("ERR value is not a valid float")?;
-    if score.fract() != 0.0 || score.abs() >= i64::MAX as f64 {
-        return Err(
-            "ERR scores are 64-bit integers in headcount; use a smaller unit, such as milliseconds"
-                .into(),
-        );
-    }
-    Ok(score as i64)
+fn parse_score_arg(arg: &[u8]) -> RespResult<Score> {
+    Score::parse(arg).map_err(|_| "ERR value is not a valid float".into())
 }
