@@ -160,9 +160,19 @@ fn zadd_atomic(
                     .into());
                 }
             };
-            let previous = previous_score(&previous)?;
-            let is_counted = |new| previous.is_none_or(|previous| flags.ch && previous != new);
-            counted += usize::from(update.apply(previous)?.is_some_and(is_counted));
+            let is_counted = match previous_score(&previous) {
+                Ok(previous) => update
+                    .apply(previous)?
+                    .is_some_and(|new| previous.is_none_or(|old| flags.ch && old != new)),
+                // With XX alone, an integer has replaced the value that was not a number.
+                Err(_)
+                    if update.replace == ReplaceScore::Always && score.to_integer().is_some() =>
+                {
+                    flags.ch
+                }
+                Err(error) => return Err(error),
+            };
+            counted += usize::from(is_counted);
             tokio::task::coop::consume_budget().await;
         }
         out.put(counted)
