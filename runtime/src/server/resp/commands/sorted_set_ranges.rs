@@ -200,9 +200,26 @@ pub(super) fn zrank(call: ReadContext<'_>, args: Args<'_>, is_reversed: bool) ->
 
 pub(super) fn zremrange(call: WriteContext<'_>, args: Args<'_>, by: RangeBy) -> RespResult {
     let range = MemberRange::parse(by, args[1], args[2], false)?;
+    let hash = call.state.hash(args[0], call.now)?;
     let select = |index: &SortedScores| -> Vec<Blob> {
-        let entries = index.range(range.ranks(index, false));
-        entries.map(|(_, member)| member.clone()).collect()
+        let ranks = range.ranks(index, false);
+        let is_large = ranks.len() > index.len() / 4;
+        let (true, Some(first), Some(last)) = (
+            is_large,
+            index.get(ranks.start),
+            index.get(ranks.end.saturating_sub(1)),
+        ) else {
+            let entries = index.range(ranks);
+            return entries.map(|(_, member)| member.clone()).collect();
+        };
+        // In the order of the hash table, removals avoid most cache misses.
+        let selected = (first.0, &*first.1)..=(last.0, &*last.1);
+        hash.iter()
+            .filter(|(member, value)| {
+                Score::parse(value).is_ok_and(|score| selected.contains(&(score, *member)))
+            })
+            .map(|(member, _)| hash.share_name(member))
+            .collect()
     };
     let to_remove = call
         .server
