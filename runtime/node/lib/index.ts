@@ -2,6 +2,7 @@ import "./bundle-check.js";
 
 export { ActorRef, Actors, type Follower, type Found, type Listed, Pool, type QueueOptions, Seat } from "./actors.js";
 export type { HeadcountError } from "./errors.js";
+export { Leaderboard, type LeaderboardEntry, type LeaderboardOptions } from "./leaderboard.js";
 export { type Handler, type Member, Node, type NodeEvents, type NodeSource, type Told } from "./node.js";
 export { History, type HistoryMessage, type HistoryOptions, type HistorySubscribeOptions } from "./history.js";
 export { Lock } from "./lock.js";

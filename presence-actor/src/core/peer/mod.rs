@@ -29,15 +29,14 @@ use self::acks::LinkAcks;
 use self::anti_entropy::Repair;
 use self::comparison::CompareRequest;
 use self::snapshot_send::OutgoingSnapshot;
-use crate::atomic::AtomicCommand;
-use crate::atomic::Dot;
+use crate::atomic::{AtomicCommand, Dot, Edit};
 use crate::core::State;
 use crate::core::atomic::quorum::PeerVote;
 use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::pubsub::interest::SubscriptionKind;
 use crate::wire::{
     Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_EDITS,
-    LINK_PROTOCOL_WITH_HISTORY, LINK_PROTOCOL_WITH_PARTS, WireVector,
+    LINK_PROTOCOL_WITH_HISTORY, LINK_PROTOCOL_WITH_PARTS, LINK_PROTOCOL_WITH_SCORES, WireVector,
 };
 
 /// Gossip rounds to wait for the first link to a peer: three seconds by default.
@@ -125,9 +124,12 @@ impl PeerLink {
             return true;
         };
         if edit.is_for_history() {
-            return self.version >= LINK_PROTOCOL_WITH_HISTORY;
+            self.version >= LINK_PROTOCOL_WITH_HISTORY
+        } else if matches!(edit, Edit::UpdateScore { .. }) {
+            self.version >= LINK_PROTOCOL_WITH_SCORES
+        } else {
+            self.version >= LINK_PROTOCOL_WITH_EDITS
         }
-        self.version >= LINK_PROTOCOL_WITH_EDITS
     }
 
     /// Whether the peer understands calls and replies that name their dependencies, and serves
