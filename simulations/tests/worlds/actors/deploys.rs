@@ -412,7 +412,7 @@ fn an_actor_that_keeps_sending_itself_a_fatal_message_backs_off() {
     run(1, |world| {
         let _host = host::<PANICKING_CALL>(world, "n0");
         call(world, async |guilds| {
-            drop(guilds.create("0").await.unwrap())
+            drop(guilds.create("0").await.unwrap());
         });
         world.run_for(secs(10));
         let restarts = warnings_with("is restarting").len();

@@ -295,7 +295,7 @@ fn nodes_of_the_previous_release_award_to_the_same_player() {
     run_default(|world| {
         // These nodes do not announce the old release, so they would salt a record that they create.
         let first = spawn(world, "n0", async |node| {
-            award_as_released(&node, 1000).await
+            award_as_released(&node, 1000).await;
         });
         wait_for_task(world, first);
         let old = spawn(world, "n0", async |node| {
