@@ -40,6 +40,12 @@ impl State {
             .any(|peer| !peer.link.supports_causality())
     }
 
+    /// Whether a member, reachable or not, is known to be older than 0.1.3.
+    pub fn has_older_member(&self) -> bool {
+        let mut versions = self.peers.values().filter_map(|peer| peer.known_version);
+        versions.any(|version| version < crate::wire::LINK_PROTOCOL_WITH_CAUSALITY)
+    }
+
     /// How many local operations the slowest reachable peer has not acknowledged. If no peer is
     /// reachable, the slowest of all peers is used.
     pub fn unacked_ops(&self) -> u64 {

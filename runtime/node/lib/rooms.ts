@@ -15,8 +15,8 @@ export interface SocketInfo {
 /** The callbacks of a connected client. */
 export interface Hears {
   packet(packet: string): void;
-  /** Called when the socket is disconnected from elsewhere (`requested`), or its node stops (`nodeStopped`). */
-  end?(reason: "requested" | "nodeStopped"): void;
+  /** Called when the socket is disconnected from elsewhere, or its node stops. Its `disconnectReason` says which. */
+  end?(): void;
 }
 
 /** A room name. A number is converted to a string. */
@@ -25,6 +25,8 @@ export type Room = string | number;
 /** A client that is connected to this node. */
 export class RoomSocket {
   readonly id: string;
+  /** Why the socket was disconnected. It is set just before the `end` callback is called. */
+  disconnectReason?: "requested" | "nodeStopped";
   readonly #handle: number;
   readonly #dispatcher: Dispatcher;
 
@@ -113,13 +115,17 @@ export class Rooms extends Chosen {
   connect(id: string, callbacks: Hears, data: Data = ""): RoomSocket {
     const socket = nextCallId();
     native.connectSocket(this.handle, id, data, socket);
+    const connected = new RoomSocket(id, socket, this.dispatcher);
     this.dispatcher.listen(socket, {
       item: (packet) => {
         // An array reports a change of rooms, which can be queried instead.
         if (!Array.isArray(packet)) invokeCallback(() => callbacks.packet(String(packet)));
       },
-      end: () => callbacks.end?.(this.dispatcher.isClosed ? "nodeStopped" : "requested"),
+      end: () => {
+        connected.disconnectReason = this.dispatcher.isClosed ? "nodeStopped" : "requested";
+        callbacks.end?.();
+      },
     });
-    return new RoomSocket(id, socket, this.dispatcher);
+    return connected;
   }
 }

@@ -80,7 +80,9 @@ test("a lock has one holder, and the next one waits for its release", async () =
 test("sockets, sessions and locks can tell that their node has left", async () => {
   const c = await join("c");
   const rooms = await c.rooms("/");
-  const connect = (id) => new Promise((end) => rooms.connect(id, { packet: () => {}, end }));
+  const connect = (id) => new Promise((resolve) => {
+    const socket = rooms.connect(id, { packet: () => {}, end: (...args) => resolve(...args, socket.disconnectReason) });
+  });
   const [kicked, stranded] = [connect("kicked"), connect("stranded")];
   await rooms.to("kicked").disconnect();
   assert.equal(await kicked, "requested");

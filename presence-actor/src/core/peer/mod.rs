@@ -69,6 +69,8 @@ pub(crate) struct Peer {
     /// Whether the peer is Up. Otherwise it is Down.
     pub(crate) up: bool,
     pub(crate) link: PeerLink,
+    /// The protocol version of its latest link, which is kept after that link has ended.
+    pub(crate) known_version: Option<u16>,
     /// How many links to the peer have broken since it last acknowledged this node's subscriptions.
     /// Its messages may be lost until it does so again.
     pub(crate) broken_links: u32,
@@ -145,6 +147,7 @@ impl Peer {
             member,
             up: false,
             link: PeerLink::default(),
+            known_version: None,
             broken_links: 0,
             vote: PeerVote::default(),
             ready: false,
@@ -308,6 +311,7 @@ impl State {
         peer.outbox
             .enqueue_all_interest(names, self.interest_version);
         peer.link.version = version;
+        peer.known_version = Some(version);
         self.comparison.expedite();
         if version >= LINK_PROTOCOL_WITH_PARTS {
             peer.outbox.enable_chunking(self.batch_sizes.part_bytes);

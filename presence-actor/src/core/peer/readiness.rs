@@ -128,7 +128,7 @@ impl State {
 
     /// Whether the replica of this running node is incomplete, because the node is not ready or is
     /// merging a snapshot.
-    pub(crate) fn is_incomplete(&self) -> bool {
+    pub fn is_incomplete(&self) -> bool {
         !self.closed && (self.ready().is_none() || self.snapshot_loader.is_merging())
     }
 

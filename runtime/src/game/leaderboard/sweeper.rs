@@ -43,7 +43,7 @@ pub(super) fn seems_deleted(
             state.hexists(leaderboard.as_bytes(), player.as_bytes(), now),
             Ok(false) | Err(Error::WrongType { .. })
         )
-        && !state.has_peer_without_causality()
+        && !state.has_older_member()
 }
 
 /// Deletes a record if it still has this value and its player was deleted. Returns whether it did.
@@ -156,6 +156,7 @@ fn is_unused_receipts(state: &State, now: WallMs, key: &[u8]) -> bool {
             .hlen(leaderboard.as_bytes(), now)
             .is_ok_and(|players| players > 0)
             && state.is_home(key)
-            && !state.has_peer_without_causality()
+            && !state.is_incomplete()
+            && !state.has_older_member()
     })
 }
