@@ -28,7 +28,7 @@ export interface Found {
   id: string;
   players: string[];
   /** The players of each team. A pool without `teams` has one. */
-  teams: string[][];
+  teams?: string[][];
 }
 
 /** The optional parts of a ticket. */
@@ -267,7 +267,7 @@ export class Pool {
    * Queues a party and resolves once it is placed in a full match with players of a similar rating. Aborting the signal
    * removes the party from the queue.
    */
-  async queue(party: string | string[], rating: number, { attributes = {}, waited = 0, signal }: QueueOptions = {}): Promise<Found> {
+  async queue(party: string | string[], rating: number, { attributes = {}, waited = 0, signal }: QueueOptions = {}): Promise<Required<Found>> {
     const ticket = {
       party: [party].flat(),
       rating: checkInteger("a rating", Math.round(rating), -(2 ** 31)),
@@ -275,7 +275,7 @@ export class Pool {
       waitedMilliseconds: checkInteger("a waiting time", Math.round(waited), 0),
     };
     const start = (stream: number) => native.queueParty(this.#actors.kind, this.#options, ticket, stream);
-    return JSON.parse(await this.#actors.call(start, signal)) as Found;
+    return JSON.parse(await this.#actors.call(start, signal)) as Required<Found>;
   }
 
   #with(options: Partial<PoolOptions>): Pool {

@@ -603,3 +603,23 @@ fn a_sum_of_the_previous_release_continues_with_fractions() {
         wait_for_task(world, task);
     });
 }
+
+#[test]
+fn a_deleted_score_stays_deleted_while_a_member_has_no_link() {
+    run_default(|world| {
+        run_awards(world, "n1", 0..3);
+        world.crash("n2");
+        // The restarted node joins through n0, and n1 learns of it only by gossip.
+        world.reject_tcp("n1", "n2");
+        world.reject_tcp("n2", "n1");
+        world.boot("n2");
+        for round in 0..20 {
+            let task = spawn(world, "n1", async move |node| {
+                node.presence().del("wins").await.unwrap();
+                let wins = node.leaderboard("wins").await.unwrap();
+                wins.award("ann", &format!("r{round}"), 1).await
+            });
+            assert_eq!(wait_for_task(world, task), Ok(1));
+        }
+    });
+}

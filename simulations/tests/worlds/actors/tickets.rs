@@ -384,3 +384,43 @@ fn check_faults(seed: u64) {
 fn no_ticket_is_lost_and_no_player_is_in_two_matches_under_faults() {
     seeds(0..4).for_each(check_faults);
 }
+
+#[test]
+fn a_ticket_that_is_dropped_at_any_step_leaves_its_partner_with_one_seat() {
+    run(1, HomeRequires::Any, |world| {
+        for step in 0..20 {
+            let queue = |world: &mut World, name: &str| {
+                submit(world, "n1", duel, Ticket::new(format!("{name}{step}"), 0))
+            };
+            let [stays, leaves] = ["ann", "bob"].map(|name| queue(world, name));
+            world.run_for(Duration::from_millis(step * 15));
+            leaves.abort();
+            world.run_for(secs(1) / 2);
+            let spare = queue(world, "cat");
+            wait_for_task(world, stays).unwrap();
+            spare.abort();
+            world.run_for(secs(1) / 2);
+            let seats = battles(world, "n0").matches_of(&format!("ann{step}"));
+            assert_eq!(seats.len(), 1, "step {step}");
+        }
+    });
+}
+
+#[test]
+fn a_caller_that_disagrees_never_evicts_a_waiting_ticket() {
+    run(1, HomeRequires::Any, |world| {
+        let waiting = submit(world, "n1", duel, Ticket::new("ann", 0));
+        world.run_for(secs(4));
+        let dissent = NODES.map(|node| {
+            let pool = battles(world, node).pool("duel", 3);
+            spawn(world, node, async move |_| {
+                while pool.queue(node, 0).await.is_err() {
+                    sleep(Duration::from_millis(5)).await;
+                }
+            })
+        });
+        world.run_for(secs(3));
+        dissent.iter().for_each(JoinHandle::abort);
+        assert!(!waiting.is_finished());
+    });
+}

@@ -294,3 +294,25 @@ fn a_panic_of_the_rule_removes_only_the_ticket_that_causes_it() {
     assert_eq!(outcome.panics, [(1, "bad".to_owned())]);
     assert_eq!(members(&outcome.matches), [[0, 2]]);
 }
+
+#[test]
+fn an_outlier_holds_the_oldest_of_many_newcomers_with_one_rating() {
+    let newcomers = (0..40).map(|at| entry(1, 1500, 1000 - at));
+    let entries = std::iter::once(entry(1, 1650, 6000)).chain(newcomers);
+    let outcome = pass(2, 1, entries.collect()).run();
+    assert_eq!(members(&outcome.held), [[0, 1]]);
+}
+
+#[test]
+fn a_rule_that_panics_on_a_running_match_fails_no_waiting_ticket() {
+    let mut pass = pass(1, 2, vec![entry(1, 1000, 0)]);
+    pass.rule = Some(Arc::new(|lineup: &Lineup<'_>| {
+        assert!(lineup.teams()[0].iter().all(|it| it.rating == 1000));
+        true
+    }));
+    pass.vacancies.push(Vacancy {
+        tickets: vec![Ticket::clone(&entry(1, 1001, 0).ticket)],
+        free: 1,
+    });
+    assert_eq!(pass.run().panics, []);
+}

@@ -31,6 +31,7 @@ use super::protocol::{
 use super::seating::{Group, reserve};
 use super::{Found, Rules, exclusive};
 use crate::game::actors::router::ActorRouter;
+use crate::game::actors::wire::{ActorCall, SeatCall};
 use crate::game::actors::{ActorError, Calls, Here, Hosted};
 use crate::game::lease::expect_ready;
 
@@ -73,6 +74,8 @@ pub(in crate::game::actors) struct Matchmaker {
     join_lock: Rc<Mutex<()>>,
     /// By ticket id. All have the same criteria.
     waiting: BTreeMap<Arc<str>, PendingTicket>,
+    /// The criteria of the last tickets, and when they were returned for resubmission.
+    returned: Option<(Criteria, Instant)>,
     /// The ticket of each player.
     tickets: BTreeMap<String, Arc<str>>,
     /// Groups whose seats have yet to be reserved.
@@ -126,6 +129,7 @@ impl Hosted for Matchmaker {
             matches,
             join_lock: Rc::default(),
             waiting: BTreeMap::new(),
+            returned: None,
             tickets: BTreeMap::new(),
             grouped: None,
             busy_matches: BTreeMap::new(),
@@ -246,16 +250,20 @@ impl StreamHandler<(Group, Result<Found, ActorError>)> for Matchmaker {
                 Err(_) => (self.busy_matches).insert(id, Instant::now() + BACKFILL_BACKOFF),
             };
         }
-        // If a party has left in the meantime, nobody is offered the match. It stays empty and ends
-        // by itself.
         let kind = Arc::clone(&self.matches.kind);
         let is_waiting = |id: &String| {
             let ticket = self.waiting.get(id.as_str());
             ticket.is_some_and(|it| it.is_grouped && !exclusive::is_replaced(&kind, &it.request))
         };
-        let Some(found) = found.ok().filter(|_| group.waiting.iter().all(is_waiting)) else {
+        let Ok(found) = found else {
             return self.send_offer(&group.waiting, &Offer::NotYet);
         };
+        // If a party has left in the meantime, nobody is offered the match.
+        if !group.waiting.iter().all(is_waiting) {
+            let added = group.tickets.iter().rev().take(group.waiting.len());
+            self.free_seats(found.id, added.flat_map(|it| it.players.clone()).collect());
+            return self.send_offer(&group.waiting, &Offer::NotYet);
+        }
         let json = serde_json::to_vec(&found).expect("strings always serialize to JSON");
         let mut replies = Vec::new();
         for id in &group.waiting {
@@ -276,6 +284,28 @@ impl StreamHandler<(Group, Result<Found, ActorError>)> for Matchmaker {
 }
 
 impl Matchmaker {
+    /// Frees seats that nobody was offered. If that fails, their reservations expire.
+    fn free_seats(&self, id: String, players: Vec<String>) {
+        let matches = self.matches.clone();
+        tokio::task::spawn_local(async move {
+            for player in players {
+                let leave = ActorCall::Seat(SeatCall::Leave, &player);
+                drop(matches.call(&id, leave, &[]).await);
+            }
+        });
+    }
+
+    /// Whether `ticket` replaces `other`. A ticket's age lacks the time that it spent on its way, so
+    /// the register of exclusive tickets decides where it can.
+    fn replaces(&self, ticket: &PendingTicket, other: &PendingTicket) -> bool {
+        let is_stale = |it: &PendingTicket| exclusive::is_replaced(&self.matches.kind, &it.request);
+        match (is_stale(ticket), is_stale(other)) {
+            (true, false) if other.request.is_exclusive => false,
+            (false, true) if ticket.request.is_exclusive => true,
+            _ => ticket.age() <= other.age(),
+        }
+    }
+
     /// The reply to a ticket that does not enter the queue. `conflicts` are its players' tickets.
     fn immediate_offer(&self, ticket: &PendingTicket, conflicts: &[Arc<str>]) -> Option<Offer> {
         let Enqueue { id, criteria, .. } = &ticket.request;
@@ -285,7 +315,7 @@ impl Matchmaker {
         if let Err(error) = ticket.request.check() {
             return Some(Offer::Refused(error.to_string()));
         }
-        if (conflicts.iter()).any(|other| self.waiting[other].age() < ticket.age()) {
+        if (conflicts.iter()).any(|other| !self.replaces(ticket, &self.waiting[other])) {
             return Some(Offer::Replaced);
         }
         if let Some(in_use) = self.criteria(conflicts).filter(|it| *it != criteria) {
@@ -304,6 +334,10 @@ impl Matchmaker {
 
     /// The criteria of the waiting tickets, other than the ignored ones.
     fn criteria(&self, ignored: &[Arc<str>]) -> Option<&Criteria> {
+        if self.waiting.is_empty() {
+            let (criteria, at) = self.returned.as_ref()?;
+            return (at.elapsed() < MAX_PAUSE).then_some(criteria);
+        }
         let (_, ticket) = self.waiting.iter().find(|(id, _)| !ignored.contains(id))?;
         Some(&ticket.request.criteria)
     }
@@ -429,9 +463,13 @@ impl Matchmaker {
             [0, next] => [next.max(until), 0],
             _ => [0, until],
         };
+        let had_tickets = !self.waiting.is_empty();
         self.answer_ungrouped(&Offer::NotYet, |ticket| {
             ticket.queued_at.elapsed() > TICKET_TIMEOUT
         });
+        if had_tickets && self.waiting.is_empty() {
+            self.returned = Some((running.pass.criteria.clone(), Instant::now()));
+        }
         let pause = running.started_at.elapsed() * PAUSE_FACTOR;
         self.next_pass_at = Instant::now() + pause.clamp(MIN_PAUSE, MAX_PAUSE);
     }

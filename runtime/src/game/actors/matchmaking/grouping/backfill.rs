@@ -16,6 +16,9 @@ impl<'a> Search<'a> {
     /// Gives each vacancy at most one ticket.
     pub(super) fn fill_vacancies(&mut self) {
         for (at, vacancy) in self.pass.vacancies.iter().enumerate() {
+            if self.is_stopped() {
+                return;
+            }
             if let Some((rank, team)) = self.find_for(vacancy) {
                 self.take(rank);
                 let position = self.parties[rank].position;
@@ -56,6 +59,10 @@ impl<'a> Search<'a> {
         });
         ranks.sort_unstable();
         ranks.dedup();
+        // A panic on the seated tickets is not a candidate's fault.
+        if ranks.is_empty() || self.ask_rule(seated, &[]).is_err() {
+            return None;
+        }
         for rank in ranks {
             let party = &self.parties[rank].entry.ticket.players;
             let mut present = seated.iter().flat_map(|ticket| &ticket.players);

@@ -114,8 +114,15 @@ impl Index {
         let is_near = |(other, _): &&(i64, usize)| (other - rating).abs() <= distance;
         for (size, parties) in self.0.get(bucket).into_iter().flatten() {
             let below = parties.range(..(rating, 0)).rev().take_while(is_near);
+            let mut below: Vec<_> = below.take(limit(*size)).collect();
+            // If the limit cuts through the parties of one rating, keep the oldest.
+            if let Some(&&(farthest, _)) = below.last() {
+                let ties = below.iter().rev().take_while(|it| it.0 == farthest).count();
+                below.truncate(below.len() - ties);
+                below.extend(parties.range((farthest, 0)..).take(ties));
+            }
             let above = parties.range((rating, 0)..).take_while(is_near);
-            let nearest = below.take(limit(*size)).chain(above.take(limit(*size)));
+            let nearest = below.into_iter().chain(above.take(limit(*size)));
             ranks.extend(nearest.map(|(_, rank)| rank));
         }
         ranks

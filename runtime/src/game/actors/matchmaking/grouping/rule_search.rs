@@ -5,6 +5,7 @@
 //! lasts, a *wide* search follows, which finds scarce tickets such as the only healer.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
 use super::{Anchor, Lineup, Placed, Search, Ticket};
 
@@ -170,7 +171,7 @@ impl Search<'_> {
     }
 
     /// Fails with the message of the rule's panic.
-    fn ask_rule(&self, seated: &[Ticket], group: &[Placed]) -> Result<bool, String> {
+    pub(super) fn ask_rule(&self, seated: &[Ticket], group: &[Placed]) -> Result<bool, String> {
         let Some(rule) = &self.pass.rule else {
             return Ok(true);
         };
@@ -189,7 +190,9 @@ impl Search<'_> {
         let lineup = Lineup {
             teams,
             is_full: players == self.pass.criteria.seats,
-            waited: entry(group[0].0).waited,
+            waited: group
+                .first()
+                .map_or(Duration::ZERO, |(rank, _)| entry(*rank).waited),
         };
         catch_unwind(AssertUnwindSafe(|| rule(&lineup))).map_err(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str);
