@@ -26,7 +26,11 @@ const CASES: [&str; 12] = [
 ];
 
 /// Errors that a command alone cannot trigger, and the files that test them instead.
-const TESTED_ELSEWHERE: [(&str, &str); 5] = [
+const TESTED_ELSEWHERE: [(&str, &str); 6] = [
+    (
+        "NotANumber",
+        include_str!("../../../simulations/tests/worlds/actors/leaderboards.rs"),
+    ),
     ("ForeignType", include_str!("../redis/commands.rs")),
     ("NotConfirmed", include_str!("../nodes/acknowledgement.rs")),
     ("TryAgain", include_str!("../nodes/atomic.rs")),

@@ -424,7 +424,9 @@ async fn a_closed_target_ends_the_import() {
 
 #[tokio::test]
 async fn a_node_of_a_redis_cluster_is_refused_because_it_has_a_share_of_the_keys() {
-    let server = Server::start_with(&["--cluster-enabled", "yes"]).await;
+    // The default bus port is 10,000 higher, where a connection of another test may use it.
+    let bus = crate::ports::free_port().to_string();
+    let server = Server::start_with(&["--cluster-enabled", "yes", "--cluster-port", &bus]).await;
     let failed = import(&server)
         .run(&LocalPresence::new(), |_| {})
         .await
