@@ -299,6 +299,8 @@ fn a_match_and_an_award_stored_by_version_1_are_restored() {
             presence.set("headcount:lease:1:00ab1", "6001 17 old").await.unwrap();
             let record = [30, xxhash_rust::xxh3::xxh3_64(b"00ab2")].map(u64::to_le_bytes).concat();
             presence.set("headcount:awarded:1:4:wins:ann", record).await.unwrap();
+            // The host died before it copied the total. Without a field, ann would count as deleted.
+            presence.hset("wins", "ann", 27).await.unwrap();
             let _hosting = tallies(&node).host().await.unwrap();
             assert_eq!(tallies(&node).get("m").ask(TallyCommand::Award).await, Ok(41));
             assert_eq!(tallies(&node).list("duel")[0].free, 1);
