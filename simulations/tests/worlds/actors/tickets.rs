@@ -400,7 +400,7 @@ fn a_ticket_that_is_dropped_at_any_step_leaves_its_partner_with_one_seat() {
             wait_for_task(world, stays).unwrap();
             spare.abort();
             world.run_for(secs(1) / 2);
-            let seats = battles(world, "n0").matches_of(&format!("ann{step}"));
+            let seats = battles(world, "n0").matches_of(format!("ann{step}"));
             assert_eq!(seats.len(), 1, "step {step}");
         }
     });
