@@ -26,7 +26,11 @@ const CASES: [&str; 12] = [
 ];
 
 /// Errors that a command alone cannot trigger, and the files that test them instead.
-const TESTED_ELSEWHERE: [(&str, &str); 6] = [
+const TESTED_ELSEWHERE: [(&str, &str); 7] = [
+    (
+        "InvalidHistory",
+        include_str!("../../../presence-actor/src/history/tests.rs"),
+    ),
     (
         "NotANumber",
         include_str!("../../../simulations/tests/worlds/actors/leaderboards.rs"),
