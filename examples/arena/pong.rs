@@ -52,7 +52,7 @@ impl Hosted for Pong {
 
     fn joined(&mut self, player: &str, _: &mut Context<Self>) {
         self.court.add_player(player);
-        // The matchmaker's first team plays on the left, whoever joins first.
+        // The matchmaker's first team plays on the left, regardless of the order of joining.
         let order = self.here.teams().concat();
         let position = |side: &Side| order.iter().position(|name| *name == side.player);
         self.court.sides.sort_by_key(position);

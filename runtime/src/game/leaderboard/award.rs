@@ -327,7 +327,7 @@ impl Committer {
         // One lock covers the check and the write, so that the copy cannot undo a deletion.
         let has_written = presence.shared().write(|state, now| {
             let is_visible = state.hget(key, pair[0], now)?.as_deref() == Some(pair[1]);
-            // Whoever marks a record must write the field itself: later callers are sure to see
+            // A node that marks a record must write the field itself: later callers are sure to see
             // this node's writes, but not those that it has read.
             let must_write = stored.is_some()
                 && !(is_visible && record.is_copied)

@@ -15,7 +15,7 @@ use crate::game::actors::{Here, Hosted};
 /// The value of an `Admit` call.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Admission {
-    /// The players for whom the ticket was chosen, sorted.
+    /// The players that the match had when the ticket was chosen, sorted.
     pub(super) seated: Vec<String>,
     pub(super) ticket: Ticket,
 }

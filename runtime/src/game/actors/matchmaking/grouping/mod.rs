@@ -1,4 +1,4 @@
-//! Party grouping: one *pass* over a pool's queue, which decides who plays with whom.
+//! Party grouping: one *pass* over a pool's queue, which groups its tickets into matches.
 //!
 //! A group is valid if its parties fill every team exactly, share a bucket of the [`index`], pass
 //! the game's rule, and have a rating spread within the tolerance of each. A pass has three steps:
