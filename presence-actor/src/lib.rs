@@ -16,7 +16,7 @@
 //! - `hot_names`: the most frequently used names
 //! - `stored_message`: message ids, and how a topic's history is stored
 //! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
-//!   they may carry
+//!   they may carry; `transaction_marker`: the operations that enclose a transaction
 //! - [`pubsub`]: topics, patterns, interest, subscriptions
 //! - [`checks`]: command validation that needs no stored data
 //! - `wire`: frames; `chunking`: chunking of large messages; `outbox`: the send queue for each peer
@@ -67,6 +67,7 @@ pub mod stats;
 mod store;
 mod stored_message;
 pub mod track;
+mod transaction_marker;
 mod uptime;
 pub mod values;
 pub mod watch;
@@ -80,6 +81,7 @@ pub mod internal {
         AtomicCommand, AtomicReply, Edit, ReplacePolicy, SetExpiry, WriteCondition,
     };
     pub use crate::blob::Blob;
+    pub use crate::core::atomic::primary::{Confirmation, PrimaryStatus};
     pub use crate::core::replica::table_view::{NamedValue, Table};
     pub use crate::element::{ElementKey, End};
     pub use crate::pubsub::glob::matches;

@@ -132,6 +132,10 @@ pub const MAX_QUEUED_FRAMES: usize = 100_000;
 /// arrive. Beyond it they are dropped and fetched again by anti-entropy.
 pub const MAX_OP_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
+/// Bytes of one transaction that a node buffers until its end arrives. It receives a larger one
+/// through a snapshot.
+pub const MAX_TRANSACTION_BUFFER_BYTES: usize = 256 * 1024 * 1024;
+
 /// The largest set, in members, whose member list is cached between reads. The cache roughly
 /// doubles the set's memory.
 pub const MAX_CACHED_MEMBERS: usize = 4096;
@@ -224,6 +228,9 @@ pub struct Limits {
     pub grace: Duration,
     /// The time between two gossip rounds. Default 200 ms.
     pub gossip_interval: Duration,
+    /// Whether this node may become the primary, which follows from the setting `resp.mode`.
+    #[doc(hidden)]
+    pub is_primary_candidate: bool,
 }
 
 impl Default for Limits {
@@ -255,6 +262,7 @@ impl Default for Limits {
             fleet_size: 0,
             grace: DEFAULT_GRACE,
             gossip_interval: Duration::from_millis(200),
+            is_primary_candidate: false,
         }
     }
 }

@@ -5,6 +5,8 @@
 //! declaration order: append only, and never reorder or reuse a number. Frames are untrusted input:
 //! counts are iterated over and never used to preallocate.
 
+use std::net::SocketAddr;
+
 use headcount_cluster::codec::{self, CodecError};
 use headcount_cluster::{GoneReason, Hlc, NodeId, Origin, WallMs};
 use serde::{Deserialize, Serialize};
@@ -46,6 +48,9 @@ pub(crate) const LINK_PROTOCOL_WITH_HISTORY: u16 = 6;
 
 /// The first link protocol version in which nodes compare their replicas.
 pub(crate) const LINK_PROTOCOL_WITH_DIGESTS: u16 = 6;
+
+/// The first link protocol version in which a primary can be the home node of every key.
+pub(crate) const LINK_PROTOCOL_WITH_PRIMARY: u16 = 6;
 
 /// A version vector on the wire.
 pub(crate) type WireVector = Vec<(Origin, u64)>;
@@ -230,6 +235,18 @@ pub(crate) enum Frame {
         vector: WireVector,
         missing: Vec<u32>,
     },
+    /// What the sender offers to Redis clients, unless that is nothing. It goes only to nodes that
+    /// speak [`LINK_PROTOCOL_WITH_PRIMARY`].
+    RedisRole(RedisRole),
+}
+
+/// What a node offers to Redis clients.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RedisRole {
+    /// Whether it may become the primary.
+    pub(crate) is_candidate: bool,
+    /// The address of its Redis port.
+    pub(crate) address: Option<SocketAddr>,
 }
 
 /// Digests of some entries of a key.
@@ -413,6 +430,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::LeaseReply { vector: None, .. }
         | Frame::Vote { .. }
         | Frame::Forget { .. }
+        | Frame::RedisRole(_)
         | Frame::Missed { .. } => None,
     };
     known

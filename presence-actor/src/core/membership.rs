@@ -160,6 +160,7 @@ impl State {
     pub fn handle_reincarnated(&mut self, member: &Member, now: WallMs) {
         let old = self.origin();
         self.replica.reincarnate(member.origin(), now);
+        self.atomic.primary.set_incarnation(member.incarnation);
         self.invalidate_view();
         self.abandon_calls(old, now);
         for peer in self.peers.values_mut() {

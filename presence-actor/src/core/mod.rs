@@ -124,7 +124,9 @@ impl State {
     /// Creates a cluster node. `seed` seeds the hashing of names and the choice of peers for
     /// anti-entropy. Keep it secret if names come from untrusted input.
     pub fn clustered(me: &Member, limits: Limits, now: WallMs, seed: u64) -> Self {
-        Self::with_origin(me.origin(), Some(me.node.clone()), limits, now, seed)
+        let mut state = Self::with_origin(me.origin(), Some(me.node.clone()), limits, now, seed);
+        state.atomic.primary.set_incarnation(me.incarnation);
+        state
     }
 
     fn with_origin(

@@ -78,6 +78,8 @@ impl State {
 
     /// Runs the periodic work of one gossip round.
     pub fn handle_gossip(&mut self, now: WallMs) {
+        // If a command has panicked, peers must not wait for the end of its transaction forever.
+        self.replica.commit_transaction();
         self.replica.uptime.handle_round(now);
         self.replica.hot_keys.end_round();
         self.hot_topics.end_round();

@@ -5,12 +5,16 @@
 //! would then stay permanently. So the removal waits, and B's later operations wait behind it. The
 //! buffer is bounded: operations that do not fit are dropped, and anti-entropy fetches them again
 //! because the origin's applied sequence number has not advanced.
+//!
+//! The operations of a [transaction](crate::transaction_marker) also wait here, until its last one
+//! has arrived.
 
 use std::collections::VecDeque;
 
 use headcount_cluster::knobs::Knob;
 
-use crate::limits::MAX_OP_BUFFER_BYTES;
+use crate::limits::{MAX_OP_BUFFER_BYTES, MAX_TRANSACTION_BUFFER_BYTES};
+use crate::transaction_marker::TransactionMarker::{Begin, Commit};
 
 /// The buffered operations of one origin.
 #[derive(Debug, Default)]
@@ -19,6 +23,8 @@ pub(crate) struct OpBuffer {
     first: u64,
     waiting: VecDeque<Box<[u8]>>,
     bytes: usize,
+    /// The number of waiting commit markers.
+    commits: usize,
     /// The gossip round since which something waits.
     pub(crate) waiting_since: Option<u64>,
 }
@@ -35,31 +41,48 @@ impl OpBuffer {
 
     /// Keeps operation `seq`, which follows the last one. Returns whether there was room.
     pub(crate) fn push(&mut self, seq: u64, op: &[u8]) -> bool {
-        if self.bytes + op.len() > Knob::OpBufferBytes.cap(MAX_OP_BUFFER_BYTES) && !self.is_empty()
-        {
+        let limit = if self.awaits_commit() {
+            MAX_TRANSACTION_BUFFER_BYTES
+        } else {
+            Knob::OpBufferBytes.cap(MAX_OP_BUFFER_BYTES)
+        };
+        if self.bytes + op.len() > limit && !self.is_empty() {
             return false;
         }
         if self.is_empty() {
             self.first = seq;
         }
         self.bytes += op.len();
+        self.commits += usize::from(Commit.matches(op));
         self.waiting.push_back(op.into());
         true
+    }
+
+    /// Whether the waiting operations are the start of a transaction whose end is missing.
+    pub(crate) fn awaits_commit(&self) -> bool {
+        self.commits == 0 && self.waiting.front().is_some_and(|op| Begin.matches(op))
+    }
+
+    /// The operations that must be applied together next: one, a whole transaction, or none.
+    pub(crate) fn next_unit(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        let len = match self.waiting.front() {
+            Some(first) if !Begin.matches(first) => 1,
+            Some(_) if self.commits > 0 => {
+                let commit = self.waiting.iter().position(|op| Commit.matches(op));
+                commit.map_or(0, |commit| commit + 1)
+            }
+            Some(_) | None => 0,
+        };
+        self.waiting.range(..len).map(|op| &**op)
     }
 
     /// Takes the first operation, with its sequence number.
     pub(crate) fn pop(&mut self) -> Option<(u64, Box<[u8]>)> {
         let op = self.waiting.pop_front()?;
         self.bytes -= op.len();
+        self.commits -= usize::from(Commit.matches(&op));
         self.first += 1;
         Some((self.first - 1, op))
-    }
-
-    /// Restores the operation that [`pop`](Self::pop) returned.
-    pub(crate) fn push_front(&mut self, op: Box<[u8]>) {
-        self.first -= 1;
-        self.bytes += op.len();
-        self.waiting.push_front(op);
     }
 
     /// Drops operations up to `seq`, which were received by another route.

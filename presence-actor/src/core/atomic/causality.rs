@@ -140,6 +140,16 @@ impl State {
         self.replica.write_fence(fence);
     }
 
+    /// Orders this node's stream after the writes of earlier home nodes, once for each period in
+    /// which it serves.
+    pub(super) fn fence_earlier_homes(&mut self) {
+        if self.atomic.causality.history.is_none() && !self.peers.is_empty() {
+            let dots = self.begin_history();
+            self.replica
+                .write_fence(dots.iter().map(|dot| (dot.origin, dot.seq)).collect());
+        }
+    }
+
     /// Starts an empty history. Returns a conservative substitute for the unknown past: all
     /// operations that some peer may lack.
     #[cold]

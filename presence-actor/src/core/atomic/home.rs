@@ -223,6 +223,7 @@ impl State {
     /// write can no longer be confirmed. A confirmation is kept until the caller has received it.
     pub(super) fn confirm_executed(&mut self, now: WallMs) {
         self.check_lease(now); // notices a lapse
+        self.confirm_primary_writes(now);
         self.try_finish_handover(now);
         let lapses = self.atomic.lease.lapses();
         for ((caller, number), call) in std::mem::take(&mut self.atomic.unconfirmed) {
@@ -247,7 +248,8 @@ impl State {
 
     /// Whether any call executed here is waiting for a majority.
     pub(super) fn is_confirming(&self) -> bool {
-        self.atomic.unconfirmed.values().any(|call| !call.done)
+        self.atomic.primary.is_confirming()
+            || self.atomic.unconfirmed.values().any(|call| !call.done)
     }
 
     /// Whether a caller may not have received the outcome of a call yet.
@@ -259,7 +261,7 @@ impl State {
     }
 
     /// Whether more than half of the nodes have an operation, this one included.
-    fn is_confirmed(&self, dot: Dot) -> bool {
+    pub(super) fn is_confirmed(&self, dot: Dot) -> bool {
         self.quorum(|_, peer| peer.has(dot)).is_met()
     }
 

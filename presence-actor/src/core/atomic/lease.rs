@@ -100,6 +100,10 @@ struct SentRequest {
     until: Hlc,
 }
 
+/// The grants that this node held at one point in time.
+#[derive(Debug, Default)]
+pub(super) struct Grants(BTreeMap<Origin, SentRequest>);
+
 /// Another node's lease request, and when it arrived.
 #[derive(Debug, Clone, Copy)]
 struct ReceivedRequest {
@@ -143,7 +147,7 @@ pub(crate) struct ViewLease {
     /// next view.
     blocked_peers_at: Option<LeaseTime>,
     /// The leases for the previous view, kept while calls executed under it are being confirmed.
-    handover: Option<BTreeMap<Origin, SentRequest>>,
+    handover: Option<Grants>,
     timestamps: TimestampBounds,
 }
 
@@ -222,6 +226,27 @@ impl State {
         serving
     }
 
+    /// Whether this node is serving and its lease has not expired since that was last checked.
+    pub(super) fn is_serving(&self, now: WallMs) -> bool {
+        self.atomic.lease.serving && self.has_lease(now)
+    }
+
+    pub(super) fn held_grants(&self) -> Grants {
+        Grants(self.atomic.lease.held.clone())
+    }
+
+    /// Whether a quorum of these grants is still valid, so that no other view can have been served
+    /// since they were given.
+    pub(super) fn has_quorum_of(&self, Grants(grants): &Grants, now: WallMs) -> bool {
+        let time = self.lease_time(now);
+        let is_granted = |origin, _: &Peer| {
+            grants
+                .get(&origin)
+                .is_some_and(|grant| grant.sent_at.is_within(LEASE_PERIOD, time))
+        };
+        self.quorum(is_granted).is_met()
+    }
+
     /// Stops using the leases that this node holds or has requested. Its machine may have been
     /// suspended, which neither gossip rounds nor cluster time show.
     pub(crate) fn discard_held_leases(&mut self, now: WallMs) {
@@ -229,9 +254,10 @@ impl State {
         lease.held.clear();
         lease.requests.clear();
         lease.waiting_since = None;
-        if let Some(grants) = &mut lease.handover {
+        if let Some(Grants(grants)) = &mut lease.handover {
             grants.clear();
         }
+        self.atomic.primary.fail_unconfirmed();
         self.check_lease(now);
         self.wake_atomic();
     }
@@ -403,20 +429,23 @@ impl State {
     /// Attaches the allowed timestamp range to a call: later than all timestamps of earlier views,
     /// and no later than other nodes have granted.
     pub(super) fn call_context(&self, (caller, number): (Origin, u64), now: WallMs) -> CallContext {
-        let (time, lease) = (self.lease_time(now), &self.atomic.lease);
-        let grants = lease
-            .held
-            .values()
-            .filter(|grant| grant.sent_at.is_within(LEASE_PERIOD, time));
         CallContext {
             caller,
             number,
             earliest: self.earliest_stamp(),
-            latest: grants
-                .map(|grant| grant.until)
-                .min()
-                .unwrap_or(Hlc(u64::MAX)),
+            latest: self.latest_stamp(now),
         }
+    }
+
+    /// The highest timestamp that all valid grants allow.
+    pub(super) fn latest_stamp(&self, now: WallMs) -> Hlc {
+        let time = self.lease_time(now);
+        let grants = self.atomic.lease.held.values();
+        grants
+            .filter(|grant| grant.sent_at.is_within(LEASE_PERIOD, time))
+            .map(|grant| grant.until)
+            .min()
+            .unwrap_or(Hlc(u64::MAX))
     }
 
     /// The lowest timestamp above all that home nodes of other views may have written.
@@ -438,7 +467,8 @@ impl State {
             .lease
             .granted
             .retain(|_, (_, at)| !at.is_older_than(GRANT_PERIOD, time));
-        self.atomic.has_peer_progress |= self.atomic.lease.handover.is_some();
+        self.atomic.has_peer_progress |=
+            self.atomic.lease.handover.is_some() || self.atomic.primary.is_confirming();
         let age = self.uptime.uptime();
         self.atomic.timed_out.retain(|_, since| {
             age.since(*since) < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
@@ -455,6 +485,7 @@ impl State {
     fn should_renew_lease(&self) -> bool {
         let needed_in = self.atomic.lease.last_needed_round;
         needed_in.is_some_and(|needed| self.uptime.round() < needed + IDLE_ROUNDS)
+            || self.is_primary()
             || self.is_confirming()
             || !self.atomic.queue.is_empty()
     }
@@ -612,9 +643,9 @@ impl State {
         }
         let old = std::mem::take(&mut self.atomic.lease);
         let grants = if old.serving {
-            old.held
+            Grants(old.held)
         } else {
-            BTreeMap::new()
+            Grants::default()
         };
         self.atomic.lease = ViewLease {
             view,
@@ -641,17 +672,13 @@ impl State {
         let Some(grants) = &lease.handover else {
             return;
         };
-        let is_granted = |origin, _: &Peer| {
-            grants
-                .get(&origin)
-                .is_some_and(|grant| grant.sent_at.is_within(LEASE_PERIOD, time))
-        };
-        if self.is_confirming() && self.quorum(is_granted).is_met() {
+        if self.is_confirming() && self.has_quorum_of(grants, now) {
             return;
         }
         let is_awaited = lease
             .blocked_peers_at
             .is_some_and(|since| !since.is_older_than(GRANT_PERIOD, time));
+        self.atomic.primary.fail_unconfirmed();
         self.atomic.lease.handover = None;
         self.atomic.lease.lapses += 1;
         if is_awaited || self.should_renew_lease() {

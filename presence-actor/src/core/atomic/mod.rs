@@ -2,7 +2,8 @@
 //!
 //! Each key has a *home node*, chosen by rendezvous hashing among the nodes that are Up and ready
 //! ([`view`]). The caller sends its command to the home node ([`calls`]), which executes commands
-//! one at a time on its replica ([`home`]).
+//! one at a time on its replica ([`home`]). While there is a [`primary`], it is the home node of
+//! every key.
 //!
 //! The home node writes an ordinary operation that also carries the reply. Every node that has
 //! applied the operation therefore has the reply: a caller reads its own write, and a new home node
@@ -21,6 +22,7 @@ mod home;
 mod lease;
 mod leave;
 mod list_removal;
+pub(crate) mod primary;
 mod queue;
 pub(crate) mod quorum;
 mod requeue;
@@ -43,6 +45,7 @@ pub(crate) use self::home::CallRequest;
 use self::home::UnconfirmedCall;
 pub(crate) use self::lease::ViewLease;
 use self::leave::LeaveStage;
+use self::primary::PrimaryState;
 use self::queue::CallQueue;
 use self::quorum::VoteStatus;
 use self::requeue::Requeue;
@@ -59,6 +62,7 @@ pub(crate) struct AtomicState {
     pub(crate) replies: ReplyCache,
     pub(crate) calls: PendingCalls,
     pub(crate) requeue: Requeue,
+    pub(crate) primary: PrimaryState,
     causality: Causality,
     fetches: Fetches,
     view: OnceLock<View>,
@@ -147,7 +151,8 @@ impl State {
     pub(crate) fn has_atomic_work(&mut self, now: WallMs) -> bool {
         !self.keyspace.awaited_changed.is_empty()
             || self.can_step_down()
-            || self.atomic.has_peer_progress && !self.atomic.unconfirmed.is_empty()
+            || self.atomic.has_peer_progress
+                && (!self.atomic.unconfirmed.is_empty() || self.atomic.primary.is_confirming())
             || !self.atomic.queue.is_empty()
                 && self.next_queued().is_some()
                 && self.check_lease(now)

@@ -14,6 +14,8 @@ use crate::core::peer::Peer;
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct View {
     pub(super) nodes: BTreeMap<Origin, NodeId>,
+    /// The home node of every key, if there is one.
+    pub(super) primary: Option<Origin>,
     id: u64,
 }
 
@@ -41,12 +43,16 @@ impl State {
                     .map(|(origin, peer)| (origin, peer.member.node.clone())),
             )
             .collect();
+        // Nodes that disagree about the primary have different views, and grant each other no lease.
+        let primary = self.elect_primary();
         let names: Vec<u8> = nodes
             .keys()
+            .chain(&primary)
             .flat_map(|origin| origin.0.to_le_bytes())
             .collect();
         View {
             nodes,
+            primary,
             id: xxhash_rust::xxh3::xxh3_64(&names),
         }
     }
@@ -76,7 +82,14 @@ impl State {
         if self.peers.is_empty() {
             return self.origin();
         }
-        let view = &self.view().nodes;
+        let View {
+            nodes: view,
+            primary,
+            ..
+        } = self.view();
+        if let Some(primary) = primary {
+            return *primary;
+        }
         let home = rendezvous::home(key, view.values());
         let found = view
             .iter()

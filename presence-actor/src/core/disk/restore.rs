@@ -15,9 +15,10 @@ use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
 use crate::core::State;
 use crate::journal::{Journal, JournalRecord};
 use crate::limits::Limits;
-use crate::op::Action;
+use crate::op::{Action, Op};
 use crate::stats::Stats;
 use crate::store::authors::OriginStatus;
+use crate::transaction_marker::TransactionMarker::{Begin, Commit};
 use crate::wire;
 
 /// Rebuilds a node's state from its data file.
@@ -36,6 +37,9 @@ pub struct Restore {
     /// For each caller, the call number up to which all calls have ended. Applied once at the end,
     /// because each update scans all of the caller's stored replies.
     acked: BTreeMap<Origin, u64>,
+    /// For each origin, the operations of a transaction whose end has not been read, with their
+    /// sequence numbers. They are dropped if it never is.
+    unfinished: BTreeMap<Origin, Vec<(u64, Bytes)>>,
 }
 
 impl Restore {
@@ -51,6 +55,7 @@ impl Restore {
             next: None,
             chunks: VecDeque::new(),
             acked: BTreeMap::new(),
+            unfinished: BTreeMap::new(),
         }
     }
 
@@ -62,7 +67,7 @@ impl Restore {
         let mut rest = &records[..];
         while !rest.is_empty() {
             match codec::decode_next(&mut rest)? {
-                JournalRecord::Op => self.apply(&mut rest)?,
+                JournalRecord::Op => self.read_op(records, &mut rest)?,
                 JournalRecord::Stream(origin, seq) => self.next = Some((origin, seq)),
                 JournalRecord::Chunk(chunk) => self.chunks.push_back(records.slice_ref(chunk.0)),
                 JournalRecord::Snapshot(covered) => {
@@ -93,6 +98,7 @@ impl Restore {
             .all(|peer| self.state.origins.is_gone(*peer));
         self.switch_writer(me.origin());
         let mut state = self.state;
+        state.atomic.primary.set_incarnation(me.incarnation);
         let replica = &mut state.replica;
         let placeholder = std::mem::replace(
             &mut replica.me,
@@ -115,22 +121,47 @@ impl Restore {
         state
     }
 
-    fn apply(&mut self, rest: &mut &[u8]) -> Result<(), CodecError> {
+    /// Takes the next operation off `rest`, which is a part of `records`.
+    fn read_op(&mut self, records: &Bytes, rest: &mut &[u8]) -> Result<(), CodecError> {
         let before = *rest;
         let op = wire::decode_op(rest)?;
-        let is_contiguous =
-            |(origin, seq): &(Origin, u64)| *seq <= self.state.origins.applied(*origin) + 1;
-        let (origin, seq) = self
-            .next
-            .filter(is_contiguous)
-            .ok_or_else(|| CodecError::malformed("operations are missing"))?;
+        let raw = &before[..before.len() - rest.len()];
+        let (origin, seq) = self.next.ok_or_else(missing_operations)?;
         self.next = Some((origin, seq + 1));
+        // Any other operation shows that the node got the transaction again after a crash.
+        let is_continued =
+            |ops: &Vec<(u64, Bytes)>| ops.last().is_some_and(|(last, _)| last + 1 == seq);
+        let mut ops = match self.unfinished.remove(&origin).filter(is_continued) {
+            Some(ops) => ops,
+            None if Begin.matches(raw) => Vec::new(),
+            None => return self.apply(origin, seq, &op, raw),
+        };
+        ops.push((seq, records.slice_ref(raw)));
+        if !Commit.matches(raw) {
+            self.unfinished.insert(origin, ops);
+            return Ok(());
+        }
+        ops.iter().try_for_each(|(seq, raw)| {
+            self.apply(origin, *seq, &wire::decode_op(&mut &raw[..])?, raw)
+        })
+    }
+
+    fn apply(
+        &mut self,
+        origin: Origin,
+        seq: u64,
+        op: &Op<'_>,
+        raw: &[u8],
+    ) -> Result<(), CodecError> {
+        if seq > self.state.origins.applied(origin) + 1 {
+            return Err(missing_operations());
+        }
         // A snapshot is recorded at the point where its merge began, so it may cover operations
         // that arrived during the merge.
         if seq > self.state.origins.applied(origin) {
-            let (state, raw) = (&mut self.state, &before[..before.len() - rest.len()]);
+            let state = &mut self.state;
             let author = state.replica.intern(origin);
-            state.replica.apply(author, seq, &op, raw, self.now);
+            state.replica.apply(author, seq, op, raw, self.now);
             // Ensures that later writes get later timestamps, even if the wall clock has moved
             // back.
             let _ = state.replica.clock.observe(op.stamp, self.now);
@@ -138,8 +169,8 @@ impl Restore {
             if let Action::ResultsAcked { through } = op.action {
                 self.acked.insert(origin, through);
             }
-            if !state.has_dependencies_applied(&op) {
-                state.replica.defer_erasure(author, seq, &op);
+            if !state.has_dependencies_applied(op) {
+                state.replica.defer_erasure(author, seq, op);
             }
         }
         Ok(())
@@ -162,4 +193,8 @@ impl Restore {
         self.state.mark_gone(origin, GoneReason::Reported, self.now);
         self.state.replica.purge_gone_entries(usize::MAX);
     }
+}
+
+fn missing_operations() -> CodecError {
+    CodecError::malformed("operations are missing")
 }

@@ -79,6 +79,8 @@ impl State {
             self.replica.origins.get_mut(ix).buffer.waiting_since = Some(self.uptime.round());
             if self.peers.get(&author).is_some_and(Peer::is_established) {
                 self.request_snapshot(author);
+            } else {
+                self.drop_unfinished_transaction(ix);
             }
         }
     }

@@ -36,7 +36,8 @@ use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::pubsub::interest::SubscriptionKind;
 use crate::wire::{
     Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_EDITS,
-    LINK_PROTOCOL_WITH_HISTORY, LINK_PROTOCOL_WITH_PARTS, LINK_PROTOCOL_WITH_SCORES, WireVector,
+    LINK_PROTOCOL_WITH_HISTORY, LINK_PROTOCOL_WITH_PARTS, LINK_PROTOCOL_WITH_SCORES, RedisRole,
+    WireVector,
 };
 
 /// Gossip rounds to wait for the first link to a peer: three seconds by default.
@@ -75,6 +76,7 @@ pub(crate) struct Peer {
     /// Its messages may be lost until it does so again.
     pub(crate) broken_links: u32,
     pub(crate) vote: PeerVote,
+    pub(crate) redis_role: RedisRole,
     /// Whether the peer reports that it is ready.
     pub(crate) ready: bool,
     /// The peer's reported version vector, limited to origins that it or this node still tracks.
@@ -150,6 +152,7 @@ impl Peer {
             known_version: None,
             broken_links: 0,
             vote: PeerVote::default(),
+            redis_role: RedisRole::default(),
             ready: false,
             vector: BTreeMap::new(),
             retired: BTreeMap::new(),
@@ -316,6 +319,7 @@ impl State {
         if version >= LINK_PROTOCOL_WITH_PARTS {
             peer.outbox.enable_chunking(self.batch_sizes.part_bytes);
         }
+        self.send_redis_role(member.origin());
         self.has_output = true;
         self.update_readiness();
     }

@@ -18,9 +18,11 @@ use crate::core::atomic::{CallRequest, ConfirmStatus};
 use crate::core::{State, StateEvent};
 use crate::dot::OriginIx;
 use crate::op::{Action, Op};
+use crate::origin::op_buffer::OpBuffer;
 use crate::pubsub::direct;
 use crate::pubsub::interest::SubscriptionKind;
 use crate::store::authors::OriginStatus;
+use crate::transaction_marker::TransactionMarker;
 use crate::wire;
 use crate::wire::{Frame, KnownVersions, SubscriberCount};
 
@@ -267,6 +269,7 @@ impl State {
                 used,
             } => self.handle_lease_response(from, number, vector, used, now),
             Frame::Vote { voters, votes } => self.handle_vote(from, voters, votes),
+            Frame::RedisRole(role) => self.handle_redis_role(from, role),
             // A node that is Up here is not removed, whatever another node believes about it.
             Frame::Forget { node } => drop(self.forget_node(&node)),
             // These have trailing data and are handled by the caller.
@@ -521,7 +524,10 @@ impl State {
                 self.pulls
                     .record_lag(author, next, from, self.uptime.round());
                 tail = &[];
-            } else if self.origins.get(ix).buffer.is_empty() && self.has_dependencies_applied(&op) {
+            } else if self.origins.get(ix).buffer.is_empty()
+                && !TransactionMarker::Begin.matches(raw)
+                && self.has_dependencies_applied(&op)
+            {
                 self.apply_remote(ix, next, &op, raw, now);
             } else if self.replica.origins.get_mut(ix).buffer.push(next, raw) {
                 let round = self.uptime.round();
@@ -598,19 +604,19 @@ impl State {
         while progressed {
             progressed = false;
             for ix in self.incoming.blocked.clone() {
-                while let Some((seq, raw)) = self.replica.origins.get_mut(ix).buffer.pop() {
-                    let op = wire::decode_op(&mut &raw[..])?;
-                    let ready = self.has_dependencies_applied(&op);
-                    if !ready || *budget == 0 {
-                        drop(op);
-                        self.replica.origins.get_mut(ix).buffer.push_front(raw);
-                        if ready {
-                            return Ok(false);
-                        }
-                        break;
+                while let count @ 1.. = self.count_applicable(ix)? {
+                    if *budget == 0 {
+                        return Ok(false);
                     }
-                    *budget = budget.saturating_sub(op.action.weight());
-                    self.apply_remote(ix, seq, &op, &raw, now);
+                    // A transaction may exceed the budget, because no reader may see a part of it.
+                    for _ in 0..count {
+                        let Some((seq, raw)) = self.replica.origins.get_mut(ix).buffer.pop() else {
+                            break;
+                        };
+                        let op = wire::decode_op(&mut &raw[..])?;
+                        *budget = budget.saturating_sub(op.action.weight());
+                        self.apply_remote(ix, seq, &op, &raw, now);
+                    }
                     self.replica.origins.get_mut(ix).buffer.waiting_since =
                         Some(self.replica.uptime.round());
                     progressed = true;
@@ -624,6 +630,28 @@ impl State {
             }
         }
         Ok(true)
+    }
+
+    /// How many of an origin's buffered operations can be applied together next.
+    fn count_applicable(&self, ix: OriginIx) -> Result<usize, CodecError> {
+        let unit = self.origins.get(ix).buffer.next_unit();
+        let count = unit.len();
+        for mut raw in unit {
+            if !self.has_dependencies_applied(&wire::decode_op(&mut raw)?) {
+                return Ok(0);
+            }
+        }
+        Ok(count)
+    }
+
+    /// Drops the start of a transaction whose author can no longer send its end. If a peer has the
+    /// whole transaction, anti-entropy fetches it from there.
+    pub(super) fn drop_unfinished_transaction(&mut self, ix: OriginIx) {
+        let buffer = &mut self.replica.origins.get_mut(ix).buffer;
+        if buffer.awaits_commit() {
+            *buffer = OpBuffer::default();
+            self.incoming.blocked.remove(&ix);
+        }
     }
 
     fn handle_interest(

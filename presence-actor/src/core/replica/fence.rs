@@ -26,9 +26,11 @@ impl Replica {
         }
     }
 
-    /// Orders the rest of this node's stream after what home nodes have written for it.
+    /// Orders the rest of this node's stream after what home nodes have written for it. Every
+    /// write calls this before it takes a sequence number.
     #[inline]
     pub(crate) fn fence(&mut self) {
+        self.start_writing();
         if !self.unfenced.is_empty() {
             let dots = std::mem::take(&mut self.unfenced);
             self.write_fence(dots);

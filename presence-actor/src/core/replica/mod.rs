@@ -30,6 +30,7 @@ mod sets;
 mod strings;
 pub(crate) mod table_view;
 mod tracked_sessions;
+mod transaction;
 mod watches;
 mod write;
 
@@ -38,6 +39,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use headcount_cluster::{Hlc, HlcClock, Member, NodeId, Origin, WallMs};
 
 pub use self::persistent_nodes::PERSISTENT_NODES_KEY;
+use self::transaction::TransactionStage;
 use self::write::EarlyErasure;
 pub(super) use self::write::{AtomicWrite, CallContext};
 use crate::dot::{OriginIx, Owner};
@@ -90,6 +92,10 @@ pub struct Replica {
     pub(super) atomic_write: Option<AtomicWrite>,
     /// Input for atomic commands: a timestamp above all that earlier home nodes may have used.
     pub(super) earliest_stamp: Hlc,
+    /// Input for the primary's writes, while it executes commands: the latest timestamp that its
+    /// lease allows.
+    pub(super) latest_primary_stamp: Option<Hlc>,
+    transaction: TransactionStage,
     /// What home nodes have written for this node since its last [`fence`].
     pub(super) unfenced: WireVector,
     /// Output for the data file, if this node has one.
@@ -126,6 +132,8 @@ impl Replica {
             has_logged: false,
             atomic_write: None,
             earliest_stamp: Hlc::default(),
+            latest_primary_stamp: None,
+            transaction: TransactionStage::None,
             unfenced: WireVector::new(),
             journal: None,
             freshness: Freshness::Current,

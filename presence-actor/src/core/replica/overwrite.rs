@@ -105,14 +105,16 @@ impl Replica {
         rewrite: impl FnOnce(&mut KeyState, Tag, &mut Ledger) -> bool,
         action: impl FnOnce() -> Action<'a>,
     ) -> bool {
-        if !self.unfenced.is_empty() {
+        let stamp = self.clock.peek(now);
+        if !self.unfenced.is_empty() || self.clamp_primary_stamp(stamp) != stamp {
             return false;
         }
+        self.start_writing();
         let tag = Tag {
             origin: self.me,
             owner,
             seq: self.last_seq() + 1,
-            stamp: self.clock.peek(now),
+            stamp,
         };
         let Keyspace {
             keys,

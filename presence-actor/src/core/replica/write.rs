@@ -97,6 +97,9 @@ impl Replica {
             }));
             // As with a peer's timestamp, the clock ignores one that is too far ahead.
             let _ = self.clock.observe(op.stamp, now);
+        } else if self.clamp_primary_stamp(op.stamp) != op.stamp {
+            op.stamp = self.clamp_primary_stamp(op.stamp);
+            let _ = self.clock.observe(op.stamp, now);
         }
         let seq = self.append_op(|bytes| codec::append(&op, bytes));
         let erase = self.resolve(self.me, seq, &op.action);
@@ -118,6 +121,13 @@ impl Replica {
             false,
             now,
         );
+    }
+
+    /// Moves a timestamp into the range of the primary's lease, while the primary executes commands.
+    #[inline]
+    pub(super) fn clamp_primary_stamp(&self, stamp: Hlc) -> Hlc {
+        self.latest_primary_stamp
+            .map_or(stamp, |latest| stamp.max(self.earliest_stamp).min(latest))
     }
 
     /// Applies the next operation of another origin. `raw` is its encoded form.

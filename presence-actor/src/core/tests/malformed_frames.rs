@@ -150,6 +150,10 @@ fn rare_frames() -> Vec<Frame> {
             is_last: true,
         },
         Frame::AckRequest { seq: 2 },
+        Frame::RedisRole(wire::RedisRole {
+            is_candidate: true,
+            address: Some(member(7, 1).addr),
+        }),
     ]
 }
 
@@ -191,6 +195,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::Fetch { .. } => 32,
         Frame::CompareRequest { .. } => 33,
         Frame::CompareReply { .. } => 34,
+        Frame::RedisRole(_) => 35,
     }
 }
 
@@ -202,7 +207,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=34).collect());
+    assert_eq!(kinds, (0..=35).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.

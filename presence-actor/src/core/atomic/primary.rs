@@ -1,0 +1,245 @@
+//! The primary: one node that is the home node of every key.
+//!
+//! The primary is the oldest candidate in the view, so a joining node never displaces it. There is
+//! none while the view contains a node that is too old to know about it. The primary is part of the
+//! view, so the ordinary [leases](super::lease) ensure that only one primary serves at a time, and
+//! that it has its predecessor's writes.
+//!
+//! The primary can execute any sequence of commands directly on its replica, between
+//! [`State::begin_primary_batch`] and [`State::end_primary_batch`]. Such commands are not
+//! deduplicated, so a caller must not resend one that may have been executed.
+//!
+//! With `majority`, the replies of a batch are valid only once a quorum has everything that the
+//! batch could read. That must happen while the grants of a quorum are valid, because the next
+//! primary learns of those writes from the version vectors in its own grants.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+use headcount_cluster::{Incarnation, NodeId, Origin, WallMs};
+use tokio::sync::oneshot;
+
+use super::lease::Grants;
+use crate::atomic::{AtomicCommand, AtomicReply, Dot};
+use crate::core::State;
+use crate::core::peer::Peer;
+use crate::error::{Error, Result};
+use crate::wire::{Frame, LINK_PROTOCOL_WITH_PRIMARY, RedisRole};
+
+/// Where the commands that need the primary can be executed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PrimaryStatus {
+    /// This node is the primary and holds its lease.
+    Serving,
+    /// Another node is the primary.
+    Elsewhere(NodeId),
+    /// There is no primary yet, or this node is waiting for its lease.
+    Pending,
+    /// There can be no primary, because this node is older than 0.1.3.
+    PreventedBy(NodeId),
+    /// A required majority is missing.
+    Unavailable(Error),
+}
+
+/// Resolves once a quorum has the writes of a batch. Fails if the lease expires first, in which
+/// case the writes may or may not survive.
+pub type Confirmation = oneshot::Receiver<()>;
+
+#[derive(Debug, Default)]
+pub(crate) struct PrimaryState {
+    incarnation: Option<Incarnation>,
+    redis_address: Option<SocketAddr>,
+    /// The batches that wait for a quorum, each with the last operation that it needs.
+    unconfirmed: VecDeque<(Dot, oneshot::Sender<()>)>,
+    /// The grants that protect the unconfirmed batches.
+    grants: Grants,
+}
+
+impl PrimaryState {
+    pub(crate) fn set_incarnation(&mut self, incarnation: Incarnation) {
+        self.incarnation = Some(incarnation);
+        self.fail_unconfirmed();
+    }
+
+    pub(super) fn is_confirming(&self) -> bool {
+        !self.unconfirmed.is_empty()
+    }
+
+    pub(super) fn fail_unconfirmed(&mut self) {
+        self.unconfirmed.clear();
+    }
+}
+
+impl State {
+    /// Begins a batch of commands if this node is the primary and may serve. Only then must the
+    /// caller [end](Self::end_primary_batch) it, before it releases the state lock.
+    pub fn begin_primary_batch(&mut self, now: WallMs) -> PrimaryStatus {
+        if let Err(error) = self.check_majority() {
+            return PrimaryStatus::Unavailable(error);
+        }
+        if !self.is_primary() {
+            return self.status_of_other_primary();
+        }
+        if !self.check_lease(now) {
+            self.acquire_lease(now);
+            return PrimaryStatus::Pending;
+        }
+        if self.closed || self.snapshot_loader.is_merging() {
+            return PrimaryStatus::Pending;
+        }
+        self.fence_earlier_homes();
+        self.replica.notify_expired(now);
+        self.replica.earliest_stamp = self.earliest_stamp();
+        self.replica.latest_primary_stamp = Some(self.latest_stamp(now));
+        PrimaryStatus::Serving
+    }
+
+    /// Ends a batch. Its replies must wait for the confirmation, if one is returned.
+    pub fn end_primary_batch(&mut self, now: WallMs) -> Option<Confirmation> {
+        self.replica.latest_primary_stamp = None;
+        let last = Dot {
+            origin: self.origin(),
+            seq: self.last_seq(),
+        };
+        if !self.needs_confirmation() || last.seq == 0 {
+            return None;
+        }
+        // Earlier batches must not benefit from grants that were given after theirs had expired.
+        self.confirm_primary_writes(now);
+        if self.is_confirmed(last) {
+            return None;
+        }
+        let (sender, confirmation) = oneshot::channel();
+        self.atomic.primary.unconfirmed.push_back((last, sender));
+        self.atomic.primary.grants = self.held_grants();
+        self.request_acks();
+        Some(confirmation)
+    }
+
+    /// Executes an atomic command within a batch.
+    pub fn execute_as_primary(
+        &mut self,
+        command: &AtomicCommand,
+        now: WallMs,
+    ) -> Result<AtomicReply> {
+        self.check_atomic(command, now)?;
+        let reply = self.replica.execute_atomic(command, None, now)?;
+        self.process_atomic_write();
+        Ok(reply)
+    }
+
+    /// Whether commands that only read can be answered now, without a batch.
+    pub fn can_read_as_primary(&self, now: WallMs) -> bool {
+        self.is_primary()
+            && !self.needs_confirmation()
+            && !self.closed
+            && !self.snapshot_loader.is_merging()
+            && self.is_serving(now)
+    }
+
+    /// Orders this node's later writes and messages after the primary's writes that it has applied.
+    pub fn order_after_primary(&mut self) {
+        if let Some(origin) = self.view().primary {
+            let seq = self.origins.applied(origin);
+            self.replica.depend_on(Dot { origin, seq });
+        }
+    }
+
+    /// Reports which batches a quorum has, and fails the others if their grants have expired.
+    pub(super) fn confirm_primary_writes(&mut self, now: WallMs) {
+        if !self.atomic.primary.is_confirming() {
+            return;
+        }
+        if !self.has_quorum_of(&self.atomic.primary.grants, now) {
+            return self.atomic.primary.fail_unconfirmed();
+        }
+        let waiting = self.atomic.primary.unconfirmed.iter();
+        let confirmed = waiting
+            .take_while(|(dot, _)| self.is_confirmed(*dot))
+            .count();
+        for (_, sender) in self.atomic.primary.unconfirmed.drain(..confirmed) {
+            let _ = sender.send(());
+        }
+        if self.is_serving(now) {
+            self.atomic.primary.grants = self.held_grants();
+        }
+    }
+
+    /// Whether this node is the primary, in its own view.
+    pub fn is_primary(&self) -> bool {
+        self.limits.is_primary_candidate && self.view().primary == Some(self.origin())
+    }
+
+    /// The name of the primary, in this node's view.
+    pub fn primary(&self) -> Option<&NodeId> {
+        let view = self.view();
+        view.nodes.get(&view.primary?)
+    }
+
+    fn status_of_other_primary(&self) -> PrimaryStatus {
+        match (self.primary(), self.peer_without_primary_mode()) {
+            (Some(node), _) => PrimaryStatus::Elsewhere(node.clone()),
+            (None, Some(peer)) => PrimaryStatus::PreventedBy(peer.member.node.clone()),
+            (None, None) => PrimaryStatus::Pending,
+        }
+    }
+
+    /// Chooses the primary of the current view.
+    pub(super) fn elect_primary(&self) -> Option<Origin> {
+        let me = self
+            .atomic
+            .primary
+            .incarnation
+            .filter(|_| self.limits.is_primary_candidate && self.is_in_view())
+            .map(|incarnation| (incarnation, self.origin()));
+        let (_, oldest) = self
+            .peers_in_view()
+            .filter(|(_, peer)| peer.redis_role.is_candidate)
+            .map(|(origin, peer)| (peer.member.incarnation, origin))
+            .chain(me)
+            .min()?;
+        self.peer_without_primary_mode().is_none().then_some(oldest)
+    }
+
+    fn peer_without_primary_mode(&self) -> Option<&Peer> {
+        let is_older = |version| version < LINK_PROTOCOL_WITH_PRIMARY;
+        self.peers_in_view()
+            .map(|(_, peer)| peer)
+            .find(|peer| peer.known_version.is_some_and(is_older))
+    }
+
+    /// Announces the address of this node's Redis port to its peers.
+    pub fn set_redis_address(&mut self, address: SocketAddr) {
+        self.atomic.primary.redis_address = Some(address);
+        for peer in self.linked_peers() {
+            self.send_redis_role(peer);
+        }
+    }
+
+    /// The Redis ports of the peers in this node's view.
+    pub fn redis_addresses(&self) -> impl Iterator<Item = (&NodeId, SocketAddr)> {
+        self.peers_in_view()
+            .filter_map(|(_, peer)| Some((&peer.member.node, peer.redis_role.address?)))
+    }
+
+    pub(crate) fn send_redis_role(&mut self, to: Origin) {
+        let role = RedisRole {
+            is_candidate: self.limits.is_primary_candidate,
+            address: self.atomic.primary.redis_address,
+        };
+        if let Some(peer) = self.peers.get_mut(to)
+            && peer.link.version >= LINK_PROTOCOL_WITH_PRIMARY
+            && role != RedisRole::default()
+        {
+            peer.outbox.send(&Frame::RedisRole(role));
+            self.has_output = true;
+        }
+    }
+
+    pub(crate) fn handle_redis_role(&mut self, from: Origin, role: RedisRole) {
+        if let Some(peer) = self.peers.get_mut(from) {
+            peer.redis_role = role;
+            self.invalidate_view();
+        }
+    }
+}
