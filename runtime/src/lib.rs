@@ -185,7 +185,7 @@ pub mod disk {
 }
 
 pub use bytes::Bytes;
-pub use config::{Config, ConfigError};
+pub use config::{Config, ConfigError, RespMode};
 pub use game::actors;
 pub use game::disconnect_reason::DisconnectReason;
 pub use game::leaderboard::{Leaderboard, LeaderboardEntry};

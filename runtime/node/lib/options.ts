@@ -46,6 +46,8 @@ export interface NodeOptions {
   voters?: string[];
   /** Enables the server for Redis clients. See `docs/redis-protocol.md`. */
   resp?: {
+    /** With `"primary"`, all nodes act as one Redis. See `docs/primary-mode.md`. Default `"local"`. */
+    mode?: "local" | "primary";
     /** An `ip:port` or a port range. Without a password it must be a loopback address. */
     listen?: string;
     unixSocket?: string;

@@ -33,7 +33,7 @@ use headcount_presence::limits::{Limits, MAX_VOTERS};
 pub use error::{Advice, ConfigError, Source};
 pub use layers::Layers;
 pub use redis::{DESCRIBED, RedisConfig};
-pub use resp::RespConfig;
+pub use resp::{RespConfig, RespMode};
 
 /// The default listen address, which is reachable only from this machine.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:7946";
@@ -343,6 +343,7 @@ impl Config {
         limits.grace = self.grace;
         limits.gossip_interval = self.gossip_interval;
         limits.home_requires = self.home_requires;
+        limits.is_primary_candidate = self.resp.mode == RespMode::Primary;
         limits.voters = self.voter_ids().unwrap_or_default();
         limits
     }

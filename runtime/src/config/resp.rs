@@ -17,6 +17,8 @@ use super::{Config, ConfigError};
 #[derive(Clone, PartialEq)]
 #[non_exhaustive]
 pub struct RespConfig {
+    /// Where the commands of Redis clients are executed. Default [`RespMode::Local`].
+    pub mode: RespMode,
     /// The `ip:port` or port range to listen on. Without a password, it must be a loopback address.
     pub listen: Option<String>,
     /// The path of a Unix socket to listen on.
@@ -40,9 +42,33 @@ pub struct RespConfig {
     pub idle_timeout: Duration,
 }
 
+/// Where the commands of Redis clients are executed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RespMode {
+    /// On the client's node, except for atomic commands. Clients at different nodes see eventually
+    /// consistent data.
+    #[default]
+    Local,
+    /// On the primary, which is one of the nodes with this mode. Clients at all such nodes see one
+    /// Redis, and can use scripts and `WATCH`.
+    Primary,
+}
+
+impl RespMode {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        match text {
+            "local" => Some(Self::Local),
+            "primary" => Some(Self::Primary),
+            _ => None,
+        }
+    }
+}
+
 impl Default for RespConfig {
     fn default() -> Self {
         Self {
+            mode: RespMode::default(),
             listen: None,
             unix_socket: None,
             password: None,
@@ -59,6 +85,7 @@ impl Default for RespConfig {
 impl fmt::Debug for RespConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RespConfig")
+            .field("mode", &self.mode)
             .field("listen", &self.listen)
             .field("unix_socket", &self.unix_socket)
             .field("password", &self.password.as_ref().map(|_| ".."))
@@ -132,6 +159,11 @@ impl RespConfig {
                 },
                 "set",
                 "unset, because this binary was built without the feature `resp`",
+            ),
+            _ if self.mode == RespMode::Primary && cfg!(not(feature = "resp")) => (
+                "resp.mode",
+                "\"primary\"",
+                "\"local\", because this binary was built without the feature `resp`",
             ),
             _ => return Ok(()),
         };

@@ -13,9 +13,9 @@ use headcount_cluster::{ClusterKey, KeyMode};
 use headcount_presence::HomeRequires;
 use headcount_presence::limits::MAX_CONFIGURABLE_MESSAGE_BYTES;
 
-use super::Config;
 use super::error::ConfigError;
 use super::redis::{DESCRIBED, is_redis_url, redact_url};
+use super::{Config, RespMode};
 
 /// The prefix of every environment variable.
 pub(super) const VARIABLE_PREFIX: &str = "HEADCOUNT_";
@@ -109,6 +109,10 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting {
         key: "voters",
         field: Field::Texts(|c| &mut c.voters),
+    },
+    Setting {
+        key: "resp.mode",
+        field: Field::RespMode(|c| &mut c.resp.mode),
     },
     Setting {
         key: "resp.listen",
@@ -315,6 +319,7 @@ enum Field {
     Bool(fn(&mut Config) -> &mut bool),
     Duration(fn(&mut Config) -> &mut Duration, Option<(u64, u64)>),
     HomeRequires(fn(&mut Config) -> &mut HomeRequires),
+    RespMode(fn(&mut Config) -> &mut RespMode),
     Backend(fn(&mut Config) -> &mut Option<String>),
     U16(fn(&mut Config) -> &mut Option<u16>),
     Count(fn(&mut Config) -> &mut usize, (usize, usize)),
@@ -428,6 +433,10 @@ impl Setting {
                 let requires = parse_text(value).and_then(|text| text.parse().ok());
                 *field(config) = requires.ok_or_else(|| invalid("\"any\" or \"majority\""))?;
             }
+            Field::RespMode(field) => {
+                let mode = parse_text(value).and_then(|text| RespMode::parse(&text));
+                *field(config) = mode.ok_or_else(|| invalid("\"local\" or \"primary\""))?;
+            }
             Field::Backend(field) => {
                 let given = parse_text(value).ok_or_else(|| invalid(BACKENDS))?;
                 *field(config) = match given.as_str() {
@@ -503,6 +512,7 @@ impl Setting {
             | Field::U16(_)
             | Field::Texts(_)
             | Field::HomeRequires(_)
+            | Field::RespMode(_)
             | Field::Backend(_)
             | Field::Bool(_) => Ok(()),
         }

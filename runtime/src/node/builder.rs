@@ -7,7 +7,7 @@ use std::time::Duration;
 use headcount_cluster::ClusterKey;
 use headcount_presence::HomeRequires;
 
-use crate::config::Config;
+use crate::config::{Config, RespMode};
 
 /// Configures and starts a node.
 #[derive(Debug, Clone)]
@@ -72,6 +72,13 @@ impl NodeBuilder {
     /// address unless the [configuration](Config::resp) has a password.
     pub fn resp(mut self, address: impl Into<String>) -> Self {
         self.config.resp.listen = Some(address.into());
+        self
+    }
+
+    /// Sets where the commands of Redis clients are executed. Choose [`RespMode::Primary`] for
+    /// programs that were written for Redis.
+    pub fn resp_mode(mut self, mode: RespMode) -> Self {
+        self.config.resp.mode = mode;
         self
     }
 

@@ -94,6 +94,10 @@ pub(crate) struct NodeArgs {
     /// password in `HEADCOUNT_RESP_PASSWORD` or the configuration file [default: disabled]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) resp_listen: Option<String>,
+    /// Where the commands of Redis clients are executed. With `primary`, all nodes act as one Redis,
+    /// with Lua and transactions [default: local]
+    #[arg(long, value_name = "local|primary")]
+    pub(crate) resp_mode: Option<String>,
     /// Exit if no seed is reached, instead of continuing alone
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) require_join: Option<String>,

@@ -164,7 +164,9 @@ impl Connection<'_> {
     /// executed.
     fn abandon_blocked(&mut self) {
         let session = &mut self.session;
-        if session.abandon_blocked() && (self.parser.has_request() || self.parser.backlog() > 0) {
+        if session.abandon_blocked(&mut self.parser)
+            && (self.parser.has_request() || self.parser.backlog() > 0)
+        {
             let reason = "was blocked when its connection ended, so the commands that it sent \
                           later were not executed";
             session

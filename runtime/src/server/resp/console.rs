@@ -69,6 +69,9 @@ pub(super) fn check_allowed(command: &commands::CommandSpec, args: Args<'_>) -> 
         _ if command.has_flag(CommandFlags::CONNECTION) => {
             "needs a connection of its own, which the console does not have; use the Redis port"
         }
+        _ if command.has_flag(CommandFlags::PRIMARY_ONLY) => {
+            "is executed only by the primary; use the Redis port of a node in primary mode"
+        }
         _ => return Ok(()),
     };
     Err(format!("ERR '{name}' {reason}").into())

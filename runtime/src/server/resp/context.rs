@@ -10,8 +10,10 @@ use headcount_presence::internal::{AtomicCommand, AtomicReply, Edit};
 use rand::rngs::SmallRng;
 
 use super::ServerState;
+use super::blocking::Blocked;
+use super::database::Database;
 use super::error::RespResult;
-use super::replies::{Protocol, ReplyWriter};
+use super::replies::{Protocol, ReplyWriter, ToResp};
 
 /// The arguments after the command name. Their number has been checked against the command's arity.
 pub(super) type Args<'a> = &'a [&'a [u8]];
@@ -28,7 +30,14 @@ pub(super) struct CommandContext<'a, S> {
     pub(super) out: &'a mut ReplyWriter,
     pub(super) rng: &'a mut SmallRng,
     pub(super) server: &'a Arc<ServerState>,
+    #[allow(dead_code)]
+    pub(super) database: Database,
+    /// Whether the primary executes the command. It must then finish without deferring anything,
+    /// because it may be part of a script or transaction.
+    pub(super) is_primary: bool,
     pub(super) deferred: &'a mut Option<Deferred>,
+    /// `None` where a command cannot block.
+    pub(super) blocked: Option<&'a mut Option<Blocked>>,
 }
 
 /// The deferred part of a command. It runs without the lock, and the client's next command waits
@@ -70,13 +79,35 @@ impl WriteContext<'_> {
         Ok(())
     }
 
+    /// Blocks the client until a key changes, and then executes the command again. Where commands
+    /// cannot block, sends `reply` instead.
+    #[allow(dead_code)]
+    pub(super) fn block_or(self, blocked: Blocked, reply: impl ToResp) -> RespResult {
+        let Some(slot) = self.blocked else {
+            return self.out.put(reply);
+        };
+        *slot = Some(blocked);
+        Ok(())
+    }
+
+    /// Executes an atomic command on the primary, which this node must be.
+    #[inline]
+    pub(super) fn execute_now(&mut self, command: &AtomicCommand) -> RespResult<AtomicReply> {
+        debug_assert!(self.is_primary);
+        Ok(self.state.execute_as_primary(command, self.now)?)
+    }
+
     /// Executes a command on the key's home node, immediately if that is this node.
     #[inline]
     pub(super) fn execute_atomic(
-        self,
+        mut self,
         command: AtomicCommand,
         reply: impl FnOnce(&mut ReplyWriter, AtomicReply) -> RespResult + 'static,
     ) -> RespResult {
+        if self.is_primary {
+            let result = self.execute_now(&command)?;
+            return reply(self.out, result);
+        }
         match self.state.try_reply_locally(&command, self.now)? {
             Some(result) => reply(self.out, result),
             None => self.deferred(async move |server, out| {

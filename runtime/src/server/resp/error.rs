@@ -12,7 +12,20 @@ pub(super) type RespResult<T = ()> = Result<T, ErrorReply>;
 pub(super) struct ErrorReply(pub(super) Cow<'static, str>);
 
 impl ErrorReply {
-    pub(super) const SYNTAX: Self = Self(Cow::Borrowed("ERR syntax error"));
+    pub(super) const SYNTAX: Self = Self::new("ERR syntax error");
+
+    pub(super) const fn new(message: &'static str) -> Self {
+        Self(Cow::Borrowed(message))
+    }
+
+    pub(super) fn needs_primary_mode(command: &str) -> Self {
+        // Clients recognize this prefix and fall back to working without the command.
+        format!(
+            "ERR unknown command '{command}': it needs primary mode. Start the nodes with \
+             --resp-mode primary, or set resp.mode = \"primary\""
+        )
+        .into()
+    }
 
     pub(super) fn wrong_arity(command: &str) -> Self {
         Error::WrongArity {

@@ -9,22 +9,28 @@
 //! - `parser`: request parsing; `replies`, `error`, `output`: reply encoding and buffering
 //! - `error_log`: logging of error replies
 //! - `session`: per-client state and dispatch; `transaction`: `MULTI`; `subscriptions`: pub/sub
+//! - `primary/`: primary mode; `watch`: `WATCH`; `failover_events`: `+switch-master`
+//! - `blocking`: blocking commands other than list pops; `database`: numbered databases
 //! - `commands/`: the command table, and one file per command family; `context`: the command
 //!   context
 //! - `sorted_index`: indexes of sorted sets
 //! - `console`: execution of table commands for the console
 
 mod auth;
+mod blocking;
 mod clients;
 mod commands;
 mod connection;
 pub(crate) mod console;
 mod context;
+mod database;
 mod error;
 mod error_log;
+mod failover_events;
 mod listener;
 mod output;
 mod parser;
+mod primary;
 mod replies;
 mod session;
 mod sorted_index;
@@ -32,6 +38,7 @@ mod subscriptions;
 #[cfg(test)]
 mod tests;
 mod transaction;
+mod watch;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,11 +51,13 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::auth::Users;
+use self::blocking::Waiters;
 use self::clients::{ClientRegistry, DisconnectReason};
 use self::error_log::ErrorLog;
 use self::listener::RespListener;
 use self::sorted_index::SortedIndexes;
-use crate::config::{Config, RespConfig};
+use self::watch::WatchedKeys;
+use crate::config::{Config, RespConfig, RespMode};
 use crate::node::{FINISH_DEADLINE, FLUSH_INTERVAL, Node, NodeError};
 
 /// The Redis version whose replies the node matches.
@@ -68,6 +77,11 @@ struct ServerState {
     users: Users,
     clients: ClientRegistry,
     indexes: SortedIndexes,
+    waiters: Waiters,
+    watched: WatchedKeys,
+    is_primary_mode: bool,
+    /// Whether the primary has executed commands that this node's stream is not ordered after yet.
+    has_forwarded: AtomicBool,
     error_log: ErrorLog,
     started_at: Instant,
     is_leaving: AtomicBool,
@@ -84,6 +98,10 @@ impl ServerState {
             users: Users::new(&config.resp),
             clients: ClientRegistry::default(),
             indexes: SortedIndexes::default(),
+            waiters: Waiters::default(),
+            watched: WatchedKeys::default(),
+            is_primary_mode: config.resp.mode == RespMode::Primary,
+            has_forwarded: AtomicBool::new(false),
             error_log: ErrorLog::new(node.me().node),
             started_at: Instant::now(),
             is_leaving: AtomicBool::new(false),
@@ -112,8 +130,9 @@ impl ServerState {
 pub(crate) struct RespServer {
     state: Arc<ServerState>,
     tasks: JoinSet<()>,
-    /// Not among `tasks`, because remote consoles are still served while the node leaves.
-    _console: JoinSet<()>,
+    /// Not among `tasks`, because remote consoles and other nodes are still served while the node
+    /// leaves.
+    _services: JoinSet<()>,
     _workers: DropGuard,
 }
 
@@ -135,12 +154,26 @@ impl RespServer {
         tasks.spawn_local(async move { for_eviction.indexes.evict_idle().await });
         let (commands, queue) = mpsc::unbounded_channel();
         node.resp.console.get_or_init(|| commands);
-        let mut console = JoinSet::new();
-        console.spawn_local(console::serve(Arc::clone(&state), queue, shutdown.clone()));
+        let mut services = JoinSet::new();
+        services.spawn_local(console::serve(Arc::clone(&state), queue, shutdown.clone()));
+        if state.is_primary_mode {
+            services.spawn_local(primary::service::serve(Arc::clone(&state)));
+            let server = Arc::clone(&state);
+            services.spawn_local(async move { watch::sweep(&server).await });
+        }
+        if let Some(mut address) = node.resp.address.get().copied() {
+            if address.ip().is_unspecified() {
+                address.set_ip(node.me().addr.ip());
+            }
+            node.shared
+                .write_topics(|state| state.set_redis_address(address));
+            let server = Arc::clone(&state);
+            tasks.spawn_local(async move { failover_events::announce(&server, address).await });
+        }
         Ok(Self {
             state,
             tasks,
-            _console: console,
+            _services: services,
             _workers: shutdown.drop_guard(),
         })
     }

@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::error::ErrorReply;
@@ -54,6 +55,9 @@ pub(super) struct RequestParser {
     first_arg: usize,
     /// A protocol error that follows the complete requests. Nothing after it can be parsed.
     malformed: Option<ErrorReply>,
+    /// Arguments that replace those of the first request, by their index after the command name.
+    replaced_args: Vec<(usize, Bytes)>,
+    popped: u64,
 }
 
 impl RequestParser {
@@ -84,17 +88,44 @@ impl RequestParser {
     /// The next complete request.
     #[inline]
     pub(super) fn front(&self) -> Option<Argv<'_>> {
-        Some(
-            self.args[self.complete.front()?.clone()]
-                .iter()
-                .map(|arg| &self.buffer[arg.clone()])
-                .collect(),
-        )
+        let mut request = self.request(self.complete.front()?);
+        for (index, value) in &self.replaced_args {
+            if let Some(arg) = request.get_mut(index.saturating_add(1)) {
+                *arg = value;
+            }
+        }
+        Some(request)
+    }
+
+    /// All complete requests.
+    pub(super) fn requests(&self) -> impl Iterator<Item = Argv<'_>> {
+        let rest = self.complete.iter().skip(1);
+        self.front()
+            .into_iter()
+            .chain(rest.map(|args| self.request(args)))
+    }
+
+    #[inline]
+    fn request(&self, args: &Range<usize>) -> Argv<'_> {
+        let args = self.args[args.clone()].iter();
+        args.map(|arg| &self.buffer[arg.clone()]).collect()
+    }
+
+    /// Replaces arguments of the next request.
+    pub(super) fn replace_args(&mut self, args: Vec<(usize, Bytes)>) {
+        self.replaced_args.extend(args);
     }
 
     #[inline]
     pub(super) fn pop(&mut self) {
         self.complete.pop_front();
+        self.replaced_args.clear();
+        self.popped += 1;
+    }
+
+    /// The number of requests that were consumed so far.
+    pub(super) fn popped(&self) -> u64 {
+        self.popped
     }
 
     /// Parses more requests, once the previous ones have been consumed.

@@ -95,6 +95,14 @@ impl ReplyWriter {
         }
     }
 
+    /// Writes a command as a client sends it.
+    pub(super) fn request(&mut self, name: &[u8], args: &[&[u8]]) {
+        self.array(1 + args.len());
+        for arg in std::iter::once(&name).chain(args) {
+            self.line(b'$', arg.len()).raw(arg).raw(b"\r\n");
+        }
+    }
+
     /// The offset at which the next reply begins.
     pub(super) fn mark(&self) -> usize {
         self.output.tail.len()

@@ -4,27 +4,33 @@
 //! state lock, up to the first that has to wait for another node.
 
 use std::future::poll_fn;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::LocalBoxFuture;
-use headcount_cluster::WallMs;
+use headcount_cluster::{NodeId, WallMs};
 use headcount_presence::core::State;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 
 use super::ServerState;
+use super::blocking::{Blocked, Waiter};
 use super::clients::{Client, ClientGuard};
 use super::commands::{self, CommandFlags, CommandHandler, CommandSpec};
 use super::context::{Args, CommandContext, Deferred};
+use super::database::Database;
 use super::error::{ErrorReply, RespResult};
 use super::output::LARGE_BYTES;
 use super::parser::{ParseLimits, RequestParser};
-use super::replies::ReplyWriter;
+use super::primary::Routing;
+use super::replies::{NullArray, ReplyWriter};
 use super::subscriptions::Subscriptions;
 use super::transaction::{self, Transaction};
+use super::watch::WatchGuard;
 use crate::game::leaderboard::LiveIndex;
 
 /// The maximum number of commands in a batch.
@@ -45,6 +51,9 @@ const PRE_AUTH_LIMITS: ParseLimits = ParseLimits {
 /// The client id of the console. Those of Redis clients begin at 1.
 const CONSOLE_ID: u64 = 0;
 
+/// The client id of the sessions that execute forwarded commands.
+const PEER_ID: u64 = u64::MAX;
+
 #[allow(clippy::struct_excessive_bools)] // they are independent of each other
 pub(super) struct Session {
     pub(super) server: Arc<ServerState>,
@@ -62,14 +71,42 @@ pub(super) struct Session {
     /// Whether the client may believe that it watches keys. Its next `EXEC` executes nothing.
     pub(super) is_watch_refused: bool,
     pub(super) transaction: Option<Transaction>,
+    pub(super) watch: Option<WatchGuard>,
+    pub(super) database: Database,
+    pub(super) routing: Routing,
+    /// Whether this node is executing the current command as the primary.
+    pub(super) is_primary: bool,
+    /// False inside transactions and scripts, and in the console.
+    pub(super) can_block: bool,
     pub(super) subscriptions: Subscriptions,
     pub(super) deferred: Option<Deferred>,
+    /// What the next request waits for, if its last attempt has just found nothing.
+    pub(super) blocked: Option<Blocked>,
+    waiter: Option<Rc<Waiter>>,
+    pending_step: Option<LocalBoxFuture<'static, Step>>,
+    finished_step: Option<Step>,
+    /// The size of the output at which no more commands run.
+    max_output_bytes: usize,
     /// Holds back the output until all nodes know of the client's subscriptions.
     pub(super) pending_subscribe: Option<LocalBoxFuture<'static, ()>>,
     /// The name of the most recently started command.
     command: &'static str,
     is_node_ready: bool,
-    rng: SmallRng,
+    pub(super) rng: SmallRng,
+}
+
+/// The result of a wait during which the next requests stay in the parser, because they may have to
+/// be attempted again.
+#[derive(Default)]
+pub(super) struct Step {
+    /// The number of requests that are answered.
+    pub(super) consumed: usize,
+    pub(super) replies: Bytes,
+    /// What the request after them waits for.
+    pub(super) blocked: Option<Blocked>,
+    pub(super) database: Option<Database>,
+    /// The first command of the batch, if the wait was for the primary's reply.
+    pub(super) forwarded: Option<&'static CommandSpec>,
 }
 
 /// Which replies the client wants, as set by `CLIENT REPLY`.
@@ -97,8 +134,38 @@ impl Session {
         ));
         Self {
             unauthenticated_since: None,
+            can_block: false,
             ..Self::for_client(server, &client)
         }
+    }
+
+    /// Creates a session for the commands that another node forwards.
+    pub(super) fn for_peer(
+        server: &Arc<ServerState>,
+        node: &NodeId,
+        max_output_bytes: usize,
+    ) -> Self {
+        let peer = server
+            .node
+            .member_details()
+            .into_iter()
+            .find(|peer| peer.member.node == *node);
+        let client = Arc::new(Client::new(
+            PEER_ID,
+            peer.map(|peer| peer.member.addr),
+            None,
+            max_output_bytes,
+        ));
+        client.info.lock().name = format!("forwarded-by-{node}");
+        let mut session = Self {
+            unauthenticated_since: None,
+            // Only a ready node can be the primary.
+            is_node_ready: true,
+            max_output_bytes,
+            ..Self::for_client(server, &client)
+        };
+        session.routing.forwarded_by = Some(node.clone());
+        session
     }
 
     fn for_client(server: &Arc<ServerState>, client: &Arc<Client>) -> Self {
@@ -113,8 +180,18 @@ impl Session {
             is_select_refused: false,
             is_watch_refused: false,
             transaction: None,
+            watch: None,
+            database: Database::default(),
+            routing: Routing::default(),
+            is_primary: false,
+            can_block: true,
             subscriptions: Subscriptions::new(server, client),
             deferred: None,
+            blocked: None,
+            waiter: None,
+            pending_step: None,
+            finished_step: None,
+            max_output_bytes: server.settings.max_unread_bytes,
             pending_subscribe: None,
             command: "",
             is_node_ready: false,
@@ -148,7 +225,7 @@ impl Session {
     pub(super) fn is_output_full(&self) -> bool {
         self.out.output.len()
             > if self.is_authenticated() {
-                self.server.settings.max_unread_bytes
+                self.max_output_bytes
             } else {
                 LARGE_BYTES
             }
@@ -159,7 +236,7 @@ impl Session {
     }
 
     pub(super) fn is_waiting(&self) -> bool {
-        self.deferred.is_some() || self.is_subscribe_pending()
+        self.deferred.is_some() || self.pending_step.is_some() || self.is_subscribe_pending()
     }
 
     pub(super) fn can_execute(&self) -> bool {
@@ -167,18 +244,92 @@ impl Session {
     }
 
     fn can_continue(&self) -> bool {
-        !self.is_closed && self.deferred.is_none() && !self.is_output_full()
+        !self.is_closed
+            && self.deferred.is_none()
+            && self.pending_step.is_none()
+            && !self.is_output_full()
     }
 
     /// Ends the session if it is blocked, and returns whether it was. An element in flight is
     /// returned to its list.
-    pub(super) fn abandon_blocked(&mut self) -> bool {
-        let was_blocked = self
-            .deferred
-            .take_if(|_| self.client.is_blocked())
-            .is_some();
+    pub(super) fn abandon_blocked(&mut self, parser: &mut RequestParser) -> bool {
+        if !self.client.is_blocked() {
+            return false;
+        }
+        let was_waiter = self.pending_step.take().is_some();
+        if was_waiter {
+            self.waiter = None;
+            parser.pop();
+        }
+        let was_blocked = was_waiter | self.deferred.take().is_some();
         self.is_closed |= was_blocked;
         was_blocked
+    }
+
+    /// Discards the transaction and releases the watched keys. The state lock must not be held.
+    pub(super) fn end_transaction(&mut self) {
+        self.transaction = None;
+        self.watch = None;
+        self.is_watch_refused = false;
+    }
+
+    /// Executes no further request until `step` has finished.
+    pub(super) fn start_step(&mut self, step: impl Future<Output = Step> + 'static) {
+        self.pending_step = Some(Box::pin(step));
+    }
+
+    /// Applies the result of a wait. Returns the number of answered requests.
+    fn finish_step(&mut self, step: Step, parser: &mut RequestParser) -> u64 {
+        if let Some(first) = step.forwarded {
+            self.finish_forwarding(first, &step);
+        }
+        if step.consumed > 0 {
+            let mark = self.out.mark();
+            self.out.output.tail.extend_from_slice(&step.replies);
+            self.apply_reply_mode(Some(mark));
+            (0..step.consumed).for_each(|_| parser.pop());
+            self.waiter = None;
+        }
+        self.database = step.database.unwrap_or(self.database);
+        if let Some(blocked) = step.blocked {
+            self.block(blocked, parser);
+        }
+        step.consumed as u64
+    }
+
+    /// Makes the next request wait until another attempt may succeed, or until its timeout.
+    fn block(&mut self, mut blocked: Blocked, parser: &mut RequestParser) {
+        if self.routing.forwarded_by.is_some() {
+            // The client's own node does the waiting.
+            self.blocked = Some(blocked);
+            self.is_closed = true;
+            return;
+        }
+        parser.replace_args(std::mem::take(&mut blocked.replaced_args));
+        let waiter = match &self.waiter {
+            Some(waiter) => Ok(Rc::clone(waiter)),
+            None => Waiter::new(&self.server, blocked).map(Rc::new),
+        };
+        self.waiter = waiter.clone().ok();
+        let client = Arc::clone(&self.client);
+        let mut out = ReplyWriter::new(self.out.protocol);
+        client.is_blocked.store(true, Ordering::Relaxed);
+        self.start_step(async move {
+            let reply = match waiter {
+                Ok(waiter) if waiter.wait().await => None,
+                Ok(_) => Some(out.put(NullArray)),
+                Err(error) => Some(Err(error)),
+            };
+            client.is_blocked.store(false, Ordering::Relaxed);
+            reply.map_or_else(Step::default, |result| {
+                out.finish(0, result);
+                Step {
+                    consumed: 1,
+                    replies: out.output.tail.into(),
+                    ..Step::default()
+                }
+            })
+        });
     }
 
     /// Polls the operations that are waiting for other nodes. Returns whether any completed.
@@ -187,6 +338,13 @@ impl Session {
             .pending_subscribe
             .take_if(|wait| wait.as_mut().poll(context).is_ready())
             .is_some();
+        if let Some(pending) = &mut self.pending_step
+            && let Poll::Ready(step) = pending.as_mut().poll(context)
+        {
+            self.pending_step = None;
+            self.finished_step = Some(step);
+            return true;
+        }
         let Some(deferred) = &mut self.deferred else {
             return is_confirmed;
         };
@@ -223,19 +381,30 @@ impl Session {
             self.is_closed = true;
             return true;
         }
-        let (mut done, mut started_at) = (0, None);
+        let mut started_at = None;
+        let mut done = self
+            .finished_step
+            .take()
+            .map_or(0, |step| self.finish_step(step, parser));
         while self.can_continue() && parser.has_request() {
             if done > 0 && started_at.get_or_insert_with(Instant::now).elapsed() > TIME_SLICE {
                 break;
             }
-            done += self.execute_next(parser);
+            let executed = self.execute_next(parser);
+            done += executed;
+            if executed > 0 {
+                self.waiter = None;
+            }
+            if let Some(blocked) = self.blocked.take() {
+                self.block(blocked, parser);
+            }
         }
         self.server
             .node
             .resp
             .commands
             .fetch_add(done, Ordering::Relaxed);
-        done > 0 || self.deferred.is_some()
+        done > 0 || parser.has_request()
     }
 
     /// Executes one command of the console, and waits until its reply is in the output.
@@ -257,10 +426,12 @@ impl Session {
                     CommandHandler::Read(_) => {
                         shared.read(|state, now| self.run_read(command, args, state, now));
                     }
-                    CommandHandler::Write(_) => shared.write_and_send(|state, now| {
-                        self.run(command, args, state, now);
-                        state.drive_atomic(now);
-                    }),
+                    CommandHandler::Write(_) | CommandHandler::Script(_) => {
+                        shared.write_and_send(|state, now| {
+                            self.run(command, args, state, now);
+                            state.drive_atomic(now);
+                        });
+                    }
                     CommandHandler::Unlocked(run) | CommandHandler::Standalone(run) => {
                         let result = run(self, args);
                         self.out.finish(0, result);
@@ -287,9 +458,6 @@ impl Session {
         };
         let (args, mark) = (&request[1..], self.out.mark());
         let resolved = self.resolve_command(request[0], args);
-        let is_unmuted = resolved
-            .as_ref()
-            .is_ok_and(|command| command.has_flag(CommandFlags::UNMUTED));
         if let Ok(command) = resolved
             && let Some(index) = self.awaited_index(command, args)
         {
@@ -310,30 +478,72 @@ impl Session {
             {
                 transaction::queue(self, command, args)
             }
-            Ok(CommandSpec {
-                name,
-                handler: CommandHandler::Unlocked(run) | CommandHandler::Standalone(run),
-                ..
-            }) => {
-                self.command = name;
-                run(self, args)
-            }
             Ok(command) => {
                 drop(request);
-                let done = self.execute_batch(command, parser);
-                self.apply_reply_mode(Some(mark));
-                return done;
+                return self.execute_resolved(command, parser);
             }
         };
         self.finish_command(request[0], mark, result);
-        self.apply_reply_mode((!is_unmuted).then_some(mark));
+        self.apply_reply_mode(Some(mark));
         drop(request);
         parser.pop();
         1
     }
 
+    fn execute_resolved(
+        &mut self,
+        command: &'static CommandSpec,
+        parser: &mut RequestParser,
+    ) -> u64 {
+        if self.needs_primary(command)
+            && let Some(done) = self.execute_on_primary(command, parser)
+        {
+            return done;
+        }
+        let mark = self.out.mark();
+        let done = match command.handler {
+            CommandHandler::Unlocked(run) | CommandHandler::Standalone(run) => {
+                if self.server.is_primary_mode
+                    && matches!(command.handler, CommandHandler::Standalone(_))
+                {
+                    let server = &self.server;
+                    server
+                        .node
+                        .shared
+                        .write_topics(|state| server.order_after_forwarded(state));
+                }
+                self.run_standalone(command, run, parser);
+                parser.pop();
+                1
+            }
+            CommandHandler::Read(_) | CommandHandler::Write(_) | CommandHandler::Script(_) => {
+                self.execute_batch(command, parser)
+            }
+        };
+        if done > 0 {
+            self.apply_reply_mode((!command.has_flag(CommandFlags::UNMUTED)).then_some(mark));
+        }
+        done
+    }
+
+    /// Runs the next request, whose command does not run under the state lock.
+    pub(super) fn run_standalone(
+        &mut self,
+        command: &CommandSpec,
+        run: fn(&mut Self, Args<'_>) -> RespResult,
+        parser: &RequestParser,
+    ) {
+        let Some(request) = parser.front() else {
+            return;
+        };
+        let mark = self.out.mark();
+        self.command = command.name;
+        let result = run(self, &request[1..]);
+        self.finish_command(request[0], mark, result);
+    }
+
     /// Ends a command: discards its reply, which begins at `mark`, unless the client wants it.
-    fn apply_reply_mode(&mut self, mark: Option<usize>) {
+    pub(super) fn apply_reply_mode(&mut self, mark: Option<usize>) {
         self.reply_mode = match self.reply_mode {
             ReplyMode::On => return,
             ReplyMode::Off => ReplyMode::Off,
@@ -353,9 +563,12 @@ impl Session {
             // A web page can make a browser send HTTP here, with commands in its body.
             self.is_closed =
                 name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:");
-            self.is_watch_refused |= name.eq_ignore_ascii_case(b"watch");
             return Err(commands::unknown_command(name, args));
         };
+        if command.has_flag(CommandFlags::PRIMARY_ONLY) && !self.server.is_primary_mode {
+            self.is_watch_refused |= command.name == "watch";
+            return Err(ErrorReply::needs_primary_mode(command.name));
+        }
         if !command.accepts_arity(args) {
             return Err(ErrorReply::wrong_arity(command.name));
         }
@@ -401,6 +614,19 @@ impl Session {
     /// Returns a sorted index that must be built before the client's next request can run.
     #[inline]
     fn awaited_index(&self, command: &CommandSpec, args: Args<'_>) -> Option<Arc<LiveIndex>> {
+        let may_use_index = command.has_flag(CommandFlags::USES_INDEX)
+            || self.transaction.is_some() && command.name == "exec";
+        let is_forwarded = || {
+            self.needs_primary(command)
+                && self
+                    .server
+                    .node
+                    .shared
+                    .read(|state, _| state.primary().is_some() && !state.is_primary())
+        };
+        if !may_use_index || is_forwarded() {
+            return None;
+        }
         match &self.transaction {
             None => self.unbuilt_index(command, args),
             Some(transaction) if command.name == "exec" => transaction
@@ -422,24 +648,25 @@ impl Session {
     /// Executes a batch. Readers share the lock, so a batch that begins with a read ends before the
     /// first write.
     fn execute_batch(&mut self, first: &'static CommandSpec, parser: &mut RequestParser) -> u64 {
-        let shared = Arc::clone(&self.server.node.shared);
-        if let CommandHandler::Read(_) = first.handler {
-            let is_read =
-                |command: &CommandSpec| matches!(command.handler, CommandHandler::Read(_));
+        let server = Arc::clone(&self.server);
+        let shared = &server.node.shared;
+        let is_local = |session: &Self, command: &CommandSpec| {
+            !command.has_flag(CommandFlags::PRIMARY_ONLY) && !session.needs_primary(command)
+        };
+        if first.is_read() {
+            let is_eligible =
+                |session: &Self, next: &CommandSpec| next.is_read() && is_local(session, next);
             return shared.read(|state, now| {
-                self.run_batch(first, parser, is_read, |session, command, args| {
+                self.run_batch(first, parser, is_eligible, |session, command, args| {
                     session.run_read(command, args, state, now);
                 })
             });
         }
-        let is_data_command = |command: &CommandSpec| {
-            matches!(
-                command.handler,
-                CommandHandler::Read(_) | CommandHandler::Write(_)
-            )
-        };
+        let is_eligible =
+            |session: &Self, next: &CommandSpec| next.takes_lock() && is_local(session, next);
         shared.write_and_send(|state, now| {
-            self.run_batch(first, parser, is_data_command, |session, command, args| {
+            server.order_after_forwarded(state);
+            self.run_batch(first, parser, is_eligible, |session, command, args| {
                 session.run(command, args, state, now);
                 // A blocked pop gets an element before the next command can take it.
                 state.drive_atomic(now);
@@ -447,20 +674,22 @@ impl Session {
         })
     }
 
+    /// Runs `command` and the eligible requests after it. Returns how many were answered.
     #[inline]
-    fn run_batch(
+    pub(super) fn run_batch(
         &mut self,
         mut command: &'static CommandSpec,
         parser: &mut RequestParser,
-        is_eligible: impl Fn(&CommandSpec) -> bool,
+        is_eligible: impl Fn(&Self, &CommandSpec) -> bool,
         mut run: impl FnMut(&mut Self, &CommandSpec, Args<'_>),
     ) -> u64 {
         let mut done = 0;
+        let mut first_script_at = None;
         loop {
             let Some(request) = parser.front() else { break };
             if done > 0 {
                 let is_batchable = |next: &&CommandSpec| {
-                    is_eligible(next)
+                    is_eligible(self, next)
                         && next.accepts_arity(&request[1..])
                         && !next.has_flag(CommandFlags::SLOW)
                 };
@@ -474,11 +703,18 @@ impl Session {
                 };
                 command = next;
             }
+            let is_script = matches!(command.handler, CommandHandler::Script(_));
+            let scripts_since =
+                is_script.then(|| *first_script_at.get_or_insert_with(Instant::now));
             run(self, command, &request[1..]);
             drop(request);
+            if self.blocked.is_some() {
+                break;
+            }
             parser.pop();
             done += 1;
-            if command.has_flag(CommandFlags::SLOW) || !self.can_batch() {
+            let is_overdue = scripts_since.is_some_and(|since| since.elapsed() > TIME_SLICE);
+            if is_overdue || command.has_flag(CommandFlags::SLOW) || !self.can_batch() {
                 break;
             }
         }
@@ -488,7 +724,7 @@ impl Session {
     /// Whether the next command may join the current batch, and so skip
     /// [`resolve_command`](Self::resolve_command).
     #[inline]
-    fn can_batch(&self) -> bool {
+    pub(super) fn can_batch(&self) -> bool {
         !self.is_select_refused && self.reply_mode == ReplyMode::On
     }
 
@@ -505,6 +741,12 @@ impl Session {
         let result = match command.handler {
             CommandHandler::Read(_) => return self.run_read(command, args, state, now),
             CommandHandler::Write(write) => write(self.command_context(command, state, now), args),
+            CommandHandler::Script(run) => {
+                let could_block = std::mem::replace(&mut self.can_block, false);
+                let result = run(self, state, now, args);
+                self.can_block = could_block;
+                result
+            }
             CommandHandler::Unlocked(run) => run(self, args),
             CommandHandler::Standalone(_) => {
                 unreachable!("a command that runs alone is never part of a batch or a transaction")
@@ -514,7 +756,13 @@ impl Session {
     }
 
     #[inline]
-    fn run_read(&mut self, command: &CommandSpec, args: Args<'_>, state: &State, now: WallMs) {
+    pub(super) fn run_read(
+        &mut self,
+        command: &CommandSpec,
+        args: Args<'_>,
+        state: &State,
+        now: WallMs,
+    ) {
         let CommandHandler::Read(read) = command.handler else {
             unreachable!("the caller checked that this is a read command")
         };
@@ -535,7 +783,7 @@ impl Session {
     /// Counts and logs an error reply. Errors of unauthenticated clients are not logged, so that
     /// they cannot fill the log. Nor is `LOADING`, which is normal at startup.
     #[cold]
-    fn record_error(&self, command: &[u8], error: &ErrorReply) {
+    pub(super) fn record_error(&self, command: &[u8], error: &ErrorReply) {
         if self.client.id == CONSOLE_ID {
             return;
         }
@@ -562,6 +810,7 @@ impl Session {
             out,
             rng,
             deferred,
+            blocked,
             ..
         } = self;
         CommandContext {
@@ -571,7 +820,10 @@ impl Session {
             out,
             rng,
             server,
+            database: self.database,
+            is_primary: self.is_primary,
             deferred,
+            blocked: self.can_block.then_some(blocked),
         }
     }
 

@@ -1,21 +1,23 @@
 //! Transactions: `MULTI`, `EXEC` and `DISCARD`.
 //!
-//! Commands that run on the local replica execute under one acquisition of the state lock. An
-//! atomic command may have to wait for its home node, so it must be alone in the transaction, or be
-//! an increment followed by `EXPIRE` of the same key. `EXEC` rejects any other combination before
-//! anything runs.
+//! A transaction executes under one acquisition of the state lock. The primary can execute any mix
+//! of commands that way. In local mode an atomic command may have to wait for its home node, so it
+//! must be alone in the transaction, or be an increment followed by `EXPIRE` of the same key. `EXEC`
+//! rejects any other combination before anything runs.
 
 use std::sync::Arc;
 
+use headcount_cluster::WallMs;
+use headcount_presence::core::State;
 use headcount_presence::integer::parse_integer;
-use headcount_presence::internal::AtomicCommand;
+use headcount_presence::internal::{AtomicCommand, Confirmation, PrimaryStatus};
 use headcount_presence::{Error, Presence as _};
 
-use super::commands::{CommandHandler, CommandSpec, check_database, counters};
+use super::commands::{CommandFlags, CommandHandler, CommandSpec, check_database, counters};
 use super::context::Args;
 use super::error::{ErrorReply, RespResult};
 use super::parser::Argv;
-use super::replies::SimpleString;
+use super::replies::{NullArray, SimpleString};
 use super::session::Session;
 
 /// The maximum number of commands in a transaction. They block the node while they run.
@@ -38,6 +40,10 @@ impl Transaction {
     pub(super) fn commands(&self) -> impl Iterator<Item = (&'static CommandSpec, Argv<'_>)> {
         let queued = self.queued.iter();
         queued.map(|queued| (queued.command, queued.args()))
+    }
+
+    pub(super) fn can_execute(&self) -> bool {
+        !self.is_aborted
     }
 
     pub(super) fn abort(&mut self) {
@@ -65,14 +71,9 @@ pub(super) fn multi(session: &mut Session, _: Args<'_>) -> RespResult {
 pub(super) fn discard(session: &mut Session, _: Args<'_>) -> RespResult {
     session
         .transaction
-        .take()
+        .as_ref()
         .ok_or("ERR DISCARD without MULTI")?;
-    session.is_watch_refused = false;
-    session.out.put(())
-}
-
-pub(super) fn unwatch(session: &mut Session, _: Args<'_>) -> RespResult {
-    session.is_watch_refused = false;
+    session.end_transaction();
     session.out.put(())
 }
 
@@ -90,12 +91,22 @@ pub(super) fn queue(
     }
     let command = command.in_transaction();
     let max_bytes = session.parse_limits().bytes;
+    let is_primary_mode = session.server.is_primary_mode;
+    // The primary cannot change a connection that another node has.
+    let needs_connection = is_primary_mode
+        && command.has_flag(CommandFlags::CONNECTION)
+        && !matches!(command.name, "select" | "unwatch");
     let transaction = session.transaction.get_or_insert_default();
     transaction.bytes += args
         .iter()
         .map(|arg| size_of::<Box<[u8]>>() + arg.len())
         .sum::<usize>();
-    let rejection = if let CommandHandler::Standalone(_) = command.handler {
+    let rejection = if command.has_flag(CommandFlags::PRIMARY_ONLY) && !is_primary_mode {
+        format!(
+            "ERR '{}' inside MULTI needs primary mode (resp.mode); send it separately",
+            command.name
+        )
+    } else if needs_connection || matches!(command.handler, CommandHandler::Standalone(_)) {
         format!(
             "ERR headcount does not support '{}' inside MULTI; send it separately",
             command.name
@@ -122,18 +133,15 @@ pub(super) fn exec(session: &mut Session, _: Args<'_>) -> RespResult {
     let Transaction {
         queued, is_aborted, ..
     } = session.transaction.take().ok_or("ERR EXEC without MULTI")?;
-    let is_watch_refused = std::mem::take(&mut session.is_watch_refused);
+    let is_watch_refused = session.is_watch_refused;
+    session.end_transaction();
     if is_aborted {
         return Err("EXECABORT Transaction discarded because of previous errors.".into());
     }
     if is_watch_refused {
         // Do not send the null reply that signals a changed key, because clients would retry
         // forever.
-        return Err(
-            "EXECABORT Transaction discarded because its WATCH was refused. Use SET key new IFEQ \
-             old"
-            .into(),
-        );
+        return Err("EXECABORT Transaction discarded because its WATCH was refused".into());
     }
     let atomic = queued
         .iter()
@@ -149,14 +157,47 @@ pub(super) fn exec(session: &mut Session, _: Args<'_>) -> RespResult {
     Ok(())
 }
 
-fn run_queued(session: &mut Session, all: &[QueuedCommand]) {
-    let (mark, shared) = (session.out.mark(), Arc::clone(&session.server.node.shared));
-    session.out.array(all.len());
-    shared.write_and_send(|state, now| {
-        for queued in all {
-            session.run(queued.command, &queued.args(), state, now);
+/// Executes the session's transaction if this node is the primary.
+pub(super) fn exec_on_primary(
+    session: &mut Session,
+) -> Result<((), Option<Confirmation>), PrimaryStatus> {
+    let server = Arc::clone(&session.server);
+    // Releasing the keys takes the state lock, so it must happen afterwards.
+    let mut watch = None;
+    let attempt = server.write_as_primary(|state, now| {
+        let queued = session.transaction.take().unwrap_or_default().queued;
+        watch = session.watch.take();
+        if watch
+            .as_ref()
+            .is_some_and(|watch| !server.watched.is_unchanged(watch.ticket))
+        {
+            let mark = session.out.mark();
+            let result = session.out.put(NullArray);
+            return session.out.finish(mark, result);
         }
+        session.is_primary = true;
+        state.replica.begin_transaction();
+        run_all(session, &queued, state, now);
+        state.replica.commit_transaction();
+        session.is_primary = false;
     });
+    drop(watch);
+    attempt
+}
+
+fn run_all(session: &mut Session, all: &[QueuedCommand], state: &mut State, now: WallMs) {
+    session.out.array(all.len());
+    session.can_block = false;
+    for queued in all {
+        session.run(queued.command, &queued.args(), state, now);
+    }
+    session.can_block = true;
+}
+
+fn run_queued(session: &mut Session, all: &[QueuedCommand]) {
+    let mark = session.out.mark();
+    let shared = Arc::clone(&session.server.node.shared);
+    shared.write_and_send(|state, now| run_all(session, all, state, now));
     if let Some(deferred) = &mut session.deferred {
         // Messages may be sent while the command waits, and must not end up inside the array.
         session.out.output.tail.truncate(mark);
@@ -209,7 +250,8 @@ fn mixed_atomic_error(atomic: &CommandSpec) -> ErrorReply {
     format!(
         "EXECABORT Transaction discarded because headcount executes this '{}' on its key's home \
          node. It must be the only command inside MULTI, or an increment that is followed by \
-         EXPIRE key seconds, without NX or another option. Use a pipeline without MULTI",
+         EXPIRE key seconds, without NX or another option. Use a pipeline without MULTI, or \
+         primary mode (resp.mode)",
         atomic.name
     )
     .into()

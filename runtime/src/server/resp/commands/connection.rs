@@ -134,16 +134,21 @@ pub(in crate::server::resp) fn check_database(session: &mut Session, index: &[u8
     Err(rejection)
 }
 
+pub(super) fn set_read_only(session: &mut Session, is_read_only: bool) -> RespResult {
+    session.routing.is_read_only = is_read_only;
+    session.out.put(())
+}
+
 pub(super) fn quit(session: &mut Session, _: Args<'_>) -> RespResult {
     session.is_closed = true;
     session.out.put(())
 }
 
 pub(super) fn reset(session: &mut Session, _: Args<'_>) -> RespResult {
-    session.transaction = None;
+    session.end_transaction();
+    session.routing.is_read_only = false;
     session.reply_mode = ReplyMode::On;
     session.is_select_refused = false;
-    session.is_watch_refused = false;
     session.subscriptions.clear();
     set_protocol(session, Protocol::Resp2);
     session.unauthenticated_since = (!session.server.users.allows_anonymous()).then(Instant::now);

@@ -67,19 +67,22 @@ pub(super) fn flush(session: &mut Session, args: Args<'_>) -> RespResult {
     {
         return Err(ErrorReply::SYNTAX);
     }
-    session.defer(async |server, out| {
+    let as_primary = session.is_primary;
+    session.defer(async move |server, out| {
         let mut cursor = 0;
         loop {
-            cursor = server.node.shared.write_fair(|state, now| {
-                let (found, next) = state.keys(now).scan(cursor, SLICE_ENTRIES);
-                let keys: Vec<Bytes> = found
-                    .into_iter()
-                    .map(|(key, _)| Bytes::copy_from_slice(key))
-                    .collect();
-                keys.iter()
-                    .try_for_each(|key| state.replica.del(&[key], now).map(drop))
-                    .map(|()| next)
-            })?;
+            cursor = server
+                .write_slice(as_primary, |state, now| {
+                    let (found, next) = state.keys(now).scan(cursor, SLICE_ENTRIES);
+                    let keys: Vec<Bytes> = found
+                        .into_iter()
+                        .map(|(key, _)| Bytes::copy_from_slice(key))
+                        .collect();
+                    keys.iter()
+                        .try_for_each(|key| state.replica.del(&[key], now).map(drop))
+                        .map(|()| next)
+                })
+                .await??;
             if cursor == 0 {
                 return out.put(());
             }

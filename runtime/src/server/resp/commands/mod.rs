@@ -37,6 +37,9 @@ mod wait;
 
 use std::sync::LazyLock;
 
+use headcount_cluster::WallMs;
+use headcount_presence::core::State;
+
 pub(super) use self::connection::check_database;
 pub(super) use self::table::COMMANDS;
 pub(super) use self::unsupported::{advice_for, unknown_command};
@@ -62,18 +65,23 @@ pub(super) enum CommandHandler {
     Read(fn(ReadContext<'_>, Args<'_>) -> RespResult),
     /// Runs under the write lock. Only an atomic command may defer work.
     Write(fn(WriteContext<'_>, Args<'_>) -> RespResult),
+    /// Runs on the primary under the write lock, and may run other commands.
+    #[allow(dead_code)]
+    Script(ScriptHandler),
     /// Never takes the lock, so it can also run while a transaction holds it.
     Unlocked(fn(&mut Session, Args<'_>) -> RespResult),
     /// Takes the lock itself, or waits.
     Standalone(fn(&mut Session, Args<'_>) -> RespResult),
 }
 
+type ScriptHandler = fn(&mut Session, &mut State, WallMs, Args<'_>) -> RespResult;
+
 /// The key positions as reported by `COMMAND`: first, last and step.
 #[derive(Clone, Copy)]
 struct KeySpec([i8; 3]);
 
 #[derive(Clone, Copy)]
-pub(super) struct CommandFlags(u16);
+pub(super) struct CommandFlags(u32);
 
 impl CommandFlags {
     pub(super) const BEFORE_AUTH: Self = Self(1);
@@ -91,6 +99,12 @@ impl CommandFlags {
     pub(super) const UNMUTED: Self = Self(128);
     /// It reads or changes the state of the client's connection, so the console cannot execute it.
     pub(super) const CONNECTION: Self = Self(256);
+    /// It is refused in local mode.
+    pub(super) const PRIMARY_ONLY: Self = Self(1 << 9);
+    /// It writes at most one operation, and so needs no transaction markers.
+    pub(super) const ONE_WRITE: Self = Self(1 << 10);
+    /// In primary mode it runs on the primary, although it takes the lock itself.
+    pub(super) const ON_PRIMARY: Self = Self(1 << 11);
 }
 
 impl CommandSpec {
@@ -108,6 +122,20 @@ impl CommandSpec {
     #[inline]
     pub(super) fn is_named(&self, name: &[u8]) -> bool {
         self.name.as_bytes().eq_ignore_ascii_case(name)
+    }
+
+    #[inline]
+    pub(super) fn is_read(&self) -> bool {
+        matches!(self.handler, CommandHandler::Read(_))
+    }
+
+    /// Whether it runs under the state lock, which its caller takes.
+    #[inline]
+    pub(super) fn takes_lock(&self) -> bool {
+        match self.handler {
+            CommandHandler::Read(_) | CommandHandler::Write(_) | CommandHandler::Script(_) => true,
+            CommandHandler::Unlocked(_) | CommandHandler::Standalone(_) => false,
+        }
     }
 
     /// Whether it may read or write keys of the selected database.

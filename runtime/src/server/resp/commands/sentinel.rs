@@ -1,11 +1,13 @@
 //! `SENTINEL` and `ROLE`: client failover to another node.
 //!
 //! Most clients accept multiple addresses only as a list of sentinels, so each ready node acts as a
-//! sentinel that reports itself as the master.
+//! sentinel. It reports the primary as the master, or itself if there is none. Every node accepts
+//! writes, so `ROLE` always says `master`.
 
 use super::arguments::Lowercase;
 use crate::server::resp::context::Args;
 use crate::server::resp::error::{ErrorReply, RespResult, excerpt};
+use crate::server::resp::failover_events::primary_address;
 use crate::server::resp::replies::ReplyWriter;
 use crate::server::resp::session::Session;
 
@@ -24,10 +26,13 @@ pub(super) fn sentinel(session: &mut Session, args: Args<'_>) -> RespResult {
     let local_addr = client
         .local_addr
         .ok_or("ERR a Unix socket has no address to report; connect over TCP")?;
-    let (ip, port) = (
-        local_addr.ip().to_canonical().to_string(),
-        local_addr.port().to_string(),
-    );
+    let master = server
+        .node
+        .shared
+        .read(|state, _| primary_address(state, local_addr))
+        .unwrap_or(local_addr);
+    let ip = master.ip().to_canonical().to_string();
+    let port = master.port().to_string();
     let describe = |out: &mut ReplyWriter| {
         let names = [
             "name",

@@ -14,7 +14,7 @@ use crate::server::resp::context::{Args, ReadContext, WriteContext};
 use crate::server::resp::error::RespResult;
 use crate::server::resp::session::Session;
 use crate::server::resp::subscriptions::ChannelKind::{Channel, Pattern, Shard};
-use crate::server::resp::transaction;
+use crate::server::resp::{transaction, watch};
 
 const NONE: KeySpec = KeySpec([0, 0, 0]);
 const FIRST: KeySpec = KeySpec([1, 1, 1]);
@@ -23,6 +23,9 @@ const ALL: KeySpec = KeySpec([1, -1, 1]);
 const SLOW: &[CommandFlags] = &[CommandFlags::SLOW];
 const USES_INDEX: &[CommandFlags] = &[CommandFlags::USES_INDEX, CommandFlags::SLOW];
 const ANY_DATABASE: &[CommandFlags] = &[CommandFlags::ANY_DATABASE];
+const PRIMARY_ONLY: &[CommandFlags] = &[CommandFlags::PRIMARY_ONLY];
+const ON_PRIMARY: &[CommandFlags] = &[CommandFlags::ON_PRIMARY];
+const ONE_WRITE: &[CommandFlags] = &[CommandFlags::ONE_WRITE];
 const CONNECTION: &[CommandFlags] = &[CommandFlags::CONNECTION];
 const LOADING: &[CommandFlags] = &[CommandFlags::WHILE_LOADING];
 const SUBSCRIBER_MODE: &[CommandFlags] =
@@ -49,21 +52,23 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     read("mget", -2, strings::mget).keys(ALL),
     read("strlen", 2, strings::strlen),
     read("getrange", 4, strings::getrange),
-    write("set", -3, strings::set).atomic_if(strings::is_conditional),
-    write("setex", 4, |call, args| strings::setex(call, args, Seconds)),
-    write("psetex", 4, |call, args| strings::setex(call, args, Ms)),
+    write("set", -3, strings::set)
+        .atomic_if(strings::is_conditional)
+        .with(ONE_WRITE),
+    write("setex", 4, |call, args| strings::setex(call, args, Seconds)).with(ONE_WRITE),
+    write("psetex", 4, |call, args| strings::setex(call, args, Ms)).with(ONE_WRITE),
     write("mset", -3, strings::mset).keys(KeySpec([1, -1, 2])),
     write("getex", -2, strings::getex),
-    atomic("setnx", 3, strings::setnx),
+    atomic("setnx", 3, strings::setnx).with(ONE_WRITE),
     atomic("getset", 3, strings::getset),
     atomic("getdel", 2, strings::getdel),
     atomic("delex", 4, strings::delex),
     atomic("append", 3, strings::append),
     atomic("setrange", 4, strings::setrange),
-    atomic("incr", 2, counters::increment),
-    atomic("decr", 2, counters::increment),
-    atomic("incrby", 3, counters::increment),
-    atomic("decrby", 3, counters::increment),
+    atomic("incr", 2, counters::increment).with(ONE_WRITE),
+    atomic("decr", 2, counters::increment).with(ONE_WRITE),
+    atomic("incrby", 3, counters::increment).with(ONE_WRITE),
+    atomic("decrby", 3, counters::increment).with(ONE_WRITE),
     // Keys
     read("exists", -2, keys::exists).keys(ALL),
     read("touch", -2, keys::exists).keys(ALL),
@@ -74,8 +79,8 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     read("dbsize", 1, keys::dbsize).keys(NONE).with(SLOW),
     write("del", -2, keys::del).keys(ALL).with(SLOW),
     write("unlink", -2, keys::del).keys(ALL).with(SLOW),
-    standalone("flushdb", -1, keys::flush),
-    standalone("flushall", -1, keys::flush),
+    standalone("flushdb", -1, keys::flush).with(ON_PRIMARY),
+    standalone("flushall", -1, keys::flush).with(ON_PRIMARY),
     read("ttl", 2, |call, args| expiry::ttl(call, args, Seconds)),
     read("pttl", 2, |call, args| expiry::ttl(call, args, Ms)),
     read("expiretime", 2, |call, args| {
@@ -104,11 +109,11 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     read("hstrlen", 3, hashes::hstrlen),
     read("hrandfield", -2, hashes::hrandfield).with(SLOW),
     read("hscan", -3, scan::hscan).with(SLOW),
-    write("hset", -4, hashes::hset),
-    write("hmset", -4, hashes::hmset),
+    write("hset", -4, hashes::hset).with(ONE_WRITE),
+    write("hmset", -4, hashes::hmset).with(ONE_WRITE),
     write("hdel", -3, hashes::hdel),
-    atomic("hsetnx", 4, hashes::hsetnx),
-    atomic("hincrby", 4, counters::increment),
+    atomic("hsetnx", 4, hashes::hsetnx).with(ONE_WRITE),
+    atomic("hincrby", 4, counters::increment).with(ONE_WRITE),
     // Sets
     read("smembers", 2, sets::smembers).with(SLOW),
     read("sismember", 3, sets::sismember),
@@ -132,7 +137,7 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     read("sintercard", -3, sets::sintercard)
         .keys(NONE)
         .with(SLOW),
-    write("sadd", -3, sets::sadd),
+    write("sadd", -3, sets::sadd).with(ONE_WRITE),
     write("srem", -3, sets::srem),
     write("sinterstore", -3, |call, args| {
         sets::set_op_store(call, args, Intersection)
@@ -155,8 +160,8 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     read("lrange", 4, lists::lrange).with(SLOW),
     read("lindex", 3, lists::lindex).with(SLOW),
     read("lpos", -3, lists::lpos).with(SLOW),
-    write("lpush", -3, |call, args| lists::push(call, args, Left)),
-    write("rpush", -3, |call, args| lists::push(call, args, Right)),
+    write("lpush", -3, |call, args| lists::push(call, args, Left)).with(ONE_WRITE),
+    write("rpush", -3, |call, args| lists::push(call, args, Right)).with(ONE_WRITE),
     write("lpushx", -3, |call, args| lists::pushx(call, args, Left)),
     write("rpushx", -3, |call, args| lists::pushx(call, args, Right)),
     write("ltrim", 4, lists::ltrim).with(SLOW),
@@ -216,13 +221,14 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
         sorted_set_ranges::zremrange(call, args, Score)
     })
     .with(USES_INDEX),
-    atomic("zincrby", 4, sorted_sets::zincrby),
+    atomic("zincrby", 4, sorted_sets::zincrby).with(ONE_WRITE),
     atomic("zpopmin", -2, |call, args| pops::zpop(call, args, false)).with(USES_INDEX),
     atomic("zpopmax", -2, |call, args| pops::zpop(call, args, true)).with(USES_INDEX),
     // Topics
     write("publish", 3, |call, args| {
         pubsub::publish(call, args, Channel)
     })
+    .with(ONE_WRITE)
     .keys(NONE)
     .with(ANY_DATABASE),
     write("spublish", 3, |call, args| {
@@ -293,7 +299,23 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     unlocked("discard", 1, transaction::discard)
         .with(TRANSACTION_CONTROL)
         .with(CONNECTION),
-    unlocked("unwatch", 1, transaction::unwatch)
+    standalone("watch", -2, watch::watch)
+        .keys(ALL)
+        .with(&[CommandFlags::UNQUEUED])
+        .with(PRIMARY_ONLY)
+        .with(ON_PRIMARY)
+        .with(CONNECTION),
+    unlocked("readonly", 1, |session, _| {
+        connection::set_read_only(session, true)
+    })
+    .with(LOADING)
+    .with(CONNECTION),
+    unlocked("readwrite", 1, |session, _| {
+        connection::set_read_only(session, false)
+    })
+    .with(LOADING)
+    .with(CONNECTION),
+    unlocked("unwatch", 1, watch::unwatch)
         .with(LOADING)
         .with(CONNECTION),
     // The server. ioredis asks a subscribed connection for INFO, and without it never restores its
@@ -303,7 +325,9 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     unlocked("command", -1, introspection::command).with(LOADING),
     unlocked("time", 1, server::time).with(LOADING),
     unlocked("role", 1, sentinel::role).with(LOADING),
-    unlocked("sentinel", -2, sentinel::sentinel).with(CONNECTION),
+    standalone("sentinel", -2, sentinel::sentinel)
+        .with(ANY_DATABASE)
+        .with(CONNECTION),
     standalone("save", 1, server::save).with(ANY_DATABASE),
     standalone("wait", 3, wait::wait).with(ANY_DATABASE),
     standalone("waitaof", 4, wait::waitaof).with(ANY_DATABASE),
@@ -339,6 +363,11 @@ const fn atomic(
     handler: fn(WriteContext<'_>, Args<'_>) -> RespResult,
 ) -> CommandSpec {
     write(name, arity, handler).atomic_if(|_| true)
+}
+
+#[allow(dead_code)]
+const fn script(name: &'static str, arity: i8, handler: super::ScriptHandler) -> CommandSpec {
+    CommandSpec::new(name, arity, NONE, CommandHandler::Script(handler)).with(PRIMARY_ONLY)
 }
 
 const fn unlocked(name: &'static str, arity: i8, handler: SessionHandler) -> CommandSpec {

@@ -15,11 +15,6 @@ const UNSUPPORTED: &[(&str, &str)] = &[
          INCR and EXPIRE inside MULTI",
     ),
     (
-        "watch",
-        "other nodes write concurrently. Use SET key new IFEQ old, which runs atomically on the \
-         key's home node",
-    ),
-    (
         "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread* xrevrange \
          xsetid xtrim",
         "headcount has no streams. Use RPUSH and BLPOP for a queue, or PUBLISH",
@@ -94,7 +89,7 @@ pub(in crate::server::resp) fn advice_for(name: &[u8]) -> Option<&'static str> {
 /// The error for a command that is not in the table.
 pub(in crate::server::resp) fn unknown_command(name: &[u8], args: Args<'_>) -> ErrorReply {
     let lower = excerpt(name).to_ascii_lowercase();
-    if matches!(&*lower, "cluster" | "readonly" | "readwrite" | "asking") {
+    if matches!(&*lower, "cluster" | "asking") {
         return "ERR This instance has cluster support disabled. Every node has all keys, so use \
                 a plain client"
             .into();

@@ -1,0 +1,239 @@
+//! Forwarding of a client's commands to the primary.
+//!
+//! A connection has at most one batch in flight, of bounded size, so a slow primary slows the client
+//! down instead of filling a queue. A batch is sent again only if it was certainly not executed, or
+//! if it only reads.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headcount_cluster::{NodeId, codec};
+use serde::{Deserialize, Serialize};
+
+use super::{OUTCOME_UNKNOWN, encode_errors};
+use crate::rpc::RequestError;
+use crate::rpc::transport::Recipients;
+use crate::server::resp::ServerState;
+use crate::server::resp::blocking::Blocked;
+use crate::server::resp::commands::{self, CommandSpec};
+use crate::server::resp::database::Database;
+use crate::server::resp::error::ErrorReply;
+use crate::server::resp::parser::RequestParser;
+use crate::server::resp::replies::{Protocol, ReplyWriter};
+use crate::server::resp::session::{Session, Step};
+use crate::server::resp::watch::{self, WatchHolder, WatchTicket};
+
+/// The name of the requests, which includes the version of their format.
+pub(super) const REQUEST_NAME: &str = "headcount:resp:1";
+
+/// The size at which a batch, or the reply to one, takes no further command.
+const BATCH_BYTES: usize = 256 * 1024;
+
+/// The loss of the primary ends a request much earlier. This covers a reply that was dropped.
+const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
+
+const READ_INTERRUPTED: ErrorReply = ErrorReply::new(
+    "TRYAGAIN the primary crashed or lost contact with this node before it replied; this command \
+     changes nothing, so send it again",
+);
+
+/// The header of a request to the primary.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Request {
+    /// Commands follow, in the Redis protocol.
+    Execute {
+        is_resp3: bool,
+        database: Database,
+        watch: Option<WatchTicket>,
+        /// Whether they are `MULTI` and its queue, and only the reply to `EXEC` is wanted.
+        is_transaction: bool,
+    },
+    Unwatch {
+        token: u64,
+    },
+}
+
+/// The header of the primary's reply. The replies to the executed commands follow.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Reply {
+    /// How many commands were executed, from the first on. A transaction counts as one.
+    pub(super) executed: usize,
+    /// What the next command waits for.
+    pub(super) blocked: Option<Blocked>,
+    pub(super) database: Database,
+}
+
+pub(super) fn batch_bytes(server: &ServerState) -> usize {
+    BATCH_BYTES.min(server.limits.max_message_bytes / 4)
+}
+
+impl Session {
+    /// Sends the next requests to the primary.
+    pub(super) fn forward(
+        &mut self,
+        primary: NodeId,
+        first: &'static CommandSpec,
+        parser: &RequestParser,
+    ) {
+        if first.name == "watch" {
+            watch::guard(self).holder = WatchHolder::Peer(primary.clone());
+        }
+        let (request, batch) = self.encode_batch(first, parser);
+        let server = Arc::clone(&self.server);
+        self.start_step(async move {
+            let requests = server.node.requests().timeout(REPLY_TIMEOUT);
+            let reply = requests.ask_bytes(&primary, REQUEST_NAME, request).await;
+            server.has_forwarded.store(true, Ordering::Release);
+            let step = match reply {
+                Ok(reply) => {
+                    decode_reply(&reply, batch.len()).unwrap_or_else(|| fail_batch(&server, &batch))
+                }
+                Err(error) => handle_failure(&server, &batch, &error),
+            };
+            Step {
+                forwarded: Some(first),
+                ..step
+            }
+        });
+    }
+
+    /// Updates the session after the primary has answered a batch that began with `first`.
+    pub(in crate::server::resp) fn finish_forwarding(
+        &mut self,
+        first: &'static CommandSpec,
+        step: &Step,
+    ) {
+        if step.consumed == 0 && step.blocked.is_none() {
+            return self.await_primary(first);
+        }
+        self.routing.outage = None;
+        match first.name {
+            "exec" => self.end_transaction(),
+            "watch" => watch::guard(self).ticket.commands += 1,
+            _ => {}
+        }
+    }
+
+    /// Returns a request, and the commands that need a reply.
+    fn encode_batch(
+        &self,
+        first: &'static CommandSpec,
+        parser: &RequestParser,
+    ) -> (Vec<u8>, Vec<&'static CommandSpec>) {
+        let mut out = ReplyWriter::default();
+        let header = Request::Execute {
+            is_resp3: self.out.protocol == Protocol::Resp3,
+            database: self.database,
+            watch: self.watch.as_ref().map(|guard| guard.ticket),
+            is_transaction: self.transaction.is_some(),
+        };
+        out.output.tail = codec::encode(&header);
+        if let Some(transaction) = &self.transaction {
+            out.request(b"multi", &[]);
+            for (command, args) in transaction.commands() {
+                out.request(command.name.as_bytes(), &args);
+            }
+            return (out.output.tail, vec![first]);
+        }
+        let mut batch: Vec<&CommandSpec> = Vec::new();
+        for request in parser.requests() {
+            let (name, args) = (request[0], &request[1..]);
+            let command = match batch.last().copied() {
+                None => first,
+                Some(last) => {
+                    let bytes: usize = request.iter().map(|arg| arg.len()).sum();
+                    let has_room = out.mark() + bytes < batch_bytes(&self.server);
+                    match self
+                        .batchable_after(last, name)
+                        .filter(|next| has_room && next.accepts_arity(args))
+                    {
+                        Some(next) => next,
+                        None => break,
+                    }
+                }
+            };
+            out.request(name, args);
+            batch.push(command);
+        }
+        (out.output.tail, batch)
+    }
+
+    /// The command with this name, if it may follow `last` in a forwarded batch.
+    fn batchable_after(
+        &self,
+        last: &'static CommandSpec,
+        name: &[u8],
+    ) -> Option<&'static CommandSpec> {
+        let next = if last.is_named(name) {
+            last
+        } else {
+            commands::find(name)?
+        };
+        (self.can_batch() && last.takes_lock() && next.takes_lock() && self.needs_primary(next))
+            .then_some(next)
+    }
+}
+
+fn decode_reply(reply: &Bytes, sent: usize) -> Option<Step> {
+    let mut replies = &reply[..];
+    let header: Reply = codec::decode_next_versioned(&mut replies).ok()?;
+    (header.executed + usize::from(header.blocked.is_some()) <= sent).then(|| Step {
+        consumed: header.executed,
+        replies: reply.slice_ref(replies),
+        blocked: header.blocked,
+        database: Some(header.database),
+        ..Step::default()
+    })
+}
+
+fn handle_failure(server: &ServerState, batch: &[&CommandSpec], error: &RequestError) -> Step {
+    if let RequestError::TooLarge { bytes, limit } = error {
+        let message = format!(
+            "ERR the command was not executed: it has {bytes} bytes, and at most {limit} can be \
+             forwarded to the primary (max_message_bytes)"
+        );
+        return Step {
+            consumed: 1,
+            replies: encode_errors([&message.into()]),
+            ..Step::default()
+        };
+    }
+    let is_repeatable =
+        matches!(error, RequestError::Lost { .. }) && batch.iter().all(|command| command.is_read());
+    if is_repeatable || !error.may_have_been_executed() {
+        Step::default()
+    } else {
+        fail_batch(server, batch)
+    }
+}
+
+/// Answers the commands of a batch that may have been executed.
+fn fail_batch(server: &ServerState, batch: &[&CommandSpec]) -> Step {
+    server
+        .node
+        .resp
+        .refused
+        .fetch_add(batch.len() as u64, Ordering::Relaxed);
+    let errors = [OUTCOME_UNKNOWN, READ_INTERRUPTED];
+    Step {
+        consumed: batch.len(),
+        replies: encode_errors(
+            batch
+                .iter()
+                .map(|command| &errors[usize::from(command.is_read())]),
+        ),
+        ..Step::default()
+    }
+}
+
+/// Tells the primary that a client no longer watches its keys.
+pub(in crate::server::resp) fn send_unwatch(server: &ServerState, primary: &NodeId, token: u64) {
+    let to = Recipients::Nodes(vec![primary.clone()]);
+    let request = codec::encode(&Request::Unwatch { token });
+    server
+        .node
+        .dispatcher
+        .send_one_way(&to, REQUEST_NAME, &[&request]);
+}

@@ -1,0 +1,326 @@
+//! Primary mode: one node executes the data commands of all Redis clients.
+//!
+//! A session whose node is the primary executes its commands there (this file). Any other session
+//! sends them to the primary in batches (`forward`), where a temporary session executes them
+//! (`service`). A command stays in the client's parser until it is known to have been executed or to
+//! have failed, so one that meets a failover is simply routed again.
+
+pub(super) mod forward;
+pub(super) mod service;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headcount_cluster::backoff::Backoff;
+use headcount_cluster::{NodeId, WallMs};
+use headcount_presence::core::State;
+use headcount_presence::internal::{Confirmation, PrimaryStatus};
+use tokio::time::{Instant, sleep};
+
+use super::commands::{CommandFlags, CommandHandler, CommandSpec};
+use super::context::Args;
+use super::error::{ErrorReply, RespResult};
+use super::parser::RequestParser;
+use super::replies::ReplyWriter;
+use super::session::{ReplyMode, Session, Step};
+use super::{ServerState, transaction};
+use crate::game::lease::RETRY_BACKOFF;
+
+/// The error for commands that were executed, or may have been, by a primary that has failed.
+pub(super) const OUTCOME_UNKNOWN: ErrorReply = ErrorReply::new(
+    "ERR the outcome is unknown: the primary crashed or lost contact with other nodes before it \
+     confirmed the command, which may have been executed and is not retried",
+);
+
+const NO_PRIMARY: ErrorReply = ErrorReply::new(
+    "TRYAGAIN the command was not executed, because no primary could serve within \
+     limits.home_wait; nodes are joining or leaving, or some cannot reach each other",
+);
+
+/// A session whose last failed attempt is older than this starts a new wait for the primary.
+const OUTAGE_GAP: Duration = Duration::from_secs(1);
+
+/// The state that decides where a session's commands are executed.
+#[derive(Default)]
+pub(super) struct Routing {
+    /// Whether the client has sent `READONLY`, and so reads this node's replica.
+    pub(super) is_read_only: bool,
+    /// The client's node, if this session executes forwarded commands.
+    pub(super) forwarded_by: Option<NodeId>,
+    outage: Option<Outage>,
+}
+
+/// A period in which no primary has served this session. Its commands share one deadline, so that a
+/// pipeline does not wait once for each.
+struct Outage {
+    deadline: Instant,
+    last_attempt: Instant,
+    backoff: Backoff,
+}
+
+/// The result of an attempt to execute commands on this node as the primary.
+type Attempt<T> = Result<(T, Option<Confirmation>), PrimaryStatus>;
+
+impl Session {
+    /// Whether a command must be executed by the primary.
+    #[inline]
+    pub(super) fn needs_primary(&self, command: &CommandSpec) -> bool {
+        self.server.is_primary_mode
+            && match command.handler {
+                CommandHandler::Read(_) => !self.routing.is_read_only && command.uses_database(),
+                CommandHandler::Write(_) => command.uses_database(),
+                CommandHandler::Script(_) => true,
+                CommandHandler::Unlocked(_) => false,
+                CommandHandler::Standalone(_) => match &self.transaction {
+                    Some(transaction) => {
+                        command.name == "exec"
+                            && transaction.can_execute()
+                            && !self.is_watch_refused
+                    }
+                    None => command.has_flag(CommandFlags::ON_PRIMARY),
+                },
+            }
+    }
+
+    /// Executes the next requests on the primary, or starts to. Returns how many have finished, or
+    /// `None` if this node should execute the first one as in local mode.
+    pub(super) fn execute_on_primary(
+        &mut self,
+        first: &'static CommandSpec,
+        parser: &mut RequestParser,
+    ) -> Option<u64> {
+        let mark = self.out.mark();
+        let status = match self.attempt(first, parser) {
+            Ok((done, confirmation)) => {
+                self.routing.outage = None;
+                self.finish_batch(done, mark, confirmation);
+                return Some(done);
+            }
+            Err(status) => status,
+        };
+        match status {
+            // The client's own node knows best how to continue.
+            _ if self.routing.forwarded_by.is_some() => self.is_closed = true,
+            PrimaryStatus::Elsewhere(node) => self.forward(node, first, parser),
+            PrimaryStatus::Serving | PrimaryStatus::Pending => self.await_primary(first),
+            PrimaryStatus::Unavailable(error) => self.fail_next(first, &error.into()),
+            PrimaryStatus::PreventedBy(node) if self.requires_primary(first) => {
+                let message = format!(
+                    "ERR '{}' needs a primary, and there is none while {node} runs a release \
+                     before 0.1.3; upgrade all nodes",
+                    first.name
+                );
+                self.fail_next(first, &message.into());
+            }
+            PrimaryStatus::PreventedBy(_) => return None,
+        }
+        Some(0)
+    }
+
+    fn requires_primary(&self, command: &CommandSpec) -> bool {
+        let is_primary_only = |command: &CommandSpec| command.has_flag(CommandFlags::PRIMARY_ONLY);
+        match &self.transaction {
+            None => is_primary_only(command),
+            Some(transaction) => {
+                self.watch.is_some()
+                    || transaction
+                        .commands()
+                        .any(|(command, _)| is_primary_only(command))
+            }
+        }
+    }
+
+    /// Executes one batch if this node is the primary. Returns the number of its commands.
+    fn attempt(&mut self, first: &'static CommandSpec, parser: &mut RequestParser) -> Attempt<u64> {
+        let server = Arc::clone(&self.server);
+        if let CommandHandler::Standalone(run) = first.handler {
+            let attempt = if self.transaction.is_some() {
+                transaction::exec_on_primary(self)?
+            } else {
+                // These commands take the lock themselves. The batch only checks the lease.
+                let ((), confirmation) = server.write_as_primary(|_, _| ())?;
+                drop(confirmation);
+                self.is_primary = true;
+                self.run_standalone(first, run, parser);
+                self.is_primary = false;
+                ((), None)
+            };
+            parser.pop();
+            return Ok((1, attempt.1));
+        }
+        if first.is_read() {
+            let shared = &server.node.shared;
+            let read = shared.read(|state, now| {
+                state.can_read_as_primary(shared.now()).then(|| {
+                    self.run_batch(
+                        first,
+                        parser,
+                        |_, next| next.is_read(),
+                        |session, command, args| {
+                            session.run_read(command, args, state, now);
+                        },
+                    )
+                })
+            });
+            if let Some(done) = read {
+                return Ok((done, None));
+            }
+        }
+        server.write_as_primary(|state, now| {
+            self.is_primary = true;
+            let done = self.run_batch(
+                first,
+                parser,
+                |_, next| next.takes_lock(),
+                |session, command, args| {
+                    session.run_atomically(command, args, state, now);
+                    // A blocked pop gets an element before the next command can take it.
+                    state.drive_atomic(now);
+                },
+            );
+            self.is_primary = false;
+            done
+        })
+    }
+
+    /// Runs a command so that other replicas and the data file get all of its writes or none.
+    #[inline]
+    fn run_atomically(
+        &mut self,
+        command: &CommandSpec,
+        args: Args<'_>,
+        state: &mut State,
+        now: WallMs,
+    ) {
+        if !command.has_flag(CommandFlags::ONE_WRITE) {
+            state.replica.begin_transaction();
+        }
+        self.run(command, args, state, now);
+        state.replica.commit_transaction();
+    }
+
+    /// Holds back the replies since `mark` until the batch is confirmed.
+    fn finish_batch(&mut self, done: u64, mark: usize, confirmation: Option<Confirmation>) {
+        if done == 0 {
+            return;
+        }
+        let is_muted = self.reply_mode != ReplyMode::On;
+        self.apply_reply_mode(Some(mark));
+        let Some(confirmation) = confirmation else {
+            return;
+        };
+        // A blocked command is still in the parser, and is attempted again afterwards.
+        self.blocked = None;
+        let replies = self.out.output.tail.split_off(mark);
+        self.defer(async move |server, out| {
+            if confirmation.await.is_ok() {
+                out.output.tail = replies;
+            } else if !is_muted {
+                server.node.resp.refused.fetch_add(done, Ordering::Relaxed);
+                (0..done).for_each(|_| out.error(&OUTCOME_UNKNOWN));
+            }
+            Ok(())
+        });
+    }
+
+    /// Delays the next attempt, or fails the next request if it has waited long enough.
+    pub(super) fn await_primary(&mut self, command: &'static CommandSpec) {
+        let now = Instant::now();
+        let known = self.routing.outage.take();
+        let outage = known
+            .filter(|outage| now < outage.last_attempt + OUTAGE_GAP)
+            .unwrap_or(Outage {
+                deadline: now + self.server.limits.home_wait,
+                last_attempt: now,
+                backoff: RETRY_BACKOFF,
+            });
+        let outage = self.routing.outage.insert(outage);
+        outage.last_attempt = now;
+        if now >= outage.deadline {
+            return self.fail_next(command, &NO_PRIMARY);
+        }
+        let delay = outage.backoff.next_delay(&mut self.rng);
+        self.start_step(async move {
+            sleep(delay).await;
+            Step::default()
+        });
+    }
+
+    /// Answers the next request with an error, without executing it.
+    fn fail_next(&mut self, command: &'static CommandSpec, error: &ErrorReply) {
+        self.record_error(command.name.as_bytes(), error);
+        let step = Step {
+            consumed: 1,
+            replies: encode_errors([error]),
+            ..Step::default()
+        };
+        match command.name {
+            "exec" => self.end_transaction(),
+            "watch" => self.is_watch_refused = true,
+            _ => {}
+        }
+        self.start_step(async { step });
+    }
+}
+
+impl ServerState {
+    /// Runs `write` under the state lock if this node is the primary and may serve.
+    pub(super) fn write_as_primary<T>(
+        &self,
+        write: impl FnOnce(&mut State, WallMs) -> T,
+    ) -> Attempt<T> {
+        self.node
+            .shared
+            .write_and_send(|state, now| match state.begin_primary_batch(now) {
+                PrimaryStatus::Serving => Ok((write(state, now), state.end_primary_batch(now))),
+                status => Err(status),
+            })
+    }
+
+    /// Performs one step of a long write, such as `FLUSHALL`. With `as_primary`, waits for the lease
+    /// first, and for the confirmation afterwards.
+    pub(super) async fn write_slice<T>(
+        &self,
+        as_primary: bool,
+        write: impl Fn(&mut State, WallMs) -> T,
+    ) -> RespResult<T> {
+        if !as_primary {
+            return Ok(self.node.shared.write_fair(write));
+        }
+        let deadline = Instant::now() + self.limits.home_wait;
+        let mut backoff = RETRY_BACKOFF;
+        loop {
+            match self.write_as_primary(&write) {
+                Ok((result, None)) => return Ok(result),
+                Ok((result, Some(confirmation))) => {
+                    return confirmation.await.map(|()| result).or(Err(OUTCOME_UNKNOWN));
+                }
+                Err(PrimaryStatus::Pending) if Instant::now() < deadline => {
+                    sleep(backoff.next_span()).await;
+                }
+                Err(_) => {
+                    return Err(
+                        "ERR the primary changed before the command was complete; send it again"
+                            .into(),
+                    );
+                }
+            }
+        }
+    }
+
+    /// Orders what this node writes and publishes next after the commands that it has forwarded.
+    #[inline]
+    pub(super) fn order_after_forwarded(&self, state: &mut State) {
+        if self.is_primary_mode && self.has_forwarded.swap(false, Ordering::AcqRel) {
+            state.order_after_primary();
+        }
+    }
+}
+
+fn encode_errors<'a>(errors: impl IntoIterator<Item = &'a ErrorReply>) -> Bytes {
+    let mut out = ReplyWriter::default();
+    errors.into_iter().for_each(|error| out.error(error));
+    out.output.tail.into()
+}

@@ -1,0 +1,176 @@
+//! `WATCH`: optimistic transactions in primary mode.
+//!
+//! The primary keeps the watched keys under a random token, and the client's session keeps a ticket
+//! with that token. `EXEC` succeeds only if the node that executes it has seen every `WATCH` of the
+//! ticket. So after a failover, or whenever else the primary has lost the keys, the transaction
+//! fails as if a key had changed, and the client retries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use headcount_cluster::NodeId;
+use headcount_presence::Watch;
+use parking_lot::Mutex;
+use rand::RngExt as _;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use super::ServerState;
+use super::context::Args;
+use super::error::RespResult;
+use super::primary::forward;
+use super::session::Session;
+
+/// How long the primary watches keys for a client of another node. It would otherwise keep them
+/// forever if the message that releases them were lost.
+const MAX_FORWARDED_AGE: Duration = Duration::from_hours(1);
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Identifies a client's watched keys.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct WatchTicket {
+    pub(super) token: u64,
+    /// The number of `WATCH` commands that the client has sent.
+    pub(super) commands: u64,
+}
+
+/// A session's ticket. Dropping it releases the keys.
+pub(super) struct WatchGuard {
+    server: Arc<ServerState>,
+    pub(super) ticket: WatchTicket,
+    pub(super) holder: WatchHolder,
+}
+
+/// Who must be told when a client stops watching.
+pub(super) enum WatchHolder {
+    ThisNode,
+    Peer(NodeId),
+    /// Nobody: the session executes another node's commands, and that node has the client's guard.
+    None,
+}
+
+impl WatchGuard {
+    pub(super) fn new(server: &Arc<ServerState>, ticket: WatchTicket, holder: WatchHolder) -> Self {
+        Self {
+            server: Arc::clone(server),
+            ticket,
+            holder,
+        }
+    }
+}
+
+impl Drop for WatchGuard {
+    fn drop(&mut self) {
+        if let WatchHolder::Peer(node) = &self.holder {
+            forward::send_unwatch(&self.server, node, self.ticket.token);
+        }
+        // This node may have been the primary for an earlier `WATCH` of the ticket.
+        if !matches!(self.holder, WatchHolder::None) {
+            self.server.watched.release(self.ticket.token);
+        }
+    }
+}
+
+/// The keys that this node watches as the primary, by token.
+///
+/// Creating or dropping a watch takes the state lock, so neither may happen while the table is
+/// locked.
+#[derive(Default)]
+pub(super) struct WatchedKeys(Mutex<BTreeMap<u64, WatchSet>>);
+
+struct WatchSet {
+    watches: BTreeMap<Box<[u8]>, Watch>,
+    commands: u64,
+    /// The client's node, unless it is this one.
+    forwarded_by: Option<NodeId>,
+    since: Instant,
+}
+
+impl WatchedKeys {
+    /// Whether all keys of a ticket are watched here and unchanged. The state lock may be held.
+    pub(super) fn is_unchanged(&self, ticket: WatchTicket) -> bool {
+        let mut context = Context::from_waker(Waker::noop());
+        self.0.lock().get_mut(&ticket.token).is_some_and(|set| {
+            let mut watches = set.watches.values_mut();
+            set.commands == ticket.commands
+                && watches.all(|watch| watch.poll_next_unpin(&mut context).is_pending())
+        })
+    }
+
+    pub(super) fn release(&self, token: u64) {
+        let released = self.0.lock().remove(&token);
+        drop(released);
+    }
+}
+
+/// Releases the keys of other nodes' clients when those nodes cannot do so.
+pub(super) async fn sweep(server: &ServerState) {
+    loop {
+        sleep(SWEEP_INTERVAL).await;
+        let abandoned: Vec<_> = server.node.shared.read(|state, _| {
+            let is_abandoned = |_: &u64, set: &mut WatchSet| {
+                set.forwarded_by.as_ref().is_some_and(|node| {
+                    !state.is_primary()
+                        || state.is_linked(node) != Some(true)
+                        || set.since.elapsed() > MAX_FORWARDED_AGE
+                })
+            };
+            server
+                .watched
+                .0
+                .lock()
+                .extract_if(.., is_abandoned)
+                .collect()
+        });
+        drop(abandoned);
+    }
+}
+
+/// The session's guard, which is created by its first `WATCH`.
+pub(super) fn guard(session: &mut Session) -> &mut WatchGuard {
+    session.watch.get_or_insert_with(|| {
+        let ticket = WatchTicket {
+            token: session.rng.random(),
+            commands: 0,
+        };
+        WatchGuard::new(&session.server, ticket, WatchHolder::ThisNode)
+    })
+}
+
+pub(super) fn watch(session: &mut Session, keys: Args<'_>) -> RespResult {
+    if session.transaction.is_some() {
+        return Err("ERR WATCH inside MULTI is not allowed".into());
+    }
+    // If this command fails, the counts differ, and `EXEC` executes nothing.
+    let ticket = &mut guard(session).ticket;
+    ticket.commands += 1;
+    let token = ticket.token;
+    let table = &session.server.watched.0;
+    let known = table.lock().remove(&token);
+    let mut set = known.unwrap_or_else(|| WatchSet {
+        watches: BTreeMap::new(),
+        commands: 0,
+        forwarded_by: session.routing.forwarded_by.clone(),
+        since: Instant::now(),
+    });
+    for key in keys {
+        if !set.watches.contains_key(*key) {
+            let watch = session.server.presence.watch_with_queue(key, 1)?;
+            set.watches.insert((*key).into(), watch);
+        }
+    }
+    set.commands += 1;
+    table.lock().insert(token, set);
+    session.out.put(())
+}
+
+pub(super) fn unwatch(session: &mut Session, _: Args<'_>) -> RespResult {
+    // Inside `EXEC` there is no guard, whose release would need the state lock.
+    session.watch = None;
+    session.is_watch_refused = false;
+    session.out.put(())
+}
