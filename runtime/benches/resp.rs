@@ -2,7 +2,8 @@
 //!
 //! On few cores `redis-benchmark` is the bottleneck, so the result that counts is the servers' CPU
 //! time per command. Rounds alternate between the servers, and the median is shown. An argument
-//! selects commands by name, or with `leaderboard` only the sorted set of a million members.
+//! selects commands by name, with `leaderboard` only the sorted set of a million members, and with
+//! `primary` only primary mode.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -40,6 +41,10 @@ const WORKLOADS: [(&str, usize); 10] = [
     ("PUBLISH news xxx", 10),
 ];
 
+/// A fixed-window rate limiter. It returns the number of requests and the time left.
+const RATE_LIMITER: &str = "redis.call('SET', KEYS[1], 0, 'EX', ARGV[1], 'NX') \
+    return {redis.call('INCR', KEYS[1]), redis.call('PTTL', KEYS[1])}";
+
 /// Processes that act as one server. Commands go to the first port, subscribers to the last.
 struct Server {
     processes: Vec<Competitor>,
@@ -68,7 +73,8 @@ impl Server {
         .wait_until_ready())
     }
 
-    fn nodes(count: usize) -> Self {
+    /// Starts nodes with the given `--resp-mode`. The first is the oldest, and so the primary.
+    fn nodes(count: usize, mode: &str) -> Self {
         let listens: Vec<String> = (0..count)
             .map(|_| format!("127.0.0.1:{}", free_port()))
             .collect();
@@ -90,8 +96,12 @@ impl Server {
                 "--fleet-size",
                 &count.to_string(),
             ]);
-            Competitor::start(command.args(["--resp-listen", &format!("127.0.0.1:{port}")]))
-                .expect("the program runs")
+            command.args(["--resp-mode", mode]);
+            let process =
+                Competitor::start(command.args(["--resp-listen", &format!("127.0.0.1:{port}")]))
+                    .expect("the program runs");
+            wait_for_reply(*port, "PING", b'+');
+            process
         };
         Self {
             processes: listens.iter().zip(&ports).enumerate().map(start).collect(),
@@ -102,11 +112,7 @@ impl Server {
 
     fn wait_until_ready(self) -> Self {
         for port in &self.ports {
-            let is_ready = |_: &u32| {
-                std::thread::sleep(Duration::from_millis(20));
-                send_command(*port, "DBSIZE").is_ok_and(|(_, first)| first == b':')
-            };
-            (0..3000).find(is_ready).expect("the server becomes ready");
+            wait_for_reply(*port, "DBSIZE", b':');
         }
         self
     }
@@ -199,6 +205,15 @@ impl Server {
     }
 }
 
+/// Repeats a command until its reply begins with the given byte.
+fn wait_for_reply(port: u16, line: &str, expected: u8) {
+    let is_ready = |_: &u32| {
+        std::thread::sleep(Duration::from_millis(20));
+        send_command(port, line).is_ok_and(|(_, first)| first == expected)
+    };
+    (0..3000).find(is_ready).expect("the server becomes ready");
+}
+
 /// A connection, and the first byte of the reply to its command.
 fn send_command(port: u16, line: &str) -> io::Result<(TcpStream, u8)> {
     let (mut stream, mut first) = (TcpStream::connect((Ipv4Addr::LOCALHOST, port))?, [0]);
@@ -219,7 +234,7 @@ fn call(client: &mut BufReader<TcpStream>, line: &str) -> Duration {
 
 /// A sorted set of a million members with names of 19 bytes: memory, first read, reads and trimming.
 fn compare_leaderboard() -> Result<(), Unavailable> {
-    let servers = [Server::redis()?, Server::nodes(1)];
+    let servers = [Server::redis()?, Server::nodes(1, "local")];
     let connect = |server: &Server| {
         let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, server.ports[0]));
         BufReader::new(stream.expect("a connection"))
@@ -280,14 +295,65 @@ fn compare_leaderboard() -> Result<(), Unavailable> {
     Ok(())
 }
 
+/// Stores a script, and returns its digest.
+fn load_script(port: u16, script: &str) -> String {
+    let (stream, kind) = send_command(port, &format!("SCRIPT LOAD \"{script}\"")).expect("a reply");
+    assert_eq!(kind, b'$', "the script is stored");
+    let digest = BufReader::new(stream).lines().nth(1);
+    digest.and_then(Result::ok).expect("a digest")
+}
+
+/// Primary mode: a script on one node, and atomic commands on three.
+fn compare_primary_mode() -> Result<(), Unavailable> {
+    const INCR: &str = "INCR counter:__rand_int__";
+    const ZINCRBY: &str = "ZINCRBY board 1 player:__rand_int__";
+    println!(
+        "\nprimary mode, 50 connections, pipelines of 16: CPU us per command; thousand commands per second"
+    );
+    println!(
+        "{:<40}{:>8}{:>8}  |{:>8}{:>8}{:>8}",
+        "", "Redis", "nodes", "Redis", "nodes", "ratio"
+    );
+    let redis = Server::redis()?;
+    let row = |name: &str, nodes: &Server, command: &str| {
+        let mut samples = [Vec::new(), Vec::new()];
+        for round in 0..2 * ROUNDS {
+            samples[round % 2].push([&redis, nodes][round % 2].measure(command, 0, 16, 10_000)?);
+        }
+        let [[redis_cpu, redis_rate], [cpu, rate]] = samples
+            .map(|all| [0, 1].map(|metric| median(all.iter().map(|it| it[metric]).collect())));
+        let ratio = rate / redis_rate;
+        println!("{name:<40}{redis_cpu:>8.2}{cpu:>8.2}  |{redis_rate:>8.0}{rate:>8.0}{ratio:>8.2}");
+        Ok(())
+    };
+    let one = Server::nodes(1, "primary");
+    let [digest, _] = [&redis, &one].map(|server| load_script(server.ports[0], RATE_LIMITER));
+    let limiter = format!("EVALSHA {digest} 1 limit:__rand_int__ 60");
+    row("a rate limiter's script, 1 node", &one, &limiter)?;
+    drop(one);
+
+    let mut three = Server::nodes(3, "primary");
+    for place in ["at the primary", "through another node"] {
+        row(&format!("INCR, 3 nodes, {place}"), &three, INCR)?;
+        row(&format!("ZINCRBY, 3 nodes, {place}"), &three, ZINCRBY)?;
+        three.ports.rotate_left(1);
+    }
+    Ok(())
+}
+
 fn compare() -> Result<(), Unavailable> {
     let filter = std::env::args().skip(1).find(|arg| !arg.starts_with('-'));
     match filter.as_deref() {
         Some("leaderboard") => return compare_leaderboard(),
-        None => compare_leaderboard()?,
+        Some("primary") => return compare_primary_mode(),
+        None => compare_leaderboard().and_then(|()| compare_primary_mode())?,
         Some(_) => {}
     }
-    let servers = [Server::redis()?, Server::nodes(1), Server::nodes(3)];
+    let servers = [
+        Server::redis()?,
+        Server::nodes(1, "local"),
+        Server::nodes(3, "local"),
+    ];
     for depth in [16, 1] {
         println!(
             "\n50 connections, pipelines of {depth}: CPU us per command; thousand commands per \

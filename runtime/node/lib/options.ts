@@ -59,6 +59,7 @@ export interface NodeOptions {
     maxConnections?: number;
     maxUnreadBytes?: Bytes;
     idleTimeout?: Time;
+    scriptTimeout?: Time;
   };
   limits?: {
     maxKeyBytes?: Bytes;

@@ -40,6 +40,9 @@ pub struct RespConfig {
     /// The idle time after which a client is disconnected, unless it is subscribed or blocked.
     /// Default zero: never.
     pub idle_timeout: Duration,
+    /// The time after which a Lua script is stopped, 1 ms to 10 s. The node serves nobody else while
+    /// a script runs. Default 500 ms.
+    pub script_timeout: Duration,
 }
 
 /// Where the commands of Redis clients are executed.
@@ -78,6 +81,7 @@ impl Default for RespConfig {
             max_connections: 10_000,
             max_unread_bytes: 64 * 1024 * 1024,
             idle_timeout: Duration::ZERO,
+            script_timeout: Duration::from_millis(500),
         }
     }
 }
@@ -95,6 +99,7 @@ impl fmt::Debug for RespConfig {
             .field("max_connections", &self.max_connections)
             .field("max_unread_bytes", &self.max_unread_bytes)
             .field("idle_timeout", &self.idle_timeout)
+            .field("script_timeout", &self.script_timeout)
             .finish()
     }
 }

@@ -151,6 +151,10 @@ pub(super) const SETTINGS: &[Setting] = &[
         field: Field::Duration(|c| &mut c.resp.idle_timeout, Some((0, 30 * 86_400_000))),
     },
     Setting {
+        key: "resp.script_timeout",
+        field: Field::Duration(|c| &mut c.resp.script_timeout, Some((1, 10_000))),
+    },
+    Setting {
         key: "backend",
         field: Field::Backend(|c| &mut c.redis.url),
     },

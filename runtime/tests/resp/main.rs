@@ -13,6 +13,8 @@ mod manual;
 mod misuse;
 mod redis_crate;
 mod refusals;
+#[cfg(feature = "lua")]
+mod scripting;
 mod transactions;
 mod wire;
 

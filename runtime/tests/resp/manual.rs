@@ -21,7 +21,10 @@ fn commands(header: &str) -> impl Iterator<Item = (usize, &'static str)> {
             .step_by(2)
             .map(move |name| (column, name))
     });
-    names.filter(|(_, name)| name.bytes().all(|byte| byte.is_ascii_uppercase()))
+    names.filter(|(_, name)| {
+        name.bytes()
+            .all(|byte| byte.is_ascii_uppercase() || byte == b'_')
+    })
 }
 
 #[test]

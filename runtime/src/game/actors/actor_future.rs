@@ -3,7 +3,7 @@
 //! While an actor is in `ctx.wait`, `actix` polls nothing but the awaited future, and it has no
 //! accessor for the actor. The host must still take snapshots then: in `award(..).wait(ctx)`, the
 //! awaited future itself waits for one. This module therefore finds the actor by its offset in
-//! `actix`'s future. It has the crate's only unsafe code.
+//! `actix`'s future. That takes unsafe code.
 //!
 //! `actix` reveals the address of an actor only after `started` and any wait that it begins. The
 //! offset is therefore measured beforehand, in the future of a transparent wrapper of the actor.

@@ -13,6 +13,7 @@
 //! - `blocking`: blocking commands other than list pops; `database`: numbered databases
 //! - `commands/`: the command table, and one file per command family; `context`: the command
 //!   context
+//! - `scripting/`: Lua scripts
 //! - `sorted_index`: indexes of sorted sets
 //! - `console`: execution of table commands for the console
 
@@ -32,6 +33,8 @@ mod output;
 mod parser;
 mod primary;
 mod replies;
+#[cfg(feature = "lua")]
+mod scripting;
 mod session;
 mod sorted_index;
 mod subscriptions;

@@ -132,7 +132,7 @@ impl ReplyWriter {
     }
 
     #[inline]
-    fn check_size(&self, bytes: usize) -> RespResult {
+    pub(super) fn check_size(&self, bytes: usize) -> RespResult {
         if self.output.len() + bytes > MAX_REPLY_BYTES {
             return Err(
                 "ERR the reply is over the limit of 512 MiB; request less at a time".into(),

@@ -66,7 +66,7 @@ pub(super) enum CommandHandler {
     /// Runs under the write lock. Only an atomic command may defer work.
     Write(fn(WriteContext<'_>, Args<'_>) -> RespResult),
     /// Runs on the primary under the write lock, and may run other commands.
-    #[allow(dead_code)]
+    #[cfg_attr(not(feature = "lua"), allow(dead_code))]
     Script(ScriptHandler),
     /// Never takes the lock, so it can also run while a transaction holds it.
     Unlocked(fn(&mut Session, Args<'_>) -> RespResult),

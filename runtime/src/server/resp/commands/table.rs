@@ -12,6 +12,8 @@ use super::{
 };
 use crate::server::resp::context::{Args, ReadContext, WriteContext};
 use crate::server::resp::error::RespResult;
+#[cfg(feature = "lua")]
+use crate::server::resp::scripting;
 use crate::server::resp::session::Session;
 use crate::server::resp::subscriptions::ChannelKind::{Channel, Pattern, Shard};
 use crate::server::resp::{transaction, watch};
@@ -264,6 +266,17 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
         pubsub::unsubscribe(session, args, Shard)
     })
     .with(SUBSCRIBING),
+    // Scripts
+    #[cfg(feature = "lua")]
+    script("eval", -3, scripting::eval),
+    #[cfg(feature = "lua")]
+    script("eval_ro", -3, scripting::eval_ro),
+    #[cfg(feature = "lua")]
+    script("evalsha", -3, scripting::evalsha),
+    #[cfg(feature = "lua")]
+    script("evalsha_ro", -3, scripting::evalsha_ro),
+    #[cfg(feature = "lua")]
+    script("script", -2, scripting::script),
     // The connection
     standalone("hello", -1, connection::hello)
         .with(LOGIN)
@@ -365,7 +378,7 @@ const fn atomic(
     write(name, arity, handler).atomic_if(|_| true)
 }
 
-#[allow(dead_code)]
+#[cfg(feature = "lua")]
 const fn script(name: &'static str, arity: i8, handler: super::ScriptHandler) -> CommandSpec {
     CommandSpec::new(name, arity, NONE, CommandHandler::Script(handler)).with(PRIMARY_ONLY)
 }

@@ -8,11 +8,14 @@ use crate::server::resp::error_log::ARGS_SEPARATOR;
 
 /// Command names and the advice for them. A trailing `*` matches any suffix.
 const UNSUPPORTED: &[(&str, &str)] = &[
+    #[cfg(not(feature = "lua"))]
     (
-        "eval* script fcall* function",
-        "headcount does not run Lua. For a lock use SET key token NX PX ms, renew it with SET key \
-         token IFEQ token PX ms, and release it with DELEX key IFEQ token. For a rate limit use \
-         INCR and EXPIRE inside MULTI",
+        "eval* script",
+        "this binary was built without the cargo feature `lua`. Build it with that feature",
+    ),
+    (
+        "fcall* function",
+        "headcount has no Redis functions. Use EVAL in primary mode",
     ),
     (
         "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread* xrevrange \

@@ -1,0 +1,124 @@
+//! Script errors: what `pcall` returns for them, and what the client receives.
+
+use mlua::{Error, Lua, Result, Value};
+
+use super::limits::{MAX_MEMORY_BYTES, MAX_RESULTS, TimedOut, check_deadline};
+use crate::server::resp::error::ErrorReply;
+
+/// The chunk name of every script, as in Redis.
+pub(super) const CHUNK_NAME: &str = "@user_script";
+
+/// Lua's message for a failed allocation.
+const OUT_OF_MEMORY: &str = "not enough memory";
+
+/// The number of stack frames that are searched for the script's line.
+const MAX_FRAMES: usize = 16;
+
+/// The error reply of a command, which `redis.call` raises.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", .0.0)]
+pub(super) struct CommandFailed(pub(super) ErrorReply);
+
+/// Why a script did not finish.
+#[derive(Debug)]
+pub(super) enum Failure {
+    TimedOut,
+    OutOfMemory,
+    /// The error reply of a command, or a table with the field `err`. It has an error code.
+    Reply(String),
+    /// Any other error. It has no error code.
+    Message(String),
+}
+
+impl Failure {
+    /// Classifies a value that was raised as an error. It calls no metamethod.
+    pub(super) fn from_value(lua: &Lua, value: Value) -> Self {
+        let text = |value| {
+            let text = lua.coerce_string(value).ok().flatten();
+            text.map(|text| text.to_string_lossy())
+        };
+        match value {
+            Value::Error(error) => (*error).into(),
+            Value::Table(table) => {
+                let message = table.raw_get("err").ok().and_then(text);
+                Self::Reply(message.unwrap_or_else(|| "ERR unknown error".to_owned()))
+            }
+            Value::Boolean(flag) => Self::Message(flag.to_string()),
+            other => {
+                let type_name = other.type_name();
+                match text(other) {
+                    Some(message) if message == OUT_OF_MEMORY => Self::OutOfMemory,
+                    Some(message) => Self::Message(message),
+                    None => Self::Message(type_name.to_owned()),
+                }
+            }
+        }
+    }
+
+    /// The error reply. `timeout` is the value of `resp.script_timeout`.
+    pub(super) fn into_message(self, timeout: std::time::Duration) -> String {
+        const NO_ROLLBACK: &str = "Its writes so far were not undone";
+        match self {
+            Self::TimedOut => format!(
+                "ERR the script was stopped after {}, the limit of `resp.script_timeout`. \
+                 {NO_ROLLBACK}. Do less in one script, or raise the limit.",
+                humantime::format_duration(timeout)
+            ),
+            Self::OutOfMemory => format!(
+                "ERR the script was stopped at the limit of {} MiB of Lua memory. {NO_ROLLBACK}. \
+                 Process less data in one script.",
+                MAX_MEMORY_BYTES >> 20
+            ),
+            Self::Reply(message) => message,
+            Self::Message(message) => format!("ERR {message}"),
+        }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let mut cause = &error;
+        while let Error::CallbackError { cause: inner, .. } = cause {
+            cause = inner;
+        }
+        if cause.downcast_ref::<TimedOut>().is_some() {
+            return Self::TimedOut;
+        }
+        if let Some(failed) = cause.downcast_ref::<CommandFailed>() {
+            return Self::Reply(failed.to_string());
+        }
+        match cause {
+            Error::MemoryError(_) => Self::OutOfMemory,
+            Error::RuntimeError(message) => Self::Message(message.clone()),
+            Error::StackError => Self::Message(format!(
+                "a function takes and returns fewer than {MAX_RESULTS} values; pass them in batches"
+            )),
+            other => Self::Message(other.to_string()),
+        }
+    }
+}
+
+/// Converts an error that a script has caught into what it would catch in Redis. After the deadline
+/// it fails instead, so no error can be caught any more.
+pub(super) fn caught(lua: &Lua, error: Value) -> Result<Value> {
+    check_deadline()?;
+    let Value::Error(error) = error else {
+        return Ok(error);
+    };
+    match Failure::from(*error) {
+        Failure::TimedOut => Err(Error::external(TimedOut)),
+        Failure::OutOfMemory => lua.pack(OUT_OF_MEMORY),
+        Failure::Reply(message) => lua.create_table_from([("err", message)]).map(Value::Table),
+        Failure::Message(message) => lua.pack(message),
+    }
+}
+
+/// The line of the script that is running, or that called the running library function.
+pub(super) fn current_line(lua: &Lua) -> Option<usize> {
+    (0..MAX_FRAMES).find_map(|level| {
+        lua.inspect_stack(level, |frame| {
+            let is_script = frame.source().source.as_deref() == Some(CHUNK_NAME);
+            frame.current_line().filter(|_| is_script)
+        })?
+    })
+}

@@ -1,0 +1,110 @@
+//! The replicated script cache.
+//!
+//! Clients keep their connections when the primary changes, and some load their scripts only once.
+//! The bodies are therefore stored in a reserved key, which replicates like any other.
+
+use headcount_cluster::WallMs;
+use headcount_presence::Owner;
+use headcount_presence::core::State;
+use rand::rngs::SmallRng;
+
+use crate::server::resp::error::RespResult;
+
+/// A hash from each script's digest to its body.
+const BODIES: &[u8] = b"headcount:scripts:1";
+
+/// A hash whose fields are the digests that only `EVAL` has stored. They are evicted first, so a
+/// program that builds a new script for each call cannot displace those of `SCRIPT LOAD`.
+const EVICTABLE: &[u8] = b"headcount:scripts:1:evictable";
+
+/// The maximum number of stored scripts.
+pub(super) const MAX_SCRIPTS: usize = 1000;
+
+/// A SHA-1 digest in lowercase hexadecimal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Digest([u8; 40]);
+
+impl Digest {
+    pub(super) fn of(body: &[u8]) -> Self {
+        let bytes = sha1_smol::Sha1::from(body).digest().bytes();
+        Self(std::array::from_fn(|at| {
+            let shift = if at % 2 == 0 { 4 } else { 0 };
+            b"0123456789abcdef"[usize::from(bytes[at / 2] >> shift & 15)]
+        }))
+    }
+
+    /// Checks only the length. Other text that is not a digest names no script.
+    pub(super) fn parse(text: &[u8]) -> Option<Self> {
+        let mut digits: [u8; 40] = text.try_into().ok()?;
+        digits.make_ascii_lowercase();
+        Some(Self(digits))
+    }
+
+    pub(super) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// The command that stores a script.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum StoredBy {
+    Eval,
+    Load,
+}
+
+pub(super) fn contains(state: &State, digest: Digest, now: WallMs) -> RespResult<bool> {
+    Ok(state.hexists(BODIES, &digest.0, now)?)
+}
+
+/// The stored body. Clients can write to the key, so a body with another digest is ignored.
+pub(super) fn body(state: &State, digest: Digest, now: WallMs) -> RespResult<Option<bytes::Bytes>> {
+    let body = state.hget(BODIES, &digest.0, now)?;
+    Ok(body.filter(|body| Digest::of(body) == digest))
+}
+
+pub(super) fn insert(
+    state: &mut State,
+    (digest, body): (Digest, &[u8]),
+    by: StoredBy,
+    rng: &mut SmallRng,
+    now: WallMs,
+) -> RespResult {
+    let field = digest.as_bytes();
+    let stored = state.hash(BODIES, now)?.get(field);
+    if stored.is_none_or(|stored| *stored != *body) {
+        state
+            .replica
+            .hset(Owner::SHARED, BODIES, &[field, body], now)?;
+        evict(state, digest, rng, now)?;
+        if by == StoredBy::Eval {
+            state
+                .replica
+                .hset(Owner::SHARED, EVICTABLE, &[field, b""], now)?;
+        }
+    }
+    if by == StoredBy::Load {
+        state.replica.hdel(EVICTABLE, &[field], now)?;
+    }
+    Ok(())
+}
+
+/// Removes random scripts other than `newest` until the limit holds.
+fn evict(state: &mut State, newest: Digest, rng: &mut SmallRng, now: WallMs) -> RespResult {
+    while state.hlen(BODIES, now)? > MAX_SCRIPTS {
+        let has_evictable = state.hlen(EVICTABLE, now)? > 0;
+        let candidates = state.hash(if has_evictable { EVICTABLE } else { BODIES }, now)?;
+        let Some(victim) = candidates.random(rng).map(|(field, _)| field.to_vec()) else {
+            break;
+        };
+        state.replica.hdel(EVICTABLE, &[&victim], now)?;
+        if victim != newest.0 {
+            state.replica.hdel(BODIES, &[&victim], now)?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn clear(state: &mut State, now: WallMs) -> RespResult {
+    state.replica.del(&[BODIES, EVICTABLE], now)?;
+    Ok(())
+}
