@@ -196,7 +196,7 @@ fn no_script_evades_the_timeout() {
         &format!("{text} return text:gsub('', ('%0'):rep(1e5))"),
         &format!("{text} while true do text:upper() end"),
         "while true do string.rep('', 2^31 - 1) end",
-        "local list = {('a'):rep(7000):byte(1, -1)} while true do table.sort(list, rawequal) end",
+        "local list = {('a'):rep(7000):byte(1, -1)} while true do table.sort(list) end",
         "local list = {} while true do table.insert(list, -4e5, 1) end",
         "return loadstring('local a return a' .. (' or a'):rep(2e5))",
         &format!("{tree} return tree"),
@@ -222,7 +222,7 @@ fn a_script_is_stopped_at_the_limits_of_size() {
         local all, text = {}, ("a"):rep(2^20) for i = 1, 64 do all[i] = text .. i end -> limit of 64 MiB
         return ("a"):rep(2^20):gsub("^.*", ("%0"):rep(65)) -> limit of 64 MiB
         local all, text = {}, ("a"):rep(2^20) for i = 1, 65 do all[i] = text end return cmsgpack.pack(all) -> limit of 64 MiB
-        local all, text = {}, ("a"):rep(2^20) for i = 1, 20 do all[i] = text end return redis.call("DEL", unpack(all)) -> a command is limited to
+        local all, text = {}, ("a"):rep(2^20) for i = 1, 100 do all[i] = text end return redis.call("MGET", unpack(all)) -> a command is limited to
         local text = ("a"):rep(2^20 - 4) for i = 1, 16 do redis.call("SET", "a", text) end return 1 -> :1
         local text = ("a"):rep(2^20 - 3) for i = 1, 16 do redis.call("SET", "a", text) end -> limited to 16 MiB
         return redis.call("RPUSH", "list", unpack({("1"):rep(7900):byte(1, -1)})) -> :7900
@@ -230,6 +230,7 @@ fn a_script_is_stopped_at_the_limits_of_size() {
         return cmsgpack.unpack(("\1"):rep(8001)) -> fewer than 8000 values
         return struct.unpack(("b"):rep(8001), ("a"):rep(8001)) -> fewer than 8000 values
         return unpack({}, -2^31, 2^31 - 1) -> too many results
+        return unpack({("a"):rep(7000):byte(1, -1)}, 1, 8001) -> -ERR too many results
         table.insert({}, -2^31, 1) -> out of bounds"#,
     );
     let longest = format!("return 1{}", " ".repeat((1 << 20) - 8));
@@ -252,9 +253,9 @@ fn library_functions_fail_cleanly_when_the_heap_is_full() {
             pcall(function() return redis.call("MGET", unpack(words)) end)
             pcall(cjson.encode, words)
             pcall(loadstring, "return " .. i)
-            pcall(coroutine.wrap(error))
+            pcall(coroutine.wrap(function() error("failed") end))
         end
-        return cjson.encode(words)"#;
+        return string.rep("b", 2^24)"#;
     assert!(eval(&mut client, script).contains("limit of 64 MiB"));
     assert_eq!(eval(&mut client, "return 1"), ":1");
 }

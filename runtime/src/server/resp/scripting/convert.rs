@@ -149,11 +149,13 @@ impl ResultWriter<'_> {
                  {MAX_DEPTH} nested tables. Return a flatter table."
             )));
         }
-        if self.tagged(table, depth)? {
-            return Ok(());
-        }
         let items = || table.sequence_values::<Value>();
-        let len = items().take_while(Result::is_ok).count();
+        // Most results are plain arrays, for which this pass replaces a lookup of each tag.
+        let len = match array_shape(table, &mut self.meter)? {
+            Some((len, highest)) if len == highest => len,
+            None if self.tagged(table, depth)? => return Ok(()),
+            _ => items().take_while(Result::is_ok).count(),
+        };
         self.out.array(len);
         items()
             .take(len)
@@ -162,18 +164,6 @@ impl ResultWriter<'_> {
 
     /// Writes a table such as `{ok = "OK"}`, and returns whether it is one.
     fn tagged(&mut self, table: &Table, depth: usize) -> Result<bool> {
-        // Most results are arrays. One pass over them costs less than a lookup for each tag.
-        let mut has_names = false;
-        let mut entries = 0;
-        table.for_each(|key: Value, _: Value| {
-            has_names |= key.is_string();
-            entries += 1;
-            Ok(())
-        })?;
-        self.meter.charge(entries)?;
-        if !has_names {
-            return Ok(false);
-        }
         for tag in [
             "err",
             "ok",
@@ -267,4 +257,17 @@ pub(super) fn count_entries(table: &Table) -> Result<usize> {
         Ok(())
     })?;
     Ok(count)
+}
+
+/// The number of entries and the highest key, if all keys of the table are positive integers.
+pub(super) fn array_shape(table: &Table, meter: &mut Meter) -> Result<Option<(usize, usize)>> {
+    let mut count = 0;
+    let mut highest = Some(0);
+    table.for_each(|key: Value, _: Value| {
+        count += 1;
+        let index = key.as_usize().filter(|index| *index > 0);
+        highest = highest.zip(index).map(|(high, index)| index.max(high));
+        meter.charge(1)
+    })?;
+    Ok(highest.map(|highest| (count, highest)))
 }

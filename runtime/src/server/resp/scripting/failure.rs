@@ -48,7 +48,7 @@ impl Failure {
                 let type_name = other.type_name();
                 match text(other) {
                     Some(message) if message == OUT_OF_MEMORY => Self::OutOfMemory,
-                    Some(message) => Self::Message(message),
+                    Some(message) => Self::Message(without_sandbox_line(&message).to_owned()),
                     None => Self::Message(type_name.to_owned()),
                 }
             }
@@ -96,6 +96,14 @@ impl From<Error> for Failure {
             other => Self::Message(other.to_string()),
         }
     }
+}
+
+/// A standard function reports its caller's position, which may be a wrapper in `sandbox.lua`.
+fn without_sandbox_line(message: &str) -> &str {
+    let split = message
+        .strip_prefix("sandbox:")
+        .and_then(|rest| rest.split_once(": "));
+    split.map_or(message, |(_, text)| text)
 }
 
 /// Converts an error that a script has caught into what it would catch in Redis. After the deadline

@@ -83,6 +83,13 @@ impl<'a> Host<'a> {
             self.admit_write(line.bytes.len())?;
         }
         self.session.run(command, args, self.state, self.now);
+        // The deferred part has not started. Left in place, it would send a reply of its own.
+        if self.session.deferred.take().is_some() {
+            let name = command.name;
+            return Err(
+                format!("ERR this '{name}' would have to wait, which a script cannot do").into(),
+            );
+        }
         Ok(())
     }
 

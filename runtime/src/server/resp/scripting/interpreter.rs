@@ -106,6 +106,12 @@ impl Interpreter {
         self.error_line.take()
     }
 
+    /// The sandbox stops the garbage collector during a compilation, and a timeout can leave it
+    /// stopped.
+    pub(super) fn restart_collector(&self) {
+        self.lua.gc_restart();
+    }
+
     /// Frees a large heap after a script, and returns whether the state is small enough to keep.
     pub(super) fn shrink(&self) -> bool {
         let is_small = || self.lua.used_memory() <= MAX_IDLE_BYTES;

@@ -212,6 +212,9 @@ fn with_interpreter(
     };
     limits::start_timeout(session.server.settings.script_timeout);
     let result = work(session, &mut interpreter);
+    if result.is_err() {
+        interpreter.restart_collector();
+    }
     if interpreter.shrink() {
         INTERPRETER.set(Some(interpreter));
     }

@@ -231,6 +231,9 @@ end
 
 -- Lua 5.1 computes the number of results in an `int`, which can overflow.
 function globals.unpack(list, first, last)
+  if first == nil and last == nil then
+    return unpack(list)
+  end
   check_type(list, "table", 1, "unpack")
   first = check_number(first or 1, 2, "unpack")
   last = check_number(last or #list, 3, "unpack")

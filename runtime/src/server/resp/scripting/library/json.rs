@@ -8,8 +8,9 @@ use std::io::Write as _;
 
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
+use super::super::convert::array_shape;
 use super::super::limits::{MAX_DEPTH, Meter, check_size};
-use super::{Library, array_shape, bad_argument};
+use super::{Library, bad_argument};
 
 thread_local! {
     static SETTINGS: Cell<Settings> = const { Cell::new(Settings::DEFAULT) };

@@ -71,16 +71,3 @@ fn bad_argument(position: usize, function: &str, reason: &str) -> Error {
         "bad argument #{position} to '{function}' ({reason})"
     ))
 }
-
-/// The number of entries and the highest key, if all keys of the table are positive integers.
-fn array_shape(table: &Table, meter: &mut limits::Meter) -> Result<Option<(usize, usize)>> {
-    let mut count = 0;
-    let mut highest = Some(0);
-    table.for_each(|key: mlua::Value, _: mlua::Value| {
-        count += 1;
-        let index = key.as_usize().filter(|index| *index > 0);
-        highest = highest.zip(index).map(|(high, index)| index.max(high));
-        meter.charge(1)
-    })?;
-    Ok(highest.map(|highest| (count, highest)))
-}

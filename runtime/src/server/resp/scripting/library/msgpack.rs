@@ -2,9 +2,9 @@
 
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
-use super::super::convert::count_entries;
+use super::super::convert::{array_shape, count_entries};
 use super::super::limits::{MAX_DEPTH, MAX_RESULTS, Meter, check_size};
-use super::{Library, array_shape, bad_argument};
+use super::{Library, bad_argument};
 
 pub(super) fn library(lua: &Lua) -> Result<Table> {
     Ok(Library::new(lua)?
