@@ -563,6 +563,9 @@ pub(crate) struct RespMetrics {
     /// The queue of console commands for the command table. It is never set on a simulated node.
     #[cfg(feature = "resp")]
     pub(crate) console: OnceLock<mpsc::UnboundedSender<TableCommand>>,
+    /// The queue of in-memory connections. It is set only on a simulated node.
+    #[cfg(feature = "resp")]
+    pub(crate) simulated: OnceLock<mpsc::UnboundedSender<tokio::io::DuplexStream>>,
     pub(crate) connections: AtomicUsize,
     pub(crate) commands: AtomicU64,
     pub(crate) dropped: AtomicU64,

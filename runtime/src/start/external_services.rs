@@ -20,14 +20,29 @@ pub(super) struct ExternalServices {
     pub(super) heartbeat_interval: Duration,
 }
 
+/// Where a node runs.
+pub(super) enum Host {
+    OwnThread(ExternalServices),
+    Simulation(Config),
+}
+
 /// The listeners that a leaving node closes before it completes its pending calls.
-#[derive(Default)]
 pub(super) struct ExternalListeners {
     #[cfg(feature = "resp")]
     resp: Option<crate::server::resp::RespServer>,
 }
 
 impl ExternalListeners {
+    /// Those of a simulated node: the Redis protocol, if its settings enable that.
+    #[cfg_attr(not(feature = "resp"), allow(unused_variables))]
+    pub(super) fn simulated(node: &Node, config: &Config) -> Self {
+        Self {
+            #[cfg(feature = "resp")]
+            resp: (config.resp.is_enabled() || config.resp.mode == crate::RespMode::Primary)
+                .then(|| crate::server::resp::RespServer::start_simulated(node, config)),
+        }
+    }
+
     #[cfg_attr(not(feature = "resp"), allow(clippy::unused_async))]
     pub(super) async fn drain(&mut self) {
         #[cfg(feature = "resp")]

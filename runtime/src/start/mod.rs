@@ -4,8 +4,8 @@
 //!
 //! - `joining`: binding the port, loading the data file and contacting the seeds
 //! - `main_loop`: the thread's main loop
-//! - `external_services`: the key file, HTTP and the Redis protocol, which a simulated node does
-//!   not have
+//! - `external_services`: the key file, HTTP and the Redis protocol, of which a simulated node has
+//!   only the last
 //! - `keepalive`: link heartbeats while the node's thread is busy, which a simulated node does not
 //!   have either
 
@@ -25,7 +25,7 @@ use headcount_presence::handle::Shared;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use self::external_services::ExternalServices;
+use self::external_services::{ExternalListeners, ExternalServices, Host};
 use self::joining::{JoinConfig, Joined};
 use self::keepalive::Keepalive;
 use self::main_loop::Runner;
@@ -62,7 +62,11 @@ impl NodeBuilder {
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(
                 &runtime,
-                run(joining.join(world, None), Some(external), started),
+                run(
+                    joining.join(world, None),
+                    Host::OwnThread(external),
+                    started,
+                ),
             );
         });
         thread.map_err(|error| NodeError::Thread(error.to_string()))?;
@@ -92,7 +96,11 @@ impl NodeBuilder {
     ) -> Result<Node, NodeError> {
         let joining = JoinConfig::new(&self.config)?;
         let (started, start) = oneshot::channel();
-        tokio::task::spawn_local(run(joining.join(world, storage), None, started));
+        tokio::task::spawn_local(run(
+            joining.join(world, storage),
+            Host::Simulation(self.config),
+            started,
+        ));
         start
             .await
             .unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
@@ -102,7 +110,7 @@ impl NodeBuilder {
 /// Runs the node from startup until it stops.
 async fn run(
     joining: impl Future<Output = Result<Joined, NodeError>>,
-    external: Option<ExternalServices>,
+    host: Host,
     mut started: oneshot::Sender<Result<Node, NodeError>>,
 ) {
     let starting = tokio::select! {
@@ -124,9 +132,13 @@ async fn run(
     let (me, limits) = (cluster.me(), state.limits().clone());
     let gossip_interval = limits.gossip_interval;
     let shared = Shared::with_actor(state, cluster.clock());
-    let keepalive = external
-        .as_ref()
-        .map(|external| Keepalive::start(Arc::clone(&shared), external.heartbeat_interval));
+    let keepalive = match &host {
+        Host::OwnThread(external) => Some(Keepalive::start(
+            Arc::clone(&shared),
+            external.heartbeat_interval,
+        )),
+        Host::Simulation(_) => None,
+    };
     let _keepalive = match keepalive.transpose() {
         Ok(keepalive) => keepalive,
         Err(error) => return drop(started.send(Err(NodeError::Thread(error.to_string())))),
@@ -152,7 +164,7 @@ async fn run(
     let (ready, stopped) = (watch::Sender::new(None), watch::Sender::new(None));
     let (presence, threads) = (
         ClusterPresence::new(&shared),
-        Threads::new(external.is_none()),
+        Threads::new(matches!(host, Host::Simulation(_))),
     );
     let services = Arc::new(NodeServices::new(
         &me,
@@ -183,10 +195,13 @@ async fn run(
     #[cfg(feature = "metrics")]
     let _publishing = crate::metrics::facade::spawn_publisher(node.clone());
     let (commands, command_rx) = mpsc::channel(1);
-    match external.map(|external| external.start(&node)).transpose() {
+    let listeners = match host {
+        Host::OwnThread(external) => external.start(&node),
+        Host::Simulation(config) => Ok(ExternalListeners::simulated(&node, &config)),
+    };
+    match listeners {
         Err(error) => drop(started.send(Err(error))),
         Ok(listeners) => {
-            let (listeners, first_sync) = (listeners.unwrap_or_default(), JoinSet::new());
             let runner = Runner {
                 cluster,
                 node: node.clone(),
@@ -194,7 +209,7 @@ async fn run(
                 stopped,
                 clients: None,
                 listeners,
-                first_sync,
+                first_sync: JoinSet::new(),
             };
             if started
                 .send(Ok(Node {

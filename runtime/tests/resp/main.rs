@@ -11,6 +11,7 @@ mod large;
 mod lifecycle;
 mod manual;
 mod misuse;
+mod primary;
 mod redis_crate;
 mod refusals;
 mod transactions;

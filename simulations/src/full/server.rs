@@ -72,6 +72,13 @@ pub struct Server {
 }
 
 impl Server {
+    /// Connects to the node's Redis protocol server, as a client on the same machine would. Returns
+    /// `None` if the node is leaving, or if its settings have neither `resp.listen` nor primary mode.
+    #[cfg(feature = "resp")]
+    pub fn redis_connection(&self) -> Option<tokio::io::DuplexStream> {
+        self.node.connect_simulated_resp()
+    }
+
     /// The name of the node and its machine.
     pub fn name(&self) -> &str {
         &self.name

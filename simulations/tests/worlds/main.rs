@@ -12,6 +12,7 @@
 //! - `servers`: user-defined servers
 //! - `topics`: messages; `history`: topics that keep them; `players`: sessions and friends
 //! - `requests`: requests between nodes; `rooms`: sockets and packets to them
+//! - `redis_clients`: primary mode, checked for linearizability
 //! - `storm`: all of it at random
 //! - `inspect`, `seeds`: shared helpers
 
@@ -36,6 +37,8 @@ mod partition;
 mod persistence;
 mod plans;
 mod players;
+#[cfg(feature = "resp")]
+mod redis_clients;
 mod requests;
 mod rooms;
 mod seeds;

@@ -4,7 +4,7 @@
 //! available input, executes the commands in batches with one acquisition of the state lock per
 //! batch, and writes once.
 //!
-//! - `listener`: listeners and TLS; `auth`: authentication
+//! - `listener`: listeners and TLS; `simulated`: connections in a simulation; `auth`: authentication
 //! - `connection`: one client's I/O loop; `clients`: the client registry and pending messages
 //! - `parser`: request parsing; `replies`, `error`, `output`: reply encoding and buffering
 //! - `error_log`: logging of error replies
@@ -33,6 +33,7 @@ mod parser;
 mod primary;
 mod replies;
 mod session;
+mod simulated;
 mod sorted_index;
 mod subscriptions;
 #[cfg(test)]
@@ -132,7 +133,7 @@ pub(crate) struct RespServer {
     tasks: JoinSet<()>,
     /// Not among `tasks`, because remote consoles and other nodes are still served while the node
     /// leaves.
-    _services: JoinSet<()>,
+    services: JoinSet<()>,
     _workers: DropGuard,
 }
 
@@ -140,42 +141,60 @@ impl RespServer {
     /// Starts serving the console, and Redis clients if the settings enable that. Must be called on
     /// the node's thread.
     pub(crate) fn start(node: &Node, config: &Config) -> Result<Self, NodeError> {
-        let (state, shutdown) = (
-            Arc::new(ServerState::new(node, config)),
-            CancellationToken::new(),
-        );
-        let (mut tasks, for_eviction) = (JoinSet::new(), Arc::clone(&state));
+        let shutdown = CancellationToken::new();
+        let mut server = Self::without_clients(node, config, &shutdown);
+        let state = &server.state;
         if config.resp.is_enabled() {
-            tasks.spawn_local(
-                RespListener::bind(Arc::clone(&state), &config.resp_addrs()?, shutdown.clone())?
-                    .run(),
-            );
+            let listener =
+                RespListener::bind(Arc::clone(state), &config.resp_addrs()?, shutdown.clone())?;
+            server.tasks.spawn_local(listener.run());
         }
-        tasks.spawn_local(async move { for_eviction.indexes.evict_idle().await });
         let (commands, queue) = mpsc::unbounded_channel();
         node.resp.console.get_or_init(|| commands);
-        let mut services = JoinSet::new();
-        services.spawn_local(console::serve(Arc::clone(&state), queue, shutdown.clone()));
-        if state.is_primary_mode {
-            services.spawn_local(primary::service::serve(Arc::clone(&state)));
-            let server = Arc::clone(&state);
-            services.spawn_local(async move { watch::sweep(&server).await });
-        }
+        server
+            .services
+            .spawn_local(console::serve(Arc::clone(state), queue, shutdown));
         if let Some(mut address) = node.resp.address.get().copied() {
             if address.ip().is_unspecified() {
                 address.set_ip(node.me().addr.ip());
             }
             node.shared
                 .write_topics(|state| state.set_redis_address(address));
-            let server = Arc::clone(&state);
-            tasks.spawn_local(async move { failover_events::announce(&server, address).await });
+            let state = Arc::clone(state);
+            server
+                .tasks
+                .spawn_local(async move { failover_events::announce(&state, address).await });
         }
-        Ok(Self {
+        Ok(server)
+    }
+
+    /// Starts serving the clients of a simulated node, without sockets or further threads.
+    pub(crate) fn start_simulated(node: &Node, config: &Config) -> Self {
+        let mut server = Self::without_clients(node, config, &CancellationToken::new());
+        let (sender, streams) = mpsc::unbounded_channel();
+        node.resp.simulated.get_or_init(|| sender);
+        server
+            .tasks
+            .spawn_local(simulated::accept(Arc::clone(&server.state), streams));
+        server
+    }
+
+    fn without_clients(node: &Node, config: &Config, shutdown: &CancellationToken) -> Self {
+        let state = Arc::new(ServerState::new(node, config));
+        let mut services = JoinSet::new();
+        let for_eviction = Arc::clone(&state);
+        services.spawn_local(async move { for_eviction.indexes.evict_idle().await });
+        if state.is_primary_mode {
+            services.spawn_local(primary::service::serve(Arc::clone(&state)));
+            let server = Arc::clone(&state);
+            services.spawn_local(async move { watch::sweep(&server).await });
+        }
+        Self {
             state,
-            tasks,
-            _services: services,
-            _workers: shutdown.drop_guard(),
-        })
+            tasks: JoinSet::new(),
+            services,
+            _workers: shutdown.clone().drop_guard(),
+        }
     }
 
     /// Stops accepting clients, and closes each connection once it has answered the requests

@@ -9,6 +9,7 @@ mod edits;
 mod faults;
 mod leave;
 mod lost_calls;
+mod primary;
 mod reordering;
 mod restarts;
 mod views;

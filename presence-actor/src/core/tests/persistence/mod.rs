@@ -5,3 +5,4 @@ mod majority;
 mod random;
 mod rejoin;
 mod restarts;
+mod transactions;
