@@ -139,8 +139,10 @@ impl Advice {
     pub(super) fn for_name(given: &str, names: impl IntoIterator<Item = String>) -> Self {
         let names: Vec<String> = names.into_iter().collect();
         let distance = |name: &String| strsim::damerau_levenshtein(given, name);
+        // The name of a section is easy to get right, and must not make its settings look alike.
+        let tolerance = |name: &str| name.rsplit('.').next().unwrap_or(name).len().max(3) / 3;
         match names.iter().min_by_key(|name| distance(name)) {
-            Some(name) if distance(name) <= name.len().max(3) / 3 => Self::Nearest(name.clone()),
+            Some(name) if distance(name) <= tolerance(name) => Self::Nearest(name.clone()),
             _ => Self::OneOf(names),
         }
     }
