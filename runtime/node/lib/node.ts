@@ -167,9 +167,9 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /** @internal Like `serve`, but requests are bytes, and a reply only confirms that the handler did not throw. */
-  serveBytes(name: string, handler: (value: Buffer) => void): Promise<Ending> {
-    return this.#serve(name, true, (value) => {
-      handler(value as Buffer);
+  serveBytes(name: string, handler: (value: Buffer) => void | Promise<void>): Promise<Ending> {
+    return this.#serve(name, true, async (value) => {
+      await handler(value as Buffer);
     });
   }
 

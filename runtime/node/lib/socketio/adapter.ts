@@ -7,10 +7,11 @@ import { invokeCallback } from "../dispatcher.js";
 import type { HeadcountError } from "../errors.js";
 import type { Node, NodeSource } from "../node.js";
 import { decode, tryDecode, encode } from "./codec.js";
-import type { EmitRequest } from "./emitter.js";
+import { type Command, type EmitRequest, decodeBatch } from "./emitter-requests.js";
 import { checkEvent, checkServerEvent } from "./events.js";
 import { Membership } from "./membership.js";
-import { type Broadcast, type Envelope, GREETING, type Message, type Options, type Packet, type RoomInterval, type Unaddressed, isPlainBroadcast, decodeEnvelope } from "./messages.js";
+import { type Broadcast, GREETING, type Message, type Options, type Packet, type RoomInterval, type Unaddressed, isPlainBroadcast, decodeEnvelope, encodeEnvelope } from "./messages.js";
+import { Reconciliation } from "./reconciliation.js";
 import { RoomMap, RoomSet, storedForm } from "./room-names.js";
 import { SendBuffer } from "./send-buffer.js";
 import { Servers } from "./servers.js";
@@ -27,6 +28,9 @@ const DEFAULT_REQUEST_TIMEOUT_MS = 5_000;
 
 /** The timeout for greetings and recovery requests, in milliseconds. It is short because a client is waiting. */
 const RECOVERY_TIMEOUT_MS = 1_000;
+
+/** How long an emitter's next call waits for a stalled server to receive the earlier events, in milliseconds. */
+const FLUSH_TIMEOUT_MS = 1_000;
 
 /** A Socket.IO socket. */
 interface Client {
@@ -89,6 +93,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   readonly #servers = new Servers();
   /** Present if connection state recovery is enabled. */
   readonly #sessions?: Sessions;
+  readonly #reconciliation?: Reconciliation;
   /** Resolves once the other servers know this one. Undefined until the node is ready. */
   #joining: Promise<void> | undefined;
   #sendBuffer: SendBuffer | undefined = new SendBuffer();
@@ -107,8 +112,8 @@ export class HeadcountAdapter extends ClusterAdapter {
     this.#shared = shared;
     const { connectionStateRecovery, pingInterval = 25_000, pingTimeout = 20_000 } = namespace.server.opts;
     if (connectionStateRecovery) {
-      this.#sessions = new Sessions(namespace.name, connectionStateRecovery.maxDisconnectionDuration ?? 120_000, pingInterval + pingTimeout);
-      this.#sessions.packets.observe(this.#runId, 0, 0);
+      this.#sessions = new Sessions(namespace.name, this.#runId, connectionStateRecovery.maxDisconnectionDuration ?? 120_000, pingInterval + pingTimeout);
+      this.#reconciliation = new Reconciliation(this.#sessions.packets, this.#servers);
     }
     shared.join();
     if (shared.ready) this.#joining = this.#join(shared.ready);
@@ -136,10 +141,11 @@ export class HeadcountAdapter extends ClusterAdapter {
       const membership = await Membership.join(node, name, this.#runId, this.#servers, {
         message: (bytes) => this.#receive(bytes),
         emitRequested: (bytes) => this.#broadcastForEmitter(decode(bytes) as EmitRequest),
+        batchRequested: (bytes) => this.#executeBatch(bytes),
         serverEvent: (bytes) => this.#receiveEmitterEvent(bytes),
         lost: () => this.#handleLoss(),
         joined: (server) => this.#greet([server]),
-        left: (server) => this.#sessions?.packets.leave(this.#servers.others.get(server)?.runId ?? ""),
+        left: (runId) => this.#handleDeparture(runId),
       });
       if (this.#isClosed) {
         await membership.leave();
@@ -164,21 +170,32 @@ export class HeadcountAdapter extends ClusterAdapter {
   #sendBuffered(buffered: Buffer, membership: Membership): void {
     const [runId, sequence, message] = decode(buffered) as [string, number, ClusterMessage];
     message.uid = this.uid;
-    this.#send(encode([runId, sequence, message, 1] satisfies Envelope), message, membership);
+    this.#send(encodeEnvelope([runId, sequence, message, 1]), message, membership);
   }
 
   /**
    * Sends the current offset to new servers, so that they know which packets they lack. They receive all later ones.
    */
   #greet(servers: string[]): void {
-    const { offset = "", knowsAll = false } = this.#sessions?.packets ?? {};
-    this.#sendTo(servers, { type: "greeting", data: { requestId: GREETING, place: offset, knowsAll } });
+    const { offset = "", knowsAll = false, departed = {} } = this.#sessions?.packets ?? {};
+    this.#sendTo(servers, { type: "greeting", data: { requestId: GREETING, place: offset, knowsAll, departed } });
   }
 
   #handleLoss(): void {
-    if (!this.#sessions) return;
-    this.#sessions.packets.markLoss();
-    this.#sendTo([...this.#servers.others.keys()], { type: "lost", data: {} });
+    this.#sessions?.packets.markLoss();
+    // The lost messages may include a request for this server's offset.
+    this.#greet([...this.#servers.others.keys()]);
+    this.#reconcile();
+  }
+
+  #handleDeparture(runId: string | undefined): void {
+    if (runId !== undefined) this.#sessions?.packets.leave(runId);
+    this.#reconcile();
+  }
+
+  /** Asks the other servers for their offsets. */
+  #reconcile(): void {
+    if (this.#reconciliation) this.#sendTo(this.#reconciliation.start(), { type: "lost", data: {} });
   }
 
   /** Handles operations on a socket from Rust servers and emitters. */
@@ -302,8 +319,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   #publish(message: ClusterMessage): Buffer | undefined {
     let encoded: Buffer | undefined;
     tryOrWarn(() => {
-      const envelope: Envelope = [this.#runId, this.#sequence, message, 1];
-      encoded = encode(envelope);
+      encoded = encodeEnvelope([this.#runId, this.#sequence, message, 1]);
       if (this.#membership) this.#send(encoded, message, this.#membership);
       else if (!(isPlainBroadcast(message) && message.data.opts.flags.volatile)) this.#sendBuffer?.add(encoded);
     });
@@ -315,7 +331,7 @@ export class HeadcountAdapter extends ClusterAdapter {
     if (isPlainBroadcast(message)) {
       const { rooms, except } = message.data.opts;
       const nodes = membership.sockets.nodesWith(rooms);
-      const rustNodes = nodes.filter((name) => !recipients.some(([, { node }]) => node === name));
+      const rustNodes = this.#withoutServers(nodes);
       if (rustNodes.length > 0) membership.sockets.send(rustNodes, rooms, except, (message.data.packet as Packet).data);
       // With recovery enabled, every server needs the packet for replay, even if it has no client in the room.
       if (this.#shared.options.toMembersOnly && !this.#sessions) recipients = recipients.filter(([, { node }]) => node === membership.nodeName || nodes.includes(node));
@@ -323,12 +339,18 @@ export class HeadcountAdapter extends ClusterAdapter {
     for (const [server] of recipients) membership.send(server, encoded);
   }
 
+  /** Returns those of the nodes that have no Node.js server in this namespace. */
+  #withoutServers(nodes: string[]): string[] {
+    const servers = [...this.#servers.others.values()];
+    return nodes.filter((name) => !servers.some(({ node }) => node === name));
+  }
+
   /** Sends a message to these servers. */
   #sendTo(servers: string[], message: Unaddressed): void {
     const membership = this.#membership;
     if (!membership || servers.length === 0) return;
     tryOrWarn(() => {
-      const encoded = encode([this.#runId, this.#sequence, { ...message, uid: this.uid, nsp: this.#namespace.name }, 1] satisfies Envelope);
+      const encoded = encodeEnvelope([this.#runId, this.#sequence, { ...message, uid: this.uid, nsp: this.#namespace.name }, 1]);
       for (const server of servers) membership.send(server, encoded);
     });
   }
@@ -360,8 +382,8 @@ export class HeadcountAdapter extends ClusterAdapter {
     Object.assign(server, { runId, supportsRecovery });
     if (previous === undefined || previous === runId) return;
     // The server crashed and restarted before its failure was detected.
-    this.#sessions?.packets.leave(previous);
     this.#greet([name]);
+    this.#handleDeparture(previous);
   }
 
   #receiveBroadcast({ data }: Broadcast, runId: string, sequence: number, counted: 0 | 1, bytes: Buffer): void {
@@ -374,7 +396,7 @@ export class HeadcountAdapter extends ClusterAdapter {
   #receiveControl(message: Message): void {
     switch (message.type) {
       case "greeting":
-        this.#sessions?.packets.mergeOffset(message.data.place, message.data.knowsAll);
+        this.#reconciliation?.receive(message);
         this.#servers.receive(message);
         return;
       case "lost":
@@ -406,6 +428,36 @@ export class HeadcountAdapter extends ClusterAdapter {
   #checkServerEvent(event: unknown[]): void {
     checkServerEvent(event);
     if (event[0] === "error" && this.#namespace.listenerCount("error") === 0) throw new Error(`ignored a server-side "error" event from another process; add an "error" listener to handle it: ${String(event[1])}`);
+  }
+
+  async #executeBatch(bytes: Buffer): Promise<void> {
+    const { commands, flush } = decodeBatch(bytes);
+    // Until this server has joined, its messages to the others are only buffered.
+    if (!this.#membership) await this.#joining;
+    await Promise.all(commands.map((command) => this.#executeCommand(command)));
+    if (!flush) return;
+    // Servers of every version reply to this, after they have executed the earlier messages. It selects no socket.
+    const send = (requestId: string): void => this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: { rooms: [requestId], except: [], flags: {} }, requestId } });
+    await this.#servers.request(send, FLUSH_TIMEOUT_MS);
+  }
+
+  /** Executes an emitter's command. It takes effect on Node.js servers before the next command does. */
+  async #executeCommand(command: Command): Promise<void> {
+    switch (command.type) {
+      case "emit":
+        this.#broadcastForEmitter(command);
+        return;
+      case "serverSideEmit":
+        this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { packet: decode(command.event as Buffer) as unknown[] } });
+        this.#receiveEmitterEvent(command.event as Buffer);
+        return;
+      case "disconnect": {
+        const { rooms, except } = command;
+        void this.disconnectSockets(fromJson({ rooms, except, flags: {} }), false);
+        const rustNodes = this.#withoutServers(this.#membership?.sockets.nodesWith(rooms) ?? []);
+        if (rustNodes.length > 0) await this.#membership?.sockets.disconnectOn(rustNodes, rooms, except);
+      }
+    }
   }
 
   /** Broadcasts an event on behalf of an emitter, so that it is also kept for recovery. */
@@ -466,6 +518,7 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   override async restoreSession(pid: string, offset: string): Promise<Session> {
     await this.#joining;
+    await this.#reconciliation?.finished(RECOVERY_TIMEOUT_MS);
     const { presence } = this.#membership?.node ?? {};
     const session = presence && (await this.#sessions?.restore(pid, offset, presence, (...between) => this.#requestMissed(...between)));
     // Socket.IO treats null as "start a new session", although its types do not allow it.

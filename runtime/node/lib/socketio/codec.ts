@@ -1,6 +1,8 @@
 // Encoding of messages between servers: JSON, followed by any binary attachments.
 import { randomBytes } from "node:crypto";
 
+import { type NonJsonValue, findNonJson, isNonJson, restoreNonJson } from "./non-json.js";
+
 /** The JSON key of an attachment placeholder. It is random, so that user data cannot be mistaken for one. */
 const PLACEHOLDER_KEY = randomBytes(9).toString("base64");
 
@@ -8,6 +10,8 @@ interface Header {
   mark: string;
   lengths: number[];
   value: unknown;
+  /** Version 0.1.2 servers ignore this, and use the JSON form in `value`. */
+  nonJson?: NonJsonValue[];
 }
 
 function bytesOf(value: unknown): Uint8Array | undefined {
@@ -15,13 +19,25 @@ function bytesOf(value: unknown): Uint8Array | undefined {
   return ArrayBuffer.isView(value) ? new Uint8Array(value.buffer, value.byteOffset, value.byteLength) : undefined;
 }
 
+/** Encodes JSON values and binary data. */
 export function encode(value: unknown): Buffer {
+  return encodeWith(value, false);
+}
+
+/** Like `encode`, but also preserves dates and non-finite numbers, which a custom parser can exchange with clients. */
+export function encodeForClients(value: unknown): Buffer {
+  return encodeWith(value, true);
+}
+
+function encodeWith(value: unknown, keepsNonJson: boolean): Buffer {
   const attachments: Uint8Array[] = [];
+  let hasNonJson = false as boolean;
   // Replace binary values through their parent. Otherwise `Buffer.toJSON` first converts them to arrays of numbers.
   const text = JSON.stringify(value, (_, parent: unknown) => {
     if (typeof parent !== "object" || parent === null) return parent;
     let copy: Record<string, unknown> | undefined;
     for (const [key, child] of Object.entries(parent)) {
+      hasNonJson ||= keepsNonJson && isNonJson(child);
       const bytes = bytesOf(child);
       if (!bytes) continue;
       copy ??= (Array.isArray(parent) ? [...(parent as unknown[])] : { ...parent }) as Record<string, unknown>;
@@ -29,9 +45,10 @@ export function encode(value: unknown): Buffer {
     }
     return copy ?? parent;
   });
-  if (attachments.length === 0) return Buffer.from(text);
+  if (attachments.length === 0 && !hasNonJson) return Buffer.from(text);
   const lengths = attachments.map((attachment) => attachment.byteLength);
-  const head = Buffer.from(`{"mark":${JSON.stringify(PLACEHOLDER_KEY)},"lengths":[${lengths.join()}],"value":${text}}`);
+  const nonJson = hasNonJson ? `,"nonJson":${JSON.stringify(findNonJson(value))}` : "";
+  const head = Buffer.from(`{"mark":${JSON.stringify(PLACEHOLDER_KEY)},"lengths":[${lengths.join()}],"value":${text}${nonJson}}`);
   const size = Buffer.alloc(5);
   size.writeUInt32BE(head.length, 1);
   return Buffer.concat([size, head, ...attachments]);
@@ -41,7 +58,7 @@ export function decode(bytes: Buffer): unknown {
   // JSON text never starts with a zero byte.
   if (bytes[0] !== 0) return JSON.parse(bytes.toString());
   let position = 5 + bytes.readUInt32BE(1);
-  const { mark, lengths, value } = JSON.parse(bytes.toString("utf8", 5, position)) as Header;
+  const { mark, lengths, value, nonJson = [] } = JSON.parse(bytes.toString("utf8", 5, position)) as Header;
   const attachments = lengths.map((length) => bytes.subarray(position, (position += length)));
   const restore = (item: unknown): unknown => {
     if (typeof item !== "object" || item === null) return item;
@@ -49,7 +66,9 @@ export function decode(bytes: Buffer): unknown {
     if (mark in item) return attachments[(item as Record<string, number>)[mark] ?? -1];
     return Object.fromEntries(Object.entries(item).map(([key, inner]) => [key, restore(inner)]));
   };
-  return restore(value);
+  const decoded = attachments.length > 0 ? restore(value) : value;
+  restoreNonJson(decoded, nonJson);
+  return decoded;
 }
 
 /** Like `decode`, but returns `undefined` for invalid input, which another application may have sent. */

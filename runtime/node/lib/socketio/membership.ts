@@ -15,6 +15,9 @@ export const emitterTopic = (namespace: string): string => `headcount:socket.io:
 /** The request name with which an emitter asks one server of a namespace to broadcast an event. */
 export const emitRequestName = (namespace: string): string => `headcount:socket.io:emit:${namespace}`;
 
+/** The request name with which an emitter asks one server of a namespace to execute a batch of commands. */
+export const batchRequestName = (namespace: string): string => `headcount:socket.io:batch:${namespace}`;
+
 /** Follows the node name in the ids of all but the first server on a node. Node names cannot contain it. */
 const ID_SEPARATOR = "/";
 
@@ -26,12 +29,15 @@ export interface MembershipListener {
   message(bytes: Buffer): void;
   /** An emitter asks this server to broadcast an event to clients. */
   emitRequested(bytes: Buffer): void;
+  /** An emitter asks this server to execute a batch of commands. */
+  batchRequested(bytes: Buffer): Promise<void>;
   /** An emitter has sent an event to all servers. */
   serverEvent(bytes: Buffer): void;
   /** Messages to this server were lost. */
   lost(): void;
   joined(server: string): void;
-  left(server: string): void;
+  /** A server has been removed from the list. `runId` is undefined if it never sent a message. */
+  left(runId: string | undefined): void;
 }
 
 export class Membership {
@@ -88,8 +94,11 @@ export class Membership {
       }, { gap: () => void syncServers().catch(warn), end: () => this.#removeAllServers(listener) }).then(retain),
     ]);
     for (const step of steps) if (step.status === "rejected") throw step.reason;
-    // If a node has two servers, only the first can register this handler.
-    await this.node.serveBytes(emitRequestName(this.#namespace), (bytes) => listener.emitRequested(bytes)).then(retain, () => 0);
+    // If a node has two servers, only the first can register these handlers.
+    await Promise.allSettled([
+      this.node.serveBytes(emitRequestName(this.#namespace), (bytes) => listener.emitRequested(bytes)).then(retain),
+      this.node.serveBytes(batchRequestName(this.#namespace), (bytes) => listener.batchRequested(bytes)).then(retain),
+    ]);
     await syncServers();
     await presence.owned().sadd(serversKey(this.#namespace), this.id);
   }
@@ -101,8 +110,9 @@ export class Membership {
   }
 
   #removeServer(server: string, listener: MembershipListener): void {
-    listener.left(server);
+    const removed = this.#servers.others.get(server);
     this.#servers.remove(server);
+    if (removed) listener.left(removed.runId);
   }
 
   /** Removes all other servers, because the node has left the cluster. */

@@ -2,7 +2,7 @@
 // others.
 import { type BroadcastFlags, type ClusterMessage, type ClusterResponse, MessageType, type Room } from "socket.io-adapter";
 
-import { decode, tryDecode } from "./codec.js";
+import { decode, encode, encodeForClients, tryDecode } from "./codec.js";
 
 interface Addressed {
   uid: string;
@@ -19,11 +19,14 @@ export interface RoomInterval {
   until?: string;
 }
 
-/** Sends the current offset (`place`) to a new server, so that it knows which packets it lacks. */
-export type Greeting = Addressed & { type: "greeting"; data: { requestId: typeof GREETING; place: string; knowsAll: boolean } };
+/**
+ * Sends the current offset (`place`) to a server, so that it knows which packets it lacks. `departed` has the
+ * milliseconds since each departed run left; version 0.1.2 servers omit it.
+ */
+export type Greeting = Addressed & { type: "greeting"; data: { requestId: typeof GREETING; place: string; knowsAll: boolean; departed?: Record<string, number> } };
 export const GREETING = "greeting";
 
-/** Reports lost messages. Each server responds by greeting the sender again. */
+/** Reports lost messages or a departed server. Each server responds by greeting the sender again. */
 type Lost = Addressed & { type: "lost"; data: object };
 
 /** Requests the packets between two offsets for a client with these room memberships (`stays`). */
@@ -79,12 +82,19 @@ function isMessage(value: unknown): value is Message {
     case MessageType.SERVER_SIDE_EMIT:
       return Array.isArray(data["packet"]);
     case "greeting":
-      return typeof data["place"] === "string";
+      return typeof data["place"] === "string" && (data["departed"] === undefined || isObject(data["departed"]));
     case "missed":
       return typeof data["after"] === "string" && typeof data["until"] === "string" && Array.isArray(data["stays"]);
     default:
       return true;
   }
+}
+
+/** Encodes a message for other servers. As with the Redis adapter, values that only servers exchange are JSON. */
+export function encodeEnvelope(envelope: Envelope): Buffer {
+  const [, , { type }] = envelope;
+  const isForClients = type === MessageType.BROADCAST || type === MessageType.BROADCAST_ACK || type === "missed-answer";
+  return isForClients ? encodeForClients(envelope) : encode(envelope);
 }
 
 /** Decodes and validates a message from another server. Any application can publish to the same topic. */

@@ -35,8 +35,8 @@ interface RunState {
   /** Some packets up to this sequence number are missing here, as of `missingSince`. */
   missingUpTo: number;
   missingSince: number;
-  /** Whether packets from an unknown server were lost since this server's last message. */
-  mayHaveGap: boolean;
+  /** When packets from an unknown server were last lost, or `-Infinity` if this run's last packet is known since. */
+  lossAt: number;
   /** When the server left, or `Infinity` if it has sent a message since. */
   leftAt: number;
 }
@@ -65,6 +65,8 @@ function roomFilter(intervals: RoomInterval[]): (packet: LoggedPacket) => boolea
 export class PacketLog {
   /** How long packets are kept, in milliseconds. */
   readonly duration: number;
+  /** The run id of this server, which cannot lose its own packets. */
+  readonly #ownRun: string | undefined;
   readonly #runs = new Map<string, RunState>();
   /** Until this time, clients may have missed packets from servers that left before this one started. */
   #incompleteUntil: number;
@@ -74,8 +76,10 @@ export class PacketLog {
   #bytes = 0;
   #offset = "";
 
-  constructor(duration: number) {
+  constructor(duration: number, ownRun?: string) {
     this.duration = duration;
+    this.#ownRun = ownRun;
+    if (ownRun !== undefined) this.#add(ownRun, 0);
     this.#incompleteUntil = performance.now() + duration;
   }
 
@@ -87,6 +91,13 @@ export class PacketLog {
   /** Whether this server knows of every server whose packets a client may have missed. */
   get knowsAll(): boolean {
     return performance.now() >= this.#incompleteUntil;
+  }
+
+  /** The milliseconds since each departed server left, by run id. */
+  get departed(): Record<string, number> {
+    const now = performance.now();
+    const departed = [...this.#runs].filter(([, { leftAt }]) => leftAt !== Infinity);
+    return Object.fromEntries(departed.map(([name, { leftAt }]) => [name, Math.floor(now - leftAt)]));
   }
 
   /** Stores an encoded packet and returns the offset after it. */
@@ -116,7 +127,9 @@ export class PacketLog {
       this.#oldest = 0;
     }
     // Forget departed servers whose packets have all expired.
+    const runs = this.#runs.size;
     for (const [name, { leftAt }] of this.#runs) if (isExpired(leftAt)) this.#runs.delete(name);
+    if (this.#runs.size < runs) this.#updateOffset();
   }
 
   /**
@@ -126,7 +139,7 @@ export class PacketLog {
   observe(from: string, sequence: number, counted: 0 | 1): void {
     const run = this.#runs.get(from) ?? this.#add(from, 0);
     if (sequence > run.last + counted) this.#markMissing(run, sequence - counted);
-    run.mayHaveGap = false;
+    run.lossAt = -Infinity;
     run.leftAt = Infinity;
     if (sequence > run.last) {
       run.last = sequence;
@@ -134,25 +147,46 @@ export class PacketLog {
     }
   }
 
-  /** Learns which packets exist from the offset of a server that has been running longer. */
-  mergeOffset(offset: string, knowsAll: boolean): void {
+  /**
+   * Learns which packets exist from the offset of a server that has been running longer. `departed` is that server's
+   * [`departed`](PacketLog.departed), so that all servers forget a run at the same time.
+   */
+  mergeOffset(offset: string, knowsAll: boolean, departed: Record<string, number> = {}): void {
     for (const [from, last] of parseOffset(offset)) {
-      if (this.#runs.has(from)) continue;
-      this.#markMissing(this.#add(from, last), last);
+      const age = Number(departed[from]) || 0;
+      if (this.#runs.has(from) || age >= this.duration) continue;
       // Treat the server as departed until it sends a message.
-      this.leave(from);
+      const leftAt = performance.now() - age;
+      Object.assign(this.#add(from, last), { missingUpTo: last, missingSince: leftAt, leftAt });
     }
     if (knowsAll) this.#incompleteUntil = 0;
+  }
+
+  /** Learns of packets that another server received from servers that are no longer `running`. */
+  mergeDeparted(offset: string, running: ReadonlySet<unknown>): void {
+    for (const [from, last] of parseOffset(offset)) {
+      const run = this.#runs.get(from);
+      if (!run || from === this.#ownRun || running.has(from) || last <= run.last) continue;
+      this.#markMissing(run, last);
+      run.last = last;
+      this.#updateOffset();
+    }
+  }
+
+  /** Records that the last packet of every server that is no longer `running` is known. */
+  settleDeparted(running: ReadonlySet<unknown>): void {
+    for (const [name, run] of this.#runs) {
+      if (name === this.#ownRun || running.has(name)) continue;
+      run.lossAt = -Infinity;
+      run.leftAt = Math.min(run.leftAt, performance.now());
+    }
   }
 
   /**
    * Records that packets from an unknown server were lost. Each server's next message shows whether they were its own.
    */
   markLoss(): void {
-    for (const run of this.#runs.values()) {
-      run.mayHaveGap = true;
-      run.missingSince = performance.now();
-    }
+    for (const [name, run] of this.#runs) if (name !== this.#ownRun) run.lossAt = performance.now();
   }
 
   /** Records that a server has left. It is forgotten once its packets have expired. */
@@ -178,8 +212,8 @@ export class PacketLog {
       const first = from.get(name) ?? 0;
       // The client has packets that are still in flight to this server, and would receive them twice.
       if (first > run.last) return undefined;
-      const hasGap = first < run.missingUpTo || run.mayHaveGap;
-      if (hasGap && now < run.missingSince + this.duration) return undefined;
+      if (first < run.missingUpTo && now < run.missingSince + this.duration) return undefined;
+      if (now < run.lossAt + this.duration) return undefined;
       // The requesting server does not know this sender yet, so the reply would omit the sender's packets.
       if (to && !to.has(name) && run.last > first) return undefined;
       remaining += run.last - first;
@@ -196,7 +230,7 @@ export class PacketLog {
   }
 
   #add(from: string, last: number): RunState {
-    const run = { last, missingUpTo: 0, missingSince: 0, mayHaveGap: false, leftAt: Infinity };
+    const run = { last, missingUpTo: 0, missingSince: 0, lossAt: -Infinity, leftAt: Infinity };
     this.#runs.set(from, run);
     this.#updateOffset();
     return run;

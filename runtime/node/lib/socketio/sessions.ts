@@ -23,10 +23,10 @@ export class Sessions {
   readonly #reconnecting = new Map<SocketId, { offset: string; intervals: RoomInterval[] }>();
 
   /** `detectionTime` is the longest time to detect a broken connection. Both times are in milliseconds. */
-  constructor(namespace: string, maxDisconnection: number, detectionTime: number) {
+  constructor(namespace: string, runId: string, maxDisconnection: number, detectionTime: number) {
     this.#namespace = namespace;
     this.#ttlSeconds = Math.max(1, Math.ceil(maxDisconnection / 1000));
-    this.packets = new PacketLog(maxDisconnection + detectionTime);
+    this.packets = new PacketLog(maxDisconnection + detectionTime, runId);
     this.#history = new RoomHistory(maxDisconnection + detectionTime);
   }
 

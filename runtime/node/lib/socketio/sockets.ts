@@ -1,6 +1,7 @@
 // Registers this process's sockets with the cluster. Room names are strings here; Socket.IO also accepts numbers.
 import { type Dispatcher, invokeCallback, nextCallId } from "../dispatcher.js";
-import { native } from "../native.js";
+import { type NativeValue, native } from "../native.js";
+import type { SocketInfo } from "../rooms.js";
 import { tryDecode } from "./codec.js";
 import { roomToString } from "./room-names.js";
 
@@ -86,5 +87,19 @@ export class Sockets {
   /** Sends an event to the sockets of the Rust servers on these nodes. */
   send(nodes: string[], rooms: unknown[], except: unknown[], event: unknown[]): void {
     native.sendPacket(this.#handle, nodes, rooms.map(roomToString), except.map(roomToString), JSON.stringify(event));
+  }
+
+  /** Disconnects the selected sockets of the Rust servers on these nodes. */
+  async disconnectOn(nodes: string[], rooms: string[], except: string[]): Promise<void> {
+    const names = new Set(nodes.map((node) => native.shortName(node)));
+    const selected = JSON.parse((await this.#operate("fetch", rooms, except)) as string) as SocketInfo[];
+    const ids = selected.filter(({ server }) => names.has(native.shortName(server))).map(({ id }) => id);
+    if (ids.length > 0) await this.#operate("disconnect", ids, []);
+  }
+
+  #operate(operation: string, rooms: string[], except: string[]): Promise<NativeValue> {
+    const call = nextCallId();
+    native.orderIn(this.#handle, rooms, except, operation, [], call);
+    return this.#dispatcher.waitFor(call);
   }
 }

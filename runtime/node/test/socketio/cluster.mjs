@@ -11,8 +11,8 @@ export const server = (name, seeds, { redis, ...io } = {}) =>
 
 const clients = [];
 
-export async function client({ port }, namespace = "/") {
-  const socket = connect(`http://127.0.0.1:${port}${namespace}`, { transports: ["websocket"], reconnection: false, forceNew: true });
+export async function client({ port }, namespace = "/", options = {}) {
+  const socket = connect(`http://127.0.0.1:${port}${namespace}`, { transports: ["websocket"], reconnection: false, forceNew: true, ...options });
   clients.push(socket);
   socket.received = [];
   socket.onAny((...event) => socket.received.push(event));

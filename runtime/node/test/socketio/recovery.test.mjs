@@ -71,6 +71,31 @@ describe("the packet log", () => {
     assert.deepEqual(since(log, "a 9,b 1"), []);
   });
 
+  test("a loss does not affect this server's own packets, or a departed server's once its last is known", () => {
+    const log = new PacketLog(60_000, "own");
+    log.append("dead", 1, to(), event("one"));
+    log.append("live", 1, to(), event("two"));
+    log.markLoss();
+    log.observe("live", 1, 0);
+    assert.equal(since(log, "dead 1"), undefined, "the others may have more of the departed server's packets");
+    const running = new Set(["live"]);
+    log.mergeDeparted("own 9,live 9,dead 3", running);
+    log.settleDeparted(running);
+    assert.equal(log.offset, "own 0,dead 3,live 1");
+    assert.equal(since(log, "dead 1"), undefined, "only another server has the second and third");
+    assert.deepEqual(since(log, "dead 3"), ["two"]);
+  });
+
+  test("forgets a departed server when the server that reported it does", async () => {
+    const log = new PacketLog(60_000, "own");
+    log.mergeOffset("expired 4,expiring 5,recent 6", true, { expired: 60_000, expiring: 59_999, recent: 1_000 });
+    assert.equal(log.offset, "own 0,expiring 5,recent 6");
+    await until(() => log.departed.expiring > 60_000);
+    const offset = log.append("own", 1, to(), event("one"));
+    assert.equal(offset, "own 1,recent 6");
+    assert.deepEqual(events(log.between("own 0,recent 6", offset, [])), ["one"]);
+  });
+
   test("treats expired packets as delivered", () => {
     const log = new PacketLog(0);
     log.append("a", 5, to(), event("five"));
@@ -105,6 +130,9 @@ async function connectedClient(server) {
   return socket;
 }
 
+/** Kills these servers' nodes after a test, because leaving would wait for a node that the test has killed. */
+const killAfter = (context, ...servers) => context.after(() => servers.forEach(({ node }) => node.kill()));
+
 describe("a reconnecting client", () => {
   test("recovers all packets through a server that has just started", { timeout: 30_000 }, async () => {
     const old = await startServer("old", [], recovery);
@@ -122,6 +150,55 @@ describe("a reconnecting client", () => {
     other.io.emit("news", 3);
     await until(() => numbers(socket).includes(3));
     assert.deepEqual([socket.recovered, numbers(socket)], [true, [0, 1, 2, 3]]);
+  });
+
+  test("recovers after another server was killed, also on a server that never emits", { timeout: 60_000 }, async (context) => {
+    const silent = await startServer("silent", [], recovery);
+    const [sender, victim] = [await startServer("sender", [silent], recovery), await startServer("victim", [silent], recovery)];
+    killAfter(context, silent, sender);
+    await waitForPeers(silent, sender, victim);
+    const [early, late] = [await client(silent), await client(silent)];
+    victim.io.emit("news", 0);
+    await until(() => [early, late].every((socket) => numbers(socket).length === 1));
+    await dropConnection(early);
+    victim.node.kill();
+    await waitForPeers(silent, sender);
+    await dropConnection(late);
+    sender.io.emit("news", 1);
+    for (const socket of [early, late]) {
+      await reconnect(socket, silent);
+      assert.equal(socket.recovered, true);
+      await until(() => numbers(socket).length === 2);
+      assert.deepEqual(numbers(socket), [0, 1]);
+    }
+  });
+
+  test("recovers a killed server's last packets that only another server received", { timeout: 60_000 }, async (context) => {
+    const behind = await startServer("behind", [], recovery);
+    const [ahead, victim] = [await startServer("ahead", [behind], recovery), await startServer("crashing", [behind], recovery)];
+    killAfter(context, behind, ahead);
+    await waitForPeers(behind, ahead, victim);
+    const [away, witness] = [await client(behind), await client(ahead)];
+    victim.io.emit("news", 0);
+    await until(() => numbers(away).length === 1);
+    await dropConnection(away);
+    const { presence } = victim.node;
+    const publish = presence.publish.bind(presence);
+    context.mock.method(presence, "publish", async (topic, message) => (topic.endsWith(":behind") ? 0 : publish(topic, message)));
+    victim.io.emit("news", 1);
+    await until(() => numbers(witness).length === 2);
+    victim.node.kill();
+    await waitForPeers(behind, ahead);
+    await dropConnection(witness);
+    // Wait until the session is stored and replicated.
+    await until(async () => (await ahead.io.local.fetchSockets()).length === 0);
+    await ahead.node.presence.acknowledged(1, 30_000).set("replicated", "yes");
+    for (const socket of [away, witness]) {
+      await reconnect(socket, behind);
+      assert.equal(socket.recovered, true);
+      await until(() => numbers(socket).length === 2);
+      assert.deepEqual(numbers(socket), [0, 1]);
+    }
   });
 
   test("gets a new session if no server has a missed packet", { timeout: 30_000 }, async () => {

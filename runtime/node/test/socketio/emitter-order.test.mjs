@@ -1,0 +1,169 @@
+// The order of an emitter's calls, bursts of calls, and emitters and servers of different versions.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { after, before, describe, test } from "node:test";
+
+import { Node } from "headcount";
+import { Emitter } from "headcount/socket.io";
+
+import { native } from "../../dist/native.js";
+import { CallQueue } from "../../dist/socketio/call-queue.js";
+import { decode, encode } from "../../dist/socketio/codec.js";
+import { until } from "../processes.mjs";
+import { client, closeAll } from "./cluster.mjs";
+import { stopAll, waitForPeers, startServer } from "./servers.mjs";
+
+const TIMEOUT = { timeout: 120_000 };
+const range = (length) => Array.from({ length }, (_, index) => index);
+const names = (socket) => socket.received.map(([name]) => name);
+
+let servers, relay, emitter;
+const connect = () => Emitter.connect({ nodes: relay.me().address });
+before(async () => {
+  const a = await startServer("a");
+  servers = [a, await startServer("b", [a])];
+  await waitForPeers(...servers);
+  // A node without a server, so that events and room operations take different routes.
+  relay = await Node.start({ name: "relay", listen: "127.0.0.1:0", seeds: [a.node.me().address] });
+  await relay.ready();
+  emitter = await connect();
+});
+after(async () => {
+  emitter.close();
+  closeAll();
+  await relay.leave();
+  await stopAll();
+});
+
+/** Connects a client to each server, and waits until the emitter sees them. */
+async function connectClients() {
+  const sockets = await Promise.all(servers.map((server) => client(server)));
+  await until(async () => (await emitter.in(sockets.map(({ id }) => id)).fetchSockets()).length === sockets.length);
+  return sockets;
+}
+
+describe("an emitter", () => {
+  test("executes calls in order although they are not awaited", TIMEOUT, async () => {
+    const sockets = await connectClients();
+    const both = emitter.in(sockets.map(({ id }) => id));
+    for (const round of range(20)) {
+      emitter.to("match").emit("before joining");
+      both.socketsJoin("match");
+      emitter.to("match").emit(`round ${round}`);
+      both.socketsLeave("match");
+    }
+    both.emit("banned");
+    both.disconnectSockets();
+    await until(() => sockets.every((socket) => !socket.connected));
+    for (const socket of sockets) assert.deepEqual(names(socket), [...range(20).map((round) => `round ${round}`), "banned"]);
+  });
+
+  test("keeps server-side events in order with events for clients", TIMEOUT, async () => {
+    const sockets = await connectClients();
+    for (const { io } of servers) io.on("echo", (number) => io.local.emit("number", number));
+    for (const number of range(200)) void (number % 2 ? emitter.serverSideEmit("echo", number) : emitter.emit("number", number));
+    await until(() => sockets.every(({ received }) => received.length === 200));
+    for (const { received } of sockets) assert.deepEqual(received.map(([, number]) => number), range(200));
+  });
+
+  test("delivers 60,000 events from one loop, in order", TIMEOUT, async () => {
+    const [, socket] = await connectClients();
+    const counts = await Promise.all(range(60_000).map((number) => emitter.to(socket.id).emit("number", number)));
+    assert.deepEqual(new Set(counts), new Set([1]));
+    await until(() => socket.received.length === 60_000);
+    assert.ok(socket.received.every(([, number], index) => number === index));
+  });
+
+  test("executes the calls that were made before it was closed", TIMEOUT, async () => {
+    const [socket] = await connectClients();
+    const brief = await connect();
+    const calls = [brief.in(socket.id).socketsJoin("last"), brief.to("last").emit("goodbye")];
+    brief.close();
+    await assert.rejects(brief.emit("too late"), { code: "CLOSED" });
+    assert.deepEqual(await Promise.all(calls), [undefined, 1]);
+    await until(() => names(socket).includes("goodbye"));
+  });
+
+  test("continues after a call that fails", TIMEOUT, async () => {
+    const [socket] = await connectClients();
+    const [refused, sent] = await Promise.allSettled([emitter.socketsJoin(""), emitter.to(socket.id).emit("next")]);
+    assert.deepEqual([refused.reason.code, sent.value], ["NOTSENT", 1]);
+  });
+
+  for (const [args, closes] of [[[false], false], [[true], true], [[], true]]) {
+    test(`disconnectSockets(${args}) ${closes ? "closes connections" : "leaves other namespaces connected"}`, TIMEOUT, async () => {
+      for (const { io } of servers) io.of("/other");
+      const sockets = await connectClients();
+      const others = sockets.map((socket) => socket.io.socket("/other"));
+      await Promise.all(others.map((other) => once(other, "connect")));
+      const plain = await (await relay.rooms("/")).connect(`plain ${args}`, { packet() {} });
+      const ids = [...sockets.map(({ id }) => id), plain.id];
+      for (const { adapter } of servers) await until(async () => (await adapter.allRooms()).has(plain.id));
+      await emitter.in(ids).disconnectSockets(...args);
+      await until(() => sockets.every((socket) => !socket.connected) && plain.disconnectReason === "requested");
+      if (closes) await until(() => others.every((other) => !other.connected));
+      else {
+        const greeted = Promise.all(others.map((other) => once(other, "still here")));
+        assert.deepEqual(servers.map(({ io }) => io.of("/other").sockets.size), [1, 1]);
+        await emitter.of("/other").emit("still here");
+        await greeted;
+      }
+    });
+  }
+
+  test("sends events in order to a version 0.1.2 server, which accepts no batches", TIMEOUT, async () => {
+    const received = [];
+    await servers[0].node.serveBytes("headcount:socket.io:emit:/old", (bytes) => {
+      const { event, ...target } = decode(bytes);
+      received.push([target, decode(event)]);
+    });
+    await Promise.all(range(100).map((number) => emitter.of("/old").to("red").emit("number", number)));
+    assert.deepEqual(received, range(100).map((number) => [{ rooms: ["red"], except: [], isVolatile: false }, ["number", number]]));
+  });
+
+  test("sends plain JSON in order if the namespace has no Node.js server", TIMEOUT, async () => {
+    const packets = [];
+    await (await relay.rooms("/plain")).connect("alice", { packet: (packet) => packets.push(packet) });
+    await Promise.all(range(100).map((number) => emitter.of("/plain").emit("at", new Date(number))));
+    await until(() => packets.length === 100);
+    assert.deepEqual(packets, range(100).map((number) => JSON.stringify(["at", new Date(number)])));
+  });
+});
+
+test("a server accepts a version 0.1.2 emitter's request, and rejects malformed batches", TIMEOUT, async () => {
+  const [, socket] = await connectClients();
+  for (const batch of [null, {}, { commands: [null] }, { commands: [{ type: "new" }] }, { commands: [{ type: "emit" }] }, { commands: [{ type: "disconnect" }] }]) {
+    await assert.rejects(relay.ask("a", "headcount:socket.io:batch:/", batch), { code: "UNKNOWN" });
+  }
+  const request = encode({ rooms: [socket.id], except: [], isVolatile: false, event: encode(["old"]) });
+  const handle = await new Promise((resolve) => {
+    const opened = native.openEmitter("headcount", undefined, [relay.me().address], () => native.takeForEmitter(opened).length > 0 && resolve(opened), 1);
+  });
+  native.askServer(handle, "headcount:socket.io:emit:/", request, 2);
+  await until(() => names(socket).includes("old"));
+  native.closeEmitter(handle);
+});
+
+describe("the call queue", () => {
+  test("refuses a call beyond 256 MiB, and accepts calls again once it has drained", async () => {
+    const queue = new CallQueue({ canBatch: () => true, execute: async (batch) => batch.forEach(({ call, resolve }) => resolve(call)) });
+    const half = 128 * 1024 * 1024 - 256;
+    const accepted = [queue.add("first", half), queue.add("second", half)];
+    await assert.rejects(queue.add("third", 0), { code: "NOTSENT", message: /queue is full/ });
+    assert.deepEqual(await Promise.all(accepted), ["first", "second"]);
+    assert.equal(await queue.add("large", 4 * half), "large");
+  });
+
+  test("fails all waiting calls after one timeout if no node can be reached", async (context) => {
+    let now = 0;
+    context.mock.method(performance, "now", () => now);
+    const execute = context.mock.fn(async () => {
+      now += 5_000;
+      throw Object.assign(new Error("no node"), { code: "NOTSENT" });
+    });
+    const queue = new CallQueue({ canBatch: () => false, execute });
+    const results = await Promise.allSettled(range(10).map((call) => queue.add(call, 0)));
+    assert.deepEqual(results.map(({ reason }) => reason.code), Array(10).fill("NOTSENT"));
+    assert.equal(execute.mock.callCount(), 1);
+  });
+});
