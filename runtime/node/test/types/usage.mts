@@ -1,0 +1,38 @@
+// Compiled against the package's declarations, and never run.
+import { Node } from "headcount";
+import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
+import { Emitter, createAdapter } from "headcount/socket.io";
+import { Server } from "socket.io";
+
+const node = await Node.start();
+node.on("member", ({ name }) => name.length);
+new HeadcountDriver(new HeadcountPresence(node));
+new Server({ adapter: createAdapter(node) });
+
+// Without type arguments, any event is allowed.
+const untyped: Emitter = await Emitter.connect({ nodes: "127.0.0.1:7946" });
+declare const name: string;
+declare const args: unknown[];
+await untyped.to("room").emit(name, ...args);
+await untyped.serverSideEmit(name, 1, {});
+await untyped.disconnectSockets();
+await untyped.disconnectSockets(false);
+
+interface Events {
+  score: (points: number, reason?: string) => void;
+  over?(): void;
+}
+interface ServerEvents {
+  reload: (version: number) => void;
+}
+const typed = await Emitter.connect<Events, ServerEvents>({ nodes: "127.0.0.1:7946" });
+await typed.of("/game").to("room").except("afk").volatile.emit("score", 7);
+await typed.emit("over");
+await typed.serverSideEmit("reload", 2);
+await typed.of<{ line: (text: string) => void }>("/chat").emit("line", "hello");
+// @ts-expect-error -- an unknown event
+await typed.of("/game").in("room").emit("scores", 7);
+// @ts-expect-error -- a wrong argument
+await typed.volatile.emit("score", "7");
+// @ts-expect-error -- not an event for servers
+await typed.serverSideEmit("score", 7);
