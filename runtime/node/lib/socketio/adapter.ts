@@ -70,6 +70,12 @@ function toSerializable(socket: unknown): unknown {
   }
 }
 
+/** The error of a `serverSideEmit` that timed out. The Redis adapter has the same message, which its tests require. */
+function acknowledgementTimeout(received: number, missing: number): Error {
+  const cause = "some servers did not reply to serverSideEmit; check that their handlers acknowledge, or raise requestsTimeout";
+  return new Error(`timeout reached: only ${String(received)} responses received out of ${String(received + missing)}`, { cause });
+}
+
 /**
  * Creates a Socket.IO adapter that connects the servers of several processes through an embedded node in each.
  *
@@ -507,7 +513,7 @@ export class HeadcountAdapter extends ClusterAdapter {
     const send = (requestId: string): void => this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: event } });
     const { replies, missing } = await this.#servers.request(send, this.#requestTimeout);
     const responses = replies.map((reply) => (reply.data as { packet: unknown }).packet);
-    (callback as (error: Error | null, responses: unknown[]) => void)(missing > 0 ? new Error(`serverSideEmit timed out: ${String(missing)} servers did not reply; check that their handlers acknowledge, or raise requestsTimeout`) : null, responses);
+    (callback as (error: Error | null, responses: unknown[]) => void)(missing > 0 ? acknowledgementTimeout(responses.length, missing) : null, responses);
   }
 
   // ---- connection state recovery

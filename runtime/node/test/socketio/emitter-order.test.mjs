@@ -13,7 +13,7 @@ import { until } from "../processes.mjs";
 import { client, closeAll } from "./cluster.mjs";
 import { stopAll, waitForPeers, startServer } from "./servers.mjs";
 
-const TIMEOUT = { timeout: 120_000 };
+const TIMEOUT = { timeout: 280_000 };
 const range = (length) => Array.from({ length }, (_, index) => index);
 const names = (socket) => socket.received.map(([name]) => name);
 

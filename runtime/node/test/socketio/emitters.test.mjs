@@ -148,3 +148,7 @@ test("an emitter connects to a node that starts later, and an ignored failure do
   await assert.rejects(late.emit("news"), { code: "CLOSED", message: "this emitter is not connected" });
   await node.leave();
 });
+
+test("a server-side event that is not acknowledged fails with the message of Socket.IO's adapters", { timeout: 30_000 }, async () => {
+  await assert.rejects(all[0].io.serverSideEmitWithAck("unanswered"), { message: "timeout reached: only 0 responses received out of 1" });
+});
