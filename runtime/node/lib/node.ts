@@ -31,6 +31,15 @@ async function sendReply(handle: () => unknown, requestId: number): Promise<void
   }
 }
 
+/** Parses a node's reply. A Rust handler can reply with any bytes. */
+function parseReply(node: string, text: string): Told {
+  try {
+    return { reply: JSON.parse(text) as unknown };
+  } catch {
+    return { error: `the reply from ${node} is not valid JSON; a Rust handler must use serve_bytes and reply with JSON text` };
+  }
+}
+
 export interface Member {
   name: string;
   address: string;
@@ -196,7 +205,9 @@ export class Node extends EventEmitter<NodeEvents> {
   async ask(node: string, name: string, value: unknown = null, timeout = DEFAULT_TIMEOUT_MS): Promise<unknown> {
     const call = nextCallId();
     native.ask(this.#id, node, name, JSON.stringify(value), timeout, call);
-    return JSON.parse((await this.#dispatcher.waitFor(call)) as string);
+    const { reply, error } = parseReply(node, (await this.#dispatcher.waitFor(call)) as string);
+    if (error !== undefined) throw createError("UNKNOWN", error);
+    return reply;
   }
 
   /** Sends a request to all nodes that serve `name`. Resolves with a `reply` or an `error` for each, by node name. */
@@ -207,7 +218,7 @@ export class Node extends EventEmitter<NodeEvents> {
     const byNode = Object.create(null) as Record<string, Told>;
     for (let index = 0; index < results.length; index += 3) {
       const [node, reply, error] = results.slice(index, index + 3) as [string, string, string | null];
-      byNode[node] = error === null ? { reply: JSON.parse(reply) as unknown } : { error };
+      byNode[node] = error === null ? parseReply(node, reply) : { error };
     }
     return byNode;
   }

@@ -52,6 +52,17 @@ export interface Others {
   end?: (error?: HeadcountError) => void;
 }
 
+/** The largest number of nodes that the native module can represent. */
+const MAX_ACK_COUNT = 2 ** 31 - 1;
+
+/** Converts the argument of `acknowledged` to the native module's form. */
+function encodeAckCount(nodes: number | "majority" | "all"): number {
+  if (nodes === "all") return 0;
+  if (nodes === "majority") return -1;
+  if (!Number.isInteger(nodes) || nodes < 0) throw createError("BADOPTION", `the number of nodes to wait for must be a non-negative integer, "majority" or "all", not ${String(nodes)}`);
+  return nodes === 0 ? -2 : Math.min(nodes, MAX_ACK_COUNT);
+}
+
 /** A handle to a node's data and topics. Promises reject with an error whose `code` identifies the cause. */
 export class Presence<Value extends string | Buffer = string> {
   readonly #handle: number;
@@ -112,11 +123,10 @@ export class Presence<Value extends string | Buffer = string> {
 
   /**
    * Returns a handle whose writes wait until `nodes` other nodes have acknowledged them. A write that is not
-   * acknowledged within `milliseconds` rejects, but is not rolled back.
+   * acknowledged within `milliseconds` rejects, but is not rolled back. With 0 nodes, writes do not wait.
    */
   acknowledged(nodes: number | "majority" | "all", milliseconds: number): Presence<Value> {
-    const count = nodes === "all" ? 0 : nodes === "majority" ? -1 : nodes;
-    return new Presence(native.acknowledged(this.#handle, count, milliseconds), this.#dispatcher, false);
+    return new Presence(native.acknowledged(this.#handle, encodeAckCount(nodes), milliseconds), this.#dispatcher, false);
   }
 
   async get(key: Data): Promise<Value | null> {

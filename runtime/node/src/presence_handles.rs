@@ -68,12 +68,13 @@ pub fn derive(handle_id: u32, kind: String) -> Result<u32, CodedError> {
 }
 
 /// Derives a handle whose writes wait for acknowledgements from `nodes` peers: `0` means all, `-1`
-/// a majority.
+/// a majority, and `-2` none.
 #[napi]
 pub fn acknowledged(handle_id: u32, nodes: i32, milliseconds: f64) -> Result<u32, CodedError> {
     let ack = match nodes {
         0 => Ack::All,
-        ..0 => Ack::Majority,
+        -1 => Ack::Majority,
+        ..-1 => Ack::Local,
         count => Ack::Peers(count as usize),
     };
     let timeout = crate::js_values::timeout_from_millis(milliseconds);

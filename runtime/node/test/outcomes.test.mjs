@@ -5,6 +5,8 @@ import { test } from "node:test";
 import { Node } from "headcount";
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
+import { native } from "../dist/native.js";
+
 /** Starts two nodes, and waits until the first has replicated a write to the second. */
 async function startPair(context, overrides = {}) {
   const options = { listen: "127.0.0.1:0", detectionTime: "10s", ...overrides };
@@ -23,6 +25,31 @@ test("a write that is not acknowledged in time is applied, and its outcome is un
     await assert.rejects(node.presence.acknowledged(1, timeout).set("key", timeout), { code: "ERR", outcome: "unconfirmed" });
     assert.equal(await node.presence.get("key"), String(timeout));
   }
+});
+
+test("a write that requires no acknowledgement does not wait for any node", async (context) => {
+  const { node, peer } = await startPair(context);
+  // With a timeout of zero, a write fails if it has to wait at all.
+  for (const presence of [node.presence, node.presence.acknowledged("all", 0)]) {
+    for (let number = 0; number < 100; number++) await presence.acknowledged(0, 0).set("key", number);
+  }
+  peer.kill();
+  await node.presence.acknowledged(0, 0).set("key", "alone");
+  assert.equal(await node.presence.get("key"), "alone");
+  for (const nodes of [-1, 0.5, NaN, "most"]) assert.throws(() => node.presence.acknowledged(nodes, 50), { code: "BADOPTION" });
+});
+
+test("a reply that is not valid JSON is an error for its node alone", async (context) => {
+  const { node, peer } = await startPair(context);
+  await node.serve("load", () => 7);
+  // Only a Rust handler can send such a reply, so replace it on its way to the native module.
+  await peer.serve("load", () => "replace me");
+  const { reply } = native;
+  context.mock.method(native, "reply", (id, text) => reply(id, text === '"replace me"' ? "{not JSON" : text));
+  const replies = await node.askAll("load");
+  assert.deepEqual(replies.node, { reply: 7 });
+  assert.match(replies.peer.error, /reply from peer is not valid JSON/);
+  await assert.rejects(node.ask("peer", "load"), { code: "UNKNOWN", message: /not valid JSON/ });
 });
 
 test("the Colyseus driver keeps a room whose listing is unconfirmed", async (context) => {
