@@ -137,8 +137,9 @@ impl Shared {
         write: impl FnOnce(&mut State, WallMs) -> R,
         unlock: impl FnOnce(RwLockWriteGuard<'_, State>),
     ) -> R {
-        let now = self.clock.now();
         let mut state = self.lock();
+        // A time from before the wait for the lock could precede the latest lease, and so end it.
+        let now = self.clock.now();
         if !self.with_actor && state.needs_time() {
             state.handle_time(now);
         }

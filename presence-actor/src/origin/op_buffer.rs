@@ -41,7 +41,7 @@ impl OpBuffer {
 
     /// Keeps operation `seq`, which follows the last one. Returns whether there was room.
     pub(crate) fn push(&mut self, seq: u64, op: &[u8]) -> bool {
-        let limit = if self.awaits_commit() {
+        let limit = if self.starts_transaction() {
             MAX_TRANSACTION_BUFFER_BYTES
         } else {
             Knob::OpBufferBytes.cap(MAX_OP_BUFFER_BYTES)
@@ -60,7 +60,11 @@ impl OpBuffer {
 
     /// Whether the waiting operations are the start of a transaction whose end is missing.
     pub(crate) fn awaits_commit(&self) -> bool {
-        self.commits == 0 && self.waiting.front().is_some_and(|op| Begin.matches(op))
+        self.commits == 0 && self.starts_transaction()
+    }
+
+    fn starts_transaction(&self) -> bool {
+        self.waiting.front().is_some_and(|op| Begin.matches(op))
     }
 
     /// The operations that must be applied together next: one, a whole transaction, or none.

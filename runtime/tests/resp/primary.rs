@@ -217,6 +217,23 @@ fn forwarding_is_bounded_in_bytes() {
 }
 
 #[test]
+fn replies_beyond_the_send_queue_are_delayed_and_not_dropped() {
+    let nodes = cluster_with(|config| {
+        config.limits.max_message_bytes = 1 << 20;
+        config.limits.peer_queue_bytes = 2 << 20;
+    });
+    let value = "v".repeat(500_000);
+    connect(&nodes[0]).call(&format!("SET k {value}"));
+    let mut clients = [(); 40].map(|()| connect(&nodes[1]));
+    for client in &mut clients {
+        client.send_command("GET k");
+    }
+    for client in &mut clients {
+        assert_eq!(client.read_reply().len(), value.len() + 2);
+    }
+}
+
+#[test]
 fn local_mode_refuses_what_needs_a_primary_and_names_the_setting() {
     let node = single_node();
     let error = connect(&node).call("WATCH k");

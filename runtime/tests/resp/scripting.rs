@@ -323,3 +323,22 @@ fn a_script_runs_inside_a_transaction_and_never_blocks() {
     );
     assert_eq!(client.call("GET a"), r#""2""#);
 }
+
+#[test]
+fn the_scripts_of_a_transaction_share_a_time_limit() {
+    let node = start_primary("a", |config| {
+        config.resp.script_timeout = Duration::from_millis(20)
+    });
+    let mut client = connect(&node);
+    client.call("MULTI");
+    for _ in 0..12 {
+        eval(&mut client, "while true do end");
+    }
+    eval(&mut client, "for i = 1, 1000 do end return 1");
+    let replies = client.send_command("EXEC").read_frame().unwrap().items();
+    assert!(
+        replies
+            .iter()
+            .all(|reply| reply.to_string().starts_with('-'))
+    );
+}

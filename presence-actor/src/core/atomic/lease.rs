@@ -641,6 +641,7 @@ impl State {
         if view == self.atomic.lease.view {
             return;
         }
+        self.handle_primary_change();
         let old = std::mem::take(&mut self.atomic.lease);
         let grants = if old.serving {
             Grants(old.held)

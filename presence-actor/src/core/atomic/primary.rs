@@ -49,6 +49,8 @@ pub type Confirmation = oneshot::Receiver<()>;
 pub(crate) struct PrimaryState {
     incarnation: Option<Incarnation>,
     redis_address: Option<SocketAddr>,
+    /// The latest primary and the one before.
+    recent: [Option<Origin>; 2],
     /// The batches that wait for a quorum, each with the last operation that it needs.
     unconfirmed: VecDeque<(Dot, oneshot::Sender<()>)>,
     /// The grants that protect the unconfirmed batches.
@@ -137,11 +139,27 @@ impl State {
             && self.is_serving(now)
     }
 
-    /// Orders this node's later writes and messages after the primary's writes that it has applied.
+    /// Orders this node's later writes and messages after the writes that it has applied from the
+    /// last two primaries, either of which may have executed a command for it.
     pub fn order_after_primary(&mut self) {
-        if let Some(origin) = self.view().primary {
+        for origin in self.atomic.primary.recent.into_iter().flatten() {
             let seq = self.origins.applied(origin);
-            self.replica.depend_on(Dot { origin, seq });
+            let dot = Dot { origin, seq };
+            if self.origins.find(origin).is_some() && !self.peers.values().all(|peer| peer.has(dot))
+            {
+                self.replica.depend_on(dot);
+            }
+        }
+    }
+
+    /// Notes and logs the primary of a new view.
+    pub(super) fn handle_primary_change(&mut self) {
+        let primary = self.view().primary;
+        let [latest, _] = self.atomic.primary.recent;
+        if primary.is_some() && primary != latest {
+            self.atomic.primary.recent = [primary, latest];
+            let name = self.primary().map_or("", NodeId::whole);
+            tracing::info!(node = %self.name(), "the primary is now {name}");
         }
     }
 

@@ -127,6 +127,7 @@ impl Replica {
         names: &[ElementKey],
         now: WallMs,
     ) {
+        self.fence();
         self.notify_expired(now);
         let me = self.origin();
         let mut observed = ObservedEntries::default();

@@ -67,6 +67,14 @@ impl State {
             .max()
     }
 
+    /// Whether the queue to the named peer would be more than half full with a message of this size.
+    pub fn is_congested(&self, node: &NodeId, bytes: usize) -> bool {
+        let peers = self.peers.values().filter(|peer| peer.member.node == *node);
+        peers
+            .map(|peer| peer.outbox.message_bytes())
+            .any(|queued| queued > 0 && queued + bytes > self.limits.peer_queue_bytes / 2)
+    }
+
     /// Publishes a message to one peer, whether or not it receives the topic.
     pub fn publish_to(&mut self, peer: Origin, message: &DirectMessage) -> SendOutcome {
         self.replica.fence();

@@ -38,7 +38,7 @@ export class HeadcountPresence implements ColyseusPresence {
   /** Resolves with the node once it is ready, that is, has loaded the cluster's data. */
   readonly node: Promise<Node>;
   /** The callbacks by topic, as in Colyseus' own presences. */
-  protected readonly subscriptions = new EventEmitter();
+  protected readonly subscriptions: EventEmitter = new EventEmitter();
   // Holds all mutable state, because each room uses an object that inherits from this one. A `#field` would throw on
   // that object, and an assignment would affect only that object.
   private readonly shared: SharedState;

@@ -71,6 +71,9 @@ pub(super) struct Session {
     /// Whether the client may believe that it watches keys. Its next `EXEC` executes nothing.
     pub(super) is_watch_refused: bool,
     pub(super) transaction: Option<Transaction>,
+    /// When the primary began the `EXEC` that it is executing.
+    #[cfg_attr(not(feature = "lua"), allow(dead_code))]
+    pub(super) transaction_started_at: Option<Instant>,
     pub(super) watch: Option<WatchGuard>,
     pub(super) database: Database,
     pub(super) routing: Routing,
@@ -180,6 +183,7 @@ impl Session {
             is_select_refused: false,
             is_watch_refused: false,
             transaction: None,
+            transaction_started_at: None,
             watch: None,
             database: Database::default(),
             routing: Routing::default(),

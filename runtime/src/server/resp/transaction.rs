@@ -12,6 +12,7 @@ use headcount_presence::core::State;
 use headcount_presence::integer::parse_integer;
 use headcount_presence::internal::{AtomicCommand, Confirmation, PrimaryStatus};
 use headcount_presence::{Error, Presence as _};
+use tokio::time::Instant;
 
 use super::commands::{CommandFlags, CommandHandler, CommandSpec, check_database, counters};
 use super::context::Args;
@@ -176,9 +177,11 @@ pub(super) fn exec_on_primary(
             return session.out.finish(mark, result);
         }
         session.is_primary = true;
+        session.transaction_started_at = Some(Instant::now());
         state.replica.begin_transaction();
         run_all(session, &queued, state, now);
         state.replica.commit_transaction();
+        session.transaction_started_at = None;
         session.is_primary = false;
     });
     drop(watch);

@@ -129,3 +129,21 @@ fn a_leaving_primary_confirms_its_writes_and_hands_over_without_a_timer() {
     assert_eq!(status(&mut world, 1), PrimaryStatus::Serving);
     assert_eq!(world.get(1, "k").as_deref(), Some("v"));
 }
+
+#[test]
+fn a_message_follows_the_write_of_a_primary_that_has_crashed() {
+    let mut world = candidates(3, HomeRequires::Any);
+    let mailbox = world.subscribe(2, "news");
+    world.flush();
+    set_as_primary(&mut world, 0, "v");
+    world.transmit(0, usize::MAX);
+    while world.deliver(0, 1, false) {}
+    world.mark_down(0);
+    world.work();
+    world.nodes[1].order_after_primary();
+    world.nodes[1].publish(b"news", b"written").unwrap();
+    world.flush();
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    assert!(mailbox.poll_next(&mut context).is_ready());
+    assert_eq!(world.get(2, "k").as_deref(), Some("v"));
+}

@@ -1,8 +1,10 @@
 //! Neither a crash nor a torn data file leaves half of a transaction.
 
-use super::cluster::PersistentCluster;
+use super::cluster::{PersistentCluster, SMALL};
 use crate::core::tests::world::World;
-use crate::limits::MAX_OP_BUFFER_BYTES;
+use crate::dot::Owner;
+use crate::element::End;
+use crate::limits::{Limits, MAX_OP_BUFFER_BYTES};
 
 const WRITES: usize = 8;
 
@@ -60,8 +62,35 @@ fn a_transaction_may_exceed_the_buffer_for_blocked_operations() {
     let mut world = World::new(2);
     let value = "v".repeat(MAX_OP_BUFFER_BYTES / (WRITES - 2));
     write_transaction(&mut world, 0, &value);
+    world.set(0, "next", "v");
     world.flush();
     assert!(has_transaction(&world, 1, &value));
+    assert_eq!(world.get(1, "next").as_deref(), Some("v"));
+}
+
+#[test]
+fn a_removal_of_many_elements_is_part_of_its_transaction() {
+    let mut world = World::with_batch_sizes(2, &Limits::default(), SMALL);
+    let (state, now) = (&mut world.nodes[0], world.now);
+    state
+        .replica
+        .push(Owner::SHARED, End::Right, b"l", &[b"a", b"b"], now)
+        .unwrap();
+    let elements: Vec<_> = state
+        .elements(b"l", now)
+        .unwrap()
+        .map(|(name, _)| name)
+        .collect();
+    world.flush();
+    world.nodes[0].replica.begin_transaction();
+    world.nodes[0]
+        .replica
+        .remove_elements_in_bulk(b"l", &elements, now);
+    world.flush();
+    assert_eq!(world.nodes[1].llen(b"l", now), Ok(2));
+    world.nodes[0].replica.commit_transaction();
+    world.flush();
+    assert_eq!(world.nodes[1].llen(b"l", now), Ok(0));
 }
 
 #[test]

@@ -199,6 +199,7 @@ impl Session {
         }
         self.run(command, args, state, now);
         state.replica.commit_transaction();
+        debug_assert!(self.deferred.is_none(), "{} must not wait", command.name);
     }
 
     /// Holds back the replies since `mark` until the batch is confirmed.

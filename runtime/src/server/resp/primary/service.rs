@@ -14,9 +14,11 @@ use std::task::Poll;
 use headcount_cluster::{NodeId, codec};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use super::encode_errors;
 use super::forward::{REQUEST_NAME, Reply, Request, batch_bytes};
+use crate::game::lease::RETRY_BACKOFF;
 use crate::rpc::{IncomingRequest, ReceiverEvent};
 use crate::server::resp::ServerState;
 use crate::server::resp::error::ErrorReply;
@@ -89,9 +91,14 @@ async fn handle(
         commands = b"EXEC\r\n";
     }
     let executed = executor.run(commands).await;
-    request
-        .responder
-        .reply(executor.take_reply(executed).into());
+    let reply = executor.take_reply(executed);
+    // A reply that found the queue full would be dropped.
+    let shared = &server.node.shared;
+    let mut backoff = RETRY_BACKOFF;
+    while shared.read(|state, _| state.is_congested(&request.from, reply.len())) {
+        sleep(backoff.next_span()).await;
+    }
+    request.responder.reply(reply.into());
     let mut idle = idle.borrow_mut();
     if executor.is_reusable() && idle.len() < MAX_IDLE_SESSIONS {
         idle.push(executor);

@@ -43,6 +43,10 @@ const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 /// The length at which the message of an uncaught error is cut.
 const MAX_ERROR_BYTES: usize = 4096;
 
+/// The scripts of a transaction together get this many times the timeout of one. They all run under
+/// one acquisition of the state lock.
+const TIMEOUTS_PER_TRANSACTION: u32 = 10;
+
 thread_local! {
     /// Empty while a script runs, so a panic discards the state.
     static INTERPRETER: Cell<Option<Box<Interpreter>>> = const { Cell::new(None) };
@@ -210,7 +214,10 @@ fn with_interpreter(
             .map(Box::new)
             .map_err(|error| format!("ERR Lua could not be started: {error}"))?,
     };
-    limits::start_timeout(session.server.settings.script_timeout);
+    let timeout = session.server.settings.script_timeout;
+    let spent = session.transaction_started_at.map(|at| at.elapsed());
+    let left = (timeout * TIMEOUTS_PER_TRANSACTION).saturating_sub(spent.unwrap_or_default());
+    limits::start_timeout(timeout.min(left));
     let result = work(session, &mut interpreter);
     if result.is_err() {
         interpreter.restart_collector();
