@@ -6,6 +6,7 @@
 
 use headcount_cluster::WallMs;
 
+use crate::database::Database;
 use crate::error::{Error, Result};
 use crate::limits::{Limits, MAX_COUNTED_FIELD_BYTES};
 use crate::pubsub::direct::is_direct;
@@ -17,7 +18,12 @@ impl Limits {
     /// # Errors
     /// [`Error::TooLarge`].
     pub fn check_key(&self, key: &[u8]) -> Result<()> {
-        check_size("key", key.len(), self.max_key_bytes, "max_key_bytes")
+        if key.len() <= self.max_key_bytes {
+            return Ok(());
+        }
+        // The limit is the same in every database.
+        let bytes = Database::name_of(key).len();
+        check_size("key", bytes, self.max_key_bytes, "max_key_bytes")
     }
 
     /// Checks a member, field or value.

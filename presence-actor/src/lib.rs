@@ -14,6 +14,8 @@
 //! - `borrowed_bytes`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and
 //!   collections
 //! - `hot_names`: the most frequently used names
+//! - `database`: the numbered databases of the Redis protocol; `notification_flags`: which keyspace
+//!   notifications are enabled
 //! - `stored_message`: message ids, and how a topic's history is stored
 //! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
 //!   they may carry; `transaction_marker`: the operations that enclose a transaction
@@ -40,6 +42,7 @@ mod borrowed_bytes;
 pub mod checks;
 mod chunking;
 pub mod core;
+mod database;
 mod dot;
 mod element;
 pub mod error;
@@ -53,6 +56,7 @@ mod journal;
 pub mod limits;
 pub mod local;
 mod log;
+mod notification_flags;
 mod op;
 mod origin;
 mod outbox;
@@ -83,7 +87,9 @@ pub mod internal {
     pub use crate::blob::Blob;
     pub use crate::core::atomic::primary::{Confirmation, PrimaryStatus};
     pub use crate::core::replica::table_view::{NamedValue, Table};
+    pub use crate::database::Database;
     pub use crate::element::{ElementKey, End};
+    pub use crate::notification_flags::NotificationFlags;
     pub use crate::pubsub::glob::matches;
     pub use crate::pubsub::listener::{ListenerMessage, MessageListener, SHARD_PREFIX};
     pub use crate::pubsub::subscription_registry::SubscriptionId;

@@ -181,6 +181,7 @@ impl State {
 
     /// Returns whether there may be something to send, and clears that flag.
     pub fn take_output(&mut self) -> bool {
+        self.notify_removed_expired();
         self.mark_peers_after_write();
         std::mem::take(&mut self.has_output) | self.sole_recipient.take().is_some()
     }

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use headcount_cluster::WallMs;
 
 use crate::blob::Blob;
+use crate::database::{Database, KeyCounts};
 use crate::dot::{OriginIx, Tag};
 use crate::segmented_map::SegmentedMap;
 
@@ -51,6 +52,7 @@ pub(crate) fn effective_deadline(entries: &[ExpiryEntry]) -> Option<Deadline> {
 pub(crate) struct DeadlineQueue {
     by_time: BTreeSet<(WallMs, Blob)>,
     by_key: SegmentedMap<WallMs>,
+    counts: KeyCounts,
     /// Keys past their deadline that another origin has to remove.
     overdue: BTreeSet<Blob>,
     /// Overdue keys to check again, because the membership or the view has changed.
@@ -63,6 +65,7 @@ impl DeadlineQueue {
         Self {
             by_time: BTreeSet::new(),
             by_key: SegmentedMap::new(seed),
+            counts: KeyCounts::default(),
             overdue: BTreeSet::new(),
             recheck: BTreeSet::new(),
         }
@@ -81,10 +84,12 @@ impl DeadlineQueue {
             return;
         }
         if let Some((key, old)) = self.by_key.remove(key) {
+            self.counts.remove(&key);
             self.by_time.remove(&(old, key));
         }
         if let Some(at) = at {
             self.by_key.insert(key, at);
+            self.counts.add(key);
             // Both indexes share the allocation of a long key.
             let stored = (key.len() > Blob::INLINE)
                 .then(|| self.by_key.get_key_value(key))
@@ -106,12 +111,13 @@ impl DeadlineQueue {
         }
         let (_, key) = self.by_time.pop_first()?;
         self.by_key.remove(&key);
+        self.counts.remove(&key);
         Some(key)
     }
 
-    /// How many deadlines are on the queue.
-    pub(crate) fn len(&self) -> usize {
-        self.by_time.len()
+    /// How many deadlines of a database's keys are on the queue.
+    pub(crate) fn len_in(&self, database: Database) -> usize {
+        self.counts.get(database)
     }
 
     /// The first deadline.

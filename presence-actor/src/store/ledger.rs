@@ -11,8 +11,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::index_memory::IndexMemory;
 use super::memory_cost;
 use crate::blob::Blob;
+use crate::database::{Database, KeyCounts};
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::ElementKey;
+use crate::notification_flags::FLAGS_KEY;
 
 /// The location of an entry within its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,15 +48,11 @@ pub(crate) struct Ledger {
     bytes: usize,
     /// The sum of all [`IndexMemory`] values.
     index_bytes: Arc<AtomicUsize>,
-    reserved_keys: usize,
+    keys: KeyCounts,
+    has_notification_flags: bool,
     /// By the origin's index.
     entries_of: Vec<usize>,
     owned: BTreeMap<(OriginIx, Owner), Locations>,
-}
-
-/// Whether a key is one of headcount's own: of rooms, actors, leases and the like.
-pub(crate) fn is_reserved(key: &[u8]) -> bool {
-    key.starts_with(b"headcount:")
 }
 
 impl Ledger {
@@ -83,16 +81,25 @@ impl Ledger {
 
     pub(crate) fn key_added(&mut self, key: &[u8]) {
         self.bytes += memory_cost::of_key(key);
-        self.reserved_keys += usize::from(is_reserved(key));
+        self.keys.add(key);
+        self.has_notification_flags |= key == FLAGS_KEY;
     }
 
     pub(crate) fn key_removed(&mut self, key: &[u8]) {
         self.bytes -= memory_cost::of_key(key);
-        self.reserved_keys -= usize::from(is_reserved(key));
+        self.keys.remove(key);
+        self.has_notification_flags &= key != FLAGS_KEY;
     }
 
-    pub(crate) fn reserved_keys(&self) -> usize {
-        self.reserved_keys
+    /// The number of stored keys in a database, including hidden ones.
+    pub(crate) fn keys_in(&self, database: Database) -> usize {
+        self.keys.get(database)
+    }
+
+    /// Whether [`FLAGS_KEY`] is stored.
+    #[inline]
+    pub(crate) fn has_notification_flags(&self) -> bool {
+        self.has_notification_flags
     }
 
     /// How many entries an origin has written.

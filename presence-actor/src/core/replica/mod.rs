@@ -23,6 +23,7 @@ mod lists;
 mod lookup;
 pub(super) mod merge;
 mod merge_sweep;
+mod notifications;
 mod observe;
 mod overwrite;
 mod persistent_nodes;
@@ -42,6 +43,8 @@ pub use self::persistent_nodes::PERSISTENT_NODES_KEY;
 use self::transaction::TransactionStage;
 use self::write::EarlyErasure;
 pub(super) use self::write::{AtomicWrite, CallContext};
+use crate::blob::Blob;
+use crate::database::Database;
 use crate::dot::{OriginIx, Owner};
 use crate::hot_names::HotNames;
 use crate::journal::{Journal, JournalRecord};
@@ -98,6 +101,8 @@ pub struct Replica {
     transaction: TransactionStage,
     /// What home nodes have written for this node since its last [`fence`].
     pub(super) unfenced: WireVector,
+    /// Output for keyspace notifications: the expired keys that this node has removed.
+    pub(super) removed_expired: Vec<Blob>,
     /// Output for the data file, if this node has one.
     pub(super) journal: Option<Journal>,
     pub(super) freshness: Freshness,
@@ -135,6 +140,7 @@ impl Replica {
             latest_primary_stamp: None,
             transaction: TransactionStage::None,
             unfenced: WireVector::new(),
+            removed_expired: Vec::new(),
             journal: None,
             freshness: Freshness::Current,
             last_session: 0,
@@ -239,12 +245,12 @@ impl Replica {
         !self.keyspace.deadlines.is_empty()
     }
 
-    /// The number of stored keys, including hidden ones but not headcount's reserved keys, and the
-    /// number of deadlines.
-    pub fn stored_keys(&self) -> (usize, usize) {
+    /// The number of stored keys in a database, including hidden ones, and the number of their
+    /// deadlines.
+    pub fn stored_keys(&self, database: Database) -> (usize, usize) {
         (
-            self.keyspace.keys.len() - self.keyspace.ledger.reserved_keys(),
-            self.keyspace.deadlines.len(),
+            self.keyspace.ledger.keys_in(database),
+            self.keyspace.deadlines.len_in(database),
         )
     }
 

@@ -147,6 +147,7 @@ impl Replica {
     /// Contributions are listed individually. If a hash has very many, those fields are removed
     /// first, so that no operation exceeds the frame size.
     pub(super) fn observe_key(&mut self, key: &[u8], now: WallMs) -> Observed {
+        self.record_if_expired(key, now);
         let mut observed = Observed::new(self.me);
         let Some(key_state) = self.keyspace.keys.lookup_for_write(key) else {
             return observed;

@@ -7,10 +7,10 @@ use rand::{Rng, RngExt as _};
 
 use super::Replica;
 use crate::blob::Blob;
+use crate::database::Database;
 use crate::error::Result;
 use crate::store::authors::OriginStatus;
 use crate::store::key_state::{Fields, KeyState};
-use crate::store::ledger::is_reserved;
 use crate::store::register::{Register, VisibleValue};
 use crate::store::set::{Members, Tags, any_visible};
 
@@ -31,7 +31,7 @@ pub struct Table<'a> {
 #[derive(Debug, Clone, Copy)]
 enum TableSource<'a> {
     Nothing,
-    Keys(WallMs),
+    Keys(Database, WallMs),
     Members(&'a Members),
     Fields(&'a Fields),
 }
@@ -42,13 +42,13 @@ macro_rules! with_entries {
         let replica = $table.replica;
         match $table.source {
             TableSource::Nothing => $nothing,
-            TableSource::Keys(now) => {
+            TableSource::Keys(database, now) => {
                 let $entries = &replica.keyspace.keys;
                 let $visible =
                     move |(key, key_state): (&'a Blob, &'a KeyState)| -> Option<NamedValue<'a>> {
                         let (_, shape) = replica
                             .filter_live(key_state, now)
-                            .filter(|_| !is_reserved(key))?;
+                            .filter(|_| Database::of(key) == Some(database))?;
                         Some((key, shape.name().as_bytes().into()))
                     };
                 $read
@@ -79,11 +79,21 @@ macro_rules! with_entries {
 }
 
 impl Replica {
-    /// All keys except headcount's reserved ones.
+    /// The keys of database 0, which exclude headcount's reserved ones.
     pub fn keys(&self, now: WallMs) -> Table<'_> {
+        self.keys_in(Database::default(), now)
+    }
+
+    /// The keys of a database, under their stored names. All databases share one hash table, so
+    /// iterating over one passes the keys of the others.
+    pub fn keys_in(&self, database: Database, now: WallMs) -> Table<'_> {
+        let source = match self.keyspace.ledger.keys_in(database) {
+            0 => TableSource::Nothing,
+            _ => TableSource::Keys(database, now),
+        };
         Table {
             replica: self,
-            source: TableSource::Keys(now),
+            source,
         }
     }
 
@@ -119,10 +129,12 @@ impl Replica {
 
     /// Counts keys without scanning them all: a key can be invisible only through its deadline or
     /// an absent owner.
-    fn count_keys(&self, now: WallMs) -> usize {
+    fn count_keys(&self, database: Database, now: WallMs) -> usize {
         let keyspace = &self.keyspace;
         let is_dead = |key: &&Blob| {
-            !is_reserved(key) && keyspace.keys.get(key).is_some() && self.lookup(key, now).is_none()
+            Database::of(key) == Some(database)
+                && keyspace.keys.get(key).is_some()
+                && self.lookup(key, now).is_none()
         };
         let mut dead: Vec<&Blob> = keyspace
             .deadlines
@@ -136,7 +148,7 @@ impl Replica {
         }
         dead.sort_unstable();
         dead.dedup();
-        keyspace.keys.len() - keyspace.ledger.reserved_keys() - dead.len()
+        keyspace.ledger.keys_in(database) - dead.len()
     }
 }
 
@@ -146,7 +158,7 @@ impl<'a> Table<'a> {
         let authors = &self.replica.origins;
         match self.source {
             TableSource::Nothing => 0,
-            TableSource::Keys(now) => self.replica.count_keys(now),
+            TableSource::Keys(database, now) => self.replica.count_keys(database, now),
             TableSource::Members(members) => members.len(authors),
             TableSource::Fields(fields) => fields.len(authors),
         }

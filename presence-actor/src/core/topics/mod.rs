@@ -1,11 +1,13 @@
 //! Pub/sub commands: `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE`, `PUBLISH`, `PUBSUB CHANNELS`.
 //!
 //! `direct` sends messages to single nodes, `causal_buffer` buffers messages that arrive before
-//! their publisher's writes, and `gaps` notifies subscribers of lost messages.
+//! their publisher's writes, and `gaps` notifies subscribers of lost messages. `notifications`
+//! publishes keyspace notifications.
 
 pub(super) mod causal_buffer;
 mod direct;
 pub(super) mod gaps;
+mod notifications;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
