@@ -60,6 +60,21 @@ async fn content(presence: &impl Presence, key: &[u8], kind: Type) -> Vec<Bytes>
 }
 
 #[tokio::test]
+async fn keys_go_to_database_0_unless_another_target_is_given() {
+    let server = Server::start().await;
+    let commands: [&[&[u8]]; 2] = [&[b"SELECT", b"3"], &[b"SET", b"a", b"three"]];
+    write(&server, commands.map(command_args)).await;
+    let from_3 = Import::from(server.options().database(3));
+    assert!(from_3.clone().target_database(16).is_none());
+    let into_15 = from_3.clone().target_database(15).unwrap();
+    for (import, stored) in [(from_3, "a"), (into_15, "headcount:db:1:15:a")] {
+        let target = LocalPresence::new();
+        assert_eq!(run(&import, &target).await.copied(), 1);
+        assert_eq!(target.get(stored).await.unwrap().unwrap(), "three");
+    }
+}
+
+#[tokio::test]
 async fn every_type_is_copied_with_its_bytes_order_and_ttl() {
     let server = Server::start().await;
     let binary: Vec<u8> = (0..=255).collect();

@@ -195,6 +195,10 @@ pub(crate) struct ImportArgs {
     /// read
     #[arg(long)]
     pub(crate) sorted_sets: bool,
+    /// The cluster's database that receives the keys, from 0 to 15, whichever database the URL
+    /// names. Rust and Node.js programs see only 0
+    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+    pub(crate) target_database: u8,
     /// The address to listen on while copying, for both UDP and TCP [default: a free port on the
     /// address that reaches the seeds]
     #[arg(long, value_name = "IP:PORT")]

@@ -47,7 +47,9 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
     let mut import = Import::from(redis)
         .limits(config.presence_limits())
         .replace(args.replace)
-        .sorted_sets(args.sorted_sets);
+        .sorted_sets(args.sorted_sets)
+        .target_database(args.target_database)
+        .ok_or_else(|| failure("--target-database must be a number from 0 to 15"))?;
     if let Some(pattern) = &args.pattern {
         import = import.pattern(pattern.as_bytes());
     }

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
+use headcount_presence::internal::Database;
 use headcount_presence::{Error, Limits, Presence};
 
 pub use self::report::{ImportRefusal, ImportRefusedKeys, ImportReport};
@@ -60,6 +61,7 @@ pub struct Import {
     limits: Limits,
     replace: bool,
     sorted_sets: bool,
+    target_database: Database,
 }
 
 /// The reason why an import stopped early.
@@ -84,6 +86,7 @@ impl From<RedisBuilder> for Import {
             limits: Limits::default(),
             replace: false,
             sorted_sets: false,
+            target_database: Database::default(),
         }
     }
 }
@@ -123,6 +126,14 @@ impl Import {
         self
     }
 
+    /// Sets the database that receives the keys, whichever database they come from. The default is
+    /// 0, the only one that the presence API sees. Clients of a node's Redis port can select the
+    /// others. Returns `None` if `number` is above 15.
+    pub fn target_database(mut self, number: u8) -> Option<Self> {
+        self.target_database = Database::new(number)?;
+        Some(self)
+    }
+
     /// Runs the import, calling `progress` every few hundred keys. A key is counted once its writes
     /// have returned. With an [`acknowledged`](Presence::acknowledged) handle, that means once
     /// peers have received it.
@@ -143,7 +154,10 @@ impl Import {
             replace: self.replace,
         };
         self.for_each_key(progress, async |key, found| match found {
-            SourceKey::Data(data) => target.copy(key, data).await,
+            SourceKey::Data(data) => {
+                let stored = self.target_database.stored_key(key);
+                target.copy(&stored, data).await
+            }
             SourceKey::Gone => Ok(KeyOutcome::Gone),
             SourceKey::Refused(refusal) => Ok(KeyOutcome::Refused(refusal)),
         })
