@@ -41,6 +41,7 @@ fn sample(name: &str, arity: i64) -> String {
         "sscan" => "set 0",
         "pubsub" => "NUMPAT",
         "config" => "GET databases",
+        "slowlog" => "RESET",
         "command" => "COUNT",
         "info" => "cluster",
         "select" => "0",

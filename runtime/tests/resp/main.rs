@@ -6,13 +6,16 @@
 mod access;
 mod cluster;
 mod console;
+mod databases;
 mod durability;
 mod large;
 mod lifecycle;
 mod manual;
 mod misuse;
+mod notifications;
 mod redis_crate;
 mod refusals;
+mod statistics;
 mod transactions;
 mod wire;
 

@@ -125,7 +125,7 @@ fn a_command_over_a_limit_names_the_limit_and_writes_nothing() {
         ZADD a 1 x nan y -> -ERR value is not a valid float
         ZINCRBY a 0.1234567 x -> -ERR ..
         SRANDMEMBER a -9223372036854775807 -> -ERR value is out of range..
-        SELECT 1 -> -ERR DB index is out of range: headcount has one database..
+        SELECT 16 -> -ERR DB index is out of range: headcount has the databases 0 to 15
         SELECT 0 -> +OK
         DEL a b c d e -> :0
         DBSIZE -> :0

@@ -11,7 +11,7 @@ fn a_client_whose_select_was_refused_reaches_no_key() {
         assert_replies(
             &mut client,
             r"
-            SELECT 1 -> -ERR DB index is out of range..
+            SELECT 16 -> -ERR DB index is out of range..
             GET score -> -ERR this connection has no database..
             SET score test -> -ERR this connection has no database..
             KEYS * -> -ERR this connection has no database..
@@ -48,7 +48,7 @@ fn a_select_inside_multi_aborts_the_transaction() {
         r#"
         SET score 10 -> +OK
         MULTI -> +OK
-        SELECT 1 -> -ERR DB index is out of range..
+        SELECT 16 -> -ERR DB index is out of range..
         DEL score -> -ERR this connection has no database..
         EXEC -> -EXECABORT ..
         DEL score -> -ERR this connection has no database..

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -35,6 +35,8 @@ pub(super) struct Client {
     pub(super) connected_at: Instant,
     /// Whether it is blocked in a pop that has no element yet, or in `WAIT` or `WAITAOF`.
     pub(super) is_blocked: AtomicBool,
+    /// The number of its selected database.
+    pub(super) database: AtomicU8,
     pub(super) info: Mutex<ClientInfo>,
     inbox: Mutex<Inbox>,
     max_unread_bytes: usize,
@@ -108,6 +110,7 @@ impl Client {
             local_addr,
             connected_at: Instant::now(),
             is_blocked,
+            database: AtomicU8::new(0),
             info,
             inbox,
             max_unread_bytes,

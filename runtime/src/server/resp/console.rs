@@ -55,8 +55,8 @@ pub(super) fn check_allowed(command: &commands::CommandSpec, args: Args<'_>) -> 
     let reason = match name {
         "select" if matches!(args, [b"0"]) => return Ok(()),
         "select" => {
-            "accepts only 0, because headcount has one database; the following commands \
-                     still run on database 0"
+            "accepts only 0 in the console, so the following commands still run on database 0; \
+             use the Redis port for the other databases"
         }
         "flushdb" | "flushall" => {
             "is not available in the console, so nothing was deleted; use \

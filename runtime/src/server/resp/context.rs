@@ -6,12 +6,11 @@ use std::sync::Arc;
 use futures::future::LocalBoxFuture;
 use headcount_cluster::WallMs;
 use headcount_presence::core::State;
-use headcount_presence::internal::{AtomicCommand, AtomicReply, Edit};
+use headcount_presence::internal::{AtomicCommand, AtomicReply, Database, Edit};
 use rand::rngs::SmallRng;
 
 use super::ServerState;
 use super::blocking::Blocked;
-use super::database::Database;
 use super::error::RespResult;
 use super::replies::{Protocol, ReplyWriter, ToResp};
 
@@ -30,7 +29,7 @@ pub(super) struct CommandContext<'a, S> {
     pub(super) out: &'a mut ReplyWriter,
     pub(super) rng: &'a mut SmallRng,
     pub(super) server: &'a Arc<ServerState>,
-    #[allow(dead_code)]
+    /// The selected database. Keys in the arguments already have their stored names.
     pub(super) database: Database,
     /// Whether the primary executes the command. It must then finish without deferring anything,
     /// because it may be part of a script or transaction.

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use headcount_presence::Error;
+use headcount_presence::internal::Database;
 
 /// The result of a command. A successful reply is written to the
 /// [`ReplyWriter`](super::replies::ReplyWriter).
@@ -45,7 +46,10 @@ impl ErrorReply {
 }
 
 impl From<Error> for ErrorReply {
-    fn from(error: Error) -> Self {
+    fn from(mut error: Error) -> Self {
+        if let Error::WrongType { key, .. } = &mut error {
+            *key = key.slice(key.len() - Database::name_of(key).len()..);
+        }
         error.to_string().into()
     }
 }

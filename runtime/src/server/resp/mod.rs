@@ -10,7 +10,8 @@
 //! - `error_log`: logging of error replies
 //! - `session`: per-client state and dispatch; `transaction`: `MULTI`; `subscriptions`: pub/sub
 //! - `primary/`: primary mode; `watch`: `WATCH`; `failover_events`: `+switch-master`
-//! - `blocking`: blocking commands other than list pops; `database`: numbered databases
+//! - `blocking`: blocking commands other than list pops
+//! - `notifications/`: keyspace notifications; `command_stats`, `slowlog`: execution times
 //! - `commands/`: the command table, and one file per command family; `context`: the command
 //!   context
 //! - `sorted_index`: indexes of sorted sets
@@ -19,20 +20,22 @@
 mod auth;
 mod blocking;
 mod clients;
+mod command_stats;
 mod commands;
 mod connection;
 pub(crate) mod console;
 mod context;
-mod database;
 mod error;
 mod error_log;
 mod failover_events;
 mod listener;
+mod notifications;
 mod output;
 mod parser;
 mod primary;
 mod replies;
 mod session;
+mod slowlog;
 mod sorted_index;
 mod subscriptions;
 #[cfg(test)]
@@ -53,8 +56,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use self::auth::Users;
 use self::blocking::Waiters;
 use self::clients::{ClientRegistry, DisconnectReason};
+use self::command_stats::CommandStats;
 use self::error_log::ErrorLog;
 use self::listener::RespListener;
+use self::slowlog::SlowLog;
 use self::sorted_index::SortedIndexes;
 use self::watch::WatchedKeys;
 use crate::config::{Config, RespConfig, RespMode};
@@ -83,6 +88,8 @@ struct ServerState {
     /// Whether the primary has executed commands that this node's stream is not ordered after yet.
     has_forwarded: AtomicBool,
     error_log: ErrorLog,
+    command_stats: CommandStats,
+    slowlog: SlowLog,
     started_at: Instant,
     is_leaving: AtomicBool,
 }
@@ -103,6 +110,8 @@ impl ServerState {
             is_primary_mode: config.resp.mode == RespMode::Primary,
             has_forwarded: AtomicBool::new(false),
             error_log: ErrorLog::new(node.me().node),
+            command_stats: CommandStats::default(),
+            slowlog: SlowLog::default(),
             started_at: Instant::now(),
             is_leaving: AtomicBool::new(false),
         }

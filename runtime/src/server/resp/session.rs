@@ -14,16 +14,18 @@ use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use headcount_cluster::{NodeId, WallMs};
 use headcount_presence::core::State;
+use headcount_presence::internal::Database;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 
 use super::ServerState;
 use super::blocking::{Blocked, Waiter};
 use super::clients::{Client, ClientGuard};
+use super::command_stats::{CommandMeter, Counter};
 use super::commands::{self, CommandFlags, CommandHandler, CommandSpec};
-use super::context::{Args, CommandContext, Deferred};
-use super::database::Database;
+use super::context::{Args, CommandContext, Deferred, WriteContext};
 use super::error::{ErrorReply, RespResult};
+use super::notifications::EventPlan;
 use super::output::LARGE_BYTES;
 use super::parser::{ParseLimits, RequestParser};
 use super::primary::Routing;
@@ -66,7 +68,7 @@ pub(super) struct Session {
     /// Whether the session accepts no more requests.
     pub(super) is_closed: bool,
     /// Whether the client may believe that it uses another database. It gets no access to keys
-    /// until `SELECT 0`.
+    /// until a `SELECT` succeeds.
     pub(super) is_select_refused: bool,
     /// Whether the client may believe that it watches keys. Its next `EXEC` executes nothing.
     pub(super) is_watch_refused: bool,
@@ -93,6 +95,7 @@ pub(super) struct Session {
     command: &'static str,
     is_node_ready: bool,
     pub(super) rng: SmallRng,
+    pub(super) meter: CommandMeter,
 }
 
 /// The result of a wait during which the next requests stay in the parser, because they may have to
@@ -196,11 +199,19 @@ impl Session {
             command: "",
             is_node_ready: false,
             rng: rand::make_rng(),
+            meter: server.command_stats.meter(),
         }
     }
 
     pub(super) fn is_authenticated(&self) -> bool {
         self.unauthenticated_since.is_none()
+    }
+
+    pub(super) fn set_database(&mut self, database: Database) {
+        self.database = database;
+        self.client
+            .database
+            .store(database.number(), Ordering::Relaxed);
     }
 
     pub(super) fn parse_limits(&self) -> ParseLimits {
@@ -290,7 +301,7 @@ impl Session {
             (0..step.consumed).for_each(|_| parser.pop());
             self.waiter = None;
         }
-        self.database = step.database.unwrap_or(self.database);
+        self.set_database(step.database.unwrap_or(self.database));
         if let Some(blocked) = step.blocked {
             self.block(blocked, parser);
         }
@@ -360,6 +371,7 @@ impl Session {
         let mut reply = result.unwrap_or_else(|error| {
             let mut reply = ReplyWriter::new(self.out.protocol);
             self.record_error(self.command.as_bytes(), &error);
+            self.count_error(self.command.as_bytes(), Counter::Failed);
             reply.error(&error);
             reply
         });
@@ -419,7 +431,7 @@ impl Session {
         match resolved {
             Err(error) => self.out.error(&error),
             Ok(command) => {
-                if let Some(index) = self.unbuilt_index(command, args) {
+                if let Some(index) = self.unbuilt_index(command, args, self.database) {
                     index.wait_until_built().await;
                 }
                 match command.handler {
@@ -483,7 +495,11 @@ impl Session {
                 return self.execute_resolved(command, parser);
             }
         };
-        self.finish_command(request[0], mark, result);
+        if let Err(error) = &result {
+            self.record_error(request[0], error);
+            self.count_error(request[0], Counter::Rejected);
+        }
+        self.out.finish(mark, result);
         self.apply_reply_mode(Some(mark));
         drop(request);
         parser.pop();
@@ -536,10 +552,16 @@ impl Session {
         let Some(request) = parser.front() else {
             return;
         };
-        let mark = self.out.mark();
+        let args = &request[1..];
+        let start = self.start_command();
         self.command = command.name;
-        let result = run(self, &request[1..]);
-        self.finish_command(request[0], mark, result);
+        let result = command.with_stored_keys(self.database, args, |args| run(self, args));
+        if self.deferred.is_some()
+            && let Some(events) = EventPlan::for_multi_key_pop(command.name, args, self.database)
+        {
+            self.publish_after_deferred(events);
+        }
+        self.finish_command(command, args, start, result);
     }
 
     /// Ends a command: discards its reply, which begins at `mark`, unless the client wants it.
@@ -582,8 +604,8 @@ impl Session {
         }
         if self.is_select_refused && command.uses_database() {
             return Err(
-                "ERR this connection has no database, because its SELECT was refused. headcount \
-                 has one database: configure the client for database 0, and give the keys a prefix"
+                "ERR this connection has no database, because its SELECT was refused. Configure \
+                 the client for a database from 0 to 15"
                     .into(),
             );
         }
@@ -628,21 +650,34 @@ impl Session {
             return None;
         }
         match &self.transaction {
-            None => self.unbuilt_index(command, args),
-            Some(transaction) if command.name == "exec" => transaction
-                .commands()
-                .find_map(|(command, args)| self.unbuilt_index(command, &args)),
+            None => self.unbuilt_index(command, args, self.database),
+            Some(transaction) if command.name == "exec" => {
+                let mut database = self.database;
+                transaction.commands().find_map(|(command, args)| {
+                    if command.name == "select" {
+                        database = commands::parse_database(args[0]).ok()?;
+                    }
+                    self.unbuilt_index(command, &args, database)
+                })
+            }
             Some(_) => None,
         }
     }
 
     /// Prepares the sorted index that a command reads, and returns it if it is still being built.
     #[inline]
-    fn unbuilt_index(&self, command: &CommandSpec, args: Args<'_>) -> Option<Arc<LiveIndex>> {
+    fn unbuilt_index(
+        &self,
+        command: &CommandSpec,
+        args: Args<'_>,
+        database: Database,
+    ) -> Option<Arc<LiveIndex>> {
         if !command.has_flag(CommandFlags::USES_INDEX) {
             return None;
         }
-        self.server.indexes.prepare(&self.server.presence, args[0])
+        command.with_stored_keys(database, args, |args| {
+            self.server.indexes.prepare(&self.server.presence, args[0])
+        })
     }
 
     /// Executes a batch. Readers share the lock, so a batch that begins with a read ends before the
@@ -702,6 +737,7 @@ impl Session {
                     break;
                 };
                 command = next;
+                self.meter.continue_batch();
             }
             let is_script = matches!(command.handler, CommandHandler::Script(_));
             let scripts_since =
@@ -737,14 +773,26 @@ impl Session {
         state: &mut State,
         now: WallMs,
     ) {
-        let mark = self.out.mark();
+        let start = self.start_command();
+        let database = self.database;
         let result = match command.handler {
-            CommandHandler::Read(_) => return self.run_read(command, args, state, now),
-            CommandHandler::Write(write) => write(self.command_context(command, state, now), args),
+            CommandHandler::Read(read) => command.with_stored_keys(database, args, |args| {
+                read(self.command_context(command, state, now), args)
+            }),
+            CommandHandler::Write(write) => command.with_stored_keys(database, args, |args| {
+                if state.notification_flags().is_empty() {
+                    write(self.command_context(command, state, now), args)
+                } else {
+                    self.write_with_events(command, write, args, state, now)
+                }
+            }),
+            // A script's keys are translated by each command that it calls.
             CommandHandler::Script(run) => {
                 let could_block = std::mem::replace(&mut self.can_block, false);
                 let result = run(self, state, now, args);
                 self.can_block = could_block;
+                // A `SELECT` in a script ends with the script.
+                self.set_database(database);
                 result
             }
             CommandHandler::Unlocked(run) => run(self, args),
@@ -752,7 +800,35 @@ impl Session {
                 unreachable!("a command that runs alone is never part of a batch or a transaction")
             }
         };
-        self.finish_command(command.name.as_bytes(), mark, result);
+        self.finish_command(command, args, start, result);
+    }
+
+    /// Runs a write, and publishes its keyspace notifications. `args` has stored keys.
+    #[inline(never)]
+    fn write_with_events(
+        &mut self,
+        command: &CommandSpec,
+        write: fn(WriteContext<'_>, Args<'_>) -> RespResult,
+        args: Args<'_>,
+        state: &mut State,
+        now: WallMs,
+    ) -> RespResult {
+        let events = EventPlan::for_write(command.name, args, self.database, state, now);
+        let mark = self.out.mark();
+        write(self.command_context(command, state, now), args)?;
+        match events {
+            Some(events) if self.deferred.is_some() => self.publish_after_deferred(events),
+            Some(events) => events.publish(&self.out.output.tail[mark..], state, now),
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Makes the deferred command publish its keyspace notifications when it has finished.
+    pub(super) fn publish_after_deferred(&mut self, events: EventPlan) {
+        if let Some(deferred) = &mut self.deferred {
+            events.publish_after(deferred, &self.server);
+        }
     }
 
     #[inline]
@@ -766,18 +842,49 @@ impl Session {
         let CommandHandler::Read(read) = command.handler else {
             unreachable!("the caller checked that this is a read command")
         };
-        let mark = self.out.mark();
-        let result = read(self.command_context(command, state, now), args);
-        self.finish_command(command.name.as_bytes(), mark, result);
+        let start = self.start_command();
+        let result = command.with_stored_keys(self.database, args, |args| {
+            read(self.command_context(command, state, now), args)
+        });
+        self.finish_command(command, args, start, result);
     }
 
-    /// If a command failed, replaces everything that it wrote since `mark` with its error.
+    /// Returns where a command's reply will begin, and when it started.
     #[inline]
-    fn finish_command(&mut self, command: &[u8], mark: usize, result: RespResult) {
+    fn start_command(&mut self) -> (usize, Instant) {
+        (self.out.mark(), self.meter.start())
+    }
+
+    /// Counts a command. If it failed, replaces everything that it wrote with its error.
+    #[inline]
+    fn finish_command(
+        &mut self,
+        command: &CommandSpec,
+        args: Args<'_>,
+        (mark, started_at): (usize, Instant),
+        result: RespResult,
+    ) {
+        // A blocked command is counted by its last attempt.
+        if self.blocked.is_none() {
+            let elapsed = self.meter.stop(command, started_at);
+            let log = &self.server.slowlog;
+            if log.is_slow(elapsed) {
+                let now = self.server.node.shared.now();
+                log.record(command.name, args, &self.client, elapsed, now);
+            }
+        }
         if let Err(error) = &result {
-            self.record_error(command, error);
+            self.record_error(command.name.as_bytes(), error);
+            self.meter.add(command, Counter::Failed, 1);
         }
         self.out.finish(mark, result);
+    }
+
+    #[cold]
+    fn count_error(&self, name: &[u8], counter: Counter) {
+        if let Some(command) = commands::find(name) {
+            self.meter.add(command, counter, 1);
+        }
     }
 
     /// Counts and logs an error reply. Errors of unauthenticated clients are not logged, so that

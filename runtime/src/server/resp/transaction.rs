@@ -10,12 +10,14 @@ use std::sync::Arc;
 use headcount_cluster::WallMs;
 use headcount_presence::core::State;
 use headcount_presence::integer::parse_integer;
-use headcount_presence::internal::{AtomicCommand, Confirmation, PrimaryStatus};
+use headcount_presence::internal::{AtomicCommand, Confirmation, Database, PrimaryStatus};
 use headcount_presence::{Error, Presence as _};
 
+use super::command_stats::Counter;
 use super::commands::{CommandFlags, CommandHandler, CommandSpec, check_database, counters};
 use super::context::Args;
 use super::error::{ErrorReply, RespResult};
+use super::notifications::EventPlan;
 use super::parser::Argv;
 use super::replies::{NullArray, SimpleString};
 use super::session::Session;
@@ -82,7 +84,8 @@ pub(super) fn queue(
     command: &'static CommandSpec,
     args: Args<'_>,
 ) -> RespResult {
-    // Check now. At `EXEC` it would be too late, and the following commands would run in database 0.
+    // Check now. At `EXEC` it would be too late, and the following commands would run in the wrong
+    // database.
     if command.name == "select"
         && let Err(rejection) = check_database(session, args[0])
     {
@@ -149,9 +152,12 @@ pub(super) fn exec(session: &mut Session, _: Args<'_>) -> RespResult {
     match (atomic, &queued[..]) {
         (None, _) | (Some(_), [_]) => run_queued(session, &queued),
         (Some(atomic), all) => {
-            let increment =
-                increment_with_expiry(all).ok_or_else(|| mixed_atomic_error(atomic.command))?;
+            let increment = increment_with_expiry(all, session.database)
+                .ok_or_else(|| mixed_atomic_error(atomic.command))?;
             run_increment(session, increment);
+            for queued in all {
+                session.meter.add(queued.command, Counter::Calls, 1);
+            }
         }
     }
     Ok(())
@@ -206,7 +212,7 @@ fn run_queued(session: &mut Session, all: &[QueuedCommand]) {
 }
 
 /// Combines an increment and an `EXPIRE` of the same key into one atomic command.
-fn increment_with_expiry(all: &[QueuedCommand]) -> Option<AtomicCommand> {
+fn increment_with_expiry(all: &[QueuedCommand], database: Database) -> Option<AtomicCommand> {
     let [increment, expire] = all else {
         return None;
     };
@@ -216,18 +222,27 @@ fn increment_with_expiry(all: &[QueuedCommand]) -> Option<AtomicCommand> {
     let seconds = parse_integer(seconds)
         .ok()
         .filter(|_| expire.command.name == "expire" && args.first() == Some(&&**key))?;
-    counters::build_increment(increment.command.name, &args, Some(seconds)).ok()
+    increment.command.with_stored_keys(database, &args, |args| {
+        counters::build_increment(increment.command.name, args, Some(seconds)).ok()
+    })
 }
 
 fn run_increment(session: &mut Session, increment: AtomicCommand) {
     let AtomicCommand::Increment {
         key,
+        field,
         seconds: Some(seconds),
         ..
     } = increment.clone()
     else {
         unreachable!("the caller passes an increment with an expiry")
     };
+    let plans = session.server.node.shared.read(|state, now| {
+        (!state.notification_flags().is_empty()).then(|| {
+            let is_new = state.type_of(&key, now).is_none();
+            EventPlan::for_increment_with_expiry(&key, field.is_some(), is_new)
+        })
+    });
     session.defer(
         async move |server, out| match server.presence.execute_atomic(increment).await {
             Ok(sum) => out.put((sum, true)),
@@ -244,6 +259,9 @@ fn run_increment(session: &mut Session, increment: AtomicCommand) {
             Err(error) => Err(error.into()),
         },
     );
+    for events in plans.into_iter().flatten() {
+        session.publish_after_deferred(events);
+    }
 }
 
 fn mixed_atomic_error(atomic: &CommandSpec) -> ErrorReply {

@@ -1,6 +1,7 @@
 //! `CLIENT`: the connections of this node, not those of the cluster.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::arguments::{Lowercase, Options};
 use crate::server::resp::clients::{Client, ClientInfo, DisconnectReason};
@@ -134,7 +135,7 @@ fn info_line(client: &Client) -> String {
         subscriptions: [channels, patterns, shards],
     } = info;
     format!(
-        "id={} addr={} laddr={} name={name} age={} flags={flags} db=0 sub={channels} \
+        "id={} addr={} laddr={} name={name} age={} flags={flags} db={} sub={channels} \
          psub={patterns} ssub={shards} user={user} resp={} lib-name={library} \
          lib-ver={library_version}\n",
         client.id,
@@ -143,6 +144,7 @@ fn info_line(client: &Client) -> String {
             .local_addr
             .map_or_else(|| "unix:0".to_owned(), |to| to.to_string()),
         client.connected_at.elapsed().as_secs(),
+        client.database.load(Ordering::Relaxed),
         client.protocol().version(),
     )
 }

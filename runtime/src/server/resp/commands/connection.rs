@@ -1,6 +1,7 @@
 //! Connection setup and teardown commands.
 
 use headcount_presence::integer::parse_integer;
+use headcount_presence::internal::Database;
 use tokio::time::Instant;
 
 use super::arguments::Options;
@@ -115,23 +116,24 @@ pub(super) fn ping(session: &mut Session, args: Args<'_>) -> RespResult {
 }
 
 pub(super) fn select(session: &mut Session, args: Args<'_>) -> RespResult {
-    check_database(session, args[0])?;
+    let database = check_database(session, args[0])?;
+    session.set_database(database);
     session.is_select_refused = false;
     session.out.put(())
 }
 
-/// Refuses any database but 0. Many clients ignore that error, so the session also loses its access
-/// to keys.
-pub(in crate::server::resp) fn check_database(session: &mut Session, index: &[u8]) -> RespResult {
-    let rejection = match parse_integer(index) {
-        Ok(0) => return Ok(()),
-        Ok(_) => "ERR DB index is out of range: headcount has one database. Use 0, and give the \
-                  keys a prefix"
-            .into(),
-        Err(error) => error.into(),
-    };
-    session.is_select_refused = true;
-    Err(rejection)
+/// Refuses a database that does not exist. Many clients ignore that error, so the session also
+/// loses its access to keys.
+pub(in crate::server::resp) fn check_database(
+    session: &mut Session,
+    index: &[u8],
+) -> RespResult<Database> {
+    parse_database(index).inspect_err(|_| session.is_select_refused = true)
+}
+
+pub(in crate::server::resp) fn parse_database(index: &[u8]) -> RespResult<Database> {
+    Database::new(parse_integer(index)?)
+        .ok_or_else(|| "ERR DB index is out of range: headcount has the databases 0 to 15".into())
 }
 
 pub(super) fn set_read_only(session: &mut Session, is_read_only: bool) -> RespResult {
@@ -148,6 +150,7 @@ pub(super) fn reset(session: &mut Session, _: Args<'_>) -> RespResult {
     session.end_transaction();
     session.routing.is_read_only = false;
     session.reply_mode = ReplyMode::On;
+    session.set_database(Database::default());
     session.is_select_refused = false;
     session.subscriptions.clear();
     set_protocol(session, Protocol::Resp2);

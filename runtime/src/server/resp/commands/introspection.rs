@@ -22,11 +22,22 @@ pub(super) fn command(session: &mut Session, args: Args<'_>) -> RespResult {
         ("info", names) => out
             .array(names.len())
             .put_all(names.iter().map(|name| find(name))),
+        ("getkeys", [name, args @ ..]) => {
+            let command = find(name).ok_or("ERR Invalid command specified")?;
+            if !command.accepts_arity(args) {
+                return Err("ERR Invalid number of arguments specified for command".into());
+            }
+            let keys: Vec<&[u8]> = command.key_indexes(args).map(|index| args[index]).collect();
+            if keys.is_empty() {
+                return Err("ERR The command has no key arguments".into());
+            }
+            out.put(keys)
+        }
         // redis-cli then falls back to its built-in help.
         _ => Err(ErrorReply::unknown_subcommand(
             "COMMAND",
             subcommand,
-            "COUNT, LIST and INFO",
+            "COUNT, LIST, INFO and GETKEYS",
         )),
     }
 }

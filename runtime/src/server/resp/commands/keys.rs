@@ -1,7 +1,11 @@
-//! Commands on keys of any type. Those without a key argument exclude headcount's internal keys.
+//! Commands on keys of any type. Those without a key argument see only the selected database, and
+//! never headcount's internal keys.
 
 use bytes::Bytes;
+use headcount_cluster::WallMs;
 use headcount_presence::Type;
+use headcount_presence::core::State;
+use headcount_presence::internal::{Database, Table};
 use headcount_presence::limits::SLICE_ENTRIES;
 
 use super::arguments::Lowercase;
@@ -37,7 +41,8 @@ pub(super) fn type_of(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
 
 pub(super) fn keys(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     call.server.limits.check_key(args[0])?;
-    let keys = call.state.keys(call.now).iter().map(|(key, _)| key);
+    let stored = selected_keys(&call).iter();
+    let keys = stored.map(|(key, _)| call.database.client_key(key));
     call.out.put(
         keys.filter(|key| glob_matches(args[0], key))
             .collect::<Vec<_>>(),
@@ -45,21 +50,32 @@ pub(super) fn keys(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
 }
 
 pub(super) fn randomkey(call: ReadContext<'_>, _: Args<'_>) -> RespResult {
-    call.out.put(
-        call.state
-            .keys(call.now)
-            .random(call.rng)
-            .map(|(key, _)| key),
-    )
+    let found = selected_keys(&call).random(call.rng);
+    call.out
+        .put(found.map(|(key, _)| call.database.client_key(key)))
 }
 
 pub(super) fn dbsize(call: ReadContext<'_>, _: Args<'_>) -> RespResult {
-    call.out.put(call.state.keys(call.now).len())
+    let keys = selected_keys(&call);
+    call.out.put(keys.len())
+}
+
+/// The keys of the selected database, under their stored names.
+pub(super) fn selected_keys<'a>(call: &ReadContext<'a>) -> Table<'a> {
+    call.state.keys_in(call.database, call.now)
+}
+
+pub(super) fn flushdb(session: &mut Session, args: Args<'_>) -> RespResult {
+    flush(session, args, vec![session.database])
+}
+
+pub(super) fn flushall(session: &mut Session, args: Args<'_>) -> RespResult {
+    flush(session, args, Database::all().collect())
 }
 
 /// Removes the keys in batches, because a node that stalled to remove them all would be declared
 /// Down.
-pub(super) fn flush(session: &mut Session, args: Args<'_>) -> RespResult {
+fn flush(session: &mut Session, args: Args<'_>, databases: Vec<Database>) -> RespResult {
     if args.len() > 1
         || args
             .iter()
@@ -69,25 +85,34 @@ pub(super) fn flush(session: &mut Session, args: Args<'_>) -> RespResult {
     }
     let as_primary = session.is_primary;
     session.defer(async move |server, out| {
-        let mut cursor = 0;
-        loop {
-            cursor = server
-                .write_slice(as_primary, |state, now| {
-                    let (found, next) = state.keys(now).scan(cursor, SLICE_ENTRIES);
-                    let keys: Vec<Bytes> = found
-                        .into_iter()
-                        .map(|(key, _)| Bytes::copy_from_slice(key))
-                        .collect();
-                    keys.iter()
-                        .try_for_each(|key| state.replica.del(&[key], now).map(drop))
-                        .map(|()| next)
-                })
-                .await??;
-            if cursor == 0 {
-                return out.put(());
+        for database in databases {
+            let mut cursor = 0;
+            loop {
+                cursor = server
+                    .write_slice(as_primary, |state, now| {
+                        flush_slice(state, database, cursor, now)
+                    })
+                    .await??;
+                if cursor == 0 {
+                    break;
+                }
+                tokio::task::yield_now().await;
             }
-            tokio::task::yield_now().await;
         }
+        out.put(())
     });
     Ok(())
+}
+
+/// Deletes the keys that one step of a scan finds. Returns the next cursor.
+fn flush_slice(state: &mut State, database: Database, cursor: u32, now: WallMs) -> RespResult<u32> {
+    let (found, next) = state.keys_in(database, now).scan(cursor, SLICE_ENTRIES);
+    let keys: Vec<Bytes> = found
+        .into_iter()
+        .map(|(key, _)| Bytes::copy_from_slice(key))
+        .collect();
+    for key in keys {
+        state.replica.del(&[&key], now)?;
+    }
+    Ok(next)
 }

@@ -3,7 +3,8 @@
 //! command family.
 //!
 //! A new command needs a function in its family, an entry in `table` and in
-//! `docs/redis-commands.md`, and a line in `runtime/tests/differential/redis_port/templates.rs`.
+//! `docs/redis-commands.md`, and a line in `runtime/tests/differential/redis_port/templates.rs`. A
+//! write also needs its events in `../notifications/rules.rs`.
 //! The command is then also available in the console, unless its entry is marked `CONNECTION`.
 
 // The table gives all functions one signature, and `()` is the reply OK.
@@ -15,11 +16,13 @@
 
 mod arguments;
 mod client;
+mod config;
 mod connection;
 pub(super) mod counters;
 mod expiry;
 mod hashes;
 mod introspection;
+mod key_positions;
 mod keys;
 mod lists;
 mod pops;
@@ -40,7 +43,8 @@ use std::sync::LazyLock;
 use headcount_cluster::WallMs;
 use headcount_presence::core::State;
 
-pub(super) use self::connection::check_database;
+pub(super) use self::connection::{check_database, parse_database};
+use self::key_positions::MovableKeys;
 pub(super) use self::table::COMMANDS;
 pub(super) use self::unsupported::{advice_for, unknown_command};
 use super::context::{Args, ReadContext, WriteContext};
@@ -52,7 +56,10 @@ pub(super) struct CommandSpec {
     pub(super) name: &'static str,
     /// As in Redis: the number of arguments including the name. A negative value gives the minimum.
     arity: i8,
+    /// The dispatcher translates these arguments for the selected database. A key that is missing
+    /// here would be accessed in database 0.
     keys: KeySpec,
+    movable_keys: MovableKeys,
     flags: CommandFlags,
     /// Whether the command runs on the key's home node, given its arguments.
     atomic_when: fn(Args<'_>) -> bool,
@@ -151,6 +158,18 @@ impl CommandSpec {
             .iter()
             .find(|variant| variant.name == self.name)
             .unwrap_or(self)
+    }
+
+    /// Its position in [`COMMANDS`]. A variant for transactions has that of its command.
+    #[inline]
+    pub(super) fn table_index(&self) -> Option<usize> {
+        let index_of = |command: &Self| {
+            let offset = std::ptr::from_ref(command)
+                .addr()
+                .checked_sub(COMMANDS.as_ptr().addr())?;
+            Some(offset / size_of::<Self>()).filter(|index| *index < COMMANDS.len())
+        };
+        index_of(self).or_else(|| index_of(find(self.name.as_bytes())?))
     }
 
     pub(super) fn is_atomic(&self, args: Args<'_>) -> bool {

@@ -80,11 +80,12 @@ pub(super) fn spop(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
 
 pub(super) fn lmpop(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let (keys, end, count) = parse_lmpop_args(args)?;
+    let database = call.database;
     call.deferred(async move |server, out| {
         for key in keys {
             let popped = pop_many(server, count, || list_pop(&key, end)).await?;
             if !popped.is_empty() {
-                return out.put((key, popped));
+                return out.put((database.client_key(&key), popped));
             }
         }
         out.put(NullArray)
@@ -116,6 +117,7 @@ fn block(
     timeout: Duration,
     count: Option<usize>,
 ) {
+    let database = session.database;
     let client = Arc::clone(&session.client);
     client.is_blocked.store(true, Ordering::Relaxed);
     session.defer(async move |server, out| {
@@ -128,14 +130,14 @@ fn block(
             return out.put(NullArray);
         };
         let Some(count) = count else {
-            return out.put((key, first));
+            return out.put((database.client_key(&key), first));
         };
         // The client must get the first element even if the other pops fail.
         let mut popped = pop_many(server, count - 1, || list_pop(&key, end))
             .await
             .unwrap_or_default();
         popped.insert(0, (*first).into());
-        out.put((key, popped))
+        out.put((database.client_key(&key), popped))
     });
 }
 

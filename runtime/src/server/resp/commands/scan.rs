@@ -11,6 +11,7 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 
 use super::arguments::Options;
+use super::keys::selected_keys;
 use crate::server::resp::context::{Args, ReadContext};
 use crate::server::resp::error::{ErrorReply, RespResult};
 
@@ -22,7 +23,7 @@ const NODE_BITS: u32 = 20;
 const MAX_SAMPLE_COUNT: u64 = 1_000_000;
 
 pub(super) fn scan_keys(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
-    let (cursor, found) = scan(&call, call.state.keys(call.now), args)?;
+    let (cursor, found) = scan(&call, selected_keys(&call), args)?;
     call.out.put((
         cursor,
         found.into_iter().map(|(key, _)| key).collect::<Vec<_>>(),
@@ -83,6 +84,11 @@ fn scan<'a>(
     }
     call.server.limits.check_key(pattern)?;
     let (mut found, next) = table.scan(cursor as u32, count);
+    if call.name == "scan" {
+        for (key, _) in &mut found {
+            *key = call.database.client_key(key);
+        }
+    }
     found.retain(|(name, value)| {
         glob_matches(pattern, name)
             && key_type.is_none_or(|key_type| key_type.eq_ignore_ascii_case(value))

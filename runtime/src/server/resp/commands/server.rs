@@ -1,14 +1,17 @@
-//! Server commands: `INFO`, `CONFIG GET`, `TIME` and `SAVE`, with the node's state mapped to
+//! Server commands: `INFO`, `SLOWLOG`, `TIME` and `SAVE`, with the node's state mapped to
 //! Redis's fields.
 
 use std::fmt::Write as _;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headcount_cluster::MemberState;
-use headcount_presence::internal::matches;
+use headcount_presence::core::State;
+use headcount_presence::internal::Database;
 
+use super::arguments::{Lowercase, parse_at_least};
 use super::client::is_subscriber;
-use crate::server::resp::context::Args;
+use crate::server::resp::context::{Args, ReadContext};
 use crate::server::resp::error::{ErrorReply, RespResult};
 use crate::server::resp::replies::VerbatimText;
 use crate::server::resp::session::Session;
@@ -20,50 +23,71 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The dashboard has the same bound.
 const MAX_DISK_LAG_SECONDS: u64 = 5;
 
-type InfoFields = Vec<(&'static str, String)>;
-type Section = (&'static str, fn(&ServerState) -> InfoFields);
+/// The number of entries that `SLOWLOG GET` returns without a count.
+const DEFAULT_SLOWLOG_COUNT: usize = 10;
+
+type InfoFields = Vec<(String, String)>;
+/// A section's function runs under the state lock, so it must not take that lock.
+type Section = (&'static str, fn(&ServerState, &State) -> InfoFields);
 
 macro_rules! lines {
-    ($($name:literal = $value:expr),* $(,)?) => { vec![$(($name, $value.to_string())),*] };
+    ($($name:literal = $value:expr),* $(,)?) => { vec![$(($name.to_owned(), $value.to_string())),*] };
 }
 
-const SECTIONS: [Section; 8] = [
+const SECTIONS: [Section; 9] = [
     ("Server", server_section),
     ("Clients", clients_section),
     ("Memory", memory_section),
     ("Persistence", persistence_section),
     ("Stats", stats_section),
-    ("Replication", |_| {
+    ("Replication", |_, _| {
         lines!["role" = "master", "connected_slaves" = 0]
     }),
-    ("Cluster", |_| lines!["cluster_enabled" = 0]),
+    ("Commandstats", |server, _| {
+        server.command_stats.info_fields()
+    }),
+    ("Cluster", |_, _| lines!["cluster_enabled" = 0]),
     ("Keyspace", keyspace_section),
 ];
 
 pub(super) fn info(session: &mut Session, args: Args<'_>) -> RespResult {
+    let server = &session.server;
+    let text = server
+        .node
+        .shared
+        .read(|state, _| info_text(server, state, args));
+    session.out.put(text)
+}
+
+pub(super) fn info_in_transaction(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
+    call.out.put(info_text(call.server, call.state, args))
+}
+
+fn info_text(server: &ServerState, state: &State, args: Args<'_>) -> VerbatimText {
     let is_named = |name: &str| {
         args.iter()
             .any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()))
     };
-    let wants_all = args.is_empty() || ["all", "default", "everything"].into_iter().any(is_named);
+    let wants_all = is_named("all") || is_named("everything");
+    let wants_default = args.is_empty() || is_named("default");
     let mut text = String::new();
     for (name, lines) in SECTIONS
         .into_iter()
-        .filter(|(name, _)| wants_all || is_named(name))
+        .filter(|(name, _)| wants_all || wants_default && *name != "Commandstats" || is_named(name))
     {
         let _ = write!(
             text,
             "{}# {name}\r\n",
             if text.is_empty() { "" } else { "\r\n" }
         );
-        for (name, value) in lines(&session.server) {
+        for (name, value) in lines(server, state) {
             let _ = write!(text, "{name}:{value}\r\n");
         }
     }
-    session.out.put(VerbatimText(text))
+    VerbatimText(text)
 }
 
-fn server_section(server: &ServerState) -> InfoFields {
+fn server_section(server: &ServerState, _: &State) -> InfoFields {
     let (me, others, uptime) = (
         server.node.me(),
         server.node.member_details(),
@@ -90,7 +114,7 @@ fn server_section(server: &ServerState) -> InfoFields {
     ]
 }
 
-fn clients_section(server: &ServerState) -> InfoFields {
+fn clients_section(server: &ServerState, _: &State) -> InfoFields {
     let all = server.clients.all();
     lines![
         "connected_clients" = all.len(),
@@ -103,8 +127,8 @@ fn clients_section(server: &ServerState) -> InfoFields {
     ]
 }
 
-fn memory_section(server: &ServerState) -> InfoFields {
-    let used = server.node.shared.read(|state, _| state.memory_bytes());
+fn memory_section(server: &ServerState, state: &State) -> InfoFields {
+    let used = state.memory_bytes();
     lines![
         "used_memory" = used,
         "used_memory_human" = format!("{:.2}M", used as f64 / f64::from(1 << 20)),
@@ -115,8 +139,8 @@ fn memory_section(server: &ServerState) -> InfoFields {
 
 /// The file in `data_dir` has the role of Redis's append-only file, so monitoring made for Redis
 /// notices a failure.
-fn persistence_section(server: &ServerState) -> InfoFields {
-    let stats = server.node.stats().presence;
+fn persistence_section(server: &ServerState, state: &State) -> InfoFields {
+    let metrics = state.stats();
     let disk = server
         .node
         .disk
@@ -128,75 +152,60 @@ fn persistence_section(server: &ServerState) -> InfoFields {
         "loading" = u8::from(!server.node.is_ready()),
         "aof_enabled" = u8::from(server.node.disk.is_some()),
         "aof_last_write_status" =
-            ok_or_err(disk.has_write_failed || stats.disk_behind_seconds > MAX_DISK_LAG_SECONDS),
+            ok_or_err(disk.has_write_failed || metrics.disk_behind_seconds > MAX_DISK_LAG_SECONDS),
         "aof_last_bgrewrite_status" = ok_or_err(disk.has_rewrite_failed),
-        "aof_current_size" = stats.disk_bytes,
-        "headcount_disk_behind_seconds" = stats.disk_behind_seconds,
+        "aof_current_size" = metrics.disk_bytes,
+        "headcount_disk_behind_seconds" = metrics.disk_behind_seconds,
     ]
 }
 
-fn stats_section(server: &ServerState) -> InfoFields {
-    let stats = server.node.stats().presence;
+fn stats_section(server: &ServerState, _: &State) -> InfoFields {
+    let counters = &server.node.resp;
     lines![
         "total_connections_received" = server.clients.total(),
-        "total_commands_processed" = stats.resp_commands,
-        "rejected_connections" = stats.resp_dropped,
-        "total_error_replies" = stats.resp_refused,
+        "total_commands_processed" = counters.commands.load(Ordering::Relaxed),
+        "rejected_connections" = counters.dropped.load(Ordering::Relaxed),
+        "total_error_replies" = counters.refused.load(Ordering::Relaxed),
         "evicted_keys" = 0,
     ]
 }
 
-fn keyspace_section(server: &ServerState) -> InfoFields {
-    match server.node.shared.read(|state, _| state.stored_keys()) {
-        (0, _) => Vec::new(),
-        (keys, expiring) => {
-            lines!["db0" = format!("keys={keys},expires={},avg_ttl=0", expiring.min(keys))]
-        }
-    }
+fn keyspace_section(_: &ServerState, state: &State) -> InfoFields {
+    let counts = Database::all().map(|database| (database.number(), state.stored_keys(database)));
+    counts
+        .filter(|(_, (keys, _))| *keys > 0)
+        .map(|(number, (keys, expiring))| {
+            let value = format!("keys={keys},expires={expiring},avg_ttl=0");
+            (format!("db{number}"), value)
+        })
+        .collect()
 }
 
-fn port(server: &ServerState) -> u16 {
+pub(super) fn port(server: &ServerState) -> u16 {
     server
         .node
         .resp_address()
         .map_or(0, |address| address.port())
 }
 
-pub(super) fn config(session: &mut Session, args: Args<'_>) -> RespResult {
-    let (true, patterns @ [_, ..]) = (args[0].eq_ignore_ascii_case(b"get"), &args[1..]) else {
-        return Err(ErrorReply::unknown_subcommand(
-            "CONFIG",
+pub(super) fn slowlog(session: &mut Session, args: Args<'_>) -> RespResult {
+    let log = &session.server.slowlog;
+    let out = &mut session.out;
+    match (Lowercase::new(args[0]).as_str(), &args[1..]) {
+        ("get", []) => log.write_newest(DEFAULT_SLOWLOG_COUNT, out),
+        ("get", [b"-1"]) => log.write_newest(usize::MAX, out),
+        ("get", [count]) => {
+            let message = "ERR count should be greater than or equal to -1";
+            log.write_newest(parse_at_least(0, count, message)?, out)
+        }
+        ("len", []) => out.put(log.len()),
+        ("reset", []) => out.put(log.clear()),
+        _ => Err(ErrorReply::unknown_subcommand(
+            "SLOWLOG",
             args[0],
-            "GET; a node reads its settings only at startup",
-        ));
-    };
-    let server = &session.server;
-    let mut settings = lines![
-        "appendonly" = if server.node.disk.is_some() {
-            "yes"
-        } else {
-            "no"
-        },
-        "cluster-enabled" = "no",
-        "databases" = 1,
-        "maxclients" = server.settings.max_connections,
-        "maxmemory" = server.limits.max_memory_bytes,
-        "maxmemory-policy" = "noeviction",
-        "notify-keyspace-events" = "",
-        "port" = port(server),
-        "save" = "",
-        "timeout" = server.settings.idle_timeout.as_secs(),
-    ];
-    let patterns: Vec<Vec<u8>> = patterns
-        .iter()
-        .map(|pattern| pattern.to_ascii_lowercase())
-        .collect();
-    settings.retain(|(name, _)| {
-        patterns
-            .iter()
-            .any(|pattern| matches(pattern, name.as_bytes()))
-    });
-    session.out.map(settings.len()).put_flat(settings)
+            "GET, LEN and RESET",
+        )),
+    }
 }
 
 /// Returns the time of the clock used for key expiry.

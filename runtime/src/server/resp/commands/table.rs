@@ -3,11 +3,12 @@
 use headcount_presence::internal::End::{Left, Right};
 
 use super::expiry::TimeUnit::{AtMs, AtSeconds, Ms, Seconds};
+use super::key_positions::MovableKeys;
 use super::sets::SetOp::{Difference, Intersection, Union};
 use super::sorted_set_ranges::RangeBy::{Rank, Score};
 use super::{
-    CommandFlags, CommandHandler, CommandSpec, KeySpec, client, connection, counters, expiry,
-    hashes, introspection, keys, lists, pops, pubsub, scan, sentinel, server, sets,
+    CommandFlags, CommandHandler, CommandSpec, KeySpec, client, config, connection, counters,
+    expiry, hashes, introspection, keys, lists, pops, pubsub, scan, sentinel, server, sets,
     sorted_set_ranges, sorted_sets, strings, wait,
 };
 use crate::server::resp::context::{Args, ReadContext, WriteContext};
@@ -79,8 +80,8 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     read("dbsize", 1, keys::dbsize).keys(NONE).with(SLOW),
     write("del", -2, keys::del).keys(ALL).with(SLOW),
     write("unlink", -2, keys::del).keys(ALL).with(SLOW),
-    standalone("flushdb", -1, keys::flush).with(ON_PRIMARY),
-    standalone("flushall", -1, keys::flush).with(ON_PRIMARY),
+    standalone("flushdb", -1, keys::flushdb).with(ON_PRIMARY),
+    standalone("flushall", -1, keys::flushall).with(ON_PRIMARY),
     read("ttl", 2, |call, args| expiry::ttl(call, args, Seconds)),
     read("pttl", 2, |call, args| expiry::ttl(call, args, Ms)),
     read("expiretime", 2, |call, args| {
@@ -136,6 +137,7 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     .with(SLOW),
     read("sintercard", -3, sets::sintercard)
         .keys(NONE)
+        .keys_after_count(1)
         .with(SLOW),
     write("sadd", -3, sets::sadd).with(ONE_WRITE),
     write("srem", -3, sets::srem),
@@ -168,7 +170,9 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     write("lrem", 4, lists::lrem).with(SLOW),
     atomic("lpop", -2, |call, args| pops::pop(call, args, Left)),
     atomic("rpop", -2, |call, args| pops::pop(call, args, Right)),
-    atomic("lmpop", -4, pops::lmpop).keys(NONE),
+    atomic("lmpop", -4, pops::lmpop)
+        .keys(NONE)
+        .keys_after_count(1),
     standalone("blpop", -3, |session, args| {
         pops::blocking_pop(session, args, Left)
     })
@@ -179,7 +183,9 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     })
     .keys(KeySpec([1, -2, 1]))
     .atomic_if(|_| true),
-    standalone("blmpop", -5, pops::blmpop).atomic_if(|_| true),
+    standalone("blmpop", -5, pops::blmpop)
+        .keys_after_count(2)
+        .atomic_if(|_| true),
     // Sorted sets
     read("zscore", 3, sorted_sets::zscore),
     read("zmscore", -3, sorted_sets::zmscore),
@@ -321,7 +327,8 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     // The server. ioredis asks a subscribed connection for INFO, and without it never restores its
     // subscriptions.
     standalone("info", -1, server::info).with(SUBSCRIBER_MODE),
-    unlocked("config", -2, server::config).with(LOADING),
+    standalone("config", -2, config::config).with(LOADING),
+    unlocked("slowlog", -2, server::slowlog).with(LOADING),
     unlocked("command", -1, introspection::command).with(LOADING),
     unlocked("time", 1, server::time).with(LOADING),
     unlocked("role", 1, sentinel::role).with(LOADING),
@@ -333,10 +340,12 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     standalone("waitaof", 4, wait::waitaof).with(ANY_DATABASE),
 ];
 
-/// The non-blocking variants that replace blocking commands inside `MULTI`.
+/// The non-blocking variants that replace commands inside `MULTI` which block or take the lock.
 pub(super) static NON_BLOCKING: &[CommandSpec] = &[
-    write("wait", 3, wait::wait_in_transaction),
-    write("waitaof", 4, wait::waitaof_in_transaction),
+    write("wait", 3, wait::wait_in_transaction).keys(NONE),
+    write("waitaof", 4, wait::waitaof_in_transaction).keys(NONE),
+    read("info", -1, server::info_in_transaction).keys(NONE),
+    write("config", -2, config::config_in_transaction).keys(NONE),
 ];
 
 type SessionHandler = fn(&mut Session, Args<'_>) -> RespResult;
@@ -384,6 +393,7 @@ impl CommandSpec {
             name,
             arity,
             keys,
+            movable_keys: MovableKeys::None,
             flags: CommandFlags(0),
             atomic_when: |_| false,
             handler,
@@ -392,6 +402,23 @@ impl CommandSpec {
 
     const fn keys(self, keys: KeySpec) -> Self {
         Self { keys, ..self }
+    }
+
+    /// Adds the keys that follow their count, which is at `position`. The name has position 0.
+    const fn keys_after_count(self, position: u8) -> Self {
+        Self {
+            movable_keys: MovableKeys::AfterCount(position),
+            ..self
+        }
+    }
+
+    /// Adds the keys that follow the word `STREAMS`.
+    #[allow(dead_code)]
+    const fn keys_after_streams(self) -> Self {
+        Self {
+            movable_keys: MovableKeys::AfterStreams,
+            ..self
+        }
     }
 
     const fn atomic_if(self, atomic_when: fn(Args<'_>) -> bool) -> Self {

@@ -21,7 +21,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ),
     (
         "move swapdb",
-        "headcount has one database. Give the keys a prefix",
+        "a key stays in its database. Read it, and write it in the other one",
     ),
     (
         "rename* copy smove msetnx lmove blmove rpoplpush brpoplpush",
@@ -67,7 +67,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ),
     ("shutdown", "send SIGTERM to stop a node"),
     (
-        "monitor debug object memory slowlog latency stats members",
+        "monitor debug object memory latency stats members",
         "use INFO, the dashboard, or `headcount ask ADDRESS STATS` with the address of `listen`",
     ),
 ];

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, codec};
+use headcount_presence::internal::Database;
 use serde::{Deserialize, Serialize};
 
 use super::{OUTCOME_UNKNOWN, encode_errors};
@@ -18,7 +19,6 @@ use crate::rpc::transport::Recipients;
 use crate::server::resp::ServerState;
 use crate::server::resp::blocking::Blocked;
 use crate::server::resp::commands::{self, CommandSpec};
-use crate::server::resp::database::Database;
 use crate::server::resp::error::ErrorReply;
 use crate::server::resp::parser::RequestParser;
 use crate::server::resp::replies::{Protocol, ReplyWriter};

@@ -137,7 +137,10 @@ impl Session {
         let server = Arc::clone(&self.server);
         if let CommandHandler::Standalone(run) = first.handler {
             let attempt = if self.transaction.is_some() {
-                transaction::exec_on_primary(self)?
+                let started_at = self.meter.start();
+                let attempt = transaction::exec_on_primary(self)?;
+                self.meter.stop(first, started_at);
+                attempt
             } else {
                 // These commands take the lock themselves. The batch only checks the lease.
                 let ((), confirmation) = server.write_as_primary(|_, _| ())?;

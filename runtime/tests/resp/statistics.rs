@@ -1,0 +1,111 @@
+//! `SLOWLOG` and `INFO commandstats`.
+
+use super::*;
+
+/// The command lines in the slow log, newest first.
+fn logged(client: &mut Client) -> Vec<String> {
+    let entries = client.send_command("SLOWLOG GET -1").read_frame().unwrap();
+    let line = |entry: wire::Frame| {
+        let words = entry.items().remove(3).items().into_iter();
+        words.map(wire::Frame::text).collect::<Vec<_>>().join(" ")
+    };
+    entries.items().into_iter().map(line).collect()
+}
+
+#[test]
+fn the_slow_log_keeps_the_newest_commands_as_the_client_sent_them() {
+    let node = single_node();
+    let mut client = connect(&node);
+    client.call("CLIENT SETNAME worker");
+    client.call("SELECT 3");
+    client.call("CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 3");
+    client.call(&format!("SADD s{}", " m".repeat(31)));
+    client.call(&format!("SET {} {}", "k".repeat(128), "v".repeat(129)));
+    assert_replies(
+        &mut client,
+        "MULTI -> +OK\nGET a -> +QUEUED\nEXEC -> *[$-1]",
+    );
+    let set = format!(
+        "set {} {}... (1 more bytes)",
+        "k".repeat(128),
+        "v".repeat(128)
+    );
+    assert_eq!(logged(&mut client), ["get a", "multi", &set]);
+    client.call(&format!("SADD s{}", " m".repeat(31)));
+    let sadd = format!("sadd s{} ... (2 more arguments)", " m".repeat(29));
+    assert_eq!(logged(&mut client)[0], sadd);
+    let address = client.0.get_ref().local_addr().unwrap();
+    let newest = client.call("SLOWLOG GET 1");
+    assert!(
+        newest.ends_with(&format!("\"{address}\" \"worker\"]]")),
+        "{newest}"
+    );
+    assert_replies(
+        &mut client,
+        "CONFIG SET slowlog-log-slower-than -1 -> +OK
+        SLOWLOG LEN -> :3
+        SLOWLOG GET -2 -> -ERR count should be greater than or equal to -1
+        SLOWLOG RESET -> +OK
+        SLOWLOG GET -> *[]",
+    );
+}
+
+#[test]
+fn the_slow_log_has_no_passwords() {
+    let node = single_node();
+    let mut client = connect(&node);
+    client.call("CONFIG SET slowlog-log-slower-than 0");
+    let lines = [
+        "AUTH hunter2",
+        "AUTH alice hunter2",
+        "HELLO 2 AUTH alice hunter2",
+        "CONFIG SET requirepass hunter2",
+        "ACL SETUSER alice >hunter2",
+        "SENTINEL SET main auth-pass hunter2",
+    ];
+    for line in lines {
+        client.call(line);
+    }
+    let entries = logged(&mut client);
+    assert!(entries.len() >= lines.len());
+    assert!(!entries.concat().contains("hunter2"), "{entries:?}");
+}
+
+#[test]
+fn commandstats_counts_calls_and_errors_until_it_is_reset() {
+    let node = single_node();
+    let mut client = connect(&node);
+    connect(&node).call("SET a x");
+    client.send("SET a x\r\nSET a x\r\nGET a\r\nGET\r\nINCR a\r\nBLPOP a 0\r\n");
+    (0..6).for_each(|_| drop(client.read_reply()));
+    assert_replies(
+        &mut client,
+        r##"
+        MULTI -> +OK
+        GET a -> +QUEUED
+        INFO keyspace -> +QUEUED
+        EXEC -> *["x" "# Keyspace\r\ndb0:keys=1,expires=0,avg_ttl=0\r\n"]"##,
+    );
+    let stats = client
+        .send_command("INFO commandstats")
+        .read_frame()
+        .unwrap()
+        .text();
+    for (name, calls, rejected, failed) in [
+        ("set", 3, 0, 0),
+        ("get", 2, 1, 0),
+        ("incr", 1, 0, 1),
+        ("blpop", 1, 0, 1),
+        ("info", 1, 0, 0),
+        ("exec", 1, 0, 0),
+    ] {
+        let start = format!("cmdstat_{name}:calls={calls},usec=");
+        let end = format!(",rejected_calls={rejected},failed_calls={failed}");
+        let is_listed = |line: &str| line.starts_with(&start) && line.ends_with(&end);
+        assert!(stats.lines().any(is_listed), "{name}: {stats}");
+    }
+    assert!(!client.call("INFO").contains("cmdstat_"));
+    assert_replies(&mut client, "CONFIG RESETSTAT -> +OK\nGET a -> \"x\"");
+    let all = client.call("INFO all");
+    assert!(all.contains("cmdstat_get:calls=1,") && !all.contains("cmdstat_set"));
+}
