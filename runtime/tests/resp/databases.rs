@@ -219,3 +219,17 @@ fn no_command_reaches_a_key_of_another_database() {
         }
     }
 }
+
+#[cfg(feature = "lua")]
+#[test]
+fn a_script_sees_the_clients_keys_and_its_select_ends_with_it() {
+    let node = primary_node();
+    let mut client = connect(&node);
+    let script = "redis.call('set',KEYS[1],2);redis.call('select',3);\
+                  redis.call('set',KEYS[1],3);return(KEYS[1])";
+    assert_replies(
+        &mut client,
+        &format!("SELECT 2 -> +OK\nEVAL {script} 1 a -> \"a\"\nGET a -> \"2\""),
+    );
+    assert_replies(&mut client, "SELECT 3 -> +OK\nGET a -> \"3\"");
+}

@@ -13,8 +13,11 @@ mod lifecycle;
 mod manual;
 mod misuse;
 mod notifications;
+mod primary;
 mod redis_crate;
 mod refusals;
+#[cfg(feature = "lua")]
+mod scripting;
 mod statistics;
 mod transactions;
 mod wire;

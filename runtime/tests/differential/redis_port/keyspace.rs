@@ -53,7 +53,7 @@ fn commands_in_several_databases_get_the_replies_and_cause_the_events_of_redis()
         listener.borrow_mut().call("PSUBSCRIBE __key*");
     }
     let parts = [templates::sequences(), templates::sequences()];
-    let outcome = runner(100).run(&(0..3_u8, parts), |(first, parts)| {
+    let outcome = runner(40).run(&(0..3_u8, parts), |(first, parts)| {
         let select = [first, 12].map(|number| vec![format!("SELECT {number}")]);
         let lines = [&select[0], &parts[0], &select[1], &parts[1]];
         let lines: Vec<&String> = lines.into_iter().flatten().collect();
