@@ -6,7 +6,7 @@ use super::*;
 
 fn primary_node() -> Node {
     start_with("a", |config| {
-        config.resp.mode = headcount::RespMode::Primary
+        config.resp.mode = headcount::RespMode::Primary;
     })
 }
 
