@@ -6,16 +6,19 @@
 mod access;
 mod cluster;
 mod console;
+mod databases;
 mod durability;
 mod large;
 mod lifecycle;
 mod manual;
 mod misuse;
+mod notifications;
 mod primary;
 mod redis_crate;
 mod refusals;
 #[cfg(feature = "lua")]
 mod scripting;
+mod statistics;
 mod transactions;
 mod wire;
 

@@ -118,7 +118,7 @@ fn resolve(name: &[u8], args: Args<'_>) -> RespResult<&'static CommandSpec> {
     let command = command.in_transaction();
     let is_allowed = match command.handler {
         CommandHandler::Read(_) | CommandHandler::Write(_) => {
-            !command.has_flag(CommandFlags::CONNECTION)
+            !command.has_flag(CommandFlags::CONNECTION) && command.name != "config"
         }
         CommandHandler::Unlocked(_) => ALLOWED_UNLOCKED.contains(&command.name),
         CommandHandler::Script(_) | CommandHandler::Standalone(_) => false,
