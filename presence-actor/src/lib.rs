@@ -82,6 +82,7 @@ pub mod internal {
     };
     pub use crate::blob::Blob;
     pub use crate::core::atomic::primary::{Confirmation, PrimaryStatus};
+    pub use crate::core::replica::rewrite::ListEdit;
     pub use crate::core::replica::table_view::{NamedValue, Table};
     pub use crate::element::{ElementKey, End};
     pub use crate::pubsub::glob::matches;

@@ -1,4 +1,4 @@
-//! Removal of list elements without a home node, as in `LTRIM` and `LREM`.
+//! Removal of list elements without a home node, as in `LTRIM`, `LREM` and `LSET`.
 //!
 //! Each removal is written as a pop operation that belongs to no call. All releases understand such
 //! an operation, and no node requeues the element.
@@ -7,10 +7,28 @@ use headcount_cluster::WallMs;
 use headcount_cluster::knobs::Knob;
 
 use crate::core::State;
+use crate::core::replica::rewrite::ListEdit;
 use crate::element::ElementKey;
+use crate::error::Result;
 use crate::limits::MAX_POPPED_ELEMENTS;
 
 impl State {
+    /// Replaces an element that [`elements`](crate::core::Replica::elements) has named, or inserts a
+    /// value next to it.
+    pub fn edit_list(
+        &mut self,
+        key: &[u8],
+        at: ElementKey,
+        edit: ListEdit,
+        value: &[u8],
+        now: WallMs,
+    ) -> Result<()> {
+        // Additions come first, because a list that is empty for a moment loses its expiry.
+        let outdated = self.replica.add_for_edit(key, at, edit, value, now)?;
+        self.remove_elements(key, &outdated, now);
+        Ok(())
+    }
+
     /// Removes elements that [`elements`](crate::core::Replica::elements) has named.
     pub fn remove_elements(&mut self, key: &[u8], elements: &[ElementKey], now: WallMs) {
         // Only the latest pops are remembered, so the earlier ones need not be noted.

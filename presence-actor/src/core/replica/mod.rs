@@ -26,6 +26,7 @@ mod merge_sweep;
 mod observe;
 mod overwrite;
 mod persistent_nodes;
+pub(crate) mod rewrite;
 mod sets;
 mod strings;
 pub(crate) mod table_view;

@@ -94,6 +94,12 @@ impl Replica {
         if !members.is_empty() {
             self.purge_expired(key, now)?;
         }
+        self.add_all_members(key, members, now);
+        Ok(())
+    }
+
+    /// Adds members to a key that has none.
+    pub(super) fn add_all_members(&mut self, key: &[u8], members: &[&[u8]], now: WallMs) {
         self.in_bulk(key, members.len(), now, |replica| {
             for batch in split_into_ops(members) {
                 let members = RawList(batch.iter().map(|member| Raw(member)).collect());
@@ -107,13 +113,21 @@ impl Replica {
                 );
             }
         });
-        Ok(())
     }
 
     /// `SREM key member..`
     pub fn srem(&mut self, key: &[u8], members: &[&[u8]], now: WallMs) -> Result<usize> {
         self.limits.check_values("srem", members)?;
         self.remove_members(key, members, None, now)
+    }
+
+    /// Like [`srem`](Self::srem), without a limit on the number of members.
+    pub fn drop_members(&mut self, key: &[u8], members: &[&[u8]], now: WallMs) -> Result<usize> {
+        self.in_bulk(key, members.len(), now, |replica| {
+            split_into_ops(members)
+                .map(|batch| replica.remove_members(key, batch, None, now))
+                .sum()
+        })
     }
 
     pub(super) fn remove_members(
