@@ -182,8 +182,9 @@ impl RespServer {
     fn without_clients(node: &Node, config: &Config, shutdown: &CancellationToken) -> Self {
         let state = Arc::new(ServerState::new(node, config));
         let mut services = JoinSet::new();
-        let for_eviction = Arc::clone(&state);
-        services.spawn_local(async move { for_eviction.indexes.evict_idle().await });
+        let for_indexes = Arc::clone(&state);
+        services
+            .spawn_local(async move { for_indexes.indexes.maintain(&for_indexes.presence).await });
         if state.is_primary_mode {
             services.spawn_local(primary::service::serve(Arc::clone(&state)));
             let server = Arc::clone(&state);
