@@ -35,6 +35,9 @@ fn sample(name: &str, arity: i64) -> String {
         "blmpop" => "0 1 list LEFT",
         "blpop" | "brpop" => "list 0",
         "sintercard" => "1 set",
+        "zunion" | "zinter" | "zdiff" | "zintercard" => "1 hash",
+        "zlexcount" | "zrangebylex" => "hash - +",
+        "zrevrangebylex" => "hash + -",
         "delex" => "string IFEQ 1",
         "scan" => "0 MATCH string COUNT 100",
         "hscan" | "zscan" => "hash 0",
@@ -140,7 +143,10 @@ async fn every_command_of_the_table_replies_as_at_the_port_or_asks_for_a_connect
                 );
             }
             _ => {
-                assert!(!reply.starts_with("(error)"), "{line}: {reply}");
+                assert!(
+                    !reply.starts_with("(error)") || reply.contains("needs primary mode"),
+                    "{line}: {reply}"
+                );
                 assert_eq!(
                     reply,
                     printed(port.send_command(&line).read_frame().unwrap()),
@@ -181,9 +187,9 @@ async fn further_options_fall_through_and_the_errors_of_the_console_stay() {
         ),
         ("JUMP high", "(error) ERR unknown command 'jump'"),
         (
-            "LSET jobs 0 x",
-            "(error) ERR unknown command 'lset': a list grows only at its ends. Use a hash, or a \
-             sorted set",
+            "SORT jobs",
+            "(error) ERR unknown command 'sort': headcount sorts only sorted sets. Use ZRANGE, or \
+             sort in the client",
         ),
         // The table cannot write ephemeral entries, so it must not execute this.
         (

@@ -12,6 +12,7 @@ mod lifecycle;
 mod manual;
 mod misuse;
 mod primary;
+mod primary_commands;
 mod redis_crate;
 mod refusals;
 mod transactions;

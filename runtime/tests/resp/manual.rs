@@ -53,6 +53,11 @@ fn the_tables_have_every_command_in_its_column() {
         );
     }
     flags.retain(|name, _| !data_commands.iter().any(|(_, listed)| listed == name));
+    for (_, name) in commands("| type | commands of primary mode |\n") {
+        assert!(flags.remove(name).is_some(), "there is no {name}");
+        let error = connect(&node).call(&format!("{name} a b"));
+        assert!(error.contains("--resp-mode primary"), "{error}");
+    }
     for (_, name) in commands("| group | commands |\n") {
         assert!(flags.remove(name).is_some(), "there is no {name}");
     }
@@ -64,7 +69,7 @@ fn each_documented_unsupported_command_names_an_alternative() {
     let node = single_node();
     let mut client = connect(&node);
     let refused: Vec<_> = commands("| unsupported commands | alternative |\n").collect();
-    assert!(refused.len() > 40);
+    assert!(refused.len() > 10);
     for (_, name) in refused {
         let error = client.call(&format!("{name} a b"));
         assert!(

@@ -140,7 +140,7 @@ impl SortedScores {
     }
 
     /// The number of leading entries for which `is_before` holds.
-    fn count_while(&self, is_before: impl Fn(&ScoreEntry) -> bool) -> usize {
+    pub(crate) fn count_while(&self, is_before: impl Fn(&ScoreEntry) -> bool) -> usize {
         let at = self.chunk_after(&is_before);
         self.chunks.get(at).map_or(self.len, |chunk| {
             self.starts[at] + chunk.partition_point(is_before)

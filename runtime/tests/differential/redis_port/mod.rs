@@ -1,5 +1,6 @@
 //! Sends the same bytes to a node's Redis port and to a real Redis, and compares every reply.
 
+mod primary;
 mod templates;
 #[allow(dead_code)] // the Redis port's own tests use more of it
 #[path = "../../resp/wire.rs"]
@@ -63,10 +64,10 @@ fn normalise(command: &[u8], reply: Frame) -> Frame {
         (_, Frame::Line(double)) if double.starts_with(',') => {
             Frame::Line(format!(",{}", canonical_score(&double[1..])))
         }
-        (name, Frame::Bulk(text)) if name.starts_with('Z') => {
+        (name, Frame::Bulk(text)) if has_scores(name) => {
             Frame::Bulk(canonical_score(&String::from_utf8_lossy(&text)).into())
         }
-        (name, Frame::Aggregate(kind, items)) if name.starts_with('Z') && name != "ZRANDMEMBER" => {
+        (name, Frame::Aggregate(kind, items)) if has_scores(name) && name != "ZRANDMEMBER" => {
             let items = items.into_iter().map(|item| normalise(command, item));
             Frame::Aggregate(kind, items.collect())
         }
@@ -91,6 +92,10 @@ fn normalise(command: &[u8], reply: Frame) -> Frame {
         ) => sorted(kind, items, 1),
         (_, reply) => reply,
     }
+}
+
+fn has_scores(command: &str) -> bool {
+    command.starts_with('Z') || command.starts_with("BZ")
 }
 
 /// Before version 7.2, Redis prints scores with 17 digits. It also keeps the sign of a zero.

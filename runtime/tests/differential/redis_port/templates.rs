@@ -56,7 +56,39 @@ const TEMPLATES: &str = "
     MULTI ; EXEC | MULTI ; SET k v ; GET ; EXEC | MULTI ; SET k v ; MULTI ; PING ; DISCARD
     ZADD z f v f v | ZADD z CH f v | ZADD z add f v | ZADD z add add CH f v f v | ZINCRBY z f v
     ZADD z add INCR f v | ZADD z add INCR i v | ZCOUNT z f f | ZRANGEBYSCORE z f b WITHSCORES
-    MULTI ; ZADD z i v ; ZREVRANK z v ; EXEC";
+    MULTI ; ZADD z i v ; ZREVRANK z v ; EXEC
+    ZADD l 0 v 0 v 0 v | ZRANGEBYLEX l lex lex | ZREVRANGEBYLEX l lex lex LIMIT i i
+    ZLEXCOUNT l lex lex | ZRANGE l lex lex BYLEX LIMIT i i | ZRANGE l lex lex BYLEX REV
+    ZRANGEBYLEX l - + WITHSCORES | SADD e v v | ZUNION 2 ze ze WITHSCORES | ZUNION i ze ze
+    ZUNION 2 ze ze WEIGHTS weight weight AGGREGATE agg WITHSCORES | ZINTER 2 ze ze WEIGHTS weight
+    ZINTER 2 ze ze WEIGHTS weight weight AGGREGATE agg WITHSCORES | ZDIFF 2 ze ze WITHSCORES
+    ZDIFF 3 ze ze ze | ZDIFF 1 z WEIGHTS 1 | ZINTERCARD 2 ze ze LIMIT i";
+
+/// Commands and transactions that only primary mode accepts. Outside a transaction, a blocking
+/// command always follows a write that lets it return at once.
+const PRIMARY_TEMPLATES: &str = "
+    RPUSH k v v v v | LPUSH k v v v | LRANGE k 0 -1 | ZADD z i v i v i v | TYPE z
+    LMOVE k k end end | RPOPLPUSH k k | LSET k i v ; LRANGE k 0 -1
+    LINSERT k side v v ; LRANGE k 0 -1 | RPUSH q v v v ; LSET q i v ; LRANGE q 0 -1
+    LPUSH q v v v ; LINSERT q side v v ; LRANGE q 0 -1 | LMOVE q q end end ; LRANGE q 0 -1
+    RPUSH q v ; BLMOVE q k end end 0 | RPUSH q v ; BRPOPLPUSH q k 0 | RPUSH q v ; BLPOP none q 0
+    RPUSH q v v ; BLMPOP 0 2 none q end COUNT i
+    RENAME k k | RENAMENX k k | RENAME z z | RENAMENX z z | COPY k k | COPY k k REPLACE
+    COPY z z REPLACE | COPY k k v | SMOVE k k v | SMOVE e k v | MSETNX k v k v | MSETNX k v k
+    SET g float | INCRBYFLOAT g float | INCRBYFLOAT e 1 | EXPIRE g s | TTL g | INCR g
+    HINCRBYFLOAT h v step | HSET h v float | HINCRBY h v i | HGETALL h | TYPE h
+    ZMPOP 2 z z extreme | ZMPOP 1 z extreme COUNT i | ZMPOP i z extreme
+    ZADD y i v ; BZPOPMIN z y 0 | ZADD y i v ; BZPOPMAX z y 0
+    ZADD y i v ; BZMPOP 0 2 z y extreme COUNT i | ZREMRANGEBYLEX l lex lex
+    ZUNIONSTORE z 2 ze ze WEIGHTS weight weight AGGREGATE agg | ZINTERSTORE z 2 ze ze
+    ZDIFFSTORE z 2 ze ze | ZUNIONSTORE z 1 ze WITHSCORES | ZUNIONSTORE z i ze
+    ZRANGESTORE z z i i | ZRANGESTORE z z b b BYSCORE REV LIMIT i i | ZRANGESTORE z l lex lex BYLEX
+    MULTI ; BLPOP k k wait ; BRPOP k wait ; BLMPOP wait 2 k k end COUNT 2 ; EXEC
+    MULTI ; BLMOVE k k end end wait ; BRPOPLPUSH k k wait ; EXEC
+    MULTI ; BZPOPMIN z z wait ; BZPOPMAX z wait ; BZMPOP wait 1 z extreme ; EXEC
+    MULTI ; INCR c ; LPOP k i ; SPOP k 1000 ; LMPOP 2 k k end ; SETNX k v ; EXEC
+    MULTI ; ZADD z add CH i v f v ; ZINCRBY z f v ; ZPOPMIN z i ; ZRANGE z 0 -1 WITHSCORES ; EXEC
+    MULTI ; ZADD z crowd ; ZPOPMAX z ; ZRANK z m7 ; RENAME z z ; ZRANGE z i i ; EXEC";
 
 /// A placeholder's values, separated by `|`. Expiry times are minutes away or in the past.
 fn choices(word: &str) -> String {
@@ -80,6 +112,16 @@ fn choices(word: &str) -> String {
         "life" => "EX 1000|PX 1000001|EXAT 4000000000|PXAT 4000000000001|EX 0|PX x|EX",
         "add" => "NX|XX|GT|LT",
         "end" => "LEFT|RIGHT|UP",
+        "ze" => "z|z|y|y|e|l|none",
+        "lex" => "-|-|+|+|[a|(a|[b|(c|[1|[|(|a",
+        "weight" => "1|1|2|-1|0|0.5|inf|x",
+        "agg" => "SUM|MIN|MAX|sum|AVG",
+        "side" => "BEFORE|AFTER|before|after|AT",
+        "extreme" => "MIN|MAX|min|MID",
+        "wait" => "0|0|0|1|0.5|-1|x",
+        // Binary fractions, because Redis prints the rounding errors of others.
+        "step" => "1|-1|0.5|-2.25|1e3|.125|+3|0x10|x",
+        "float" => "1|-1|0|0.5|-2.25|1e3|.125|3.|inf|x|",
         "glob" => "*|[ab]|?|a*",
         "crowd" => {
             return (0..80)
@@ -94,8 +136,19 @@ fn choices(word: &str) -> String {
 
 /// Sequences of commands, each with space-separated arguments.
 pub(super) fn sequences() -> impl Strategy<Value = Vec<String>> {
-    let templates: Vec<&str> = TEMPLATES
-        .split(['|', '\n'])
+    sequences_of(&[TEMPLATES])
+}
+
+/// Like [`sequences`], with the commands of primary mode. They are listed twice to be as frequent
+/// as the others.
+pub(super) fn primary_sequences() -> impl Strategy<Value = Vec<String>> {
+    sequences_of(&[TEMPLATES, PRIMARY_TEMPLATES, PRIMARY_TEMPLATES])
+}
+
+fn sequences_of(lists: &[&'static str]) -> impl Strategy<Value = Vec<String>> + use<> {
+    let templates: Vec<&str> = lists
+        .iter()
+        .flat_map(|list| list.split(['|', '\n']))
         .map(str::trim)
         .filter(|it| !it.is_empty())
         .collect();

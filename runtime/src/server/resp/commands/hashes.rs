@@ -3,9 +3,12 @@
 use headcount_presence::Owner;
 use headcount_presence::internal::{AtomicCommand, AtomicReply, Edit, WriteCondition};
 
+use super::counters::build_increment;
 use super::scan::{parse_sample_args, sample};
+use super::sorted_set_type::mark_as_hash;
 use crate::server::resp::context::{Args, ReadContext, WriteContext};
 use crate::server::resp::error::{ErrorReply, RespResult};
+use crate::server::resp::replies::ReplyWriter;
 
 pub(super) fn hget(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     call.out
@@ -89,10 +92,12 @@ fn set_fields(call: &mut WriteContext<'_>, args: Args<'_>) -> RespResult<usize> 
     if args.len().is_multiple_of(2) {
         return Err(ErrorReply::wrong_arity(call.name));
     }
-    Ok(call
+    let added = call
         .state
         .replica
-        .hset(Owner::SHARED, args[0], &args[1..], call.now)?)
+        .hset(Owner::SHARED, args[0], &args[1..], call.now)?;
+    mark_as_hash(call, args[0]);
+    Ok(added)
 }
 
 pub(super) fn hdel(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
@@ -106,11 +111,31 @@ pub(super) fn hsetnx(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         value: Some(args[2].into()),
         condition: WriteCondition::IF_MISSING,
     };
-    call.execute_atomic(
-        AtomicCommand::Edit {
-            key: args[0].into(),
-            edit,
-        },
-        |out, previous| out.put(previous == AtomicReply::Nil),
-    )
+    let command = AtomicCommand::Edit {
+        key: args[0].into(),
+        edit,
+    };
+    execute_on_hash(call, command, |out, previous| {
+        out.put(previous == AtomicReply::Nil)
+    })
+}
+
+pub(super) fn hincrby(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let command = build_increment(call.name, args, None)?;
+    execute_on_hash(call, command, ReplyWriter::put)
+}
+
+/// Executes an atomic command that may create a hash.
+#[inline]
+fn execute_on_hash(
+    mut call: WriteContext<'_>,
+    command: AtomicCommand,
+    reply: fn(&mut ReplyWriter, AtomicReply) -> RespResult,
+) -> RespResult {
+    if !call.is_primary {
+        return call.execute_atomic(command, reply);
+    }
+    let result = call.execute_now(&command)?;
+    mark_as_hash(&mut call, command.key());
+    reply(call.out, result)
 }

@@ -1,13 +1,13 @@
-//! List commands that run on the local replica: reads, pushes, and removals of locally visible
+//! List commands that run on the local replica: reads, pushes, and changes of locally visible
 //! elements.
 
 use std::ops::Range;
 
 use headcount_presence::Owner;
 use headcount_presence::integer::parse_integer;
-use headcount_presence::internal::{ElementKey, End};
+use headcount_presence::internal::{ElementKey, End, ListEdit};
 
-use super::arguments::{Options, index_range, parse_at_least};
+use super::arguments::{Lowercase, Options, index_range, parse_at_least};
 use crate::server::resp::context::{Args, ReadContext, WriteContext};
 use crate::server::resp::error::{ErrorReply, RespResult};
 
@@ -148,7 +148,42 @@ pub(super) fn lrem(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(to_remove.len())
 }
 
-fn directed<T>(
+pub(super) fn lset(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let len = call.state.llen(args[0], call.now)?;
+    if len == 0 {
+        return Err("ERR no such key".into());
+    }
+    let index = parse_integer(args[1])?;
+    let nearer_end = |index: usize| (index.min(len - 1 - index), index > (len - 1) / 2);
+    let found = index_range(index, index, len).next().map(nearer_end);
+    let (distance, is_from_tail) = found.ok_or("ERR index out of range")?;
+    let element = directed(call.state.elements(args[0], call.now)?, is_from_tail).nth(distance);
+    let (name, _) = element.ok_or("ERR index out of range")?;
+    call.state
+        .edit_list(args[0], name, ListEdit::Replace, args[2], call.now)?;
+    call.out.put(())
+}
+
+pub(super) fn linsert(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let edit = match Lowercase::new(args[1]).as_str() {
+        "before" => ListEdit::InsertBefore,
+        "after" => ListEdit::InsertAfter,
+        _ => return Err(ErrorReply::SYNTAX),
+    };
+    let len = call.state.llen(args[0], call.now)?;
+    let pivot = call
+        .state
+        .elements(args[0], call.now)?
+        .find(|(_, value)| *value == args[2]);
+    let Some((pivot, _)) = pivot else {
+        return call.out.put(if len == 0 { 0_i64 } else { -1 });
+    };
+    call.state
+        .edit_list(args[0], pivot, edit, args[3], call.now)?;
+    call.out.put(len + 1)
+}
+
+pub(super) fn directed<T>(
     mut all: impl DoubleEndedIterator<Item = T>,
     is_from_tail: bool,
 ) -> impl Iterator<Item = T> {

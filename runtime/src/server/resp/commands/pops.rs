@@ -1,9 +1,10 @@
 //! Pops from lists, sets and sorted sets. The key's home node gives each element to one client.
 //!
-//! A pop with a count is a sequence of single pops, so another client may take elements in between.
-//! The client receives what was popped even if a later pop fails. The exception is a pop with an
-//! unknown outcome: the client must learn that members may have been lost, so it gets the error,
-//! and the members that the command had already popped are put back. List elements are requeued
+//! The primary executes each command in one step: see `primary_pops`. Otherwise a pop with a count
+//! is a sequence of single pops, so another client may take elements in between. The client
+//! receives what was popped even if a later pop fails. The exception is a pop with an unknown
+//! outcome: the client must learn that members may have been lost, so it gets the error, and the
+//! members that the command had already popped are put back. List elements are requeued
 //! automatically.
 
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use rand::RngExt as _;
 use tokio::time::{Instant, sleep};
 
 use super::arguments::{Lowercase, parse_at_least, parse_float};
+use super::primary_pops;
 use crate::game::leaderboard::SortedScores;
 use crate::game::lease::RETRY_BACKOFF;
 use crate::server::resp::ServerState;
@@ -32,7 +34,7 @@ use crate::server::resp::session::Session;
 const MAX_POPS_IN_FLIGHT: usize = 64;
 
 /// The size at which a pop with a count stops, so that its reply stays within the limit.
-const MAX_POPPED_BYTES: usize = 128 * 1024 * 1024;
+pub(super) const MAX_POPPED_BYTES: usize = 128 * 1024 * 1024;
 
 /// A longer timeout is treated as infinite, because timers cannot represent much more.
 const MAX_BLOCK_TIMEOUT: Duration = Duration::from_hours(24 * 365);
@@ -46,6 +48,9 @@ pub(super) fn pop(call: WriteContext<'_>, args: Args<'_>, end: End) -> RespResul
         [_, count] => parse_at_least(0, count, NOT_POSITIVE)?,
         _ => return Err(ErrorReply::wrong_arity(call.name)),
     };
+    if call.is_primary {
+        return primary_pops::pop_count(call, args[0], end, count);
+    }
     let key_exists = count == 0 && call.state.llen(args[0], call.now)? > 0;
     call.deferred(async move |server, out| {
         let popped = pop_many(server, count, || command.clone()).await?;
@@ -71,6 +76,9 @@ pub(super) fn spop(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         [_, count] => parse_at_least(0, count, NOT_POSITIVE)?,
         _ => return Err(ErrorReply::SYNTAX),
     };
+    if call.is_primary {
+        return primary_pops::spop_count(call, args[0], count);
+    }
     call.state.scard(args[0], call.now)?;
     call.deferred(async move |server, out| {
         let popped = pop_many(server, count, command).await?;
@@ -79,7 +87,11 @@ pub(super) fn spop(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
 }
 
 pub(super) fn lmpop(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
-    let (keys, end, count) = parse_lmpop_args(args)?;
+    let (keys, end, count) = parse_mpop_args(args, parse_end)?;
+    if call.is_primary {
+        return primary_pops::lmpop(call, keys, end, count);
+    }
+    let keys = copy_keys(keys);
     call.deferred(async move |server, out| {
         for key in keys {
             let popped = pop_many(server, count, || list_pop(&key, end)).await?;
@@ -104,8 +116,14 @@ pub(super) fn blocking_pop(session: &mut Session, args: Args<'_>, end: End) -> R
 }
 
 pub(super) fn blmpop(session: &mut Session, args: Args<'_>) -> RespResult {
-    let (keys, end, count) = parse_lmpop_args(&args[1..])?;
-    block(session, keys, end, parse_timeout(args[0])?, Some(count));
+    let (keys, end, count) = parse_mpop_args(&args[1..], parse_end)?;
+    block(
+        session,
+        copy_keys(keys),
+        end,
+        parse_timeout(args[0])?,
+        Some(count),
+    );
     Ok(())
 }
 
@@ -147,6 +165,9 @@ pub(super) fn zpop(call: WriteContext<'_>, args: Args<'_>, is_highest: bool) -> 
         [_, count] => Some(parse_at_least(0, count, NOT_POSITIVE)?),
         _ => return Err(ErrorReply::SYNTAX),
     };
+    if call.is_primary {
+        return primary_pops::zpop(call, args[0], is_highest, count);
+    }
     call.state.hlen(args[0], call.now)?;
     let key = Blob::from(args[0]);
     call.deferred(async move |server, out| {
@@ -298,17 +319,16 @@ fn list_pop(key: &[u8], end: End) -> AtomicCommand {
     }
 }
 
-/// `numkeys key.. LEFT|RIGHT [COUNT count]`
-fn parse_lmpop_args(args: Args<'_>) -> RespResult<(Vec<Bytes>, End, usize)> {
+/// Parses `numkeys key.. end [COUNT count]`.
+pub(super) fn parse_mpop_args<E>(
+    args: Args<'_>,
+    parse_end: fn(&[u8]) -> RespResult<E>,
+) -> RespResult<(Args<'_>, E, usize)> {
     let keys = parse_at_least(1, args[0], "ERR numkeys should be greater than 0")?;
     let Some((keys, [end, rest @ ..])) = args[1..].split_at_checked(keys) else {
         return Err(ErrorReply::SYNTAX);
     };
-    let end = match Lowercase::new(end).as_str() {
-        "left" => End::Left,
-        "right" => End::Right,
-        _ => return Err(ErrorReply::SYNTAX),
-    };
+    let end = parse_end(end)?;
     let count = match rest {
         [] => 1,
         [option, count] if option.eq_ignore_ascii_case(b"count") => {
@@ -316,7 +336,15 @@ fn parse_lmpop_args(args: Args<'_>) -> RespResult<(Vec<Bytes>, End, usize)> {
         }
         _ => return Err(ErrorReply::SYNTAX),
     };
-    Ok((copy_keys(keys), end, count))
+    Ok((keys, end, count))
+}
+
+pub(super) fn parse_end(arg: &[u8]) -> RespResult<End> {
+    match Lowercase::new(arg).as_str() {
+        "left" => Ok(End::Left),
+        "right" => Ok(End::Right),
+        _ => Err(ErrorReply::SYNTAX),
+    }
 }
 
 fn copy_keys(keys: Args<'_>) -> Vec<Bytes> {
@@ -324,7 +352,7 @@ fn copy_keys(keys: Args<'_>) -> Vec<Bytes> {
 }
 
 /// Parses a timeout in seconds. Zero means no timeout.
-fn parse_timeout(arg: &[u8]) -> RespResult<Duration> {
+pub(super) fn parse_timeout(arg: &[u8]) -> RespResult<Duration> {
     let ms =
         (parse_float(arg).ok_or("ERR timeout is not a float or out of range")? * 1000.0).ceil();
     if ms < 0.0 {

@@ -1,4 +1,4 @@
-//! Sorted set queries by rank and by score. Ranks count from the lowest score, as in Redis.
+//! Sorted set queries by rank, by score and by name. Ranks count from the lowest score, as in Redis.
 
 use std::ops::Range;
 
@@ -6,6 +6,7 @@ use headcount_presence::integer::parse_integer;
 use headcount_presence::internal::{Blob, Score};
 
 use super::arguments::{Options, index_range};
+use super::sorted_set_operations::stored_field;
 use crate::game::leaderboard::SortedScores;
 use crate::server::resp::context::{Args, ReadContext, WriteContext};
 use crate::server::resp::error::{ErrorReply, RespResult};
@@ -16,12 +17,21 @@ use crate::server::resp::sorted_index::parse_score;
 pub(super) enum RangeBy {
     Rank,
     Score,
+    /// By name. As in Redis, the result is unspecified unless all scores are equal.
+    Lex,
 }
 
 /// A range of members selected by a command.
-enum MemberRange {
+enum MemberRange<'a> {
     Ranks(i64, i64),
-    Scores { min: Bound, max: Bound },
+    Scores {
+        min: Bound,
+        max: Bound,
+    },
+    Names {
+        min: NameBound<'a>,
+        max: NameBound<'a>,
+    },
 }
 
 /// One end of a range of scores.
@@ -30,25 +40,43 @@ struct Bound {
     is_exclusive: bool,
 }
 
-impl MemberRange {
-    fn parse(by: RangeBy, from: &[u8], to: &[u8], is_reversed: bool) -> RespResult<Self> {
-        Ok(match (by, is_reversed) {
-            (RangeBy::Rank, _) => Self::Ranks(parse_integer(from)?, parse_integer(to)?),
-            (RangeBy::Score, false) => Self::Scores {
-                min: Bound::parse(from)?,
-                max: Bound::parse(to)?,
+/// One end of a range of names.
+enum NameBound<'a> {
+    Lowest,
+    Highest,
+    Inclusive(&'a [u8]),
+    Exclusive(&'a [u8]),
+}
+
+/// The arguments of `ZRANGE` after its key.
+struct RangeQuery<'a> {
+    range: MemberRange<'a>,
+    is_reversed: bool,
+    with_scores: bool,
+    offset: usize,
+    count: usize,
+}
+
+impl<'a> MemberRange<'a> {
+    fn parse(by: RangeBy, from: &'a [u8], to: &'a [u8], is_reversed: bool) -> RespResult<Self> {
+        let (min, max) = if is_reversed { (to, from) } else { (from, to) };
+        Ok(match by {
+            RangeBy::Rank => Self::Ranks(parse_integer(from)?, parse_integer(to)?),
+            RangeBy::Score => Self::Scores {
+                min: Bound::parse(min)?,
+                max: Bound::parse(max)?,
             },
-            (RangeBy::Score, true) => Self::Scores {
-                min: Bound::parse(to)?,
-                max: Bound::parse(from)?,
+            RangeBy::Lex => Self::Names {
+                min: NameBound::parse(min)?,
+                max: NameBound::parse(max)?,
             },
         })
     }
 
     /// Their ranks, counted from the lowest score or from the highest.
     fn ranks(&self, index: &SortedScores, is_reversed: bool) -> Range<usize> {
-        match self {
-            Self::Ranks(start, stop) => index_range(*start, *stop, index.len()),
+        let (start, end) = match self {
+            Self::Ranks(start, stop) => return index_range(*start, *stop, index.len()),
             Self::Scores { min, max } => {
                 let start = if min.is_exclusive {
                     index.count_up_to(min.score)
@@ -60,13 +88,18 @@ impl MemberRange {
                 } else {
                     index.count_up_to(max.score)
                 };
-                let end = end.max(start);
-                if is_reversed {
-                    index.len() - end..index.len() - start
-                } else {
-                    start..end
-                }
+                (start, end)
             }
+            Self::Names { min, max } => (
+                index.count_while(|(_, name)| !min.admits_as_min(name)),
+                index.count_while(|(_, name)| max.admits_as_max(name)),
+            ),
+        };
+        let end = end.max(start);
+        if is_reversed {
+            index.len() - end..index.len() - start
+        } else {
+            start..end
         }
     }
 }
@@ -82,65 +115,118 @@ impl Bound {
     }
 }
 
+impl<'a> NameBound<'a> {
+    fn parse(arg: &'a [u8]) -> RespResult<Self> {
+        match arg {
+            b"-" => Ok(Self::Lowest),
+            b"+" => Ok(Self::Highest),
+            [b'[', name @ ..] => Ok(Self::Inclusive(name)),
+            [b'(', name @ ..] => Ok(Self::Exclusive(name)),
+            _ => Err("ERR min or max not valid string range item".into()),
+        }
+    }
+
+    fn admits_as_min(&self, name: &[u8]) -> bool {
+        match *self {
+            Self::Lowest => true,
+            Self::Highest => false,
+            Self::Inclusive(min) => name >= min,
+            Self::Exclusive(min) => name > min,
+        }
+    }
+
+    fn admits_as_max(&self, name: &[u8]) -> bool {
+        match *self {
+            Self::Lowest => false,
+            Self::Highest => true,
+            Self::Inclusive(max) => name <= max,
+            Self::Exclusive(max) => name < max,
+        }
+    }
+}
+
+impl<'a> RangeQuery<'a> {
+    /// Parses `from to [option..]`. The name of a legacy command determines the `form`: the range
+    /// type and the direction.
+    fn parse(args: Args<'a>, form: Option<(RangeBy, bool)>, is_stored: bool) -> RespResult<Self> {
+        let (mut by, mut is_reversed) = form.unwrap_or((RangeBy::Rank, false));
+        let mut options = Options(&args[2..]);
+        let mut with_scores = false;
+        let mut offset = 0;
+        let mut count = -1;
+        while let Some(option) = options.next() {
+            match option.as_str() {
+                "withscores" if !is_stored => with_scores = true,
+                "limit" if options.0.len() >= 2 => {
+                    offset = parse_integer(options.value()?)?;
+                    count = parse_integer(options.value()?)?;
+                }
+                "rev" if form.is_none() && !is_reversed => is_reversed = true,
+                "byscore" if form.is_none() && by == RangeBy::Rank => by = RangeBy::Score,
+                "bylex" if form.is_none() && by == RangeBy::Rank => by = RangeBy::Lex,
+                _ => return Err(ErrorReply::SYNTAX),
+            }
+        }
+        if by == RangeBy::Rank && count != -1 {
+            return Err(
+                "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or \
+                 BYLEX"
+                    .into(),
+            );
+        }
+        if by == RangeBy::Lex && with_scores {
+            return Err(
+                "ERR syntax error, WITHSCORES not supported in combination with BYLEX".into(),
+            );
+        }
+        let or_unlimited = |number: i64| usize::try_from(number).unwrap_or(usize::MAX);
+        Ok(Self {
+            range: MemberRange::parse(by, args[0], args[1], is_reversed)?,
+            is_reversed,
+            with_scores,
+            offset: if by == RangeBy::Rank {
+                0
+            } else {
+                or_unlimited(offset)
+            },
+            count: or_unlimited(count),
+        })
+    }
+
+    /// The ranks of the selected members, counted from the lowest score.
+    fn select(&self, index: &SortedScores) -> Range<usize> {
+        let ranks = self.range.ranks(index, self.is_reversed);
+        let start = ranks.start.saturating_add(self.offset).min(ranks.end);
+        let end = start.saturating_add(self.count).min(ranks.end);
+        if self.is_reversed {
+            index.len() - end..index.len() - start
+        } else {
+            start..end
+        }
+    }
+}
+
 /// `ZRANGE`, or a legacy form whose name determines the range type and direction.
 pub(super) fn zrange(
     call: ReadContext<'_>,
     args: Args<'_>,
     form: Option<(RangeBy, bool)>,
 ) -> RespResult {
-    let (mut by, mut is_reversed) = form.unwrap_or((RangeBy::Rank, false));
-    let (mut options, mut with_scores, mut offset, mut count) = (Options(&args[3..]), false, 0, -1);
-    while let Some(option) = options.next() {
-        match option.as_str() {
-            "withscores" => with_scores = true,
-            "limit" if options.0.len() >= 2 => {
-                (offset, count) = (
-                    parse_integer(options.value()?)?,
-                    parse_integer(options.value()?)?,
-                );
-            }
-            "rev" if form.is_none() && !is_reversed => is_reversed = true,
-            "byscore" if form.is_none() && by == RangeBy::Rank => by = RangeBy::Score,
-            "bylex" if form.is_none() => {
-                return Err(
-                    "ERR headcount does not support BYLEX; read by rank or by score".into(),
-                );
-            }
-            _ => return Err(ErrorReply::SYNTAX),
-        }
-    }
-    if by == RangeBy::Rank && count != -1 {
-        return Err(
-            "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX"
-                .into(),
-        );
-    }
-    let range = MemberRange::parse(by, args[1], args[2], is_reversed)?;
-    let or_unlimited = |number: i64| usize::try_from(number).unwrap_or(usize::MAX);
-    let skipped = if by == RangeBy::Score {
-        or_unlimited(offset)
-    } else {
-        0
-    };
+    let query = RangeQuery::parse(&args[1..], form, false)?;
     let out = call.out;
     let reply = |index: &SortedScores| {
-        let ranks = range.ranks(index, is_reversed);
-        let start = ranks.start.saturating_add(skipped).min(ranks.end);
-        let end = start.saturating_add(or_unlimited(count)).min(ranks.end);
-        let is_flat = with_scores && !out.is_resp3();
-        out.array((end - start) * if is_flat { 2 } else { 1 });
-        let put = |(score, member): &(Score, Blob)| match (with_scores, is_flat) {
+        let ranks = query.select(index);
+        let is_flat = query.with_scores && !out.is_resp3();
+        out.array(ranks.len() * if is_flat { 2 } else { 1 });
+        let put = |(score, member): &(Score, Blob)| match (query.with_scores, is_flat) {
             (false, _) => out.put(&**member),
             (true, true) => out.put_flat([(&**member, *score)]),
             (true, false) => out.put((&**member, *score)),
         };
-        if is_reversed {
-            index
-                .range(index.len() - end..index.len() - start)
-                .rev()
-                .try_for_each(put)
+        if query.is_reversed {
+            index.range(ranks).rev().try_for_each(put)
         } else {
-            index.range(start..end).try_for_each(put)
+            index.range(ranks).try_for_each(put)
         }
     };
     call.server
@@ -148,8 +234,23 @@ pub(super) fn zrange(
         .read(call.state, args[0], call.now, reply)?
 }
 
-pub(super) fn zcount(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
-    let range = MemberRange::parse(RangeBy::Score, args[1], args[2], false)?;
+pub(super) fn zrangestore(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let query = RangeQuery::parse(&args[2..], None, true)?;
+    let select = |index: &SortedScores| {
+        let entries = index.range(query.select(index));
+        entries
+            .map(|(score, member)| stored_field(member.clone(), *score))
+            .collect::<Vec<_>>()
+    };
+    let indexes = &call.server.indexes;
+    let fields = indexes.read(call.state, args[1], call.now, select)?;
+    call.state.replica.store_hash(args[0], &fields, call.now)?;
+    call.out.put(fields.len())
+}
+
+/// `ZCOUNT` and `ZLEXCOUNT`.
+pub(super) fn zcount(call: ReadContext<'_>, args: Args<'_>, by: RangeBy) -> RespResult {
+    let range = MemberRange::parse(by, args[1], args[2], false)?;
     call.out.put(
         call.server
             .indexes

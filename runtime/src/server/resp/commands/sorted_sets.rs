@@ -109,6 +109,9 @@ pub(super) fn zadd(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         .flat_map(|([_, member], text)| [member, text.as_bytes()])
         .collect();
     call.server.limits.check_values("zadd", &fields)?;
+    if flags.has_condition() && call.is_primary {
+        return zadd_at_primary(call, key, &flags, fields.as_chunks().0, &scores);
+    }
     if flags.has_condition() {
         let members = pairs
             .iter()
@@ -129,6 +132,37 @@ pub(super) fn zadd(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     call.state
         .replica
         .hset(Owner::SHARED, key, &fields, call.now)?;
+    call.out.put(counted)
+}
+
+/// A conditional `ZADD` as one write. `pairs` has each member with the text of its score.
+fn zadd_at_primary(
+    call: WriteContext<'_>,
+    key: &[u8],
+    flags: &ZaddFlags,
+    pairs: &[[&[u8]; 2]],
+    scores: &[Score],
+) -> RespResult {
+    let hash = call.state.hash(key, call.now)?;
+    let mut written = BTreeMap::new();
+    let mut fields = Vec::new();
+    let mut counted = 0_usize;
+    for ([member, text], score) in pairs.iter().zip(scores) {
+        let previous = match written.get(member) {
+            Some(previous) => Some(*previous),
+            None => hash.get(member).as_deref().map(parse_score).transpose()?,
+        };
+        if flags.update(*score).apply(previous)?.is_some() && previous != Some(*score) {
+            counted += usize::from(flags.ch || previous.is_none());
+            written.insert(member, *score);
+            fields.extend([*member, *text]);
+        }
+    }
+    if !fields.is_empty() {
+        call.state
+            .replica
+            .hset(Owner::SHARED, key, &fields, call.now)?;
+    }
     call.out.put(counted)
 }
 
@@ -215,7 +249,12 @@ pub(super) fn zincrby(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
 
 /// Adds to a score. An integer is added to an integer as a counter's increment, which merges with
 /// concurrent ones. Any other sum replaces the score.
-fn increment(call: WriteContext<'_>, key: &[u8], member: &[u8], update: ScoreUpdate) -> RespResult {
+fn increment(
+    mut call: WriteContext<'_>,
+    key: &[u8],
+    member: &[u8],
+    update: ScoreUpdate,
+) -> RespResult {
     let is_unconditional = update.if_missing && update.replace == ReplaceScore::Always;
     let by = update.score.to_integer().filter(|_| is_unconditional);
     let mut count = by.map(|by| AtomicCommand::Increment {
@@ -235,6 +274,14 @@ fn increment(call: WriteContext<'_>, key: &[u8], member: &[u8], update: ScoreUpd
         let sum = update.apply(previous_score(&reply)?);
         out.put(sum.or(Err("ERR resulting score is not a number (NaN)"))?)
     };
+    if call.is_primary {
+        // An increment that fails writes nothing. The replacement then succeeds, or fails too.
+        let result = match count.map(|count| call.execute_now(&count)) {
+            Some(Ok(sum)) => sum,
+            Some(Err(_)) | None => call.execute_now(&replace)?,
+        };
+        return reply(call.out, result);
+    }
     if let Some(command) = &count {
         match call.state.try_reply_locally(command, call.now) {
             Ok(Some(sum)) => return reply(call.out, sum),

@@ -4,12 +4,13 @@ use headcount_presence::internal::End::{Left, Right};
 
 use super::expiry::TimeUnit::{AtMs, AtSeconds, Ms, Seconds};
 use super::sets::SetOp::{Difference, Intersection, Union};
-use super::sorted_set_ranges::RangeBy::{Rank, Score};
+use super::sorted_set_ranges::RangeBy::{Lex, Rank, Score};
 use super::{
     CommandFlags, CommandHandler, CommandSpec, KeySpec, client, connection, counters, expiry,
     hashes, introspection, keys, lists, pops, pubsub, scan, sentinel, server, sets,
     sorted_set_ranges, sorted_sets, strings, wait,
 };
+use super::{floats, multi_key, primary_pops, sorted_set_operations, sorted_set_type};
 use crate::server::resp::context::{Args, ReadContext, WriteContext};
 use crate::server::resp::error::RespResult;
 use crate::server::resp::session::Session;
@@ -19,6 +20,8 @@ use crate::server::resp::{transaction, watch};
 const NONE: KeySpec = KeySpec([0, 0, 0]);
 const FIRST: KeySpec = KeySpec([1, 1, 1]);
 const ALL: KeySpec = KeySpec([1, -1, 1]);
+const FIRST_TWO: KeySpec = KeySpec([1, 2, 1]);
+const ALL_BUT_LAST: KeySpec = KeySpec([1, -2, 1]);
 
 const SLOW: &[CommandFlags] = &[CommandFlags::SLOW];
 const USES_INDEX: &[CommandFlags] = &[CommandFlags::USES_INDEX, CommandFlags::SLOW];
@@ -72,7 +75,7 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     // Keys
     read("exists", -2, keys::exists).keys(ALL),
     read("touch", -2, keys::exists).keys(ALL),
-    read("type", 2, keys::type_of),
+    read("type", 2, sorted_set_type::type_of),
     read("keys", 2, keys::keys).keys(NONE).with(SLOW),
     read("scan", -2, scan::scan_keys).keys(NONE).with(SLOW),
     read("randomkey", 1, keys::randomkey).keys(NONE).with(SLOW),
@@ -113,7 +116,7 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     write("hmset", -4, hashes::hmset).with(ONE_WRITE),
     write("hdel", -3, hashes::hdel),
     atomic("hsetnx", 4, hashes::hsetnx).with(ONE_WRITE),
-    atomic("hincrby", 4, counters::increment).with(ONE_WRITE),
+    atomic("hincrby", 4, hashes::hincrby).with(ONE_WRITE),
     // Sets
     read("smembers", 2, sets::smembers).with(SLOW),
     read("sismember", 3, sets::sismember),
@@ -172,12 +175,12 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     standalone("blpop", -3, |session, args| {
         pops::blocking_pop(session, args, Left)
     })
-    .keys(KeySpec([1, -2, 1]))
+    .keys(ALL_BUT_LAST)
     .atomic_if(|_| true),
     standalone("brpop", -3, |session, args| {
         pops::blocking_pop(session, args, Right)
     })
-    .keys(KeySpec([1, -2, 1]))
+    .keys(ALL_BUT_LAST)
     .atomic_if(|_| true),
     standalone("blmpop", -5, pops::blmpop).atomic_if(|_| true),
     // Sorted sets
@@ -186,7 +189,14 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     read("zcard", 2, hashes::hlen),
     read("zrandmember", -2, sorted_sets::zrandmember).with(SLOW),
     read("zscan", -3, scan::hscan).with(SLOW),
-    read("zcount", 4, sorted_set_ranges::zcount).with(USES_INDEX),
+    read("zcount", 4, |call, args| {
+        sorted_set_ranges::zcount(call, args, Score)
+    })
+    .with(USES_INDEX),
+    read("zlexcount", 4, |call, args| {
+        sorted_set_ranges::zcount(call, args, Lex)
+    })
+    .with(USES_INDEX),
     read("zrank", -3, |call, args| {
         sorted_set_ranges::zrank(call, args, false)
     })
@@ -211,6 +221,32 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
         sorted_set_ranges::zrange(call, args, Some((Score, true)))
     })
     .with(USES_INDEX),
+    read("zrangebylex", -4, |call, args| {
+        sorted_set_ranges::zrange(call, args, Some((Lex, false)))
+    })
+    .with(USES_INDEX),
+    read("zrevrangebylex", -4, |call, args| {
+        sorted_set_ranges::zrange(call, args, Some((Lex, true)))
+    })
+    .with(USES_INDEX),
+    read("zunion", -3, |call, args| {
+        sorted_set_operations::combine(call, args, Union)
+    })
+    .keys(NONE)
+    .with(SLOW),
+    read("zinter", -3, |call, args| {
+        sorted_set_operations::combine(call, args, Intersection)
+    })
+    .keys(NONE)
+    .with(SLOW),
+    read("zdiff", -3, |call, args| {
+        sorted_set_operations::combine(call, args, Difference)
+    })
+    .keys(NONE)
+    .with(SLOW),
+    read("zintercard", -3, sorted_set_operations::zintercard)
+        .keys(NONE)
+        .with(SLOW),
     write("zadd", -4, sorted_sets::zadd).atomic_if(sorted_sets::is_conditional),
     write("zrem", -3, hashes::hdel),
     write("zremrangebyrank", 4, |call, args| {
@@ -224,6 +260,65 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     atomic("zincrby", 4, sorted_sets::zincrby).with(ONE_WRITE),
     atomic("zpopmin", -2, |call, args| pops::zpop(call, args, false)).with(USES_INDEX),
     atomic("zpopmax", -2, |call, args| pops::zpop(call, args, true)).with(USES_INDEX),
+    // Data commands that need a primary
+    primary_only("incrbyfloat", 3, floats::incrbyfloat),
+    primary_only("hincrbyfloat", 4, floats::hincrbyfloat),
+    primary_only("msetnx", -3, multi_key::msetnx).keys(KeySpec([1, -1, 2])),
+    primary_only("rename", 3, multi_key::rename)
+        .keys(FIRST_TWO)
+        .with(SLOW),
+    primary_only("renamenx", 3, multi_key::renamenx)
+        .keys(FIRST_TWO)
+        .with(SLOW),
+    primary_only("copy", -3, multi_key::copy)
+        .keys(FIRST_TWO)
+        .with(SLOW),
+    primary_only("smove", 4, multi_key::smove).keys(FIRST_TWO),
+    primary_only("lmove", 5, multi_key::lmove).keys(FIRST_TWO),
+    primary_only("rpoplpush", 3, multi_key::rpoplpush).keys(FIRST_TWO),
+    primary_only("blmove", 6, multi_key::blmove)
+        .keys(FIRST_TWO)
+        .with(SLOW),
+    primary_only("brpoplpush", 4, multi_key::brpoplpush)
+        .keys(FIRST_TWO)
+        .with(SLOW),
+    primary_only("lset", 4, lists::lset).with(SLOW),
+    primary_only("linsert", 5, lists::linsert).with(SLOW),
+    primary_only("zmpop", -4, primary_pops::zmpop)
+        .keys(NONE)
+        .with(SLOW),
+    primary_only("bzmpop", -5, primary_pops::bzmpop)
+        .keys(NONE)
+        .with(SLOW),
+    primary_only("bzpopmin", -3, |call, args| {
+        primary_pops::bzpop(call, args, false)
+    })
+    .keys(ALL_BUT_LAST)
+    .with(SLOW),
+    primary_only("bzpopmax", -3, |call, args| {
+        primary_pops::bzpop(call, args, true)
+    })
+    .keys(ALL_BUT_LAST)
+    .with(SLOW),
+    primary_only("zremrangebylex", 4, |call, args| {
+        sorted_set_ranges::zremrange(call, args, Lex)
+    })
+    .with(USES_INDEX),
+    primary_only("zrangestore", -5, sorted_set_ranges::zrangestore)
+        .keys(FIRST_TWO)
+        .with(SLOW),
+    primary_only("zunionstore", -4, |call, args| {
+        sorted_set_operations::store(call, args, Union)
+    })
+    .with(SLOW),
+    primary_only("zinterstore", -4, |call, args| {
+        sorted_set_operations::store(call, args, Intersection)
+    })
+    .with(SLOW),
+    primary_only("zdiffstore", -4, |call, args| {
+        sorted_set_operations::store(call, args, Difference)
+    })
+    .with(SLOW),
     // Topics
     write("publish", 3, |call, args| {
         pubsub::publish(call, args, Channel)
@@ -337,6 +432,15 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
 pub(super) static NON_BLOCKING: &[CommandSpec] = &[
     write("wait", 3, wait::wait_in_transaction),
     write("waitaof", 4, wait::waitaof_in_transaction),
+    primary_only("blpop", -3, |call, args| {
+        primary_pops::blocking_pop_in_transaction(call, args, Left)
+    })
+    .keys(ALL_BUT_LAST),
+    primary_only("brpop", -3, |call, args| {
+        primary_pops::blocking_pop_in_transaction(call, args, Right)
+    })
+    .keys(ALL_BUT_LAST),
+    primary_only("blmpop", -5, primary_pops::blmpop_in_transaction).keys(NONE),
 ];
 
 type SessionHandler = fn(&mut Session, Args<'_>) -> RespResult;
@@ -355,6 +459,14 @@ const fn write(
     handler: fn(WriteContext<'_>, Args<'_>) -> RespResult,
 ) -> CommandSpec {
     CommandSpec::new(name, arity, FIRST, CommandHandler::Write(handler))
+}
+
+const fn primary_only(
+    name: &'static str,
+    arity: i8,
+    handler: fn(WriteContext<'_>, Args<'_>) -> RespResult,
+) -> CommandSpec {
+    write(name, arity, handler).with(PRIMARY_ONLY)
 }
 
 const fn atomic(

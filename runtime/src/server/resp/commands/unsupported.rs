@@ -24,26 +24,8 @@ const UNSUPPORTED: &[(&str, &str)] = &[
         "headcount has one database. Give the keys a prefix",
     ),
     (
-        "rename* copy smove msetnx lmove blmove rpoplpush brpoplpush",
-        "two keys can have different home nodes, so they cannot be changed atomically. Use two \
-         commands",
-    ),
-    (
-        "incrbyfloat hincrbyfloat",
-        "counters are integers. Count in a smaller unit with INCRBY or HINCRBY",
-    ),
-    (
-        "lset linsert",
-        "a list grows only at its ends. Use a hash, or a sorted set",
-    ),
-    (
-        "zunion* zinter* zdiff* zrangestore zlexcount zrangebylex zrevrangebylex zremrangebylex \
-         sort sort_ro",
-        "a sorted set is read by rank or score, one key at a time. Use ZRANGE",
-    ),
-    (
-        "zmpop bzmpop bzpopmin bzpopmax",
-        "only list commands can block. Use ZPOPMIN or ZPOPMAX, or a list with BLPOP",
+        "sort sort_ro",
+        "headcount sorts only sorted sets. Use ZRANGE, or sort in the client",
     ),
     (
         "setbit getbit bitcount bitpos bitop bitfield* pfadd pfcount pfmerge",

@@ -1,0 +1,199 @@
+//! Pops at the primary. No other node removes elements, so a command selects them in the local
+//! replica and removes them in one step.
+
+use headcount_presence::internal::{Blob, ElementKey, End, Score};
+
+use super::arguments::Lowercase;
+use super::lists::directed;
+use super::pops::{MAX_POPPED_BYTES, parse_end, parse_mpop_args, parse_timeout};
+use super::scan::sample;
+use crate::game::leaderboard::SortedScores;
+use crate::server::resp::blocking::Blocked;
+use crate::server::resp::context::{Args, WriteContext};
+use crate::server::resp::error::{ErrorReply, RespResult};
+use crate::server::resp::replies::NullArray;
+
+/// `LPOP` and `RPOP` with a count.
+pub(super) fn pop_count(
+    mut call: WriteContext<'_>,
+    key: &[u8],
+    end: End,
+    count: usize,
+) -> RespResult {
+    if call.state.llen(key, call.now)? == 0 {
+        return call.out.put(NullArray);
+    }
+    let popped = pop_elements(&mut call, key, end, count)?;
+    call.out.put(popped)
+}
+
+pub(super) fn lmpop(
+    mut call: WriteContext<'_>,
+    keys: Args<'_>,
+    end: End,
+    count: usize,
+) -> RespResult {
+    for key in keys {
+        let popped = pop_elements(&mut call, key, end, count)?;
+        if !popped.is_empty() {
+            return call.out.put((call.database.client_key(key), popped));
+        }
+    }
+    call.out.put(NullArray)
+}
+
+/// `BLPOP` and `BRPOP` inside a transaction or script, where they do not block.
+pub(super) fn blocking_pop_in_transaction(
+    mut call: WriteContext<'_>,
+    args: Args<'_>,
+    end: End,
+) -> RespResult {
+    let (keys, timeout) = args.split_at(args.len() - 1);
+    parse_timeout(timeout[0])?;
+    for key in keys {
+        if let Some(value) = pop_elements(&mut call, key, end, 1)?.pop() {
+            return call.out.put((call.database.client_key(key), value));
+        }
+    }
+    call.out.put(NullArray)
+}
+
+pub(super) fn blmpop_in_transaction(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let (keys, end, count) = parse_mpop_args(&args[1..], parse_end)?;
+    parse_timeout(args[0])?;
+    lmpop(call, keys, end, count)
+}
+
+fn pop_elements(
+    call: &mut WriteContext<'_>,
+    key: &[u8],
+    end: End,
+    count: usize,
+) -> RespResult<Vec<Blob>> {
+    let mut fits = reply_budget();
+    let (names, values): (Vec<ElementKey>, Vec<Blob>) =
+        directed(call.state.elements(key, call.now)?, end == End::Right)
+            .take(count)
+            .take_while(|(_, value)| fits(value))
+            .map(|(name, value)| (name, Blob::from(value)))
+            .unzip();
+    call.state.remove_elements(key, &names, call.now);
+    Ok(values)
+}
+
+/// `SPOP` with a count.
+pub(super) fn spop_count(call: WriteContext<'_>, key: &[u8], count: usize) -> RespResult {
+    let set = call.state.members_of(key, call.now)?;
+    let mut fits = reply_budget();
+    let popped: Vec<Blob> = sample(set, i64::try_from(count).unwrap_or(i64::MAX), call.rng)
+        .into_iter()
+        .take_while(|(member, _)| fits(member))
+        .map(|(member, _)| member.into())
+        .collect();
+    let members: Vec<&[u8]> = popped.iter().map(|member| &**member).collect();
+    call.state.replica.drop_members(key, &members, call.now)?;
+    call.out.set(popped.len()).put_all(popped)
+}
+
+/// `ZPOPMIN` and `ZPOPMAX`.
+pub(super) fn zpop(
+    mut call: WriteContext<'_>,
+    key: &[u8],
+    is_highest: bool,
+    count: Option<usize>,
+) -> RespResult {
+    let popped = pop_scored(&mut call, key, is_highest, count.unwrap_or(1))?;
+    if count.is_some() {
+        call.out.put_pairs(popped.into_iter())
+    } else {
+        call.out.array(2 * popped.len()).put_flat(popped)
+    }
+}
+
+/// `BZPOPMIN` and `BZPOPMAX`.
+pub(super) fn bzpop(mut call: WriteContext<'_>, args: Args<'_>, is_highest: bool) -> RespResult {
+    let (keys, timeout) = args.split_at(args.len() - 1);
+    let timeout = parse_timeout(timeout[0])?;
+    for key in keys {
+        if let Some(entry) = pop_scored(&mut call, key, is_highest, 1)?.pop() {
+            call.out.array(3).put(call.database.client_key(key))?;
+            return call.out.put_flat([entry]);
+        }
+    }
+    call.block_or(Blocked::new(keys, timeout), NullArray)
+}
+
+pub(super) fn zmpop(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let (keys, is_highest, count) = parse_mpop_args(args, parse_is_highest)?;
+    if reply_from_first_nonempty(&mut call, keys, is_highest, count)? {
+        return Ok(());
+    }
+    call.out.put(NullArray)
+}
+
+pub(super) fn bzmpop(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let (keys, is_highest, count) = parse_mpop_args(&args[1..], parse_is_highest)?;
+    let timeout = parse_timeout(args[0])?;
+    if reply_from_first_nonempty(&mut call, keys, is_highest, count)? {
+        return Ok(());
+    }
+    call.block_or(Blocked::new(keys, timeout), NullArray)
+}
+
+/// Pops from the first sorted set that exists and writes the reply. Returns whether one exists.
+fn reply_from_first_nonempty(
+    call: &mut WriteContext<'_>,
+    keys: Args<'_>,
+    is_highest: bool,
+    count: usize,
+) -> RespResult<bool> {
+    for key in keys {
+        let popped = pop_scored(call, key, is_highest, count)?;
+        if !popped.is_empty() {
+            call.out.put((call.database.client_key(key), popped))?;
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn pop_scored(
+    call: &mut WriteContext<'_>,
+    key: &[u8],
+    is_highest: bool,
+    count: usize,
+) -> RespResult<Vec<(Blob, Score)>> {
+    let select = |index: &SortedScores| {
+        let mut fits = reply_budget();
+        directed(index.range(0..index.len()), is_highest)
+            .take(count)
+            .take_while(|(_, member)| fits(member))
+            .map(|(score, member)| (member.clone(), *score))
+            .collect::<Vec<_>>()
+    };
+    let popped = call
+        .server
+        .indexes
+        .read(call.state, key, call.now, select)?;
+    let members: Vec<&[u8]> = popped.iter().map(|(member, _)| &**member).collect();
+    call.state.replica.drop_fields(key, &members, call.now)?;
+    Ok(popped)
+}
+
+/// Returns a predicate that accepts values until they have reached [`MAX_POPPED_BYTES`].
+fn reply_budget() -> impl FnMut(&[u8]) -> bool {
+    let mut bytes = 0;
+    move |value| {
+        let fits = bytes < MAX_POPPED_BYTES;
+        bytes += value.len();
+        fits
+    }
+}
+
+fn parse_is_highest(arg: &[u8]) -> RespResult<bool> {
+    match Lowercase::new(arg).as_str() {
+        "min" => Ok(false),
+        "max" => Ok(true),
+        _ => Err(ErrorReply::SYNTAX),
+    }
+}
