@@ -142,11 +142,11 @@ async fn every_command_of_the_table_replies_as_at_the_port_or_asks_for_a_connect
                     "{reply}"
                 );
             }
+            _ if reply.contains("is executed only by the primary") => {
+                assert!(port.call(&line).contains("needs primary mode"), "{line}");
+            }
             _ => {
-                assert!(
-                    !reply.starts_with("(error)") || reply.contains("needs primary mode"),
-                    "{line}: {reply}"
-                );
+                assert!(!reply.starts_with("(error)"), "{line}: {reply}");
                 assert_eq!(
                     reply,
                     printed(port.send_command(&line).read_frame().unwrap()),
