@@ -41,11 +41,12 @@ pub(super) fn assert_same_replies(cases: u32, sequences: impl Strategy<Value = V
     outcome.unwrap_or_else(|failure| panic!("{failure}"));
 }
 
+#[allow(clippy::disallowed_methods)] // real nodes link in real time
 fn three_nodes() -> [Node; 3] {
     let start = |name: &str, seed: Option<&Node>| {
         let mut config = Config::default();
         config.name = Some(name.to_owned());
-        config.listen = "127.0.0.1:0".to_owned();
+        "127.0.0.1:0".clone_into(&mut config.listen);
         config.seeds = Vec::from_iter(seed.map(|seed| seed.me().addr.to_string()));
         config.resp.listen = Some("127.0.0.1:0".to_owned());
         config.resp.mode = RespMode::Primary;
