@@ -15,6 +15,8 @@ mod primary;
 mod primary_commands;
 mod redis_crate;
 mod refusals;
+#[cfg(feature = "lua")]
+mod scripting;
 mod transactions;
 mod wire;
 
