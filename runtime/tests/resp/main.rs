@@ -14,6 +14,7 @@ mod manual;
 mod misuse;
 mod notifications;
 mod primary;
+mod primary_commands;
 mod redis_crate;
 mod refusals;
 #[cfg(feature = "lua")]

@@ -27,6 +27,7 @@ mod notifications;
 mod observe;
 mod overwrite;
 mod persistent_nodes;
+pub(crate) mod rewrite;
 mod sets;
 mod strings;
 pub(crate) mod table_view;
