@@ -22,3 +22,16 @@ pub struct ElementKey {
     /// Its index among the elements of its push, in the order of the list.
     pub(crate) index: u32,
 }
+
+impl ElementKey {
+    /// A lower bound for the elements at a position.
+    pub(crate) fn first_at(position: i64) -> Self {
+        Self {
+            position,
+            stamp: Hlc(0),
+            origin: Origin(0),
+            seq: 0,
+            index: 0,
+        }
+    }
+}

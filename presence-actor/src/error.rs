@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::reply::Type;
+use crate::reply::{STREAM_TYPE_NAME, Type};
 
 /// The result of a command.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -25,8 +25,8 @@ pub enum Error {
         /// The type that the command requires.
         needed: Type,
     },
-    /// The key holds a type that this API does not support. Another program may have written it to
-    /// a shared backend.
+    /// The key holds a type that this API does not support. It is a Redis client's stream, or
+    /// another program has written it to a shared backend.
     #[error("WRONGTYPE Operation against a key holding the wrong kind of value: {} holds a {found}, the command needs a {needed}", printable(.key))]
     ForeignType {
         /// The key.
@@ -35,6 +35,14 @@ pub enum Error {
         found: String,
         /// The type that the command requires.
         needed: Type,
+    },
+    /// A Redis client's stream command names a key of another type.
+    #[error("WRONGTYPE Operation against a key holding the wrong kind of value: {} holds a {found}, the command needs a stream", printable(.key))]
+    NotAStream {
+        /// The key.
+        key: Bytes,
+        /// The type that the key holds.
+        found: Type,
     },
     /// The value is not a 64-bit signed integer.
     #[error("ERR value is not an integer or out of range")]
@@ -185,6 +193,17 @@ pub enum Error {
     /// The node of this handle has left or stopped.
     #[error("ERR this node has left the cluster; start a new node to continue")]
     Closed,
+}
+
+impl Error {
+    /// The error of a command that needs another type than the stream at `key`.
+    pub(crate) fn holds_stream(key: &[u8], needed: Type) -> Self {
+        Self::ForeignType {
+            key: Bytes::copy_from_slice(key),
+            found: STREAM_TYPE_NAME.to_owned(),
+            needed,
+        }
+    }
 }
 
 /// Why an atomic command must be retried.

@@ -14,7 +14,8 @@
 //! - `borrowed_bytes`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and
 //!   collections
 //! - `hot_names`: the most frequently used names
-//! - `stored_message`: message ids, and how a topic's history is stored
+//! - `stored_message`: message ids, and how a topic's history is stored; `stream_format`: the same
+//!   for Redis streams
 //! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
 //!   they may carry; `transaction_marker`: the operations that enclose a transaction
 //! - [`pubsub`]: topics, patterns, interest, subscriptions
@@ -66,6 +67,7 @@ mod small_map;
 pub mod stats;
 mod store;
 mod stored_message;
+mod stream_format;
 pub mod track;
 mod transaction_marker;
 mod uptime;
@@ -80,8 +82,10 @@ pub mod internal {
     pub use crate::atomic::{
         AtomicCommand, AtomicReply, Edit, ReplacePolicy, SetExpiry, WriteCondition,
     };
+    pub use crate::atomic::{NewEntry, NewEntryId, StreamTrim, TrimThreshold};
     pub use crate::blob::Blob;
     pub use crate::core::atomic::primary::{Confirmation, PrimaryStatus};
+    pub use crate::core::replica::streams::StreamView;
     pub use crate::core::replica::table_view::{NamedValue, Table};
     pub use crate::element::{ElementKey, End};
     pub use crate::pubsub::glob::matches;
@@ -89,6 +93,7 @@ pub mod internal {
     pub use crate::pubsub::subscription_registry::SubscriptionId;
     pub use crate::score::{ReplaceScore, Score, ScoreUpdate};
     pub use crate::store::index_memory::IndexMemory;
+    pub use crate::stream_format::{StreamEntry, StreamId, StreamTotals};
 }
 
 pub use crate::core::atomic::quorum::ForgetError;

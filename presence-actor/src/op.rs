@@ -225,11 +225,12 @@ impl<'a> Action<'a> {
         matches!(self, Self::Srem { members, .. } if members.0.is_empty())
     }
 
-    /// The element that it pops. A message trimmed from a history is never requeued, so it does not
-    /// count.
+    /// The element that it pops. What is removed from a history or a stream is never requeued, so it
+    /// does not count.
     pub(crate) fn popped(&self) -> Option<PoppedElement> {
         if let Self::Pop { key, element, .. } = self
             && !key.0.starts_with(crate::stored_message::KEY_PREFIX)
+            && crate::stream_format::LIST_POSITIONS.contains(&element.position)
         {
             Some(PoppedElement {
                 key: key.0.into(),

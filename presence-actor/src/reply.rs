@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::values::Values;
 
+/// The name of the type of Redis streams. They are stored as lists, and have no [`Type`].
+pub(crate) const STREAM_TYPE_NAME: &str = "stream";
+
 /// The types a key can hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Type {

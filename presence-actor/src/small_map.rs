@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, btree_map};
 use std::iter::{Chain, Map};
 use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::Range;
 use std::slice;
 
 /// The most entries in the vector. Small in tests, so that all simulations exercise both
@@ -64,6 +65,14 @@ impl<K: Ord + Copy, V> SmallMap<K, V> {
             self.large
                 .range((key.map_or(Unbounded, Excluded), Unbounded)),
         )
+    }
+
+    /// The entries in a range of keys, which may be inverted.
+    pub(crate) fn range(&self, keys: Range<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+        let keys = keys.start..keys.end.max(keys.start);
+        let index = |key: K| self.small.partition_point(|(known, _)| *known < key);
+        let small = &self.small[index(keys.start)..index(keys.end)];
+        small.iter().map(split).chain(self.large.range(keys))
     }
 
     /// Adds an entry unless its key exists. Returns whether it did.
@@ -162,6 +171,7 @@ mod tests {
                 }
                 prop_assert!(map.iter().eq(&model) && map.iter().rev().eq(model.iter().rev()));
                 prop_assert!(map.after(None).eq(&model) && map.after(Some(key)).eq(model.range(key + 1..)));
+                prop_assert!(map.range(3..key).eq(model.range(3..key.max(3))));
                 prop_assert_eq!((map.len(), map.get(&key)), (model.len(), model.get(&key)));
                 prop_assert_eq!(map.first_key_value(), model.first_key_value());
                 prop_assert_eq!(map.last_key_value(), model.last_key_value());

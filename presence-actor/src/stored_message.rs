@@ -20,7 +20,7 @@ use crate::limits::MAX_POSITION;
 pub(crate) const KEY_PREFIX: &[u8] = b"headcount:history:1:";
 
 /// The low bits of an id that hold its sequence number, as in a hybrid logical clock.
-const SEQUENCE_BITS: u32 = 16;
+pub(crate) const SEQUENCE_BITS: u32 = 16;
 
 const HEADER_BYTES: usize = 24;
 

@@ -43,7 +43,7 @@ pub(crate) const LINK_PROTOCOL_WITH_CAUSALITY: u16 = 6;
 /// How many operations of other homes a call may name. A caller that depends on more writes a fence
 /// instead.
 pub(crate) const MAX_DEPENDENCIES: usize = 4;
-/// The first link protocol version in which home nodes append to topic histories.
+/// The first link protocol version in which home nodes append to topic histories and streams.
 pub(crate) const LINK_PROTOCOL_WITH_HISTORY: u16 = 6;
 
 /// The first link protocol version in which nodes compare their replicas.

@@ -152,12 +152,22 @@ pub(crate) enum Rejection {
     },
     /// Any other error, as text. It means that the two nodes have different limits.
     Other(String),
+    /// Only sent in reply to [`Edit::AppendEntry`].
+    NotAStream {
+        found: Type,
+    },
 }
 
 impl From<Error> for Rejection {
     fn from(error: Error) -> Self {
         match error {
             Error::WrongType { found, needed, .. } => Self::WrongType { found, needed },
+            // The key holds a stream. Released callers know no such type.
+            Error::ForeignType { needed, .. } => Self::WrongType {
+                found: Type::List,
+                needed,
+            },
+            Error::NotAStream { found, .. } => Self::NotAStream { found },
             Error::NotAnInteger => Self::NotAnInteger,
             Error::HashValueNotAnInteger => Self::HashValueNotAnInteger,
             Error::Overflow => Self::Overflow,
@@ -178,6 +188,10 @@ impl Rejection {
                 key: key.to_bytes(),
                 found,
                 needed,
+            },
+            Self::NotAStream { found } => Error::NotAStream {
+                key: key.to_bytes(),
+                found,
             },
             Self::NotAnInteger => Error::NotAnInteger,
             Self::HashValueNotAnInteger => Error::HashValueNotAnInteger,

@@ -10,6 +10,7 @@
 use headcount_cluster::WallMs;
 use serde::{Deserialize, Serialize};
 
+use super::NewEntry;
 use crate::blob::Blob;
 use crate::score::{Score, ScoreUpdate};
 
@@ -47,6 +48,10 @@ pub enum Edit {
     /// Updates the score in a field, unless the field is not a number or the result is NaN. Returns
     /// its previous value. Since link protocol 6.
     UpdateScore { field: Blob, update: ScoreUpdate },
+    /// Appends an entry to a stream and trims it. Returns the entry's id as a number, nil if the
+    /// stream is missing and may not be created, or false if the id is too small or none is left.
+    /// Since link protocol 6.
+    AppendEntry(Box<NewEntry>),
 }
 
 /// The condition under which a value is written.
@@ -83,9 +88,12 @@ impl Edit {
         self.values().map(|value| value.len()).sum()
     }
 
-    /// Whether it changes a topic's history.
+    /// Whether it changes a topic's history or a stream.
     pub(crate) fn is_for_history(&self) -> bool {
-        matches!(self, Self::AppendMessage { .. } | Self::ClearHistory)
+        matches!(
+            self,
+            Self::AppendMessage { .. } | Self::ClearHistory | Self::AppendEntry(_)
+        )
     }
 
     /// The fields and values that it names.
@@ -102,6 +110,7 @@ impl Edit {
             } => [Some(field), value.as_ref(), condition.expected()],
             Self::UpdateScore { field, .. } => [Some(field), None, None],
             Self::AppendMessage { payload, .. } => [Some(payload), None, None],
+            Self::AppendEntry(entry) => [Some(&entry.fields), None, None],
             Self::GetDel | Self::PopMember { .. } | Self::ClearHistory => [None; 3],
         };
         values.into_iter().flatten()

@@ -19,7 +19,7 @@ use super::owner_counts::OwnerCounts;
 use super::register::{Register, RegisterContext, ValueExpiry};
 use super::set::Members;
 use crate::inline_vec::InlineVec;
-use crate::reply::Type;
+use crate::reply::{STREAM_TYPE_NAME, Type};
 use crate::segmented_map::SegmentedMap;
 
 /// A hash's fields.
@@ -345,6 +345,20 @@ impl KeyState {
             return (list.len(authors) > 0).then_some(Type::List);
         }
         self.string().view(authors).map(|_| Type::String)
+    }
+
+    /// Whether a key of this [visible type](Self::visible_type) is a stream.
+    pub(crate) fn is_stream(&self, visible: Type) -> bool {
+        visible == Type::List && self.list().is_some_and(List::is_stream)
+    }
+
+    /// What `TYPE` returns for a key of this [visible type](Self::visible_type).
+    pub(crate) fn type_name(&self, visible: Type) -> &'static str {
+        if self.is_stream(visible) {
+            STREAM_TYPE_NAME
+        } else {
+            visible.name()
+        }
     }
 
     /// A string written by `SET` wins: `SET` replaces any type, and later writes of another type

@@ -5,6 +5,8 @@
 //! follows those that its pusher had seen. Concurrent pushes get the same position and are ordered
 //! by timestamp and origin. The elements of one push stay together, as they would on a single node.
 
+use std::ops::Range;
+
 use headcount_cluster::{Hlc, Origin};
 
 use super::authors::Authors;
@@ -15,6 +17,7 @@ use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::{ElementKey, End};
 use crate::limits::MAX_POSITION;
 use crate::small_map::SmallMap;
+use crate::stream_format::LIST_POSITIONS;
 
 #[derive(Debug)]
 pub(crate) struct Element {
@@ -59,6 +62,24 @@ impl List {
         self.elements
             .iter()
             .filter(|(key, element)| authors.is_visible(&element.tag(key)))
+    }
+
+    /// The elements that readers see in a range of positions.
+    pub(crate) fn range<'a>(
+        &'a self,
+        positions: Range<i64>,
+        authors: &'a Authors,
+    ) -> impl DoubleEndedIterator<Item = (&'a ElementKey, &'a Element)> {
+        self.elements
+            .range(ElementKey::first_at(positions.start)..ElementKey::first_at(positions.end))
+            .filter(|(key, element)| authors.is_visible(&element.tag(key)))
+    }
+
+    /// Whether it stores a [stream](crate::stream_format).
+    pub(crate) fn is_stream(&self) -> bool {
+        let is_of_stream = |(key, _): (&ElementKey, _)| !LIST_POSITIONS.contains(&key.position);
+        self.elements.first_key_value().is_some_and(is_of_stream)
+            || self.elements.last_key_value().is_some_and(is_of_stream)
     }
 
     /// The element that a pop takes.

@@ -26,7 +26,11 @@ const CASES: [&str; 12] = [
 ];
 
 /// Errors that a command alone cannot trigger, and the files that test them instead.
-const TESTED_ELSEWHERE: [(&str, &str); 7] = [
+const TESTED_ELSEWHERE: [(&str, &str); 8] = [
+    (
+        "NotAStream",
+        include_str!("../../../presence-actor/src/core/tests/atomic/streams.rs"),
+    ),
     (
         "InvalidHistory",
         include_str!("../../../presence-actor/src/history/tests.rs"),

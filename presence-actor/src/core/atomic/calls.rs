@@ -549,7 +549,7 @@ impl State {
         let outcome = outcome.map_err(|rejection| match rejection.into_error(&key, &home) {
             // A previous home node may have executed it.
             Error::TryAgain(_) if may_have_executed => Error::OutcomeUnknown,
-            error => error,
+            error => self.name_stream_in(error),
         });
         self.end_call(
             number,

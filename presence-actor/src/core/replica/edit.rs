@@ -64,6 +64,7 @@ impl Replica {
                 max_len,
                 max_age_ms,
             } => self.append_message(key, payload, *max_len, *max_age_ms, call, now),
+            Edit::AppendEntry(entry) => self.append_entry(key, entry, call, now),
             Edit::ClearHistory => self.clear_history(key, call, now),
             Edit::UpdateScore { field, update } => {
                 self.update_score(key, field, *update, call, now)

@@ -10,6 +10,7 @@ use super::{CallContext, Replica};
 use crate::atomic::AtomicReply;
 use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
+use crate::element::ElementKey;
 use crate::error::{Error, Result};
 use crate::home_requires::HomeRequires;
 use crate::limits::{HISTORY_LINGER, MAX_TRIMMED_PER_PUBLISH};
@@ -66,16 +67,8 @@ impl Replica {
             .and_then(StoredMessage::decode)
             .filter(|last| last.expires_at == StoredMessage::CLEARED)
             .map_or(last_id, |marker| marker.previous);
-        // A partitioned predecessor may have used ids up to its timestamp bound.
-        let mut id = MessageId::first_at(now)
-            .max(MessageId(self.earliest_stamp.0))
-            .max(last_id.next());
-        if let Some(last) = last.filter(|last| last.origin != self.origin()) {
-            // If the last id is ahead of the clock, the predecessor has been counting up from it.
-            id = id.max(MessageId::first_at(last_id.time().plus_ms(1)));
-            // No node may see this message before the previous one, which is in another stream.
-            self.write_fence(vec![(last.origin, last.seq)]);
-        }
+        let id = self.generate_id(last_id, last, now);
+        self.write_fence_after(last);
         id.position().ok_or(Error::Overflow)?;
         Ok(StoredMessage {
             id,
@@ -83,6 +76,51 @@ impl Replica {
             expires_at,
             payload,
         })
+    }
+
+    /// Generates an id above `last_id` for a history or a stream whose last element is `last`.
+    pub(super) fn generate_id(
+        &mut self,
+        last_id: MessageId,
+        last: Option<ElementKey>,
+        now: WallMs,
+    ) -> MessageId {
+        // A partitioned predecessor may have used ids up to its timestamp bound. Until the clock
+        // passes that bound, counting up from it keeps ids growing even if the key is deleted.
+        self.id_floor = self.id_floor.next().max(MessageId(self.earliest_stamp.0));
+        let id = MessageId::first_at(now)
+            .max(self.id_floor)
+            .max(last_id.next());
+        if last.is_some_and(|last| last.origin != self.origin()) {
+            // If the last id is ahead of the clock, the predecessor has been counting up from it.
+            return id.max(MessageId::first_at(last_id.time().plus_ms(1)));
+        }
+        id
+    }
+
+    /// Ensures that no node applies the next write before `last`, if another node wrote that.
+    pub(super) fn write_fence_after(&mut self, last: Option<ElementKey>) {
+        if let Some(last) = last.filter(|last| last.origin != self.origin()) {
+            self.write_fence(vec![(last.origin, last.seq)]);
+        }
+    }
+
+    /// Adds one shared element at a position.
+    pub(super) fn push_at(
+        &mut self,
+        key: &[u8],
+        position: i64,
+        element: &[u8],
+        reply_to: Option<(CallContext, &AtomicReply)>,
+        now: WallMs,
+    ) {
+        let action = Action::Push {
+            key: Raw(key),
+            position,
+            values: RawList([Raw(element)].as_slice().into()),
+            owner: Owner::SHARED,
+        };
+        self.commit_with_reply(now, action, reply_to);
     }
 
     fn push_message(
@@ -94,14 +132,13 @@ impl Replica {
     ) -> Result<AtomicReply> {
         let position = message.id.position().ok_or(Error::Overflow)?;
         let reply = AtomicReply::Number(position);
-        let element = message.encode();
-        let action = Action::Push {
-            key: Raw(key),
+        self.push_at(
+            key,
             position,
-            values: RawList([Raw(&element)].as_slice().into()),
-            owner: Owner::SHARED,
-        };
-        self.commit_with_reply(now, action, call.zip(Some(&reply)));
+            &message.encode(),
+            call.zip(Some(&reply)),
+            now,
+        );
         self.update_history_deadline(key, message, now);
         Ok(reply)
     }

@@ -92,6 +92,12 @@ impl Replica {
         self.lookup(key, now).map(|(_, key_type)| key_type)
     }
 
+    /// The name of a key's type, which tells streams from lists.
+    pub fn type_name(&self, key: &[u8], now: WallMs) -> Option<&'static str> {
+        self.lookup(key, now)
+            .map(|(key_state, key_type)| key_state.type_name(key_type))
+    }
+
     pub(super) fn write_expiry(&mut self, key: &[u8], deadline: Option<WallMs>, now: WallMs) {
         let mut observed = Observed::new(self.me);
         if let Some(key_state) = self.keyspace.keys.get(key) {

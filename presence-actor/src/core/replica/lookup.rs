@@ -92,6 +92,9 @@ impl Replica {
     ) -> Result<Option<&'a KeyState>> {
         match live {
             None => Ok(None),
+            Some((key_state, found)) if key_state.is_stream(found) => {
+                Err(Error::holds_stream(key, needed))
+            }
             Some((key_state, found)) if found == needed => Ok(Some(key_state)),
             Some((_, found)) => Err(Error::WrongType {
                 key: bytes::Bytes::copy_from_slice(key),
@@ -99,6 +102,17 @@ impl Replica {
                 needed,
             }),
         }
+    }
+
+    /// Corrects a home node's error for a stream, which the wire format reports as a list.
+    pub(crate) fn name_stream_in(&self, error: Error) -> Error {
+        if let Error::WrongType { key, found, needed } = &error
+            && let Some(key_state) = self.keyspace.keys.get(key)
+            && key_state.is_stream(*found)
+        {
+            return Error::holds_stream(key, *needed);
+        }
+        error
     }
 
     pub(crate) fn is_expired(&self, key_state: &KeyState, now: WallMs) -> bool {

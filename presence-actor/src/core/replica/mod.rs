@@ -27,6 +27,7 @@ mod observe;
 mod overwrite;
 mod persistent_nodes;
 mod sets;
+pub(crate) mod streams;
 mod strings;
 pub(crate) mod table_view;
 mod tracked_sessions;
@@ -50,6 +51,7 @@ use crate::origin::Origins;
 use crate::store::index_memory::IndexMemory;
 use crate::store::key_state::KeyState;
 use crate::store::keyspace::Keyspace;
+use crate::stored_message::MessageId;
 use crate::uptime::UptimeClock;
 use crate::wire::WireVector;
 
@@ -96,6 +98,8 @@ pub struct Replica {
     /// lease allows.
     pub(super) latest_primary_stamp: Option<Hlc>,
     transaction: TransactionStage,
+    /// The lower bound of the last id that was generated for a history or a stream.
+    id_floor: MessageId,
     /// What home nodes have written for this node since its last [`fence`].
     pub(super) unfenced: WireVector,
     /// Output for the data file, if this node has one.
@@ -134,6 +138,7 @@ impl Replica {
             earliest_stamp: Hlc::default(),
             latest_primary_stamp: None,
             transaction: TransactionStage::None,
+            id_floor: MessageId::ZERO,
             unfenced: WireVector::new(),
             journal: None,
             freshness: Freshness::Current,

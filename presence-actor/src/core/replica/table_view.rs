@@ -49,7 +49,7 @@ macro_rules! with_entries {
                         let (_, shape) = replica
                             .filter_live(key_state, now)
                             .filter(|_| !is_reserved(key))?;
-                        Some((key, shape.name().as_bytes().into()))
+                        Some((key, key_state.type_name(shape).as_bytes().into()))
                     };
                 $read
             }

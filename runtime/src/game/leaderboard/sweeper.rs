@@ -41,7 +41,7 @@ pub(super) fn seems_deleted(
     record.is_copied
         && matches!(
             state.hexists(leaderboard.as_bytes(), player.as_bytes(), now),
-            Ok(false) | Err(Error::WrongType { .. })
+            Ok(false) | Err(Error::WrongType { .. } | Error::ForeignType { .. })
         )
         && !state.has_older_member()
 }

@@ -11,6 +11,7 @@ mod leave;
 mod lost_calls;
 mod reordering;
 mod restarts;
+mod streams;
 mod views;
 mod voters;
 

@@ -1,0 +1,294 @@
+//! The stored form of a Redis stream, format version 1.
+//!
+//! As a topic's history, a stream is a list whose element positions are derived from the ids, so
+//! only ordinary list operations are replicated and persisted. Streams use the positions whose
+//! magnitude is at least 2^60, which pushes onto a list never reach. Any one element therefore
+//! identifies its key as a stream, whatever a concurrent `DEL` has removed.
+//!
+//! An element begins with the format version, one byte. All numbers are big-endian.
+//! - An *entry* continues with the number of entries added so far as a `u64`, and then its fields
+//!   and values, each preceded by its length as a `u32`.
+//! - A *marker* keeps the [`StreamTotals`] of removed entries as three `u64`, and keeps an empty
+//!   stream in existence. It has the position of `0-0`, which is never the id of an entry.
+
+use std::fmt;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::blob::Blob;
+use crate::limits::MAX_POSITION;
+use crate::stored_message::{MessageId, SEQUENCE_BITS};
+
+const VERSION: u8 = 1;
+
+/// Ids from this number on are their own positions. Lower ids are moved below [`LIST_POSITIONS`].
+const UPPER_IDS: i64 = 1 << 60;
+
+/// The positions that do not belong to a stream.
+pub(crate) const LIST_POSITIONS: Range<i64> = UPPER_IDS - MAX_POSITION..UPPER_IDS;
+
+pub(crate) const MARKER_POSITION: i64 = -MAX_POSITION;
+
+/// The position after the highest id.
+pub(crate) const END_POSITION: i64 = MAX_POSITION + 1;
+
+/// A stream id as a client may write it. Only some of them [can be stored](Self::is_storable).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct StreamId {
+    /// Usually a Unix time in milliseconds.
+    pub ms: u64,
+    /// Orders the entries of one millisecond.
+    pub sequence: u64,
+}
+
+impl StreamId {
+    /// The lowest id, `0-0`.
+    pub const MIN: Self = Self { ms: 0, sequence: 0 };
+
+    /// The highest id.
+    pub const MAX: Self = Self {
+        ms: u64::MAX,
+        sequence: u64::MAX,
+    };
+
+    /// The highest values that the two parts of an entry's id can have.
+    pub const MAX_STORABLE: Self = Self {
+        ms: MAX_POSITION as u64 >> SEQUENCE_BITS,
+        sequence: (1 << SEQUENCE_BITS) - 1,
+    };
+
+    /// Whether neither part exceeds that of [`MAX_STORABLE`](Self::MAX_STORABLE).
+    pub fn is_storable(self) -> bool {
+        self.ms <= Self::MAX_STORABLE.ms && self.sequence <= Self::MAX_STORABLE.sequence
+    }
+
+    /// The next higher id.
+    pub fn next(self) -> Option<Self> {
+        self.to_number().checked_add(1).map(Self::from_number)
+    }
+
+    /// The next lower id.
+    pub fn previous(self) -> Option<Self> {
+        self.to_number().checked_sub(1).map(Self::from_number)
+    }
+
+    /// Decodes the reply to `Edit::AppendEntry`.
+    pub fn from_reply(number: i64) -> Self {
+        MessageId(number as u64).into()
+    }
+
+    /// The position of the lowest storable id that is not below this one, or [`END_POSITION`].
+    pub(crate) fn position(self) -> i64 {
+        let number = self.round_up().0 as i64;
+        if number < UPPER_IDS {
+            number - MAX_POSITION
+        } else {
+            number
+        }
+    }
+
+    /// The position of the lowest storable id above this one, or [`END_POSITION`].
+    pub(crate) fn position_after(self) -> i64 {
+        self.next().map_or(END_POSITION, Self::position)
+    }
+
+    /// The id at a position, unless that is one of the [`LIST_POSITIONS`].
+    pub(crate) fn at(position: i64) -> Option<Self> {
+        let number = if position < 0 {
+            position + MAX_POSITION
+        } else {
+            position
+        };
+        (!LIST_POSITIONS.contains(&position)).then(|| MessageId(number as u64).into())
+    }
+
+    /// The lowest storable id that is not below this one, or the number after the highest.
+    pub(crate) fn round_up(self) -> MessageId {
+        if self.ms > Self::MAX_STORABLE.ms {
+            return MessageId(END_POSITION as u64);
+        }
+        MessageId((self.ms << SEQUENCE_BITS) + self.sequence.min(1 << SEQUENCE_BITS))
+    }
+
+    fn to_number(self) -> u128 {
+        u128::from(self.ms) << u64::BITS | u128::from(self.sequence)
+    }
+
+    fn from_number(number: u128) -> Self {
+        Self {
+            ms: (number >> u64::BITS) as u64,
+            sequence: number as u64,
+        }
+    }
+}
+
+impl From<MessageId> for StreamId {
+    fn from(id: MessageId) -> Self {
+        Self {
+            ms: id.time().0,
+            sequence: id.0 % (1 << SEQUENCE_BITS),
+        }
+    }
+}
+
+impl fmt::Display for StreamId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.ms, self.sequence)
+    }
+}
+
+/// What a stream remembers beyond its entries. Each value only grows, so merging takes the maximum.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StreamTotals {
+    /// The highest id that was ever added.
+    pub last_id: StreamId,
+    /// The highest id that `XDEL` has removed.
+    pub max_deleted_id: StreamId,
+    /// The number of entries that were ever added.
+    pub entries_added: u64,
+}
+
+impl StreamTotals {
+    pub(crate) fn merge(self, other: Self) -> Self {
+        Self {
+            last_id: self.last_id.max(other.last_id),
+            max_deleted_id: self.max_deleted_id.max(other.max_deleted_id),
+            entries_added: self.entries_added.max(other.entries_added),
+        }
+    }
+
+    pub(crate) fn decode_marker(element: &[u8]) -> Option<Self> {
+        let (last_id, rest) = split_number(element.strip_prefix(&[VERSION])?)?;
+        let (max_deleted_id, rest) = split_number(rest)?;
+        let (entries_added, _) = split_number(rest)?;
+        Some(Self {
+            last_id: MessageId(last_id).into(),
+            max_deleted_id: MessageId(max_deleted_id).into(),
+            entries_added,
+        })
+    }
+
+    pub(crate) fn encode_marker(self) -> Vec<u8> {
+        let numbers = [
+            self.last_id.round_up().0,
+            self.max_deleted_id.round_up().0,
+            self.entries_added,
+        ];
+        let bytes = numbers.into_iter().flat_map(u64::to_be_bytes);
+        std::iter::once(VERSION).chain(bytes).collect()
+    }
+}
+
+/// An entry of a stream.
+#[derive(Debug, Clone, Copy)]
+pub struct StreamEntry<'a> {
+    /// The entry's id.
+    pub id: StreamId,
+    pub(crate) element: &'a [u8],
+}
+
+impl<'a> StreamEntry<'a> {
+    /// Encodes alternating fields and values. The caller has checked their sizes.
+    pub fn encode_fields(fields: &[&[u8]]) -> Blob {
+        let bytes = fields.iter().map(|field| size_of::<u32>() + field.len());
+        let mut encoded = Vec::with_capacity(bytes.sum());
+        for field in fields {
+            encoded.extend_from_slice(&(field.len() as u32).to_be_bytes());
+            encoded.extend_from_slice(field);
+        }
+        encoded[..].into()
+    }
+
+    pub(crate) fn encode(entries_added: u64, encoded_fields: &[u8]) -> Vec<u8> {
+        [&[VERSION][..], &entries_added.to_be_bytes(), encoded_fields].concat()
+    }
+
+    /// Its alternating fields and values, or `None` if it is not in this format.
+    pub fn fields(self) -> Option<Vec<&'a [u8]>> {
+        let (_, mut rest) = self.split()?;
+        let mut fields = Vec::new();
+        while !rest.is_empty() {
+            let (len, tail) = rest.split_first_chunk()?;
+            let (field, tail) = tail.split_at_checked(u32::from_be_bytes(*len) as usize)?;
+            fields.push(field);
+            rest = tail;
+        }
+        Some(fields)
+    }
+
+    /// The stream's totals as far as this entry shows them.
+    pub(crate) fn totals(self) -> StreamTotals {
+        StreamTotals {
+            last_id: self.id,
+            max_deleted_id: StreamId::MIN,
+            entries_added: self.split().map_or(0, |(added, _)| added),
+        }
+    }
+
+    fn split(self) -> Option<(u64, &'a [u8])> {
+        split_number(self.element.strip_prefix(&[VERSION])?)
+    }
+}
+
+fn split_number(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let (number, rest) = bytes.split_first_chunk()?;
+    Some((u64::from_be_bytes(*number), rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(ms: u64, sequence: u64) -> StreamId {
+        StreamId { ms, sequence }
+    }
+
+    #[test]
+    fn the_stored_format_is_version_1() {
+        let element = b"\x01\0\0\0\0\0\0\0\x07\0\0\0\x01f\0\0\0\x02hi";
+        let fields = [&b"f"[..], b"hi"];
+        let encoded = StreamEntry::encode(7, &StreamEntry::encode_fields(&fields));
+        assert_eq!(encoded, element);
+        let entry = |element| StreamEntry {
+            id: id(5, 2),
+            element,
+        };
+        assert_eq!(entry(element).fields().unwrap(), fields);
+        assert_eq!(entry(element).totals().entries_added, 7);
+        assert_eq!(entry(&element[..element.len() - 1]).fields(), None);
+        assert_eq!(entry(b"\x02\0\0\0\0\0\0\0\x07").fields(), None);
+        assert_eq!(id(5, 2).position(), 0x5_0002 - (1 << 61) + 1);
+
+        let marker = b"\x01\0\0\0\0\0\x05\0\x02\0\0\0\0\0\x05\0\x01\0\0\0\0\0\0\0\x07";
+        let totals = StreamTotals {
+            last_id: id(5, 2),
+            max_deleted_id: id(5, 1),
+            entries_added: 7,
+        };
+        assert_eq!(totals.encode_marker(), marker);
+        assert_eq!(StreamTotals::decode_marker(marker), Some(totals));
+    }
+
+    #[test]
+    fn positions_keep_the_order_of_ids_and_avoid_those_of_lists() {
+        let ids = [
+            StreamId::MIN,
+            id(0, 1),
+            id((1 << 44) - 1, 65_535),
+            id(1 << 44, 0),
+            StreamId::MAX_STORABLE,
+        ];
+        assert!(ids.map(StreamId::position).is_sorted_by(|a, b| a < b));
+        for id in ids {
+            assert_eq!(StreamId::at(id.position()), Some(id));
+        }
+        for position in [LIST_POSITIONS.start, -1, 1, LIST_POSITIONS.end - 1] {
+            assert_eq!(StreamId::at(position), None);
+        }
+        assert_eq!(StreamId::MIN.position(), MARKER_POSITION);
+        assert_eq!(id(1, u64::MAX).position(), id(2, 0).position());
+        assert_eq!(id(1 << 45, 0).position(), END_POSITION);
+        assert_eq!(StreamId::MAX_STORABLE.position_after(), END_POSITION);
+    }
+}
