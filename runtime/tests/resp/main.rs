@@ -13,6 +13,7 @@ mod manual;
 mod misuse;
 mod redis_crate;
 mod refusals;
+mod streams;
 mod transactions;
 mod wire;
 

@@ -28,6 +28,9 @@ use super::ServerState;
 use super::context::Args;
 use super::error::RespResult;
 
+/// How often a reader of streams checks whether its node has finished loading a snapshot.
+const LOADING_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// What a command that found nothing waits for.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Blocked {
@@ -35,6 +38,7 @@ pub(super) struct Blocked {
     /// Zero means no timeout.
     timeout: Duration,
     wakes_all: bool,
+    is_on_streams: bool,
     /// The arguments to replace in further attempts, by their index after the command name.
     pub(super) replaced_args: Vec<(usize, Bytes)>,
 }
@@ -46,6 +50,7 @@ impl Blocked {
             keys: keys.iter().map(|key| Bytes::copy_from_slice(key)).collect(),
             timeout,
             wakes_all: false,
+            is_on_streams: false,
             replaced_args: Vec::new(),
         }
     }
@@ -54,6 +59,15 @@ impl Blocked {
     pub(super) fn wake_all(self) -> Self {
         Self {
             wakes_all: true,
+            ..self
+        }
+    }
+
+    /// Marks a command that waits for streams. Keys of other types do not wake it, and it does not
+    /// run again while the node is loading a snapshot.
+    pub(super) fn on_streams(self) -> Self {
+        Self {
+            is_on_streams: true,
             ..self
         }
     }
@@ -92,6 +106,7 @@ pub(super) struct Waiter {
     server: Arc<ServerState>,
     id: u64,
     keys: Vec<Bytes>,
+    is_on_streams: bool,
     deadline: Option<Instant>,
     changed: Arc<Notify>,
 }
@@ -106,6 +121,7 @@ impl Waiter {
             server: Arc::clone(server),
             id: server.waiters.last_id.fetch_add(1, Ordering::Relaxed),
             keys: blocked.keys,
+            is_on_streams: blocked.is_on_streams,
             deadline: Instant::now()
                 .checked_add(blocked.timeout)
                 .filter(|_| !blocked.timeout.is_zero()),
@@ -145,12 +161,19 @@ impl Waiter {
     /// Waits until another attempt may succeed. Returns `false` at the timeout.
     pub(super) async fn wait(&self) -> bool {
         let has_data = async {
+            if self.awaits_snapshot() {
+                self.changed.notify_one();
+            }
             loop {
                 self.changed.notified().await;
+                while self.awaits_snapshot() {
+                    tokio::time::sleep(LOADING_POLL_INTERVAL).await;
+                }
                 if self.server.node.shared.read(|state, now| {
                     self.keys
                         .iter()
-                        .any(|key| state.type_of(key, now).is_some())
+                        .filter_map(|key| state.type_name(key, now))
+                        .any(|key_type| !self.is_on_streams || key_type == "stream")
                 }) {
                     return;
                 }
@@ -161,6 +184,11 @@ impl Waiter {
             return true;
         };
         Instant::now() < deadline && timeout_at(deadline, has_data).await.is_ok()
+    }
+
+    fn awaits_snapshot(&self) -> bool {
+        let shared = &self.server.node.shared;
+        self.is_on_streams && shared.read(|state, _| state.is_incomplete())
     }
 }
 

@@ -1,5 +1,6 @@
 //! Sends the same bytes to a node's Redis port and to a real Redis, and compares every reply.
 
+mod streams;
 mod templates;
 #[allow(dead_code)] // the Redis port's own tests use more of it
 #[path = "../../resp/wire.rs"]

@@ -33,11 +33,13 @@ pub(super) fn command(session: &mut Session, args: Args<'_>) -> RespResult {
 
 impl ToResp for &CommandSpec {
     fn write(self, out: &mut ReplyWriter) -> RespResult {
+        let is_read = matches!(self.handler, CommandHandler::Read(_))
+            || self.has_flag(CommandFlags::BLOCKING_READ);
         let flags = [
-            ("readonly", matches!(self.handler, CommandHandler::Read(_))),
+            ("readonly", is_read),
             (
                 "write",
-                matches!(self.handler, CommandHandler::Write(_)) || self.is_atomic(&[]),
+                matches!(self.handler, CommandHandler::Write(_)) && !is_read || self.is_atomic(&[]),
             ),
             ("homed", self.is_atomic(&[])),
             ("loading", self.has_flag(CommandFlags::WHILE_LOADING)),

@@ -1,7 +1,6 @@
 //! Commands on keys of any type. Those without a key argument exclude headcount's internal keys.
 
 use bytes::Bytes;
-use headcount_presence::Type;
 use headcount_presence::limits::SLICE_ENTRIES;
 
 use super::arguments::Lowercase;
@@ -29,9 +28,7 @@ pub(super) fn del(call: WriteContext<'_>, keys: Args<'_>) -> RespResult {
 
 pub(super) fn type_of(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(SimpleString(
-        call.state
-            .type_of(args[0], call.now)
-            .map_or("none", Type::name),
+        call.state.type_name(args[0], call.now).unwrap_or("none"),
     ))
 }
 

@@ -30,6 +30,8 @@ mod server;
 mod sets;
 mod sorted_set_ranges;
 mod sorted_sets;
+mod stream_arguments;
+mod streams;
 mod strings;
 mod table;
 mod unsupported;
@@ -99,6 +101,8 @@ impl CommandFlags {
     pub(super) const UNMUTED: Self = Self(128);
     /// It reads or changes the state of the client's connection, so the console cannot execute it.
     pub(super) const CONNECTION: Self = Self(256);
+    /// It changes nothing, and has a write handler only in order to block.
+    pub(super) const BLOCKING_READ: Self = Self(1 << 20);
     /// It is refused in local mode.
     pub(super) const PRIMARY_ONLY: Self = Self(1 << 9);
     /// It writes at most one operation, and so needs no transaction markers.

@@ -8,7 +8,7 @@ use super::sorted_set_ranges::RangeBy::{Rank, Score};
 use super::{
     CommandFlags, CommandHandler, CommandSpec, KeySpec, client, connection, counters, expiry,
     hashes, introspection, keys, lists, pops, pubsub, scan, sentinel, server, sets,
-    sorted_set_ranges, sorted_sets, strings, wait,
+    sorted_set_ranges, sorted_sets, streams, strings, wait,
 };
 use crate::server::resp::context::{Args, ReadContext, WriteContext};
 use crate::server::resp::error::RespResult;
@@ -180,6 +180,25 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     .keys(KeySpec([1, -2, 1]))
     .atomic_if(|_| true),
     standalone("blmpop", -5, pops::blmpop).atomic_if(|_| true),
+    // Streams
+    atomic("xadd", -5, streams::xadd),
+    write("xtrim", -4, streams::xtrim).with(SLOW),
+    write("xdel", -3, streams::xdel),
+    read("xlen", 2, streams::xlen),
+    read("xrange", -4, |call, args| {
+        streams::xrange(call, args, false)
+    })
+    .with(SLOW),
+    read("xrevrange", -4, |call, args| {
+        streams::xrange(call, args, true)
+    })
+    .with(SLOW),
+    write("xread", -4, streams::xread)
+        .keys(NONE)
+        .with(&[CommandFlags::SLOW, CommandFlags::BLOCKING_READ]),
+    read("xinfo", -2, streams::xinfo)
+        .keys(KeySpec([2, 2, 1]))
+        .with(SLOW),
     // Sorted sets
     read("zscore", 3, sorted_sets::zscore),
     read("zmscore", -3, sorted_sets::zmscore),

@@ -6,6 +6,9 @@ use crate::server::resp::context::Args;
 use crate::server::resp::error::{ErrorReply, excerpt};
 use crate::server::resp::error_log::ARGS_SEPARATOR;
 
+pub(super) const NO_CONSUMER_GROUPS: &str = "headcount's streams have no consumer groups. Use XREAD \
+     to give every reader all entries, or RPUSH and BLPOP to give each job to one worker";
+
 /// Command names and the advice for them. A trailing `*` matches any suffix.
 const UNSUPPORTED: &[(&str, &str)] = &[
     (
@@ -15,9 +18,12 @@ const UNSUPPORTED: &[(&str, &str)] = &[
          INCR and EXPIRE inside MULTI",
     ),
     (
-        "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread* xrevrange \
-         xsetid xtrim",
-        "headcount has no streams. Use RPUSH and BLPOP for a queue, or PUBLISH",
+        "xack xautoclaim xclaim xgroup xpending xreadgroup",
+        NO_CONSUMER_GROUPS,
+    ),
+    (
+        "xsetid",
+        "a stream's last ID only grows. Use XADD with an explicit ID",
     ),
     (
         "move swapdb",
@@ -51,7 +57,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ),
     (
         "geo* json.* ft.* ts.* bf.* module lcs",
-        "headcount has strings, hashes, sets, lists and sorted sets. Use Redis for this",
+        "headcount has strings, hashes, sets, lists, sorted sets and streams. Use Redis for this",
     ),
     (
         "hexpire* hpexpire* httl hpttl hpersist hgetex hsetex",

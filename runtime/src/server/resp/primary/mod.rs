@@ -70,6 +70,9 @@ impl Session {
         self.server.is_primary_mode
             && match command.handler {
                 CommandHandler::Read(_) => !self.routing.is_read_only && command.uses_database(),
+                CommandHandler::Write(_) if command.has_flag(CommandFlags::BLOCKING_READ) => {
+                    !self.routing.is_read_only
+                }
                 CommandHandler::Write(_) => command.uses_database(),
                 CommandHandler::Script(_) => true,
                 CommandHandler::Unlocked(_) => false,

@@ -1,0 +1,296 @@
+//! Stream commands, without consumer groups.
+//!
+//! `XADD` runs on the key's home node, which assigns the ids. The other commands use the local
+//! replica, where entries arrive in the order of their ids.
+
+use std::time::Duration;
+
+use headcount_presence::integer::parse_integer;
+use headcount_presence::internal::{
+    AtomicCommand, AtomicReply, Edit, NewEntry, NewEntryId, StreamEntry, StreamId, StreamView,
+};
+
+use super::arguments::{Lowercase, Options, check_arg_count};
+use super::stream_arguments::{TrimOptions, parse_id, parse_new_id, parse_range};
+use super::unsupported::NO_CONSUMER_GROUPS;
+use crate::server::resp::blocking::Blocked;
+use crate::server::resp::context::{Args, ReadContext, WriteContext};
+use crate::server::resp::error::{ErrorReply, RespResult};
+use crate::server::resp::replies::{NullArray, ReplyWriter, ToResp};
+
+/// The number of entries that `XINFO STREAM FULL` returns without `COUNT`, as in Redis.
+const DEFAULT_INFO_ENTRIES: usize = 10;
+
+pub(super) fn xadd(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let mut rest = &args[1..];
+    let mut options = TrimOptions::default();
+    let mut creates_stream = true;
+    let id = loop {
+        if options.take(&mut rest)? {
+            continue;
+        }
+        match rest.split_off_first() {
+            Some(option) if option.eq_ignore_ascii_case(b"nomkstream") => creates_stream = false,
+            id => break id.map(|id| parse_new_id(id)).transpose()?,
+        }
+    };
+    let trim = options.finish()?;
+    let has_pairs = !rest.is_empty() && rest.len().is_multiple_of(2);
+    let id = id
+        .filter(|_| has_pairs)
+        .ok_or_else(|| ErrorReply::wrong_arity("xadd"))?;
+    if id == NewEntryId::Exact(StreamId::MIN) {
+        return Err("ERR The ID specified in XADD must be greater than 0-0".into());
+    }
+    call.server.limits.check_values("xadd", rest)?;
+    let entry = NewEntry {
+        id,
+        fields: StreamEntry::encode_fields(rest),
+        creates_stream,
+        trim,
+    };
+    let command = AtomicCommand::Edit {
+        key: args[0].into(),
+        edit: Edit::AppendEntry(Box::new(entry)),
+    };
+    call.execute_atomic(command, move |out, reply| match reply {
+        AtomicReply::Number(added) => out.put(StreamId::from_reply(added)),
+        AtomicReply::Flag(_) => Err(refused_id(id)),
+        AtomicReply::Nil | AtomicReply::Value(_) => out.put(reply),
+    })
+}
+
+fn refused_id(id: NewEntryId) -> ErrorReply {
+    match id {
+        NewEntryId::Generated => {
+            "ERR The stream has exhausted the last possible ID, unable to add more items".into()
+        }
+        NewEntryId::NextIn { .. } | NewEntryId::Exact(_) => {
+            "ERR The ID specified in XADD is equal or smaller than the target stream top item"
+                .into()
+        }
+    }
+}
+
+pub(super) fn xtrim(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let mut rest = &args[1..];
+    let mut options = TrimOptions::default();
+    while options.take(&mut rest)? {}
+    if !rest.is_empty() {
+        return Err(ErrorReply::SYNTAX);
+    }
+    let trim = options.finish()?.ok_or(ErrorReply::SYNTAX)?;
+    call.out
+        .put(call.state.replica.trim_stream(args[0], trim, call.now)?)
+}
+
+pub(super) fn xdel(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    // Redis looks at the key before it parses the ids.
+    if call.state.stream(args[0], call.now)?.is_none() {
+        return call.out.put(0_usize);
+    }
+    let ids = args[1..].iter().map(|id| parse_id(id));
+    let ids = ids.collect::<RespResult<Vec<_>>>()?;
+    call.out
+        .put(call.state.replica.delete_entries(args[0], &ids, call.now)?)
+}
+
+pub(super) fn xlen(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
+    let stream = call.state.stream(args[0], call.now)?;
+    call.out.put(stream.map_or(0, StreamView::len))
+}
+
+pub(super) fn xrange(call: ReadContext<'_>, args: Args<'_>, is_reversed: bool) -> RespResult {
+    let ids = if is_reversed {
+        parse_range(args[2], args[1])?
+    } else {
+        parse_range(args[1], args[2])?
+    };
+    let mut options = Options(&args[3..]);
+    let mut count = usize::MAX;
+    while let Some(option) = options.next() {
+        match option.as_str() {
+            "count" => count = usize::try_from(parse_integer(options.value()?)?).unwrap_or(0),
+            _ => return Err(ErrorReply::SYNTAX),
+        }
+    }
+    let Some(stream) = call.state.stream(args[0], call.now)? else {
+        return call.out.put(Vec::<()>::new());
+    };
+    if count == 0 {
+        return call.out.put(NullArray);
+    }
+    let entries: Vec<_> = if is_reversed {
+        stream.range(ids).rev().take(count).collect()
+    } else {
+        stream.range(ids).take(count).collect()
+    };
+    call.out.put(entries)
+}
+
+/// The arguments of `XREAD`.
+struct ReadRequest<'a> {
+    count: usize,
+    /// `None` without `BLOCK`. Zero waits for ever.
+    timeout: Option<Duration>,
+    keys: Args<'a>,
+    ids: Args<'a>,
+}
+
+impl<'a> ReadRequest<'a> {
+    fn parse(args: Args<'a>) -> RespResult<Self> {
+        let mut options = Options(args);
+        let mut count = usize::MAX;
+        let mut timeout = None;
+        loop {
+            match options.next().ok_or(ErrorReply::SYNTAX)?.as_str() {
+                "count" => {
+                    let wanted = usize::try_from(parse_integer(options.value()?)?).ok();
+                    count = wanted.filter(|it| *it > 0).unwrap_or(usize::MAX);
+                }
+                "block" => timeout = Some(parse_timeout_ms(options.value()?)?),
+                "streams" if !options.0.is_empty() => break,
+                "group" | "noack" => return Err(no_consumer_groups()),
+                _ => return Err(ErrorReply::SYNTAX),
+            }
+        }
+        let (keys, ids) = options.0.split_at(options.0.len() / 2);
+        if keys.len() != ids.len() {
+            return Err(
+                "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be \
+                 specified."
+                    .into(),
+            );
+        }
+        Ok(Self {
+            count,
+            timeout,
+            keys,
+            ids,
+        })
+    }
+}
+
+fn parse_timeout_ms(arg: &[u8]) -> RespResult<Duration> {
+    let ms = parse_integer(arg).map_err(|_| "ERR timeout is not an integer or out of range")?;
+    let ms = u64::try_from(ms).map_err(|_| "ERR timeout is negative")?;
+    Ok(Duration::from_millis(ms))
+}
+
+pub(super) fn xread(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let request = ReadRequest::parse(args)?;
+    check_arg_count(request.keys, call.server.limits.max_arguments)?;
+    let mut found = Vec::new();
+    let mut resolved_ids = Vec::new();
+    for (index, (key, id)) in request.keys.iter().zip(request.ids).enumerate() {
+        let stream = call.state.stream(key, call.now)?;
+        let after = match *id {
+            b"$" => {
+                let last_id = stream.map_or(StreamId::MIN, |stream| stream.totals().last_id);
+                resolved_ids.push((args.len() - request.ids.len() + index, last_id));
+                last_id
+            }
+            b">" => return Err(no_consumer_groups()),
+            id => parse_id(id)?,
+        };
+        if let (Some(stream), Some(start)) = (stream, after.next()) {
+            let entries = stream.range(start..=StreamId::MAX).take(request.count);
+            let entries: Vec<_> = entries.collect();
+            if !entries.is_empty() {
+                found.push((call.database.client_key(key), entries));
+            }
+        }
+    }
+    // A snapshot's entries arrive in any order, so a reader could skip some of them.
+    if !found.is_empty() && (call.is_primary || !call.state.is_incomplete()) {
+        return if call.out.is_resp3() {
+            call.out.map(found.len()).put_flat(found)
+        } else {
+            call.out.put(found)
+        };
+    }
+    let Some(timeout) = request.timeout else {
+        return call.out.put(NullArray);
+    };
+    let mut blocked = Blocked::new(request.keys, timeout).wake_all().on_streams();
+    for (index, id) in resolved_ids {
+        blocked = blocked.replace_arg(index, id.to_string());
+    }
+    call.block_or(blocked, NullArray)
+}
+
+pub(super) fn xinfo(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
+    let unknown = || ErrorReply::unknown_subcommand("XINFO", args[0], "STREAM");
+    let (key, options) = match (Lowercase::new(args[0]).as_str(), &args[1..]) {
+        ("stream", [key, options @ ..]) => (key, options),
+        ("groups" | "consumers", _) => return Err(no_consumer_groups()),
+        _ => return Err(unknown()),
+    };
+    let stream = call.state.stream(key, call.now)?.ok_or("ERR no such key")?;
+    let is = |arg: &[u8], name: &str| arg.eq_ignore_ascii_case(name.as_bytes());
+    let full_count = match options {
+        [] => None,
+        [full] if is(full, "full") => Some(DEFAULT_INFO_ENTRIES),
+        [full, option, count] if is(full, "full") && is(option, "count") => {
+            Some(match parse_integer(count)? {
+                0 => usize::MAX,
+                count => usize::try_from(count).unwrap_or(DEFAULT_INFO_ENTRIES),
+            })
+        }
+        _ => return Err(unknown()),
+    };
+    write_info(call.out, stream, full_count)
+}
+
+fn write_info(
+    out: &mut ReplyWriter,
+    stream: StreamView<'_>,
+    full_count: Option<usize>,
+) -> RespResult {
+    let entries = || stream.range(StreamId::MIN..=StreamId::MAX);
+    let first = entries().next();
+    let totals = stream.totals();
+    out.map(if full_count.is_some() { 9 } else { 10 });
+    // Redis packs entries into the nodes of its tree. Here, each entry is indexed separately.
+    let sizes = ["length", "radix-tree-keys", "radix-tree-nodes"];
+    out.put_flat(sizes.map(|name| (name, stream.len())))?;
+    out.put_flat([
+        ("last-generated-id", totals.last_id),
+        ("max-deleted-entry-id", totals.max_deleted_id),
+    ])?;
+    out.put_flat([("entries-added", totals.entries_added as usize)])?;
+    let first_id = first.map_or(StreamId::MIN, |entry| entry.id);
+    out.put_flat([("recorded-first-entry-id", first_id)])?;
+    if let Some(count) = full_count {
+        let entries: Vec<_> = entries().take(count).collect();
+        return out.put_flat([("entries", entries), ("groups", Vec::new())]);
+    }
+    out.put_flat([("groups", 0_usize)])?;
+    out.put_flat([
+        ("first-entry", first),
+        ("last-entry", entries().next_back()),
+    ])
+}
+
+fn no_consumer_groups() -> ErrorReply {
+    format!("ERR {NO_CONSUMER_GROUPS}").into()
+}
+
+impl ToResp for StreamId {
+    fn write(self, out: &mut ReplyWriter) -> RespResult {
+        out.put(self.to_string())
+    }
+}
+
+impl ToResp for StreamEntry<'_> {
+    fn write(self, out: &mut ReplyWriter) -> RespResult {
+        let fields = self.fields().ok_or_else(|| {
+            format!(
+                "ERR the stream entry {} has an unknown format, because another release of \
+                 headcount wrote it; upgrade all nodes, or remove it with XDEL",
+                self.id
+            )
+        })?;
+        out.put((self.id, fields))
+    }
+}
