@@ -1,6 +1,6 @@
 //! Streams: limits, blocking reads, and readers at other nodes. `differential` covers the replies.
 
-use headcount::{Error, Presence as _};
+use headcount::{Error, Presence as _, RespMode};
 use headcount_presence::InspectLimits;
 
 use super::*;
@@ -114,6 +114,38 @@ fn an_entry_wakes_all_blocked_readers_at_all_nodes() {
     assert_replies(&mut writer, "XDEL b 1 -> :1\nXADD b 2 f new -> \"2-0\"");
     for reader in &mut readers {
         assert_eq!(reader.read_reply(), r#"*[*["b" *[*["2-0" *["f" "new"]]]]]"#);
+    }
+}
+
+#[test]
+fn in_primary_mode_a_reader_at_another_node_gets_a_whole_transaction() {
+    let a = start_with("a", |config| config.resp.mode = RespMode::Primary);
+    let b = start_with("b", |config| {
+        config.resp.mode = RespMode::Primary;
+        config.seeds = vec![a.me().addr.to_string()];
+    });
+    let mut writer = connect(&b);
+    assert_replies(&mut writer, "XADD s 1 f old -> \"1-0\"\nWAIT 1 0 -> :1");
+    let mut readers = [&b, &b].map(connect);
+    assert_eq!(readers[1].call("READONLY"), "+OK");
+    readers[0].send_command("XREAD BLOCK 0 STREAMS s $");
+    readers[1].send_command("XREAD BLOCK 0 STREAMS s 1");
+    until_blocked(&b, 2);
+    assert_replies(
+        &mut writer,
+        r#"
+        MULTI -> +OK
+        XADD s 2 f x -> +QUEUED
+        XADD s MAXLEN 2 3 f y -> +QUEUED
+        EXPIRE s 1000 -> +QUEUED
+        EXEC -> *["2-0" "3-0" :1]
+        "#,
+    );
+    for reader in &mut readers {
+        assert_eq!(
+            reader.read_reply(),
+            r#"*[*["s" *[*["2-0" *["f" "x"]] *["3-0" *["f" "y"]]]]]"#
+        );
     }
 }
 

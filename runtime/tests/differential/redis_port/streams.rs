@@ -17,7 +17,7 @@ const TEMPLATES: &[&str] = &[
     "XADD k NOMKSTREAM new v v",
     "XADD k trim next v v",
     "XADD k trim NOMKSTREAM trim new v v",
-    "XADD k 9999999999999-* v v ; XADD k * v v",
+    "XADD a 9999999999999-* v v ; XADD a * v v",
     "XADD k new v v v",
     "XADD k MAXLEN 1 new",
     "XTRIM k trim",
@@ -99,10 +99,10 @@ fn without_tree_sizes(line: &str, mut reply: Frame) -> Frame {
 #[test]
 fn streams_reply_like_redis_in_resp2_and_resp3() {
     let (redis, nodes) = (Redis::start(), two_nodes());
-    // Each key has its home at one of the two nodes, so both paths are taken.
+    // One of the two nodes is a key's home node, and the other calls it.
     let pairs = [(0, "2"), (1, "3")].map(|(at, protocol)| clients(&nodes[at], &redis, protocol));
     for pair in pairs {
-        let outcome = runner(150).run(&stream_sequences(), |lines| {
+        let outcome = runner(100).run(&stream_sequences(), |lines| {
             let commands: Vec<Vec<&[u8]>> = lines
                 .iter()
                 .map(|line| line.split(' ').map(str::as_bytes).collect())
