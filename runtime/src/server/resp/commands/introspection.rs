@@ -33,8 +33,7 @@ pub(super) fn command(session: &mut Session, args: Args<'_>) -> RespResult {
 
 impl ToResp for &CommandSpec {
     fn write(self, out: &mut ReplyWriter) -> RespResult {
-        let is_read = matches!(self.handler, CommandHandler::Read(_))
-            || self.has_flag(CommandFlags::BLOCKING_READ);
+        let is_read = self.is_read_only();
         let flags = [
             ("readonly", is_read),
             (

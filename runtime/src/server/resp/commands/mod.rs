@@ -133,6 +133,11 @@ impl CommandSpec {
         matches!(self.handler, CommandHandler::Read(_))
     }
 
+    /// Whether it changes nothing, so that executing it twice is harmless.
+    pub(super) fn is_read_only(&self) -> bool {
+        self.is_read() || self.has_flag(CommandFlags::BLOCKING_READ)
+    }
+
     /// Whether it runs under the state lock, which its caller takes.
     #[inline]
     pub(super) fn takes_lock(&self) -> bool {

@@ -200,8 +200,8 @@ fn handle_failure(server: &ServerState, batch: &[&CommandSpec], error: &RequestE
             ..Step::default()
         };
     }
-    let is_repeatable =
-        matches!(error, RequestError::Lost { .. }) && batch.iter().all(|command| command.is_read());
+    let is_repeatable = matches!(error, RequestError::Lost { .. })
+        && batch.iter().all(|command| command.is_read_only());
     if is_repeatable || !error.may_have_been_executed() {
         Step::default()
     } else {
@@ -222,7 +222,7 @@ fn fail_batch(server: &ServerState, batch: &[&CommandSpec]) -> Step {
         replies: encode_errors(
             batch
                 .iter()
-                .map(|command| &errors[usize::from(command.is_read())]),
+                .map(|command| &errors[usize::from(command.is_read_only())]),
         ),
         ..Step::default()
     }
