@@ -75,7 +75,10 @@ fn no_node_sees_a_new_homes_entry_before_the_last_one_of_the_old_home() {
         }
         world.advance(200);
         world.gossip(next_home);
+        world.gossip(reader);
     }
+    world.run_rounds(10);
+    seen.push(world.stream_ids(reader, &name));
     ids.push(added_id(&mut call));
     assert!(ids.is_sorted_by(|a, b| a < b), "{ids:?}");
     assert!(seen.iter().all(|seen| ids.starts_with(seen)), "{seen:?}");
