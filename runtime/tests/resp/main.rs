@@ -20,6 +20,7 @@ mod refusals;
 #[cfg(feature = "lua")]
 mod scripting;
 mod statistics;
+mod streams;
 mod transactions;
 mod wire;
 

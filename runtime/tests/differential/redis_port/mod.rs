@@ -4,6 +4,7 @@ mod keyspace;
 mod primary;
 #[cfg(feature = "lua")]
 mod scripts;
+mod streams;
 mod templates;
 #[allow(dead_code)] // the Redis port's own tests use more of it
 #[path = "../../resp/wire.rs"]

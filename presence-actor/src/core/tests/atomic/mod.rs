@@ -12,6 +12,7 @@ mod lost_calls;
 mod primary;
 mod reordering;
 mod restarts;
+mod streams;
 mod views;
 mod voters;
 

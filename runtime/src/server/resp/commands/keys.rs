@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
-use headcount_presence::Type;
 use headcount_presence::core::State;
 use headcount_presence::internal::{Database, Table};
 use headcount_presence::limits::SLICE_ENTRIES;
@@ -33,9 +32,7 @@ pub(super) fn del(call: WriteContext<'_>, keys: Args<'_>) -> RespResult {
 
 pub(super) fn type_of(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(SimpleString(
-        call.state
-            .type_of(args[0], call.now)
-            .map_or("none", Type::name),
+        call.state.type_name(args[0], call.now).unwrap_or("none"),
     ))
 }
 

@@ -38,6 +38,8 @@ mod sorted_set_operations;
 mod sorted_set_ranges;
 mod sorted_set_type;
 mod sorted_sets;
+mod stream_arguments;
+mod streams;
 mod strings;
 mod table;
 mod unsupported;
@@ -111,6 +113,8 @@ impl CommandFlags {
     pub(super) const UNMUTED: Self = Self(128);
     /// It reads or changes the state of the client's connection, so the console cannot execute it.
     pub(super) const CONNECTION: Self = Self(256);
+    /// It changes nothing, and has a write handler only in order to block.
+    pub(super) const BLOCKING_READ: Self = Self(1 << 20);
     /// It is refused in local mode.
     pub(super) const PRIMARY_ONLY: Self = Self(1 << 9);
     /// It writes at most one operation, and so needs no transaction markers.
@@ -139,6 +143,11 @@ impl CommandSpec {
     #[inline]
     pub(super) fn is_read(&self) -> bool {
         matches!(self.handler, CommandHandler::Read(_))
+    }
+
+    /// Whether it changes nothing, so that executing it twice is harmless.
+    pub(super) fn is_read_only(&self) -> bool {
+        self.is_read() || self.has_flag(CommandFlags::BLOCKING_READ)
     }
 
     /// Whether it runs under the state lock, which its caller takes.
