@@ -182,7 +182,7 @@ fn no_command_reaches_a_key_of_another_database() {
     const ARGUMENTS: &str = "a|a b|a 1|a b 1|a 1 1|a 0 -1|a b LEFT LEFT|a b LEFT LEFT 1|2 a b|\
         2 a b LEFT|2 a b MIN|1 2 a b LEFT|1 2 a b MIN|a 2 a b|a b 0 -1|a * b 1|STREAMS a b 0 0|\
         SET a 1|SADD a 1|a b 1 1";
-    const EXCLUDED: &str = "auth client discard exec flushall hello multi quit reset select";
+    const EXCLUDED: &str = "auth client discard exec flushall hello move multi quit reset select";
     let node = primary_node();
     let mut owner = connect(&node);
     let mut client = connect(&node);
@@ -232,4 +232,25 @@ fn a_script_sees_the_clients_keys_and_its_select_ends_with_it() {
         &format!("SELECT 2 -> +OK\nEVAL {script} 1 a -> \"a\"\nGET a -> \"2\""),
     );
     assert_replies(&mut client, "SELECT 3 -> +OK\nGET a -> \"3\"");
+}
+
+#[test]
+fn move_and_copy_take_a_key_with_its_expiry_to_another_database() {
+    let node = primary_node();
+    assert_replies(
+        &mut connect(&node),
+        r#"
+        SET a 1 EXAT 4000000000 -> +OK
+        MOVE a 0 -> -ERR source and destination objects are the same
+        MOVE a 16 -> -ERR DB index is out of range..
+        MOVE none 3 -> :0
+        MOVE a 3 -> :1
+        EXISTS a -> :0
+        SELECT 3 -> +OK
+        EXPIRETIME a -> :4000000000
+        COPY a a DB 0 -> :1
+        MOVE a 0 -> :0
+        SELECT 0 -> +OK
+        GET a -> "1""#,
+    );
 }

@@ -9,6 +9,7 @@ use headcount_presence::Owner;
 use headcount_presence::internal::{Blob, End};
 
 use super::arguments::{Options, check_arg_count};
+use super::connection::parse_database;
 use super::lists::directed;
 use super::pops::{parse_end, parse_timeout};
 use crate::server::resp::blocking::Blocked;
@@ -97,27 +98,33 @@ fn rename_key(call: &mut WriteContext<'_>, args: Args<'_>, replace: bool) -> Res
     Ok(true)
 }
 
+pub(super) fn move_key(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let target = parse_database(args[1])?.stored_key(call.database.client_key(args[0]));
+    if *target == *args[0] {
+        return Err("ERR source and destination objects are the same".into());
+    }
+    let is_moved = exists(&call, args[0]) && rename_key(&mut call, &[args[0], &target], false)?;
+    call.out.put(is_moved)
+}
+
 pub(super) fn copy(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let mut options = Options(&args[2..]);
     let mut replace = false;
+    let mut database = call.database;
     while let Some(option) = options.next() {
         match option.as_str() {
             "replace" => replace = true,
-            "db" if !options.0.is_empty() => {
-                return Err(
-                    "ERR headcount does not support COPY with DB; copy within the selected database"
-                        .into(),
-                );
-            }
+            "db" => database = parse_database(options.value()?)?,
             _ => return Err(ErrorReply::SYNTAX),
         }
     }
-    if args[0] == args[1] {
+    let target = database.stored_key(call.database.client_key(args[1]));
+    if *args[0] == *target {
         return Err("ERR source and destination objects are the same".into());
     }
-    let is_copied = exists(&call, args[0]) && (replace || !exists(&call, args[1]));
+    let is_copied = exists(&call, args[0]) && (replace || !exists(&call, &target));
     if is_copied {
-        call.state.replica.copy_key(args[0], args[1], call.now)?;
+        call.state.replica.copy_key(args[0], &target, call.now)?;
     }
     call.out.put(is_copied)
 }

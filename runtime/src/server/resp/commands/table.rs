@@ -206,7 +206,8 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     .with(SLOW),
     write("xread", -4, streams::xread)
         .keys(NONE)
-        .with(&[CommandFlags::SLOW, CommandFlags::BLOCKING_READ]),
+        .with(&[CommandFlags::SLOW, CommandFlags::BLOCKING_READ])
+        .keys_after_streams(),
     read("xinfo", -2, streams::xinfo)
         .keys(KeySpec([2, 2, 1]))
         .with(SLOW),
@@ -260,20 +261,24 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
         sorted_set_operations::combine(call, args, Union)
     })
     .keys(NONE)
-    .with(SLOW),
+    .with(SLOW)
+    .keys_after_count(1),
     read("zinter", -3, |call, args| {
         sorted_set_operations::combine(call, args, Intersection)
     })
     .keys(NONE)
-    .with(SLOW),
+    .with(SLOW)
+    .keys_after_count(1),
     read("zdiff", -3, |call, args| {
         sorted_set_operations::combine(call, args, Difference)
     })
     .keys(NONE)
-    .with(SLOW),
+    .with(SLOW)
+    .keys_after_count(1),
     read("zintercard", -3, sorted_set_operations::zintercard)
         .keys(NONE)
-        .with(SLOW),
+        .with(SLOW)
+        .keys_after_count(1),
     write("zadd", -4, sorted_sets::zadd).atomic_if(sorted_sets::is_conditional),
     write("zrem", -3, hashes::hdel),
     write("zremrangebyrank", 4, |call, args| {
@@ -297,6 +302,7 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     primary_only("renamenx", 3, multi_key::renamenx)
         .keys(FIRST_TWO)
         .with(SLOW),
+    primary_only("move", 3, multi_key::move_key).with(SLOW),
     primary_only("copy", -3, multi_key::copy)
         .keys(FIRST_TWO)
         .with(SLOW),
@@ -313,10 +319,12 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     primary_only("linsert", 5, lists::linsert).with(SLOW),
     primary_only("zmpop", -4, primary_pops::zmpop)
         .keys(NONE)
-        .with(SLOW),
+        .with(SLOW)
+        .keys_after_count(1),
     primary_only("bzmpop", -5, primary_pops::bzmpop)
         .keys(NONE)
-        .with(SLOW),
+        .with(SLOW)
+        .keys_after_count(2),
     primary_only("bzpopmin", -3, |call, args| {
         primary_pops::bzpop(call, args, false)
     })
@@ -337,15 +345,18 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     primary_only("zunionstore", -4, |call, args| {
         sorted_set_operations::store(call, args, Union)
     })
-    .with(SLOW),
+    .with(SLOW)
+    .keys_after_count(2),
     primary_only("zinterstore", -4, |call, args| {
         sorted_set_operations::store(call, args, Intersection)
     })
-    .with(SLOW),
+    .with(SLOW)
+    .keys_after_count(2),
     primary_only("zdiffstore", -4, |call, args| {
         sorted_set_operations::store(call, args, Difference)
     })
-    .with(SLOW),
+    .with(SLOW)
+    .keys_after_count(2),
     // Topics
     write("publish", 3, |call, args| {
         pubsub::publish(call, args, Channel)
@@ -481,7 +492,9 @@ pub(super) static NON_BLOCKING: &[CommandSpec] = &[
         primary_pops::blocking_pop_in_transaction(call, args, Right)
     })
     .keys(ALL_BUT_LAST),
-    primary_only("blmpop", -5, primary_pops::blmpop_in_transaction).keys(NONE),
+    primary_only("blmpop", -5, primary_pops::blmpop_in_transaction)
+        .keys(NONE)
+        .keys_after_count(2),
 ];
 
 type SessionHandler = fn(&mut Session, Args<'_>) -> RespResult;
@@ -557,7 +570,6 @@ impl CommandSpec {
     }
 
     /// Adds the keys that follow the word `STREAMS`.
-    #[allow(dead_code)]
     const fn keys_after_streams(self) -> Self {
         Self {
             movable_keys: MovableKeys::AfterStreams,

@@ -29,8 +29,8 @@ const UNSUPPORTED: &[(&str, &str)] = &[
         "a stream's last ID only grows. Use XADD with an explicit ID",
     ),
     (
-        "move swapdb",
-        "a key stays in its database. Read it, and write it in the other one",
+        "swapdb",
+        "databases cannot be exchanged. Use MOVE for each key, in primary mode",
     ),
     (
         "sort sort_ro",
