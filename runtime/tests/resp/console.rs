@@ -5,8 +5,8 @@ use headcount::RemoteConsole;
 use super::*;
 
 /// The commands that only make sense on a connection that stays open.
-const NEED_CONNECTION: &str = "acl auth client discard exec hello multi reset sentinel \
-                               ssubscribe sunsubscribe unwatch";
+const NEED_CONNECTION: &str = "acl auth client discard exec hello multi readonly readwrite reset \
+                               sentinel ssubscribe sunsubscribe unwatch watch";
 
 async fn console(node: &Node) -> RemoteConsole {
     RemoteConsole::connect(&Config::default().cluster, None, node.me().addr.to_string())

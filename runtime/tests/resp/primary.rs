@@ -181,6 +181,7 @@ fn a_leave_of_the_primary_fails_no_command_and_is_announced() {
     });
     while !sentinel.read_reply().contains(&announcement) {}
     assert_eq!(master_port(&c), port(&b));
+    assert!(client.call("INFO server").contains("headcount_primary:b"));
     // The new primary has not watched the key from the start.
     assert_replies(
         &mut watcher,

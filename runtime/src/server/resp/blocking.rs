@@ -43,7 +43,6 @@ pub(super) struct Blocked {
     pub(super) replaced_args: Vec<(usize, Bytes)>,
 }
 
-#[allow(dead_code)]
 impl Blocked {
     pub(super) fn new(keys: Args<'_>, timeout: Duration) -> Self {
         Self {

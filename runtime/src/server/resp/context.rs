@@ -80,7 +80,6 @@ impl WriteContext<'_> {
 
     /// Blocks the client until a key changes, and then executes the command again. Where commands
     /// cannot block, sends `reply` instead.
-    #[allow(dead_code)]
     pub(super) fn block_or(self, blocked: Blocked, reply: impl ToResp) -> RespResult {
         let Some(slot) = self.blocked else {
             return self.out.put(reply);

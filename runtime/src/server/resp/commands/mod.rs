@@ -114,7 +114,7 @@ impl CommandFlags {
     /// It reads or changes the state of the client's connection, so the console cannot execute it.
     pub(super) const CONNECTION: Self = Self(256);
     /// It changes nothing, and has a write handler only in order to block.
-    pub(super) const BLOCKING_READ: Self = Self(1 << 20);
+    pub(super) const BLOCKING_READ: Self = Self(1 << 12);
     /// It is refused in local mode.
     pub(super) const PRIMARY_ONLY: Self = Self(1 << 9);
     /// It writes at most one operation, and so needs no transaction markers.

@@ -87,7 +87,7 @@ fn info_text(server: &ServerState, state: &State, args: Args<'_>) -> VerbatimTex
     VerbatimText(text)
 }
 
-fn server_section(server: &ServerState, _: &State) -> InfoFields {
+fn server_section(server: &ServerState, state: &State) -> InfoFields {
     let (me, others, uptime) = (
         server.node.me(),
         server.node.member_details(),
@@ -106,6 +106,12 @@ fn server_section(server: &ServerState, _: &State) -> InfoFields {
             .iter()
             .filter(|other| other.state == MemberState::Down)
             .count(),
+        "headcount_resp_mode" = if server.is_primary_mode {
+            "primary"
+        } else {
+            "local"
+        },
+        "headcount_primary" = state.primary().map_or("", |node| node.whole()),
         "process_id" = std::process::id(),
         "run_id" = format!("{:040x}", me.origin().0),
         "tcp_port" = port(server),
