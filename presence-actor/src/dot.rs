@@ -5,6 +5,7 @@
 //! never leaves the node.
 
 use std::num::NonZeroU32;
+use std::ops::RangeInclusive;
 
 use headcount_cluster::Hlc;
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,11 @@ impl Owner {
     /// Removed with the node that wrote it.
     pub const NODE: Self = Self(1);
 
+    /// The numbers of sessions in the node's own process.
+    pub(crate) const SESSIONS: RangeInclusive<u32> = 2..=(1 << 31) - 1;
+    /// The numbers of the sessions of clients, whose entries have a grace period.
+    pub(crate) const CLIENTS: RangeInclusive<u32> = 1 << 31..=u32::MAX;
+
     /// The `n`-th session of an origin, from 0.
     pub(crate) fn session(n: u32) -> Self {
         Self(n.saturating_add(2))
@@ -44,6 +50,10 @@ impl Owner {
 
     pub(crate) fn is_shared(self) -> bool {
         self == Self::SHARED
+    }
+
+    pub(crate) fn is_client(self) -> bool {
+        Self::CLIENTS.contains(&self.0)
     }
 }
 

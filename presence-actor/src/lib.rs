@@ -10,7 +10,7 @@
 //! - [`values`], [`reply`], [`error`], [`integer`], [`args`]: argument and result types; `ack`:
 //!   write acknowledgement levels; `score`: scores of sorted sets
 //! - `home_requires`, [`limits`], `batch_sizes`: settings, limits and batch sizes; [`stats`]:
-//!   metrics; `uptime`: the node's running time
+//!   metrics; `uptime`: the node's running time; `session_numbers`: allocation of session numbers
 //! - `borrowed_bytes`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and
 //!   collections
 //! - `hot_names`: the most frequently used names
@@ -62,6 +62,7 @@ pub mod pubsub;
 pub mod reply;
 mod score;
 mod segmented_map;
+mod session_numbers;
 mod small_map;
 pub mod stats;
 mod store;
@@ -82,12 +83,16 @@ pub mod internal {
     };
     pub use crate::blob::Blob;
     pub use crate::core::atomic::primary::{Confirmation, PrimaryStatus};
+    pub use crate::core::replica::client_sessions::ClientSession;
+    pub use crate::core::replica::client_writes::ClientSlot;
     pub use crate::core::replica::table_view::{NamedValue, Table};
     pub use crate::element::{ElementKey, End};
+    pub use crate::presences::keys::client_presence_location;
     pub use crate::pubsub::glob::matches;
     pub use crate::pubsub::listener::{ListenerMessage, MessageListener, SHARD_PREFIX};
     pub use crate::pubsub::subscription_registry::SubscriptionId;
     pub use crate::score::{ReplaceScore, Score, ScoreUpdate};
+    pub use crate::session_numbers::SessionNumbers;
     pub use crate::store::index_memory::IndexMemory;
 }
 

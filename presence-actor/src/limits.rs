@@ -226,6 +226,9 @@ pub struct Limits {
     /// How long entries whose owner is not in the membership stay hidden before they are removed.
     /// Default 10 min.
     pub grace: Duration,
+    /// How long the entries of a Redis client stay visible after it has lost its connection or its
+    /// node. Default 5 s.
+    pub client_grace: Duration,
     /// The time between two gossip rounds. Default 200 ms.
     pub gossip_interval: Duration,
     /// Whether this node may become the primary, which follows from the setting `resp.mode`.
@@ -261,6 +264,7 @@ impl Default for Limits {
             voters: BTreeSet::new(),
             fleet_size: 0,
             grace: DEFAULT_GRACE,
+            client_grace: Duration::from_secs(5),
             gossip_interval: Duration::from_millis(200),
             is_primary_candidate: false,
         }

@@ -237,6 +237,19 @@ impl State {
         for (kind, name) in self.topics.remove_session(session) {
             self.interest_changed(kind, &name);
         }
+        self.replica.release_session(session);
+    }
+
+    /// Ends the sessions of disconnected clients whose grace period is over, until about one slice
+    /// of entries is removed.
+    fn end_expired_clients(&mut self, now: WallMs) {
+        let mut budget = self.batch_sizes.slice_entries;
+        while budget > 0
+            && let Some(session) = self.replica.pop_expired_client()
+        {
+            budget = budget.saturating_sub(self.count_owned(session).max(1));
+            self.end_session(session, now);
+        }
     }
 
     /// Closes the node: all further commands fail and subscriptions end. Entries are left
@@ -260,6 +273,7 @@ impl State {
         self.work_on_backlog(now);
         self.replica
             .purge_gone_entries(self.batch_sizes.slice_entries);
+        self.end_expired_clients(now);
         self.merge_slice(now);
         self.replica.notify_watchers(None, now);
         self.handle_time(now);
@@ -267,6 +281,7 @@ impl State {
         let due = self.keyspace.deadlines.is_due(now) || self.has_atomic_work(now);
         due || self.has_backlog()
             || !self.pending_purge.is_empty()
+            || self.has_expired_client()
             || self.snapshot_loader.is_merging()
     }
 

@@ -86,6 +86,7 @@ impl State {
         self.notify_gap();
         self.count_rounds_alone();
         self.anti_entropy_round();
+        self.replica.expire_client_graces(now);
         self.expire_gc_holds();
         self.update_persistent_nodes(now);
         self.cap_journal();

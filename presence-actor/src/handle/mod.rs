@@ -81,6 +81,13 @@ impl ClusterPresence {
         }
     }
 
+    /// A handle that writes as a Redis client does, for simulations. Dropping it is like `QUIT`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn client_session(&self) -> Self {
+        self.with_new_scope(|state| state.replica.open_client_session().owner())
+    }
+
     /// The shared state that this handle accesses.
     #[doc(hidden)]
     pub fn shared(&self) -> &Arc<Shared> {

@@ -261,6 +261,10 @@ impl Origins {
         vector
     }
 
+    pub(crate) fn set_client_grace(&mut self, ix: OriginIx, is_running: bool) {
+        self.authors.set_client_grace(ix, is_running);
+    }
+
     pub(crate) fn set_status(&mut self, ix: OriginIx, status: OriginStatus) {
         self.authors.set_status(ix, status);
         if status == OriginStatus::Gone {

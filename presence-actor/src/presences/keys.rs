@@ -3,6 +3,8 @@
 use bytes::Bytes;
 
 use super::types::PresenceRef;
+use crate::error::{Error, Result};
+use crate::limits::Limits;
 
 /// The prefix of every topic's key.
 pub(crate) const KEY_PREFIX: &[u8] = b"headcount:presence:";
@@ -17,11 +19,38 @@ pub(crate) fn session_field(reference: PresenceRef, key: &[u8]) -> Bytes {
     [reference.to_string().as_bytes(), key].concat().into()
 }
 
+/// The key and the field of the presence that a client tracks under `key` and `id`.
+pub fn client_presence_location(topic: &[u8], key: &[u8], id: &[u8]) -> (Bytes, Bytes) {
+    let reference = PresenceRef::of_client(topic, key, id);
+    (topic_key(topic), session_field(reference, key))
+}
+
 /// Splits a field into its session identifier and key. `None` if the field was not written by
 /// tracking.
 pub(crate) fn parse_field(field: &[u8]) -> Option<(PresenceRef, &[u8])> {
     let (digits, key) = field.split_at_checked(PresenceRef::DIGITS)?;
     Some((PresenceRef::parse(digits)?, key))
+}
+
+#[doc(hidden)]
+impl Limits {
+    /// Checks the length of a topic's key, and reports an excess as that of the topic.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`].
+    pub fn check_topic_key(&self, topic_key: &[u8]) -> Result<()> {
+        let bytes = topic_key.len().saturating_sub(KEY_PREFIX.len());
+        let limit = self.max_key_bytes.saturating_sub(KEY_PREFIX.len());
+        if bytes > limit {
+            return Err(Error::TooLarge {
+                what: "topic",
+                bytes,
+                limit,
+                name: "max_key_bytes",
+            });
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

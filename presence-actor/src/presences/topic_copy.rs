@@ -20,14 +20,14 @@ pub(crate) struct TopicCopy {
     bytes: Vec<u8>,
     entries: Vec<CopiedEntry>,
     /// The names of their authors.
-    nodes: BTreeMap<OriginIx, Option<NodeId>>,
+    nodes: BTreeMap<Option<OriginIx>, Option<NodeId>>,
 }
 
 #[derive(Debug)]
 struct CopiedEntry {
     field_bytes: usize,
     meta_bytes: usize,
-    author: OriginIx,
+    author: Option<OriginIx>,
 }
 
 /// A session, read from the copy.
@@ -52,7 +52,7 @@ impl TopicCopy {
         &mut self,
         field: &[u8],
         meta: &[u8],
-        author: OriginIx,
+        author: Option<OriginIx>,
         name: impl FnOnce() -> Option<NodeId>,
     ) {
         self.bytes.extend_from_slice(field);

@@ -5,9 +5,10 @@ use std::fmt;
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// The identifier of a tracked session: unique in the cluster, and stable while the session is
-/// tracked. Identifiers sort by node, then by age.
+/// tracked. Identifiers sort by node, then by age, except those of Redis clients.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PresenceRef(u128);
 
@@ -18,6 +19,15 @@ impl PresenceRef {
     /// The identifier of the session whose entry was first written by operation `seq` of `origin`.
     pub(crate) fn new(origin: Origin, seq: u64) -> Self {
         Self(u128::from(origin.0) << 64 | u128::from(seq))
+    }
+
+    /// The identifier of a client's session. It depends only on what the client sends, so that any
+    /// node computes the same after a reconnect, and the hash must never change. No sequence number
+    /// has the highest bit set, so it differs from those of [`new`](Self::new).
+    pub(crate) fn of_client(topic: &[u8], key: &[u8], id: &[u8]) -> Self {
+        let high = xxh3_64_with_seed(key, xxh3_64(topic));
+        let low = xxh3_64_with_seed(id, high) | 1 << 63;
+        Self(u128::from(high) << 64 | u128::from(low))
     }
 
     pub(crate) fn parse(digits: &[u8]) -> Option<Self> {
@@ -47,7 +57,8 @@ impl fmt::Debug for PresenceRef {
 pub struct Present {
     /// The session's identifier.
     pub reference: PresenceRef,
-    /// The node on which it is tracked; `None` for a presence without a cluster.
+    /// The node on which it is tracked; `None` for a presence without a cluster, and for one of a
+    /// Redis client, which may reconnect to any node.
     pub node: Option<NodeId>,
     /// Application-defined metadata, for example a name or a status.
     pub meta: Bytes,

@@ -1,7 +1,7 @@
 //! Entry authors and visibility.
 //!
 //! Entries refer to their authors by index. Shared entries are always visible. An ephemeral entry
-//! is visible only while its author is Up.
+//! is visible only while its author is Up or, if a client owns it, for a grace period afterwards.
 
 use headcount_cluster::Origin;
 
@@ -29,6 +29,8 @@ struct AuthorState {
     status: OriginStatus,
     /// Whether it is Gone and all that it owned is dropped.
     is_purged: bool,
+    /// Whether its clients' entries are shown although it is not Up.
+    is_in_client_grace: bool,
 }
 
 /// All authors, by their indices.
@@ -52,6 +54,7 @@ impl Authors {
             origin,
             status,
             is_purged,
+            is_in_client_grace: false,
         };
         match self.list.get_mut(ix.index()) {
             Some(slot) => *slot = author,
@@ -80,6 +83,24 @@ impl Authors {
             .wrapping_add(u32::from(was_up != is_up));
     }
 
+    pub(crate) fn set_client_grace(&mut self, ix: OriginIx, is_running: bool) {
+        let was_running =
+            std::mem::replace(&mut self.list[ix.index()].is_in_client_grace, is_running);
+        self.visibility_version = self
+            .visibility_version
+            .wrapping_add(u32::from(was_running != is_running));
+    }
+
+    /// Whether an author's client entries are shown although it is not Up.
+    pub(crate) fn is_in_client_grace(&self, ix: OriginIx) -> bool {
+        self.list[ix.index()].is_in_client_grace
+    }
+
+    /// Whether an owner is a client whose entries are kept although its node is not Up.
+    pub(crate) fn has_grace(&self, author: OriginIx, owner: Owner) -> bool {
+        owner.is_client() && self.is_in_client_grace(author)
+    }
+
     /// The cluster-wide identifier of the author with this index.
     pub(crate) fn name(&self, ix: OriginIx) -> Origin {
         self.list[ix.index()].origin
@@ -99,13 +120,17 @@ impl Authors {
         self.visibility_version
     }
 
-    /// Whether readers see an entry: it is shared, or its owner is Up.
+    /// Whether readers see an entry: it is shared, or its owner is Up or in its grace period.
     pub(crate) fn is_visible(&self, tag: &Tag) -> bool {
-        tag.owner.is_shared() || self.status(tag.origin) == OriginStatus::Up
+        tag.owner.is_shared()
+            || self.status(tag.origin) == OriginStatus::Up
+            || self.has_grace(tag.origin, tag.owner)
     }
 
     /// Whether entries of this owner may still be added.
     pub(crate) fn can_add(&self, author: OriginIx, owner: Owner) -> bool {
-        owner.is_shared() || self.status(author) != OriginStatus::Gone
+        owner.is_shared()
+            || self.status(author) != OriginStatus::Gone
+            || self.has_grace(author, owner)
     }
 }

@@ -153,6 +153,11 @@ impl Ledger {
         self.owned.contains_key(&(origin, owner))
     }
 
+    /// At how many locations an owner has entries.
+    pub(crate) fn location_count(&self, origin: OriginIx, owner: Owner) -> usize {
+        self.owned.get(&(origin, owner)).map_or(0, Locations::len)
+    }
+
     /// Any one location of an owner's entries, and its entry count there.
     pub(crate) fn any_location(
         &self,
@@ -216,7 +221,7 @@ impl Ledger {
             .collect()
     }
 
-    /// An owner of an origin that has entries.
+    /// The lowest owner of an origin that has entries, so a client only if all are clients.
     pub(crate) fn any_owner(&self, origin: OriginIx) -> Option<Owner> {
         self.owned
             .range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX)))

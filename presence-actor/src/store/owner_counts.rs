@@ -3,7 +3,8 @@
 //!
 //! A member, field or element is hidden when none of its entries is shared and none of their
 //! origins is Up. Items are grouped by the set of origins that own their entries, with one count
-//! for each set, so the counts stay valid when a node goes Down or returns.
+//! for each set, so the counts stay valid when a node goes Down or returns. An origin's clients
+//! count as a separate owner, because their entries are hidden later.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +18,9 @@ use crate::dot::{OriginIx, Tag};
 /// that all simulations exercise the counts.
 const MAX_UNCOUNTED_ITEMS: usize = if cfg!(test) { 1 } else { 64 };
 
-/// The sorted origins of an item's entries. Empty when one of the entries is shared, or there is
-/// none.
-pub(crate) type Owners = SmallVec<[OriginIx; 4]>;
+/// The sorted origins of an item's entries, each with whether a client owns the entry. Empty when
+/// one of the entries is shared, or there is none.
+pub(crate) type Owners = SmallVec<[(OriginIx, bool); 2]>;
 
 /// How many items of a key have each set of [`Owners`]; `None` until the key is large.
 #[derive(Debug, Default)]
@@ -88,9 +89,10 @@ impl OwnerCounts {
             return scan();
         };
         let is_hidden = |owners: &Owners| {
-            owners
-                .iter()
-                .all(|origin| authors.status(*origin) != OriginStatus::Up)
+            owners.iter().all(|&(origin, is_client)| {
+                authors.status(origin) != OriginStatus::Up
+                    && !(is_client && authors.is_in_client_grace(origin))
+            })
         };
         stored
             - counts
@@ -107,8 +109,9 @@ fn owners(tags: impl IntoIterator<Item = Tag>) -> Owners {
         if tag.owner.is_shared() {
             return Owners::new();
         }
-        if let Err(index) = owners.binary_search(&tag.origin) {
-            owners.insert(index, tag.origin);
+        let owner = (tag.origin, tag.owner.is_client());
+        if let Err(index) = owners.binary_search(&owner) {
+            owners.insert(index, owner);
         }
     }
     owners

@@ -1,8 +1,9 @@
 //! Shared state of a `RedisPresence`: its connections, scripts and lease, and command execution.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use headcount_presence::internal::SessionNumbers;
 use headcount_presence::{Error, Limits, Type};
 use parking_lot::Mutex;
 use redis::{Cmd, Value};
@@ -85,7 +86,8 @@ pub(super) struct Backend {
     pub(super) ended_sessions: mpsc::UnboundedSender<u32>,
     pub(super) closed: AtomicBool,
     pub(super) next_handle_id: AtomicU64,
-    pub(super) last_session: AtomicU32,
+    /// A number is released once Redis has none of its session's entries.
+    pub(super) sessions: Mutex<SessionNumbers>,
     /// The lease task.
     pub(super) lease_task: Mutex<Option<AbortOnDropHandle<()>>>,
 }

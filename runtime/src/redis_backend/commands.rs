@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -975,7 +974,7 @@ impl Presence for RedisPresence {
     }
 
     fn session(&self) -> Self {
-        let session = self.backend().last_session.fetch_add(1, Ordering::Relaxed) + 1;
+        let session = self.backend().sessions.lock().allocate();
         self.with_scope(EntryOwner::Session(session))
     }
 }

@@ -506,6 +506,7 @@ impl LeaseManager {
                 .arg(ENTRIES_PER_SCRIPT.to_string());
             if !reply::flag(backend.run(&call).await?)? {
                 self.ended_sessions.remove(&session);
+                backend.sessions.lock().release(session);
             }
             if Instant::now() >= next {
                 break;

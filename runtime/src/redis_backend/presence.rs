@@ -8,9 +8,10 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use headcount_presence::api::Result;
+use headcount_presence::internal::SessionNumbers;
 use headcount_presence::{Ack, Error, Limits};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -126,7 +127,7 @@ impl RedisPresence {
             ended_sessions,
             closed: AtomicBool::new(false),
             next_handle_id: AtomicU64::new(1),
-            last_session: AtomicU32::new(0),
+            sessions: Mutex::new(SessionNumbers::new(1..=u32::MAX - 1)),
             lease_task: Mutex::new(None),
             endpoint,
             description,

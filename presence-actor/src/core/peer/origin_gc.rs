@@ -295,6 +295,7 @@ impl State {
         ix != self.me
             && self.origins.get(ix).buffer.is_empty()
             && self.keyspace.ledger.any_owner(ix).is_none()
+            && !self.origins.is_in_client_grace(ix)
             && !self.incoming.is_blocked(ix)
             && self
                 .early_erasures

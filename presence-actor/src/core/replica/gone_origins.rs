@@ -1,5 +1,6 @@
 //! Cleanup of ephemeral entries whose origin is Gone. When this node takes a new incarnation, it
-//! writes its own ephemeral entries again under the new origin.
+//! writes its own ephemeral entries again under the new origin, except those of clients, which may
+//! have moved to another node.
 
 use headcount_cluster::{Origin, WallMs};
 
@@ -16,7 +17,7 @@ use crate::store::register::{Content, Entry, ValueExpiry};
 
 impl Replica {
     /// Marks an origin Gone. Its ephemeral entries are hidden immediately and dropped
-    /// incrementally.
+    /// incrementally, those of its clients after their grace period.
     pub(crate) fn schedule_purge(&mut self, ix: OriginIx, now: WallMs) {
         self.change_status(ix, OriginStatus::Gone, now);
         self.pending_purge.push_back(ix);
@@ -28,9 +29,16 @@ impl Replica {
         while let Some(origin) = self.pending_purge.front().copied() {
             let Some(owner) = self.keyspace.ledger.any_owner(origin) else {
                 self.pending_purge.pop_front();
-                self.origins.mark_purged(origin);
+                if !self.origins.is_in_client_grace(origin) {
+                    self.origins.mark_purged(origin);
+                }
                 continue;
             };
+            if self.origins.has_grace(origin, owner) {
+                // The origin is scheduled again when the grace period ends.
+                self.pending_purge.pop_front();
+                continue;
+            }
             while let Some((slot, entries)) = self.keyspace.ledger.any_location(origin, owner) {
                 if budget == 0 {
                     return;
@@ -56,7 +64,7 @@ impl Replica {
         } else {
             self.keyspace.ledger.owners(old)
         };
-        for owner in owners {
+        for owner in owners.into_iter().filter(|owner| !owner.is_client()) {
             for (key, slot) in self.keyspace.ledger.locations(old, owner) {
                 self.rewrite_owned(old, owner, &key, &slot, now);
             }

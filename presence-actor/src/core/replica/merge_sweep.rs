@@ -144,8 +144,12 @@ impl Sweep<'_> {
                 .is_missing(key, &EntryId::Element(name.origin.0, name.seq, name.index))
     }
 
+    /// Whether the snapshot's lack of an entry means that it was removed. Each node drops the
+    /// entries of a Gone origin's clients when its own grace period ends.
     fn covers(&self, tag: &Tag) -> bool {
-        self.merge.covers(self.origins.name(tag.origin), tag.seq)
+        let origin = self.origins.name(tag.origin);
+        let is_kept = self.origins.has_grace(tag.origin, tag.owner) && self.origins.is_gone(origin);
+        !is_kept && self.merge.covers(origin, tag.seq)
     }
 
     fn origin(&self, tag: &Tag) -> u64 {

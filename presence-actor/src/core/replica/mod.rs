@@ -9,6 +9,8 @@
 //! replica notifies watchers itself, because they see each operation of a command separately.
 
 mod atomic;
+pub(crate) mod client_sessions;
+pub(crate) mod client_writes;
 mod counters;
 mod digests;
 mod edit;
@@ -38,6 +40,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use headcount_cluster::{Hlc, HlcClock, Member, NodeId, Origin, WallMs};
 
+use self::client_sessions::ClientSessions;
 pub use self::persistent_nodes::PERSISTENT_NODES_KEY;
 use self::transaction::TransactionStage;
 use self::write::EarlyErasure;
@@ -47,6 +50,7 @@ use crate::hot_names::HotNames;
 use crate::journal::{Journal, JournalRecord};
 use crate::limits::Limits;
 use crate::origin::Origins;
+use crate::session_numbers::SessionNumbers;
 use crate::store::index_memory::IndexMemory;
 use crate::store::key_state::KeyState;
 use crate::store::keyspace::Keyspace;
@@ -101,7 +105,9 @@ pub struct Replica {
     /// Output for the data file, if this node has one.
     pub(super) journal: Option<Journal>,
     pub(super) freshness: Freshness,
-    last_session: u32,
+    /// The numbers of the sessions in this process.
+    pub(super) sessions: SessionNumbers,
+    pub(super) clients: ClientSessions,
 }
 
 impl Replica {
@@ -137,7 +143,8 @@ impl Replica {
             unfenced: WireVector::new(),
             journal: None,
             freshness: Freshness::Current,
-            last_session: 0,
+            sessions: SessionNumbers::new(Owner::SESSIONS),
+            clients: ClientSessions::default(),
         }
     }
 
@@ -248,10 +255,18 @@ impl Replica {
         )
     }
 
-    /// Allocates a session id that this node has not used before.
+    /// Allocates a session id that is not in use.
     pub(crate) fn open_session(&mut self) -> Owner {
-        self.last_session += 1;
-        Owner::session(self.last_session - 1)
+        Owner(self.sessions.allocate())
+    }
+
+    /// Makes the id of an ended session available again.
+    pub(super) fn release_session(&mut self, session: Owner) {
+        if session.is_client() {
+            self.clients.numbers.release(session.0);
+        } else {
+            self.sessions.release(session.0);
+        }
     }
 
     /// The sequence number of this node's last operation.

@@ -8,9 +8,9 @@ use headcount_cluster::{NodeId, WallMs};
 
 use super::Replica;
 use crate::dot::{OriginIx, Owner};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::presences::Presences;
-use crate::presences::keys::{KEY_PREFIX, parse_field, session_field};
+use crate::presences::keys::{parse_field, session_field};
 use crate::presences::{PresenceRef, Present, TopicCopy};
 use crate::reply::Type;
 use crate::store::register::{Register, VisibleValue};
@@ -25,18 +25,7 @@ impl Replica {
         meta: &[u8],
         now: WallMs,
     ) -> Result<(PresenceRef, Bytes)> {
-        let (bytes, limit) = (
-            topic_key.len() - KEY_PREFIX.len(),
-            self.limits.max_key_bytes.saturating_sub(KEY_PREFIX.len()),
-        );
-        if bytes > limit {
-            return Err(Error::TooLarge {
-                what: "topic",
-                bytes,
-                limit,
-                name: "max_key_bytes",
-            });
-        }
+        self.limits.check_topic_key(topic_key)?;
         // The write consumes this sequence number, so the reference is unique.
         let reference = PresenceRef::new(self.origin(), self.last_seq() + 1);
         let field = session_field(reference, key);
@@ -110,13 +99,18 @@ impl Replica {
         ))
     }
 
-    /// The author and visible metadata of a session's entry.
-    fn visible_meta<'a>(&'a self, register: &'a Register) -> Option<(OriginIx, VisibleValue<'a>)> {
+    /// The author and visible metadata of a session's entry. A client's presence has no author, so
+    /// that it does not change when the client reconnects to another node.
+    fn visible_meta<'a>(
+        &'a self,
+        register: &'a Register,
+    ) -> Option<(Option<OriginIx>, VisibleValue<'a>)> {
         let (tag, ..) = register.winner(&self.origins, |tag| self.origins.is_visible(tag))?;
-        Some((tag.origin, register.view(&self.origins)?))
+        let author = (!tag.owner.is_client()).then_some(tag.origin);
+        Some((author, register.view(&self.origins)?))
     }
 
-    fn node_of(&self, author: OriginIx) -> Option<NodeId> {
-        self.author(self.origins.name(author)).node
+    fn node_of(&self, author: Option<OriginIx>) -> Option<NodeId> {
+        self.author(self.origins.name(author?)).node
     }
 }

@@ -181,6 +181,14 @@ impl Replica {
 
     /// Changes whether an origin's ephemeral entries are visible, and notifies watchers.
     pub(crate) fn change_status(&mut self, ix: OriginIx, status: OriginStatus, now: WallMs) {
+        self.touch_owned_entries(ix, now);
+        self.update_client_grace(ix, status);
+        self.origins.set_status(ix, status);
+        self.notify_watchers(None, now);
+    }
+
+    /// Records for watchers that an origin's ephemeral entries may be about to be hidden or shown.
+    pub(super) fn touch_owned_entries(&mut self, ix: OriginIx, now: WallMs) {
         self.notify_expired(now);
         if !self.keyspace.watches.is_empty() {
             for slot in self.keyspace.ledger.locations_of(ix) {
@@ -189,8 +197,6 @@ impl Replica {
                     .touch_location(&self.keyspace.keys, slot, &self.origins);
             }
         }
-        self.origins.set_status(ix, status);
-        self.notify_watchers(None, now);
     }
 
     /// The next time at which a key expires.

@@ -101,23 +101,29 @@ impl Replica {
             op.stamp = self.clamp_primary_stamp(op.stamp);
             let _ = self.clock.observe(op.stamp, now);
         }
-        let seq = self.append_op(|bytes| codec::append(&op, bytes));
+        self.commit_op(&op, now);
+    }
+
+    /// Numbers, logs and applies a local operation that has its timestamp.
+    #[inline]
+    pub(super) fn commit_op(&mut self, op: &Op<'_>, now: WallMs) {
+        let seq = self.append_op(|bytes| codec::append(op, bytes));
         let erase = self.resolve(self.me, seq, &op.action);
         self.keyspace
-            .apply(&op, &erase, ApplyMode::Full, &self.origins);
+            .apply(op, &erase, ApplyMode::Full, &self.origins);
         if erase
             .dots
             .iter()
             .any(|(origin, seq)| self.origins.get(*origin).applied < *seq)
         {
-            self.defer_erasure(self.me, seq, &op);
+            self.defer_erasure(self.me, seq, op);
         }
         self.publish_applied(
             Dot {
                 origin: self.origin(),
                 seq,
             },
-            &op,
+            op,
             false,
             now,
         );

@@ -2,6 +2,7 @@
 
 mod atomic;
 mod chunking;
+mod client_sessions;
 mod cluster_size;
 mod command_pairs;
 mod commands;
