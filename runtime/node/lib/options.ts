@@ -42,6 +42,8 @@ export interface NodeOptions {
   /** How long a peer may be silent before it is down: 400 ms to 20 s, 3 s by default. A crash is detected sooner. */
   detectionTime?: Time;
   grace?: Time;
+  /** How long a Redis client's ephemeral entries outlast its connection or its node. Default 5 s. */
+  clientGrace?: Time;
   homeRequires?: "any" | "majority";
   voters?: string[];
   /** Enables the server for Redis clients. See `docs/redis-protocol.md`. */
@@ -59,6 +61,9 @@ export interface NodeOptions {
     maxConnections?: number;
     maxUnreadBytes?: Bytes;
     idleTimeout?: Time;
+    livenessTimeout?: Time;
+    maxOwnedEntries?: number;
+    maxPresenceSubscriptions?: number;
   };
   limits?: {
     maxKeyBytes?: Bytes;

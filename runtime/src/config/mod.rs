@@ -109,6 +109,9 @@ pub struct Config {
     /// The time after which a Down node is declared Gone and its ephemeral entries are removed, 1 s
     /// to 7 days. Default 10 min.
     pub grace: Duration,
+    /// How long the ephemeral entries of a Redis client stay visible after it has lost its
+    /// connection or its node, at most 10 min. Should be the same on all nodes. Default 5 s.
+    pub client_grace: Duration,
     /// The condition under which a key's home node executes atomic commands. Must be the same on
     /// all nodes. Default [`HomeRequires::Any`].
     pub home_requires: HomeRequires,
@@ -122,6 +125,7 @@ pub struct Config {
     /// other settings that apply are the name and `limits`.
     pub redis: RedisConfig,
     /// Limits on the node's data and topics. `limits.grace` is overridden by [`Config::grace`],
+    /// `limits.client_grace` by [`Config::client_grace`],
     /// `limits.gossip_interval` by [`Config::gossip_interval`], `limits.home_requires` by
     /// [`Config::home_requires`], `limits.voters` by [`Config::voters`], and `limits.fleet_size` by
     /// [`Config::fleet_size`].
@@ -149,6 +153,7 @@ impl Default for Config {
             gossip_interval: Duration::from_millis(200),
             detection_time: Duration::from_secs(3),
             grace: DEFAULT_GRACE,
+            client_grace: Limits::default().client_grace,
             home_requires: HomeRequires::default(),
             voters: Vec::new(),
             resp: RespConfig::default(),
@@ -341,6 +346,7 @@ impl Config {
         let mut limits = self.limits.clone();
         limits.fleet_size = self.fleet_size;
         limits.grace = self.grace;
+        limits.client_grace = self.client_grace;
         limits.gossip_interval = self.gossip_interval;
         limits.home_requires = self.home_requires;
         limits.is_primary_candidate = self.resp.mode == RespMode::Primary;
@@ -414,6 +420,7 @@ impl Config {
                 self.detection_time != defaults.detection_time,
             ),
             ("grace", self.grace != defaults.grace),
+            ("client_grace", self.client_grace != defaults.client_grace),
             (
                 "home_requires",
                 self.home_requires != defaults.home_requires,

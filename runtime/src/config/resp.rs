@@ -40,6 +40,14 @@ pub struct RespConfig {
     /// The idle time after which a client is disconnected, unless it is subscribed or blocked.
     /// Default zero: never.
     pub idle_timeout: Duration,
+    /// The time within which a connection that owns ephemeral entries must send something, 100 ms
+    /// to 1 day. Default 10 s.
+    pub liveness_timeout: Duration,
+    /// The maximum number of ephemeral entries of one connection. Default 10,000.
+    pub max_owned_entries: usize,
+    /// The maximum number of topics whose joins and leaves one connection subscribes to. Default
+    /// 10,000.
+    pub max_presence_subscriptions: usize,
 }
 
 /// Where the commands of Redis clients are executed.
@@ -78,6 +86,9 @@ impl Default for RespConfig {
             max_connections: 10_000,
             max_unread_bytes: 64 * 1024 * 1024,
             idle_timeout: Duration::ZERO,
+            liveness_timeout: Duration::from_secs(10),
+            max_owned_entries: 10_000,
+            max_presence_subscriptions: 10_000,
         }
     }
 }
@@ -95,6 +106,12 @@ impl fmt::Debug for RespConfig {
             .field("max_connections", &self.max_connections)
             .field("max_unread_bytes", &self.max_unread_bytes)
             .field("idle_timeout", &self.idle_timeout)
+            .field("liveness_timeout", &self.liveness_timeout)
+            .field("max_owned_entries", &self.max_owned_entries)
+            .field(
+                "max_presence_subscriptions",
+                &self.max_presence_subscriptions,
+            )
             .finish()
     }
 }

@@ -103,6 +103,10 @@ pub(super) const SETTINGS: &[Setting] = &[
         field: Field::Duration(|c| &mut c.grace, None),
     },
     Setting {
+        key: "client_grace",
+        field: Field::Duration(|c| &mut c.client_grace, Some((0, 600_000))),
+    },
+    Setting {
         key: "home_requires",
         field: Field::HomeRequires(|c| &mut c.home_requires),
     },
@@ -149,6 +153,18 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting {
         key: "resp.idle_timeout",
         field: Field::Duration(|c| &mut c.resp.idle_timeout, Some((0, 30 * 86_400_000))),
+    },
+    Setting {
+        key: "resp.liveness_timeout",
+        field: Field::Duration(|c| &mut c.resp.liveness_timeout, Some((100, 86_400_000))),
+    },
+    Setting {
+        key: "resp.max_owned_entries",
+        field: Field::Count(|c| &mut c.resp.max_owned_entries, (0, 1_000_000)),
+    },
+    Setting {
+        key: "resp.max_presence_subscriptions",
+        field: Field::Count(|c| &mut c.resp.max_presence_subscriptions, (0, 1_000_000)),
     },
     Setting {
         key: "backend",

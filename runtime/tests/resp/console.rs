@@ -5,8 +5,8 @@ use headcount::RemoteConsole;
 use super::*;
 
 /// The commands that only make sense on a connection that stays open.
-const NEED_CONNECTION: &str = "acl auth client discard exec hello multi reset sentinel \
-                               ssubscribe sunsubscribe unwatch";
+const NEED_CONNECTION: &str = "acl auth client discard exec hello multi reclaim reset sentinel \
+                               ssubscribe sunsubscribe track untrack unwatch";
 
 async fn console(node: &Node) -> RemoteConsole {
     RemoteConsole::connect(&Config::default().cluster, None, node.me().addr.to_string())
@@ -128,6 +128,7 @@ async fn every_command_of_the_table_replies_as_at_the_port_or_asks_for_a_connect
                     "{line}: {reply}"
                 );
             }
+            "owned" => assert!(reply.contains("the prefix OWNED"), "{reply}"),
             "quit" => assert!(reply.contains("SIGTERM"), "{reply}"),
             "flushdb" | "flushall" => assert!(reply.contains("nothing was deleted"), "{reply}"),
             "save" => assert!(reply.contains("data_dir"), "{reply}"),

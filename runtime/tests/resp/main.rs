@@ -7,6 +7,7 @@ mod access;
 mod cluster;
 mod console;
 mod durability;
+mod ephemeral;
 mod large;
 mod lifecycle;
 mod manual;

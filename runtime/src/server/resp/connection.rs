@@ -9,21 +9,25 @@
 //! received are still executed, so a failed read or write does not end the connection until they
 //! have run.
 
+use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use tokio_util::io::poll_read_buf;
 
 use super::CLIENT_TIMEOUT;
 use super::clients::{ClientGuard, DisconnectReason};
 use super::output::LARGE_BYTES;
+use super::ownership::SILENT;
 use super::parser::RequestParser;
 use super::session::Session;
+use super::stream::Stream;
 
 /// The number of read, execute and write rounds before yielding to other connections.
 const MAX_ROUNDS_PER_POLL: usize = 4;
@@ -31,13 +35,10 @@ const MAX_ROUNDS_PER_POLL: usize = 4;
 /// How long the last replies may take to reach a client that keeps sending.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
-
 #[allow(clippy::struct_excessive_bools)] // they are independent of each other
 struct Connection<'a> {
-    stream: &'a mut Box<dyn Stream>,
+    /// Shared with the session, which asks whether the client has closed it.
+    stream: &'a RefCell<Box<dyn Stream>>,
     parser: RequestParser,
     session: Session,
     /// False after end of input, or once the node is leaving.
@@ -62,9 +63,10 @@ enum AbortReason {
 }
 
 /// Serves a client until either side ends the connection.
-pub(super) async fn serve(mut stream: Box<dyn Stream>, guard: ClientGuard) {
+pub(super) async fn serve(stream: Box<dyn Stream>, guard: ClientGuard) {
+    let stream = Rc::new(RefCell::new(stream));
     let mut connection = Connection {
-        stream: &mut stream,
+        stream: &stream,
         parser: RequestParser::default(),
         session: Session::new(&guard),
         is_reading: true,
@@ -74,6 +76,7 @@ pub(super) async fn serve(mut stream: Box<dyn Stream>, guard: ClientGuard) {
         last_active: Instant::now(),
         timer: None,
     };
+    connection.session.ownership.stream = Rc::downgrade(&stream);
     let result = poll_fn(|context| connection.poll(context)).await;
     drop(connection);
     match result {
@@ -85,6 +88,8 @@ pub(super) async fn serve(mut stream: Box<dyn Stream>, guard: ClientGuard) {
     }
     // Closing a socket with unread bytes resets it, and the client might lose the last replies.
     let linger = async {
+        let stream = Rc::into_inner(stream).expect("the session held only a weak reference");
+        let mut stream = stream.into_inner();
         stream.shutdown().await?;
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
     };
@@ -93,6 +98,13 @@ pub(super) async fn serve(mut stream: Box<dyn Stream>, guard: ClientGuard) {
 
 impl Connection<'_> {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), AbortReason>> {
+        if self.is_waiting_for_cluster() {
+            self.session.ownership.record_activity();
+        }
+        self.session
+            .ownership
+            .check()
+            .map_err(AbortReason::Logged)?;
         for _ in 0..MAX_ROUNDS_PER_POLL {
             self.poll_inbox(context)?;
             let has_read = self.read(context);
@@ -100,7 +112,11 @@ impl Connection<'_> {
                 self.abandon_blocked();
             }
             let (has_executed, was_held) = (self.execute(), self.session.is_subscribe_pending());
-            if has_executed | self.session.poll_pending(context) | self.write(context, was_held) {
+            let has_progressed = has_executed | self.session.poll_pending(context);
+            if has_read || has_progressed {
+                self.session.ownership.record_activity();
+            }
+            if has_progressed | self.write(context, was_held) {
                 self.last_active = Instant::now();
             } else if self.is_done() {
                 return Poll::Ready(Ok(()));
@@ -149,7 +165,7 @@ impl Connection<'_> {
             return false;
         }
         let Poll::Ready(read) = poll_read_buf(
-            Pin::new(&mut *self.stream),
+            Pin::new(&mut **self.stream.borrow_mut()),
             context,
             self.parser.read_buffer(),
         ) else {
@@ -208,7 +224,7 @@ impl Connection<'_> {
         let (output, mut has_written) = (&mut self.session.out.output, false);
         while !output.is_empty()
             && let Poll::Ready(sent) =
-                Pin::new(&mut *self.stream).poll_write(context, output.front())?
+                Pin::new(&mut **self.stream.borrow_mut()).poll_write(context, output.front())?
         {
             if sent == 0 {
                 return Err(io::ErrorKind::WriteZero.into());
@@ -217,11 +233,17 @@ impl Connection<'_> {
             has_written = true;
         }
         if has_written || self.needs_flush {
-            self.needs_flush = Pin::new(&mut *self.stream)
+            self.needs_flush = Pin::new(&mut **self.stream.borrow_mut())
                 .poll_flush(context)?
                 .is_pending();
         }
         Ok(has_written)
+    }
+
+    /// Whether a command waits for other nodes. Unlike a blocking command, that is not the client's
+    /// choice, so it does not count towards the liveness timeout.
+    fn is_waiting_for_cluster(&self) -> bool {
+        self.session.is_waiting() && !self.session.client.is_blocked()
     }
 
     fn is_closing(&self) -> bool {
@@ -252,9 +274,16 @@ impl Connection<'_> {
         (!can_idle).then(|| (self.last_active + idle, AbortReason::Silent))
     }
 
+    /// The liveness timeout of a connection that owns ephemeral entries.
+    fn liveness_deadline(&self) -> Option<(Instant, AbortReason)> {
+        let deadline = self.session.ownership.deadline()?;
+        (!self.is_waiting_for_cluster()).then_some((deadline, AbortReason::Logged(SILENT)))
+    }
+
     /// Polls the timeout. The timer is reset when it fires too early, rather than on every command.
     fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<Result<(), AbortReason>> {
-        let Some((deadline, reason)) = self.deadline() else {
+        let deadlines = self.deadline().into_iter().chain(self.liveness_deadline());
+        let Some((deadline, reason)) = deadlines.min_by_key(|(deadline, _)| *deadline) else {
             return Poll::Pending;
         };
         let timer = self

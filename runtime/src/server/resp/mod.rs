@@ -4,7 +4,7 @@
 //! available input, executes the commands in batches with one acquisition of the state lock per
 //! batch, and writes once.
 //!
-//! - `listener`: listeners and TLS; `auth`: authentication
+//! - `listener`: listeners and TLS; `stream`: a client's socket; `auth`: authentication
 //! - `connection`: one client's I/O loop; `clients`: the client registry and pending messages
 //! - `parser`: request parsing; `replies`, `error`, `output`: reply encoding and buffering
 //! - `error_log`: logging of error replies
@@ -13,6 +13,7 @@
 //! - `blocking`: blocking commands other than list pops; `database`: numbered databases
 //! - `commands/`: the command table, and one file per command family; `context`: the command
 //!   context
+//! - `ownership`: a connection's ephemeral entries; `presence_channels`: joins and leaves
 //! - `sorted_index`: indexes of sorted sets
 //! - `console`: execution of table commands for the console
 
@@ -29,11 +30,14 @@ mod error_log;
 mod failover_events;
 mod listener;
 mod output;
+mod ownership;
 mod parser;
+mod presence_channels;
 mod primary;
 mod replies;
 mod session;
 mod sorted_index;
+mod stream;
 mod subscriptions;
 #[cfg(test)]
 mod tests;

@@ -25,6 +25,7 @@ use super::context::{Args, CommandContext, Deferred};
 use super::database::Database;
 use super::error::{ErrorReply, RespResult};
 use super::output::LARGE_BYTES;
+use super::ownership::Ownership;
 use super::parser::{ParseLimits, RequestParser};
 use super::primary::Routing;
 use super::replies::{NullArray, ReplyWriter};
@@ -79,6 +80,7 @@ pub(super) struct Session {
     /// False inside transactions and scripts, and in the console.
     pub(super) can_block: bool,
     pub(super) subscriptions: Subscriptions,
+    pub(super) ownership: Ownership,
     pub(super) deferred: Option<Deferred>,
     /// What the next request waits for, if its last attempt has just found nothing.
     pub(super) blocked: Option<Blocked>,
@@ -186,6 +188,7 @@ impl Session {
             is_primary: false,
             can_block: true,
             subscriptions: Subscriptions::new(server, client),
+            ownership: Ownership::new(server),
             deferred: None,
             blocked: None,
             waiter: None,

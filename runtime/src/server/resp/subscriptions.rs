@@ -14,6 +14,7 @@ use super::ServerState;
 use super::clients::Client;
 use super::context::Args;
 use super::error::RespResult;
+use super::presence_channels::PresenceChannels;
 use super::replies::ReplyWriter;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,6 +29,7 @@ pub(super) struct Subscriptions {
     client: Arc<Client>,
     /// Indexed by [`ChannelKind`], then by the name that the client uses.
     by_kind: [BTreeMap<Box<[u8]>, SubscriptionId>; 3],
+    presence: PresenceChannels,
 }
 
 impl ChannelKind {
@@ -78,6 +80,7 @@ impl Subscriptions {
             server: Arc::clone(server),
             client: Arc::clone(client),
             by_kind: Default::default(),
+            presence: PresenceChannels::default(),
         }
     }
 
@@ -96,6 +99,11 @@ impl Subscriptions {
         names.iter().try_for_each(|name| kind.check(name))?;
         let is_new = |name: &&[u8]| !self.by_kind[kind as usize].contains_key(*name);
         let new: BTreeSet<&[u8]> = names.iter().copied().filter(is_new).collect();
+        let presence = if kind == ChannelKind::Channel {
+            self.presence.start(&self.server, &self.client, &new)?
+        } else {
+            PresenceChannels::default()
+        };
         let topics: Vec<Cow<'_, [u8]>> = new.iter().map(|name| kind.topic(name)).collect();
         let topics: Vec<&[u8]> = topics.iter().map(|topic| &**topic).collect();
         let listener: Arc<dyn MessageListener> = self.client.clone();
@@ -104,6 +112,7 @@ impl Subscriptions {
             .node
             .shared
             .write_topics(|state| state.listen(kind.subscription_kind(), &topics, &listener))?;
+        self.presence.append(presence);
         let mut ids: BTreeMap<&[u8], SubscriptionId> = new.into_iter().zip(ids).collect();
         for name in names {
             self.by_kind[kind as usize].extend(ids.remove(name).map(|id| ((*name).into(), id)));
@@ -162,7 +171,12 @@ impl Subscriptions {
         self.update_client_info();
     }
 
-    fn unregister(&self, kind: ChannelKind, removed: &[(&[u8], SubscriptionId)]) {
+    fn unregister(&mut self, kind: ChannelKind, removed: &[(&[u8], SubscriptionId)]) {
+        if kind == ChannelKind::Channel {
+            for (name, _) in removed {
+                self.presence.remove(name);
+            }
+        }
         for batch in removed.chunks(SLICE_ENTRIES) {
             self.server.node.shared.write_fair(|state, _| {
                 for (name, id) in batch {

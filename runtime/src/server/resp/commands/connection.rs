@@ -141,6 +141,7 @@ pub(super) fn set_read_only(session: &mut Session, is_read_only: bool) -> RespRe
 
 pub(super) fn quit(session: &mut Session, _: Args<'_>) -> RespResult {
     session.is_closed = true;
+    session.ownership.end();
     session.out.put(())
 }
 
@@ -150,6 +151,7 @@ pub(super) fn reset(session: &mut Session, _: Args<'_>) -> RespResult {
     session.reply_mode = ReplyMode::On;
     session.is_select_refused = false;
     session.subscriptions.clear();
+    session.ownership.end();
     set_protocol(session, Protocol::Resp2);
     session.unauthenticated_since = (!session.server.users.allows_anonymous()).then(Instant::now);
     let mut info = session.client.info.lock();

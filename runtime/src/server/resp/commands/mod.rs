@@ -17,6 +17,7 @@ mod arguments;
 mod client;
 mod connection;
 pub(super) mod counters;
+mod ephemeral;
 mod expiry;
 mod hashes;
 mod introspection;

@@ -6,8 +6,8 @@ use super::expiry::TimeUnit::{AtMs, AtSeconds, Ms, Seconds};
 use super::sets::SetOp::{Difference, Intersection, Union};
 use super::sorted_set_ranges::RangeBy::{Rank, Score};
 use super::{
-    CommandFlags, CommandHandler, CommandSpec, KeySpec, client, connection, counters, expiry,
-    hashes, introspection, keys, lists, pops, pubsub, scan, sentinel, server, sets,
+    CommandFlags, CommandHandler, CommandSpec, KeySpec, client, connection, counters, ephemeral,
+    expiry, hashes, introspection, keys, lists, pops, pubsub, scan, sentinel, server, sets,
     sorted_set_ranges, sorted_sets, strings, wait,
 };
 use crate::server::resp::context::{Args, ReadContext, WriteContext};
@@ -224,6 +224,16 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     atomic("zincrby", 4, sorted_sets::zincrby).with(ONE_WRITE),
     atomic("zpopmin", -2, |call, args| pops::zpop(call, args, false)).with(USES_INDEX),
     atomic("zpopmax", -2, |call, args| pops::zpop(call, args, true)).with(USES_INDEX),
+    // Ephemeral entries
+    standalone("owned", -2, ephemeral::owned).with(CONNECTION),
+    standalone("reclaim", -2, ephemeral::reclaim).with(CONNECTION),
+    standalone("track", -4, ephemeral::track)
+        .with(CONNECTION)
+        .with(ANY_DATABASE),
+    standalone("untrack", -3, ephemeral::untrack)
+        .with(CONNECTION)
+        .with(ANY_DATABASE),
+    standalone("presences", 2, ephemeral::presences).with(ANY_DATABASE),
     // Topics
     write("publish", 3, |call, args| {
         pubsub::publish(call, args, Channel)
@@ -283,7 +293,7 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     unlocked("acl", -2, connection::acl)
         .with(LOADING)
         .with(CONNECTION),
-    unlocked("quit", -1, connection::quit)
+    standalone("quit", -1, connection::quit)
         .with(ALWAYS)
         .with(CONNECTION),
     standalone("reset", 1, connection::reset)

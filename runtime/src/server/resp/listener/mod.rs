@@ -17,7 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::unix::UnixSocket;
 use super::clients::Client;
-use super::connection::{Stream, serve};
+use super::connection::serve;
+use super::stream::Stream;
 use super::{CLIENT_TIMEOUT, ServerState};
 use crate::game::lease::Spawner;
 use crate::node::{NodeError, Tls};

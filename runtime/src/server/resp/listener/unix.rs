@@ -15,7 +15,7 @@ mod supported {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     use tokio::net::{UnixListener, UnixStream};
 
-    use crate::server::resp::connection::Stream;
+    use crate::server::resp::stream::Stream;
 
     /// File descriptors reserved for links, HTTP and the embedding program, if the limit is at
     /// least twice this number.
@@ -89,7 +89,7 @@ mod unsupported {
     pub(crate) use std::net::TcpStream as Accepted;
     use std::path::Path;
 
-    use crate::server::resp::connection::Stream;
+    use crate::server::resp::stream::Stream;
 
     pub(crate) enum UnixSocket {}
 

@@ -1,0 +1,125 @@
+//! The session that owns one connection's ephemeral entries.
+//!
+//! A client that gets no reply closes its connection and writes its entries again through another
+//! node. If this node was only paused, it later finds the old commands in its socket, and would
+//! write them over the newer ones. Invariant: no ephemeral write is executed once the client has
+//! closed the connection or has been silent for the liveness timeout.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headcount_cluster::WallMs;
+use headcount_presence::Owner;
+use headcount_presence::core::Replica;
+use headcount_presence::handle::Shared;
+use headcount_presence::internal::ClientSession;
+use tokio::time::Instant;
+
+use super::ServerState;
+use super::error::RespResult;
+use super::stream::WeakStream;
+
+/// Why a silent client is disconnected, for the log.
+pub(super) const SILENT: &str = "owns ephemeral entries and sent nothing (resp.liveness_timeout)";
+
+const LOST: &str = "must write its ephemeral entries again, because this node was declared Gone";
+
+/// Dropping it starts the grace period of the connection's entries.
+pub(super) struct Ownership {
+    shared: Arc<Shared>,
+    liveness_timeout: Duration,
+    /// Opened by the first ephemeral write, with the last time at which the client was active.
+    session: Option<(ClientSession, Instant)>,
+    pub(super) stream: WeakStream,
+}
+
+impl Ownership {
+    pub(super) fn new(server: &ServerState) -> Self {
+        Self {
+            shared: Arc::clone(&server.node.shared),
+            liveness_timeout: server.settings.liveness_timeout,
+            session: None,
+            stream: WeakStream::new(),
+        }
+    }
+
+    /// Writes to the local replica on behalf of the connection's session.
+    pub(super) fn write<T>(
+        &mut self,
+        write: impl FnOnce(&mut Replica, Owner, WallMs) -> RespResult<T>,
+    ) -> RespResult<T> {
+        self.shared.write(|state, now| {
+            // Checked under the lock, because the wait for the lock may be what paused the node.
+            let stream = self.stream.upgrade();
+            if stream.is_some_and(|stream| stream.borrow().is_closed_by_peer()) {
+                return Err(
+                    "ERR the command was not executed, because the client has closed the \
+                     connection that would own the entries; wait for the reply before closing"
+                        .into(),
+                );
+            }
+            let (session, _) = *self
+                .session
+                .get_or_insert_with(|| (state.replica.open_client_session(), Instant::now()));
+            if state.is_session_lost(session) {
+                return Err(format!("ERR this client {LOST}; reconnect first").into());
+            }
+            write(&mut state.replica, session.owner(), now)
+        })
+    }
+
+    /// Removes the connection's entries at once.
+    pub(super) fn end(&mut self) {
+        if let Some((session, _)) = self.session.take() {
+            self.shared
+                .write(|state, now| state.end_session(session.owner(), now));
+        }
+    }
+
+    /// Restarts the liveness timeout.
+    #[inline]
+    pub(super) fn record_activity(&mut self) {
+        if let Some((_, active_at)) = &mut self.session {
+            *active_at = Instant::now();
+        }
+    }
+
+    /// When the connection counts as broken, unless the client sends something.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.session
+            .map(|(_, active_at)| active_at + self.liveness_timeout)
+    }
+
+    /// Fails with the reason if the connection must be closed without executing anything more.
+    #[inline]
+    pub(super) fn check(&mut self) -> Result<(), &'static str> {
+        let Some((session, active_at)) = self.session else {
+            return Ok(());
+        };
+        let (is_lost, entries) = self.shared.read(|state, _| {
+            (
+                state.is_session_lost(session),
+                state.count_owned(session.owner()),
+            )
+        });
+        if is_lost {
+            return Err(LOST);
+        }
+        if active_at.elapsed() >= self.liveness_timeout {
+            if entries > 0 {
+                return Err(SILENT);
+            }
+            self.end();
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Ownership {
+    fn drop(&mut self) {
+        if let Some((session, _)) = self.session {
+            self.shared
+                .write(|state, _| state.replica.disconnect_client(session));
+        }
+    }
+}
