@@ -3,7 +3,7 @@
 //! Set members and hash values are covered. A member written by one command has one owner, and must
 //! be invisible once that owner ends. A member added by several commands has an entry for each, and
 //! is visible while any of the owners lives. A value that was written twice is excluded. An owner
-//! keeps its entries when it takes a new incarnation.
+//! keeps its entries when it takes a new incarnation, except those of its Redis clients.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use headcount_cluster::Origin;
 
 use crate::history::{History, KeyContents, Keys, NodeSample, RequestRecord};
 use crate::model::commands;
-use crate::plan::{ClientRequest, HandleKind};
+use crate::plan::{ClientRequest, FIRST_REDIS_CLIENT, HandleKind};
 
 /// An entry as readers see it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +33,8 @@ pub(super) struct EphemeralEntry<'a> {
     pub(super) request: &'a RequestRecord,
     /// The origin that wrote it, and the later origins of the same process.
     pub(super) owners: Vec<Origin>,
+    /// For the entry of a Redis client, how long it stays visible after its owner was last Up.
+    pub(super) grace_ms: Option<u64>,
     /// Whether no other request wrote the same data, so that seeing the data means seeing this
     /// entry.
     pub(super) is_unique: bool,
@@ -108,6 +110,7 @@ impl EphemeralEntry<'_> {
 /// The ephemeral entries that can be identified unambiguously.
 pub(super) fn entries(history: &History) -> Vec<EphemeralEntry<'_>> {
     let mut found: BTreeMap<VisibleEntry, Vec<EphemeralEntry>> = BTreeMap::new();
+    let client_grace = history.plan.settings.config().client_grace;
     for request in history
         .asked
         .iter()
@@ -117,12 +120,14 @@ pub(super) fn entries(history: &History) -> Vec<EphemeralEntry<'_>> {
             continue;
         };
         for entry in added_entries(request) {
-            let (owners, is_unique) = (history.lineage(process), false);
+            let grace_ms = is_of_redis_client(request).then_some(client_grace.as_millis() as u64);
+            let owners = grace_ms.map_or_else(|| history.lineage(process), |_| vec![process]);
             let owned = EphemeralEntry {
                 entry: entry.clone(),
                 request,
                 owners,
-                is_unique,
+                grace_ms,
+                is_unique: false,
                 contested_at: None,
             };
             found.entry(entry).or_default().push(owned);
@@ -166,6 +171,18 @@ pub(super) fn entries(history: &History) -> Vec<EphemeralEntry<'_>> {
         owned.contested_at = contested_at(history, owned, requests);
     }
     entries
+}
+
+/// Whether a request writes through the session of a Redis client.
+fn is_of_redis_client(request: &RequestRecord) -> bool {
+    request.client >= FIRST_REDIS_CLIENT
+        && matches!(
+            request.ask,
+            ClientRequest::Command {
+                via: HandleKind::Session,
+                ..
+            }
+        )
 }
 
 /// The members and hash values that a request adds.

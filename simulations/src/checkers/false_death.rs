@@ -5,6 +5,11 @@
 //! During faults, a link may be up but slow, so nodes that have not received an entry yet are not
 //! checked. The same applies after the fault phase for as long as data may await retransmission.
 //! Entries that a client tried to remove are not checked.
+//!
+//! A node that shows the entry of a Redis client keeps showing it for `client_grace` after it last
+//! considered the owner Up.
+
+use std::collections::BTreeMap;
 
 use headcount::MemberState;
 use headcount_cluster::Origin;
@@ -56,7 +61,38 @@ pub(super) fn check(history: &History) -> Verdict {
     for process in &history.processes {
         check_grace_period(history, process, &mut verdict);
     }
+    for owned in &owned {
+        check_client_grace(history, owned, &mut verdict);
+    }
     verdict
+}
+
+/// Checks that a Redis client's entry outlasts its owner for the grace period.
+fn check_client_grace(history: &History, owned: &EphemeralEntry, verdict: &mut Verdict) {
+    let Some(grace_ms) = owned.grace_ms.filter(|_| owned.is_unique) else {
+        return;
+    };
+    let mut visibility = VisibilityCache::new(&owned.entry);
+    // For each observer, when it last showed the entry and considered its owner Up.
+    let mut shown_at: BTreeMap<Origin, u64> = BTreeMap::new();
+    for sample in history.samples_before(owned.contested_at.unwrap_or(u64::MAX)) {
+        for (node, observed) in sample.running().filter(|(_, observed)| !observed.paused) {
+            let is_visible = visibility.is_visible(node, observed);
+            if is_visible && owned.has_live_owner(observed) {
+                shown_at.insert(observed.origin, sample.at);
+            } else if let Some(&since) = shown_at.get(&observed.origin)
+                && sample.at < since + grace_ms
+            {
+                verdict.check(is_visible, sample.at, || {
+                    format!(
+                        "n{node} ({}) does not show {:?} of a Redis client, although its grace \
+                         period began no earlier than at {since} ms",
+                        observed.origin, owned.entry
+                    )
+                });
+            }
+        }
+    }
 }
 
 /// Checks that a live node is declared Gone only by a node that has received nothing from it for

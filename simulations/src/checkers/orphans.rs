@@ -3,6 +3,7 @@
 //!
 //! The data layer learns of a membership change slightly later, so a state is checked once it has
 //! lasted for [`PROPAGATION_MS`]. A session's entries are removed everywhere soon after it ends.
+//! Those of a Redis client may outlast their node by `client_grace`.
 //! Once a node has been dead for [`DETECTION_TIMEOUT_MS`], no other node considers it Up.
 
 use std::collections::BTreeMap;
@@ -17,6 +18,10 @@ use crate::history::{History, NodeSample, Process, ProcessEnd, Sample};
 
 /// How long a membership change may take to reach readers on the same node.
 const PROPAGATION_MS: u64 = 200;
+
+/// How many gossip rounds late a client's grace period may end. It is counted in whole rounds, and a
+/// round in which the clock is set back counts as nothing.
+const GRACE_SLACK_ROUNDS: u64 = 4;
 
 /// How long an unpaused node may consider a dead one Up while no link is delayed. Detection takes
 /// about three seconds, or longer if earlier heartbeats were infrequent.
@@ -33,7 +38,9 @@ pub(super) fn check(history: &History) -> Verdict {
         let moments = ownerless
             .entry(owned.owners.clone())
             .or_insert_with(|| ownerless_samples(history, &owned));
-        check_during_run(&owned, moments, &mut verdict);
+        let slack_ms = GRACE_SLACK_ROUNDS * history.plan.settings.gossip_ms;
+        let grace_ms = owned.grace_ms.map_or(0, |grace_ms| grace_ms + slack_ms);
+        check_during_run(&owned, grace_ms, moments, &mut verdict);
         check_final_state(history, &owned, &mut verdict);
     }
     let (stability, unpaused) = (Stability::new(history), unpaused_since(history));
@@ -141,7 +148,12 @@ fn ownerless_samples<'a>(history: &'a History, owned: &EphemeralEntry) -> Vec<Ow
     moments
 }
 
-fn check_during_run(owned: &EphemeralEntry, moments: &[OwnerlessSample], verdict: &mut Verdict) {
+fn check_during_run(
+    owned: &EphemeralEntry,
+    grace_ms: u64,
+    moments: &[OwnerlessSample],
+    verdict: &mut Verdict,
+) {
     let mut visibility = VisibilityCache::new(&owned.entry);
     // Each node's current stretch, and its first sample time after the entry was written.
     let mut current: BTreeMap<usize, (usize, u64)> = BTreeMap::new();
@@ -157,7 +169,7 @@ fn check_during_run(owned: &EphemeralEntry, moments: &[OwnerlessSample], verdict
         if *current_run != run {
             (*current_run, *from) = (run, sample.at);
         }
-        if sample.at >= *from + PROPAGATION_MS {
+        if sample.at >= *from + PROPAGATION_MS + grace_ms {
             verdict.check(!visibility.is_visible(node, observed), sample.at, || {
                 describe_orphan(owned, node, observed, *from)
             });
@@ -184,11 +196,9 @@ fn describe_orphan(
 }
 
 fn check_final_state(history: &History, owned: &EphemeralEntry, verdict: &mut Verdict) {
-    let Some(last) = history
-        .samples
-        .last()
-        .filter(|last| last.at >= history.calm_at + convergence::RECONNECT_TIMEOUT_MS)
-    else {
+    let settled_at =
+        history.calm_at + convergence::RECONNECT_TIMEOUT_MS + owned.grace_ms.unwrap_or(0);
+    let Some(last) = history.samples.last().filter(|last| last.at >= settled_at) else {
         return;
     };
     let is_live = last

@@ -14,7 +14,7 @@ mod validation;
 use serde::{Deserialize, Serialize};
 
 pub use fault::{Fault, FaultKind};
-pub use request::{ClientRequest, HandleKind};
+pub use request::{ClientRequest, FIRST_REDIS_CLIENT, HandleKind};
 pub use settings::{HomeRequires, Settings};
 
 // Names used by releases up to 0.1.2.

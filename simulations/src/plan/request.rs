@@ -4,6 +4,10 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+/// Clients from this number on stand for Redis clients: the entries of their sessions have a grace
+/// period, and a new incarnation of their node does not write them again.
+pub const FIRST_REDIS_CLIENT: u32 = 2_000_000;
+
 /// A client's request to its node: a read, a write or a subscription.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

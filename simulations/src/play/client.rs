@@ -26,7 +26,7 @@ use super::sampling::{full_vector, presence_key};
 use super::watcher::Watcher;
 use crate::history::{KeyContents, ReadyRecord, ReceivedEvent, RequestRecord, WatchedCopy};
 use crate::model::commands;
-use crate::plan::{ClientRequest, HandleKind};
+use crate::plan::{ClientRequest, FIRST_REDIS_CLIENT, HandleKind};
 use crate::stage::{NodeProbe, Stage};
 
 /// How long a write waits for acknowledgements.
@@ -231,6 +231,7 @@ impl Client {
             ClientRequest::Command { via, words } => Box::pin(execute(
                 self.base.clone(),
                 Rc::clone(&self.session),
+                self.id >= FIRST_REDIS_CLIENT,
                 *via,
                 words.clone(),
             )),
@@ -492,6 +493,7 @@ async fn run_recorded<T>(
 async fn execute(
     base: ClusterPresence,
     session: Rc<RefCell<Option<ClusterPresence>>>,
+    is_redis_client: bool,
     via: HandleKind,
     args: String,
 ) -> RequestResult {
@@ -501,7 +503,13 @@ async fn execute(
         HandleKind::Node => base.owned(),
         HandleKind::Session => session
             .borrow_mut()
-            .get_or_insert_with(|| base.session())
+            .get_or_insert_with(|| {
+                if is_redis_client {
+                    base.client_session()
+                } else {
+                    base.session()
+                }
+            })
             .clone(),
         HandleKind::Homed => base.atomic(),
         HandleKind::Peer => base.acknowledged(Ack::Peers(1), ACK_TIMEOUT),

@@ -112,3 +112,26 @@ fn a_member_with_two_owners_must_be_visible_while_either_lives() {
     history.asked.iter_mut().find(is_of_node).unwrap().wrote = None;
     assert!(false_death::check(&history).is_kept());
 }
+
+#[test]
+fn the_entries_of_a_redis_client_must_outlast_its_node_by_the_grace_period_only() {
+    let mut steps = StepList(Vec::new());
+    let client = plan::FIRST_REDIS_CLIENT;
+    steps.command(10_000, client, 2, HandleKind::Session, "SADD own server");
+    let mut plan = leave_plan();
+    plan.steps.splice(..0, steps.0);
+    let real = play(&plan, &mut CoreWorld::of(&plan));
+    assert!(orphans::check(&real).is_kept() && false_death::check(&real).is_kept());
+
+    // The node leaves at 15 s.
+    let mut early = real.clone();
+    for sample in early.samples.iter_mut().filter(|it| it.at > 17_000) {
+        members_mut(node_mut(sample, 0), "own").clear();
+    }
+    assert!(format!("{:?}", false_death::check(&early)).contains("its grace period began"));
+    let mut late = real;
+    for sample in late.samples.iter_mut().filter(|it| it.at > 17_000) {
+        add_member(node_mut(sample, 0), "own", "server");
+    }
+    assert!(format!("{:?}", orphans::check(&late)).contains("none of its owners"));
+}
