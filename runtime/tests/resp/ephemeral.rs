@@ -189,6 +189,16 @@ fn only_a_connection_that_owns_entries_must_keep_sending() {
     assert_eq!(blocked.read_reply(), "closed");
     until_reply(&node, "SCARD free", ":0");
     assert_eq!(finished.call("PING"), "+PONG");
+
+    // A stalled machine may delay a PING too long, and then gets another attempt.
+    until("a client that pings outlives the timeout", || {
+        let mut pinging = connect(&node);
+        pinging.call("OWNED SADD free s3");
+        (0..20).all(|_| {
+            std::thread::sleep(Duration::from_millis(50));
+            pinging.call("PING") == "+PONG"
+        })
+    });
 }
 
 #[test]
