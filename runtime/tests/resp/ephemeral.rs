@@ -314,10 +314,10 @@ fn a_paused_node_does_not_execute_the_writes_of_a_client_that_gave_up() {
     let (resume, resumed) = mpsc::channel();
     let (pause, paused) = mpsc::channel();
     let presence = node.presence();
-    let pauser = std::thread::spawn(move || {
+    let lock_holder = std::thread::spawn(move || {
         presence.shared().write(|_, _| {
             pause.send(()).unwrap();
-            resumed.recv().unwrap()
+            resumed.recv().unwrap();
         });
     });
     paused.recv().unwrap();
@@ -325,7 +325,7 @@ fn a_paused_node_does_not_execute_the_writes_of_a_client_that_gave_up() {
     new.send("RECLAIM SADD free s2\r\nTRACK room alice s2\r\n");
     drop((old, new));
     resume.send(()).unwrap();
-    pauser.join().unwrap();
+    lock_holder.join().unwrap();
     until("all four are refused", || {
         node.stats().presence.resp_refused == 4
     });
