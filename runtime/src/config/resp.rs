@@ -43,6 +43,14 @@ pub struct RespConfig {
     /// The time after which a Lua script is stopped, 1 ms to 10 s. The node serves nobody else while
     /// a script runs. Default 500 ms.
     pub script_timeout: Duration,
+    /// The time within which a connection that owns ephemeral entries must send something, 100 ms
+    /// to 1 day. Default 10 s.
+    pub liveness_timeout: Duration,
+    /// The maximum number of ephemeral entries of one connection. Default 10,000.
+    pub max_owned_entries: usize,
+    /// The maximum number of topics whose joins and leaves one connection subscribes to. Default
+    /// 10,000.
+    pub max_presence_subscriptions: usize,
 }
 
 /// Where the commands of Redis clients are executed.
@@ -82,6 +90,9 @@ impl Default for RespConfig {
             max_unread_bytes: 64 * 1024 * 1024,
             idle_timeout: Duration::ZERO,
             script_timeout: Duration::from_millis(500),
+            liveness_timeout: Duration::from_secs(10),
+            max_owned_entries: 10_000,
+            max_presence_subscriptions: 10_000,
         }
     }
 }
@@ -100,6 +111,12 @@ impl fmt::Debug for RespConfig {
             .field("max_unread_bytes", &self.max_unread_bytes)
             .field("idle_timeout", &self.idle_timeout)
             .field("script_timeout", &self.script_timeout)
+            .field("liveness_timeout", &self.liveness_timeout)
+            .field("max_owned_entries", &self.max_owned_entries)
+            .field(
+                "max_presence_subscriptions",
+                &self.max_presence_subscriptions,
+            )
             .finish()
     }
 }

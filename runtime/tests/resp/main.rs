@@ -8,6 +8,7 @@ mod cluster;
 mod console;
 mod databases;
 mod durability;
+mod ephemeral;
 mod large;
 mod lifecycle;
 mod manual;

@@ -4,7 +4,8 @@
 //! available input, executes the commands in batches with one acquisition of the state lock per
 //! batch, and writes once.
 //!
-//! - `listener`: listeners and TLS; `simulated`: connections in a simulation; `auth`: authentication
+//! - `listener`: listeners and TLS; `stream`: a client's socket; `simulated`: connections in a
+//!   simulation; `auth`: authentication
 //! - `connection`: one client's I/O loop; `clients`: the client registry and pending messages
 //! - `parser`: request parsing; `replies`, `error`, `output`: reply encoding and buffering
 //! - `error_log`: logging of error replies
@@ -15,6 +16,7 @@
 //! - `commands/`: the command table, and one file per command family; `context`: the command
 //!   context
 //! - `scripting/`: Lua scripts
+//! - `ownership`: a connection's ephemeral entries; `presence_channels`: joins and leaves
 //! - `sorted_index`: indexes of sorted sets
 //! - `console`: execution of table commands for the console
 
@@ -32,7 +34,9 @@ mod failover_events;
 mod listener;
 mod notifications;
 mod output;
+mod ownership;
 mod parser;
+mod presence_channels;
 mod primary;
 mod replies;
 #[cfg(feature = "lua")]
@@ -41,6 +45,7 @@ mod session;
 mod simulated;
 mod slowlog;
 mod sorted_index;
+mod stream;
 mod subscriptions;
 #[cfg(test)]
 mod tests;

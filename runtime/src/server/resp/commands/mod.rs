@@ -19,6 +19,7 @@ mod client;
 mod config;
 mod connection;
 pub(super) mod counters;
+mod ephemeral;
 mod expiry;
 mod floats;
 mod hashes;

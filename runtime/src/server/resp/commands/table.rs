@@ -8,8 +8,8 @@ use super::sets::SetOp::{Difference, Intersection, Union};
 use super::sorted_set_ranges::RangeBy::{Lex, Rank, Score};
 use super::{
     CommandFlags, CommandHandler, CommandSpec, KeySpec, client, config, connection, counters,
-    expiry, hashes, introspection, keys, lists, pops, pubsub, scan, sentinel, server, sets,
-    sorted_set_ranges, sorted_sets, streams, strings, wait,
+    ephemeral, expiry, hashes, introspection, keys, lists, pops, pubsub, scan, sentinel, server,
+    sets, sorted_set_ranges, sorted_sets, streams, strings, wait,
 };
 use super::{floats, multi_key, primary_pops, sorted_set_operations, sorted_set_type};
 use crate::server::resp::context::{Args, ReadContext, WriteContext};
@@ -357,6 +357,16 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     })
     .with(SLOW)
     .keys_after_count(2),
+    // Ephemeral entries
+    standalone("owned", -2, ephemeral::owned).with(CONNECTION),
+    standalone("reclaim", -2, ephemeral::reclaim).with(CONNECTION),
+    standalone("track", -4, ephemeral::track)
+        .with(CONNECTION)
+        .with(ANY_DATABASE),
+    standalone("untrack", -3, ephemeral::untrack)
+        .with(CONNECTION)
+        .with(ANY_DATABASE),
+    standalone("presences", 2, ephemeral::presences).with(ANY_DATABASE),
     // Topics
     write("publish", 3, |call, args| {
         pubsub::publish(call, args, Channel)
@@ -427,7 +437,7 @@ pub(in crate::server::resp) static COMMANDS: &[CommandSpec] = &[
     unlocked("acl", -2, connection::acl)
         .with(LOADING)
         .with(CONNECTION),
-    unlocked("quit", -1, connection::quit)
+    standalone("quit", -1, connection::quit)
         .with(ALWAYS)
         .with(CONNECTION),
     standalone("reset", 1, connection::reset)
