@@ -254,3 +254,16 @@ fn move_and_copy_take_a_key_with_its_expiry_to_another_database() {
         GET a -> "1""#,
     );
 }
+
+#[test]
+fn ephemeral_entries_are_in_the_selected_database() {
+    assert_replies(
+        &mut connect(&single_node()),
+        "SELECT 2 -> +OK
+        OWNED SADD s a b -> :2
+        OWNED SREM s a -> :1
+        SCARD s -> :1
+        SELECT 0 -> +OK
+        SCARD s -> :0",
+    );
+}

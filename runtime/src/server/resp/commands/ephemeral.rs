@@ -138,6 +138,7 @@ fn write_key(
     let [key, rest @ ..] = args else {
         return Err(ErrorReply::wrong_arity(name));
     };
+    let key = &*session.database.stored_key(key);
     let is_zadd_option = |arg: &[u8]| {
         let option = Lowercase::new(arg);
         matches!(option.as_str(), "nx" | "xx" | "gt" | "lt" | "ch" | "incr")
@@ -223,7 +224,8 @@ fn remove_from_key(session: &mut Session, name: &str, args: Args<'_>) -> RespRes
         return Err(ErrorReply::wrong_arity(name));
     }
     super::arguments::check_arg_count(&args[1..], session.server.limits.max_arguments)?;
-    remove(session, args[0], &slots)
+    let key = session.database.stored_key(args[0]);
+    remove(session, &key, &slots)
 }
 
 /// Removes those slots that the connection owns, and replies with their number.
