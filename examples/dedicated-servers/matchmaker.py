@@ -10,6 +10,6 @@ def allocate(client: redis.Redis, match: str) -> str | None:
     while (server := client.spop("free")) is not None:
         # A server that reconnects before it has learned of its match adds itself to `free` again, so the set only
         # offers candidates. SET NX decides.
-        if client.set(f"match-of:{server}", match, nx=True, ex=MAX_MATCH_SECONDS):
+        if client.set(f"match-of:{server!s}", match, nx=True, ex=MAX_MATCH_SECONDS):
             return str(server)
     return None

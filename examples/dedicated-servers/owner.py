@@ -10,6 +10,7 @@ from typing import Any
 import redis
 
 Command = tuple[str, ...]
+log = logging.getLogger(__name__)
 
 
 class Owner:
@@ -35,7 +36,7 @@ class Owner:
                 self.connection = None
                 if isinstance(error, redis.ResponseError):
                     raise
-                logging.warning("reconnecting: %s", error)
+                log.warning("reconnecting: %s", error)
                 time.sleep(random.uniform(0, 0.2))
 
     def send(self, commands: list[Command]) -> list[Any]:

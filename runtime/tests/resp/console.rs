@@ -38,6 +38,12 @@ fn sample(name: &str, arity: i64) -> String {
         "zunion" | "zinter" | "zdiff" | "zintercard" => "1 hash",
         "zlexcount" | "zrangebylex" => "hash - +",
         "zrevrangebylex" => "hash + -",
+        "xadd" => "stream 1-1 f v",
+        "xlen" => "stream",
+        "xrange" | "xrevrange" => "none - +",
+        "xread" => "STREAMS none 0",
+        "xtrim" => "stream MAXLEN 5",
+        "xdel" => "stream 9-9",
         "delex" => "string IFEQ 1",
         "scan" => "0 MATCH string COUNT 100",
         "hscan" | "zscan" => "hash 0",
@@ -108,7 +114,7 @@ async fn every_command_of_the_table_replies_as_at_the_port_or_asks_for_a_connect
         let name = about[0].clone().text();
         let line = sample(&name, about[1].to_string()[1..].parse().unwrap());
         for setup in [
-            "DEL string hash set list",
+            "DEL string hash set list stream",
             "SET string 1",
             "HSET hash 1 1",
             "SADD set 1",
@@ -133,6 +139,7 @@ async fn every_command_of_the_table_replies_as_at_the_port_or_asks_for_a_connect
                 );
             }
             "owned" => assert!(reply.contains("the prefix OWNED"), "{reply}"),
+            "xinfo" => assert!(reply.contains("supports XINFO STREAM"), "{reply}"),
             "quit" => assert!(reply.contains("SIGTERM"), "{reply}"),
             "flushdb" | "flushall" => assert!(reply.contains("nothing was deleted"), "{reply}"),
             "save" => assert!(reply.contains("data_dir"), "{reply}"),

@@ -354,6 +354,7 @@ fn a_node_that_was_declared_gone_disconnects_the_owners_of_entries() {
 #[test]
 fn two_thousand_clients_reconnect_at_once_and_no_node_is_marked_down() {
     const CLIENTS: usize = 2000;
+    let _exclusive = MANY_SOCKETS.lock();
     let [a, b] = cluster(|_| {});
     let write_all = |node: &Node, prefix: &str| {
         let mut clients: Vec<Client> = (0..CLIENTS).map(|_| connect(node)).collect();

@@ -23,6 +23,7 @@ fn a_client_may_send_a_whole_pipeline_before_it_reads() {
 #[test]
 fn thousands_of_subscribers_receive_a_message_and_leak_nothing() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let _exclusive = MANY_SOCKETS.lock();
     let node = single_node();
     let max_files = getrlimit(Resource::Nofile)
         .maximum

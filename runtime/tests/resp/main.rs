@@ -32,6 +32,9 @@ use headcount::{Config, Node, NodeBuilder, NodeError};
 
 use self::wire::{Client, DEADLINE};
 
+/// Held by the tests that open thousands of sockets, which together exceed the file limit.
+static MANY_SOCKETS: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+
 fn try_start(name: &str, change: impl FnOnce(&mut Config)) -> Result<Node, NodeError> {
     let mut config = Config::default();
     (config.name, config.listen) = (Some(name.to_owned()), "127.0.0.1:0".to_owned());

@@ -342,3 +342,10 @@ fn the_scripts_of_a_transaction_share_a_time_limit() {
             .all(|reply| reply.to_string().starts_with('-'))
     );
 }
+
+#[test]
+fn a_read_only_script_may_read_a_stream() {
+    let (_node, mut client) = one_node();
+    let script = "return redis.call('XREAD', 'STREAMS', 's', '0')";
+    assert_eq!(call(&mut client, &["EVAL_RO", script, "0"]), "$-1");
+}

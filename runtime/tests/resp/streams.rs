@@ -198,3 +198,19 @@ fn readers_skip_no_entry_while_a_home_node_leaves() {
         }
     });
 }
+
+#[test]
+fn errors_name_a_stream_as_its_client_does() {
+    let node = single_node();
+    let mut client = connect(&node);
+    for line in ["SELECT 3", "XADD s * f v", "SET k v"] {
+        client.call(line);
+    }
+    for line in ["LPOP s", "XLEN k"] {
+        let error = client.call(line);
+        assert!(
+            error.starts_with("-WRONGTYPE") && !error.contains("headcount:db"),
+            "{error}"
+        );
+    }
+}

@@ -47,7 +47,10 @@ impl ErrorReply {
 
 impl From<Error> for ErrorReply {
     fn from(mut error: Error) -> Self {
-        if let Error::WrongType { key, .. } = &mut error {
+        if let Error::WrongType { key, .. }
+        | Error::ForeignType { key, .. }
+        | Error::NotAStream { key, .. } = &mut error
+        {
             *key = key.slice(key.len() - Database::name_of(key).len()..);
         }
         error.to_string().into()

@@ -181,6 +181,7 @@ pub(super) fn xread(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let request = ReadRequest::parse(args)?;
     check_arg_count(request.keys, call.server.limits.max_arguments)?;
     let mut found = Vec::new();
+    let mut found_bytes = 0;
     let mut resolved_ids = Vec::new();
     for (index, (key, id)) in request.keys.iter().zip(request.ids).enumerate() {
         let stream = call.state.stream(key, call.now)?;
@@ -196,6 +197,9 @@ pub(super) fn xread(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         if let (Some(stream), Some(start)) = (stream, after.next()) {
             let entries = stream.range(start..=StreamId::MAX).take(request.count);
             let entries: Vec<_> = entries.collect();
+            // A short command can name one long stream thousands of times.
+            found_bytes += size_of_val(&entries[..]);
+            call.out.check_size(found_bytes)?;
             if !entries.is_empty() {
                 found.push((call.database.client_key(key), entries));
             }

@@ -78,7 +78,9 @@ impl<'a> Host<'a> {
             .split_first()
             .ok_or("ERR Please specify at least one argument for this redis lib call")?;
         let command = resolve(name, args)?;
-        if matches!(command.handler, CommandHandler::Write(_)) && !command.name.starts_with("wait")
+        if matches!(command.handler, CommandHandler::Write(_))
+            && !command.is_read_only()
+            && !command.name.starts_with("wait")
         {
             self.admit_write(line.bytes.len())?;
         }
