@@ -6,19 +6,13 @@ import type { IRoomCache, MatchMakerDriver, SortOptions } from "@colyseus/core" 
 import type { HeadcountError } from "../errors.js";
 import type { Node } from "../node.js";
 import type { Presence } from "../presence.js";
-import { parseListing, serializeListing } from "./listing.js";
-import { type Conditions, matches, comparator } from "./query.js";
+import { claim, claimKey } from "./claim.js";
+import { type IndexEntry, ListingIndex } from "./listing-index.js";
+import { type Listing, ROOMS_KEY, parseListing, serializeListing } from "./listing.js";
+import { notifyLobbies } from "./lobby.js";
+import { type Conditions, comparator, matcher } from "./query.js";
+import type { SharedState } from "./shared.js";
 import { warn } from "./warnings.js";
-
-/** The hash that lists all rooms. Its fields are ephemeral, so a process's rooms are removed with it. */
-const ROOMS_KEY = "headcount:colyseus:rooms";
-
-/**
- * The key that decides which process owns a new room. It is short-lived: only two processes that handle the same
- * request claim the same room, within seconds of each other.
- */
-const claimKey = (roomId: string): string => `headcount:colyseus:claim:${roomId}`;
-const CLAIM_TTL_SECONDS = 10; // seconds
 
 /**
  * Timeout for the home node's reply to a claim. Failover after a crash takes seconds, but players waiting for the room
@@ -42,6 +36,16 @@ const isUnconfirmed = (error: HeadcountError): boolean => error.outcome === "unc
 interface NodeProvider {
   node: Promise<Node>;
   shutdown(): Promise<void>;
+  /** @internal */
+  shared?: SharedState;
+}
+
+/** What a write of a listing needs. */
+interface Handles {
+  index: ListingIndex;
+  presence: Presence;
+  /** Handles that wait for replication to all processes. */
+  acknowledged: { shared: Presence; owned: Presence };
 }
 
 /**
@@ -52,13 +56,11 @@ interface NodeProvider {
  */
 export class HeadcountDriver implements MatchMakerDriver {
   readonly #provider: NodeProvider;
-  /** Parsed listings from the last read, with their JSON text. Most are unchanged at the next read. */
-  #cache = new Map<string, { text: string; room: IRoomCache }>();
   /** The rooms of this process, from when Colyseus records them until it removes them. */
   readonly #rooms = new Map<string, IRoomCache>();
   /** Rooms that an update must not list, because another process may own them or they were removed. */
   readonly #unlisted = new WeakSet<IRoomCache>();
-  #acknowledged?: Promise<Presence>;
+  #handles?: Promise<Handles>;
   #checkTimer: NodeJS.Timeout | undefined;
   #isShutDown = false;
 
@@ -66,57 +68,53 @@ export class HeadcountDriver implements MatchMakerDriver {
     this.#provider = presence;
   }
 
-  async #presence(): Promise<Presence> {
-    return (await this.#provider.node).presence;
+  #open(): Promise<Handles> {
+    return (this.#handles ??= this.#provider.node.then(async ({ presence }) => {
+      const index = await ListingIndex.open(presence);
+      if (this.#provider.shared) notifyLobbies(index, presence, this.#provider.shared.topics);
+      const acknowledged = (handle: Presence): Presence => handle.acknowledged("all", REPLICATION_TIMEOUT_MS);
+      return { index, presence, acknowledged: { shared: acknowledged(presence), owned: acknowledged(presence.owned()) } };
+    }));
   }
 
   async boot(): Promise<void> {
-    await this.#provider.node;
+    await this.#open();
   }
 
-  async #readAll(): Promise<{ text: string; room: IRoomCache }[]> {
-    const texts = Object.entries(await (await this.#presence()).hgetall(ROOMS_KEY));
-    const cache = this.#cache;
-    this.#cache = new Map(
-      texts.map(([roomId, text]) => {
-        const cached = cache.get(roomId);
-        return [roomId, cached?.text === text ? cached : { text, room: parseListing(text) }];
-      }),
-    );
-    return [...this.#cache.values()];
+  /** @internal */
+  async listings(): Promise<ListingIndex> {
+    return (await this.#open()).index;
   }
 
   async #readOne(roomId: string): Promise<IRoomCache | undefined> {
-    const text = await (await this.#presence()).hget(ROOMS_KEY, roomId);
-    return text === null ? undefined : parseListing(text);
+    const entry = (await this.#open()).index.read(roomId);
+    return entry && parseListing(entry.text);
   }
 
   async has(roomId: string): Promise<boolean> {
-    return (await this.#presence()).hexists(ROOMS_KEY, roomId);
+    return (await this.#open()).presence.hexists(ROOMS_KEY, roomId);
   }
 
-  /** Returns the JSON text of each matching room. Each caller parses its own copy, because it may mutate the rooms. */
-  async #find(conditions: Conditions, sortOptions?: SortOptions): Promise<string[]> {
-    const found = (await this.#readAll()).filter(({ room }) => matches(room, conditions));
-    if (sortOptions) {
-      const sort = comparator(sortOptions);
-      found.sort((a, b) => sort(a.room, b.room));
-    }
-    return found.map(({ text }) => text);
+  /** Returns the matching listings. Each caller parses its own copy from the text, because it may mutate the rooms. */
+  async #find(conditions: Conditions): Promise<IndexEntry[]> {
+    const { index } = await this.#open();
+    const { roomId } = conditions;
+    const matches = matcher(conditions);
+    const found = [];
+    for (const entry of typeof roomId === "string" ? [index.read(roomId)] : await index.all()) if (entry && matches(entry.room)) found.push(entry);
+    return found;
   }
 
   async query<Room>(conditions: Conditions, sortOptions?: SortOptions): Promise<Room[]> {
-    return (await this.#find(conditions, sortOptions)).map((text) => parseListing(text) as Room);
+    const compare = comparator(sortOptions ?? {});
+    return (await this.#find(conditions)).sort((a, b) => compare(a.room, b.room)).map(({ text }) => parseListing(text) as Room);
   }
 
   async findOne<Room>(conditions: Conditions, sortOptions?: SortOptions): Promise<Room> {
-    const { roomId } = conditions;
-    if (typeof roomId === "string") {
-      const room = await this.#readOne(roomId);
-      return (room && matches(room, conditions) ? room : undefined) as Room;
-    }
-    const [first] = await this.#find(conditions, sortOptions);
-    return (first === undefined ? undefined : parseListing(first)) as Room;
+    const compare = comparator(sortOptions ?? {});
+    let first: IndexEntry | undefined;
+    for (const entry of await this.#find(conditions)) if (!first || compare(entry.room, first.room) < 0) first = entry;
+    return (first && parseListing(first.text)) as Room;
   }
 
   async findByIds(roomIds: string[]): Promise<Map<string, IRoomCache>> {
@@ -140,9 +138,9 @@ export class HeadcountDriver implements MatchMakerDriver {
 
   /** Claims a room id. Resolves with `false` only if the home node reports in time that another process has it. */
   async #claim(roomId: string): Promise<boolean> {
-    const presence = await this.#presence();
+    const node = await this.#provider.node;
     let isLate = false;
-    const claimed = presence.setNx(claimKey(roomId), "", CLAIM_TTL_SECONDS).then(
+    const claimed = claim(node, roomId).then(
       (isFirst) => {
         if (!isFirst && isLate) warn(`two processes created the room ${roomId}, because the home node of its claim replied too late`);
         return isFirst;
@@ -163,8 +161,7 @@ export class HeadcountDriver implements MatchMakerDriver {
     this.#rooms.set(roomId, room);
     this.#checkTimer ??= setInterval(() => void this.#restoreListings(), CHECK_INTERVAL_MS).unref();
     try {
-      this.#acknowledged ??= this.#presence().then((presence) => presence.owned().acknowledged("all", REPLICATION_TIMEOUT_MS));
-      await this.#write(await this.#acknowledged, room);
+      await this.#write(room, true);
     } catch (error) {
       if (isUnconfirmed(error as HeadcountError)) return;
       if (this.#rooms.get(roomId) === room) this.#rooms.delete(roomId);
@@ -172,16 +169,29 @@ export class HeadcountDriver implements MatchMakerDriver {
     }
   }
 
-  async #write(presence: Presence, room: IRoomCache): Promise<boolean> {
+  async #write(room: Listing, waitsForReplication: boolean): Promise<boolean> {
+    const { index, presence, acknowledged } = await this.#open();
+    const { roomId } = room;
     if (this.#unlisted.has(room)) return false;
-    await presence.hset(ROOMS_KEY, room.roomId, serializeListing(room));
+    const { shared, owned } = waitsForReplication ? acknowledged : { shared: presence, owned: presence.owned() };
+    const written = (room.durable ? shared : owned).hset(ROOMS_KEY, roomId, serializeListing(room));
+    // The next query must see the write even if nobody awaits it.
+    try {
+      index.read(roomId);
+    } finally {
+      await written;
+    }
     return true;
   }
 
   /** Restores listings that another process removed because it took this one for dead while it was only paused. */
   async #restoreListings(): Promise<void> {
+    if (this.#rooms.size === 0) return;
     try {
-      for (const room of this.#rooms.values()) if (!(await this.has(room.roomId))) await this.persist(room);
+      const { index } = await this.#open();
+      // Fails if the node has stopped, which ends these checks.
+      await index.all();
+      for (const [roomId, room] of this.#rooms) if (!index.peek(roomId) && !(await this.has(roomId))) await this.persist(room);
     } catch (error) {
       clearInterval(this.#checkTimer);
       this.#checkTimer = undefined;
@@ -202,7 +212,7 @@ export class HeadcountDriver implements MatchMakerDriver {
       return true;
     }
     try {
-      return await this.#write((await this.#presence()).owned(), room);
+      return await this.#write(room, false);
     } catch (error) {
       return this.#warn(`could not update the listing of the room ${room.roomId}`, error);
     }
@@ -224,8 +234,12 @@ export class HeadcountDriver implements MatchMakerDriver {
     // A room that is disposed before it is recorded has no id.
     if (!roomId) return false;
     try {
-      const presence = await this.#presence();
+      const { index, presence } = await this.#open();
+      const listed = index.read(roomId)?.room;
+      const hasMoved = room && listed?.durable && listed.processId !== room.processId;
+      if (hasMoved) return false;
       const removed = await presence.hdel(ROOMS_KEY, roomId);
+      index.read(roomId);
       await presence.del(claimKey(roomId));
       return removed > 0;
     } catch (error) {
@@ -233,19 +247,21 @@ export class HeadcountDriver implements MatchMakerDriver {
     }
   }
 
+  /** Removes the listings of a process that has failed or is leaving. Its durable rooms stay listed while they move. */
   async cleanup(processId: string): Promise<void> {
-    const rooms = await this.query<IRoomCache>({ processId });
-    await Promise.all(rooms.map((room) => this.remove(room.roomId)));
+    const rooms = (await this.#find({ processId })).filter(({ room }) => !room.durable);
+    await Promise.all(rooms.map(({ room }) => this.remove(room.roomId)));
   }
 
   async clear(): Promise<void> {
-    await Promise.all((await this.#readAll()).map(({ room }) => this.remove(room.roomId)));
+    await Promise.all((await this.#find({})).map(({ room }) => this.remove(room.roomId)));
   }
 
   /** Shuts down the presence too: Colyseus awaits its driver before exiting, but not its presence. */
   shutdown(): Promise<void> {
     this.#isShutDown = true;
     clearInterval(this.#checkTimer);
+    this.#handles?.then(({ index }) => index.close()).catch(() => undefined);
     return this.#provider.shutdown();
   }
 }

@@ -8,7 +8,7 @@ import { fastPaths } from "../native.js";
 import type { Node, NodeSource } from "../node.js";
 import type { Data } from "../presence.js";
 import { isReplyTopic } from "./ipc.js";
-import { SharedState } from "./shared.js";
+import { PROCESSES_KEY, SharedState } from "./shared.js";
 import type { Callback } from "./topics.js";
 
 /** The values that the Redis client of `RedisPresence` accepts. */
@@ -18,7 +18,7 @@ const toData = (value: Value): Data => (typeof value === "boolean" || typeof val
 const toDataList = (values: (Value | Value[])[]): Data[] => values.flat().map(toData);
 
 /** Whether Colyseus stores per-process data in this hash. Such fields are ephemeral: they go with the process. */
-const isPerProcessKey = (key: unknown): boolean => key === "roomcount" || (typeof key === "string" && key.startsWith("colyseus:user-rooms:"));
+const isPerProcessKey = (key: unknown): boolean => key === PROCESSES_KEY || (typeof key === "string" && key.startsWith("colyseus:user-rooms:"));
 
 /** Whether Colyseus uses this key to count concurrent requests for the same room. */
 const isRequestCountKey = (key: string): boolean => /^ch:/.test(key);
@@ -41,7 +41,8 @@ export class HeadcountPresence implements ColyseusPresence {
   protected readonly subscriptions = new EventEmitter();
   // Holds all mutable state, because each room uses an object that inherits from this one. A `#field` would throw on
   // that object, and an assignment would affect only that object.
-  private readonly shared: SharedState;
+  /** @internal */
+  readonly shared: SharedState;
 
   /** Starts a node with these options, or uses an existing node, which the caller must then shut down. */
   constructor(source: NodeSource = {}) {
@@ -135,6 +136,7 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   hset(key: string, field: string, value: Value): Promise<boolean> {
+    if (key === PROCESSES_KEY) this.shared.noteProcessId(field);
     if (isPerProcessKey(key)) return this.shared.run(["hset", key], async (presence) => presence.owned().hset(key, field, toData(value)));
     return this.shared.runNow("hset", key, ({ handle }) => fastPaths.hset(handle, key, field, toData(value)));
   }

@@ -9,8 +9,10 @@ function field(room: IRoomCache, name: string): unknown {
   return metadata && Object.hasOwn(metadata, name) ? metadata[name] : undefined;
 }
 
-export function matches(room: IRoomCache, conditions: Conditions): boolean {
-  return Object.entries(conditions).every(([name, value]) => field(room, name) === value);
+export function matcher(conditions: Conditions): (room: IRoomCache) => boolean {
+  // Colyseus puts the application's own filters last. They reject the most rooms, so they are tested first.
+  const fields = Object.entries(conditions).reverse();
+  return (room) => fields.every(([name, value]) => field(room, name) === value);
 }
 
 export function comparator(options: SortOptions): (a: IRoomCache, b: IRoomCache) => number {

@@ -1,12 +1,16 @@
 // State shared by the presences of all rooms: the node, the subscriptions, and the reporting of failed calls.
-import type { EventEmitter } from "node:events";
+import { EventEmitter } from "node:events";
 
 import type { HeadcountError } from "../errors.js";
-import { type Node, type NodeSource, resolveNode } from "../node.js";
+import type { Node, NodeSource } from "../node.js";
 import type { Presence } from "../presence.js";
+import { resolveReloadedNode } from "./hot-reload.js";
 import { RequestCounter } from "./request-counter.js";
 import { Topics } from "./topics.js";
 import { warn } from "./warnings.js";
+
+/** The hash in which each Colyseus process records its load, under its process id. */
+export const PROCESSES_KEY = "roomcount";
 
 /** A method, and the keys that it was called with. */
 type Call = [method: string, ...keys: unknown[]];
@@ -19,13 +23,15 @@ export class SharedState {
   readonly node: Promise<Node>;
   readonly topics: Topics;
   readonly requestCounter: RequestCounter;
+  readonly events = new EventEmitter<{ processId: [processId: string]; shutdown: [] }>();
+  #processId: string | undefined;
   readonly #ownsNode: boolean;
   /** Set once the node is ready. */
   #presence?: Presence;
   #isShutDown = false;
 
   constructor(source: NodeSource, callbacks: EventEmitter) {
-    const { node, ownsNode } = resolveNode(source);
+    const { node, ownsNode } = resolveReloadedNode(source);
     this.#ownsNode = ownsNode;
     this.node = this.#open(node);
     this.topics = new Topics(callbacks, () => this.#getPresence());
@@ -37,6 +43,20 @@ export class SharedState {
     await node.ready();
     this.#presence = node.presence;
     return node;
+  }
+
+  /**
+   * Colyseus' id for this process, known once the process accepts rooms. It is taken from Colyseus' calls, because
+   * importing `matchMaker` could load a different copy of Colyseus than the application's.
+   */
+  get processId(): string | undefined {
+    return this.#processId;
+  }
+
+  noteProcessId(processId: string): void {
+    if (this.#processId !== undefined) return;
+    this.#processId = processId;
+    this.events.emit("processId", processId);
   }
 
   async #getPresence(): Promise<Presence> {
@@ -75,6 +95,7 @@ export class SharedState {
 
   async shutdown(): Promise<void> {
     this.#isShutDown = true;
+    this.events.emit("shutdown");
     this.topics.removeAll();
     const node = await this.node;
     if (this.#ownsNode) await node.leave();

@@ -71,6 +71,16 @@ export class Topics {
       // Not JSON, so another application sent it. `RedisPresence` ignores it too.
       return;
     }
+    this.deliverLocally(topic, data);
+  }
+
+  /** Whether this process has a callback for the topic. */
+  has(topic: string): boolean {
+    return this.#callbacks.listenerCount(topic) > 0;
+  }
+
+  /** Calls this process's callbacks for the topic, without publishing. */
+  deliverLocally(topic: string, data: unknown): void {
     for (const callback of this.#callbacks.listeners(topic) as Callback[]) invokeCallback(() => callback(data));
   }
 

@@ -1,10 +1,15 @@
 // Room listings, which must behave as in Colyseus' own drivers.
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { after, beforeEach, test } from "node:test";
 
 import { initializeRoomCache } from "@colyseus/core";
 import { Node } from "headcount";
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
+
+import { until } from "../processes.mjs";
+
+const ROOMS = "headcount:colyseus:rooms";
 
 const node = await Node.start({ listen: "127.0.0.1:0" });
 const [driver, other] = [1, 2].map(() => new HeadcountDriver(new HeadcountPresence(node)));
@@ -14,7 +19,7 @@ beforeEach(() => driver.clear());
 after(async () => {
   await driver.shutdown();
   await other.shutdown();
-  await node.leave();
+  node.kill(); // leaving would wait for the peers that the tests have killed
 });
 
 test("a room cannot be inserted again while it is listed", async () => {
@@ -90,4 +95,95 @@ test("a room that is removed during its insert is not listed", async () => {
   await driver.remove("room");
   await inserting;
   assert.equal(await driver.has("room"), false);
+});
+
+test("queries do not read all listings again", async (t) => {
+  for (let map = 0; map < 50; map++) await other.persist(listing({ roomId: `room-${map}`, metadata: { map } }), true);
+  assert.equal((await driver.query({})).length, 50);
+  const hgetall = t.mock.method(node.presence, "hgetall");
+  const found = await Promise.all(Array.from({ length: 50 }, (_, map) => driver.findOne({ name: "game", map })));
+  assert.deepEqual(found.map(({ roomId }) => roomId), Array.from({ length: 50 }, (_, map) => `room-${map}`));
+  assert.equal(hgetall.mock.callCount(), 0);
+  await other.clear();
+});
+
+test("a query sees a listing as soon as the node has it, and its own driver's update at once", async () => {
+  for (let count = 1; count <= 50; count++) {
+    await node.presence.hset(ROOMS, `room-${count}`, JSON.stringify({ roomId: `room-${count}` }));
+    assert.equal((await driver.query({})).length, count);
+  }
+  const room = listing();
+  await driver.persist(room, true);
+  void driver.update(room, { $set: { locked: true } });
+  assert.equal(await driver.findOne({ name: "game", locked: false }), undefined);
+});
+
+test("queries follow updates by another process, also after the watch has missed some", async (t) => {
+  const small = await Node.start({ listen: "127.0.0.1:0", limits: { watcherQueue: 16 } });
+  t.after(() => small.kill());
+  const reader = new HeadcountDriver(new HeadcountPresence(small));
+  await reader.boot();
+  for (const clients of [1, 2]) {
+    for (let n = 0; n < 2_000; n++) void small.presence.hset(ROOMS, n, JSON.stringify({ roomId: `${n}`, clients }));
+    await until(async () => (await reader.query({ clients })).length === 2_000);
+  }
+  await small.presence.del(ROOMS);
+  assert.deepEqual(await reader.query({}), []);
+});
+
+test("an invalid listing is ignored with a warning", async () => {
+  const warned = once(process, "warning");
+  await driver.persist(listing(), true);
+  await node.presence.hset(ROOMS, "garbled", "{");
+  assert.equal((await driver.query({})).length, 1);
+  assert.match((await warned)[0].message, /ignoring the field garbled/);
+  await node.presence.hdel(ROOMS, "garbled");
+});
+
+/** Starts a second node with a driver. */
+async function peer(t) {
+  const peerNode = await Node.start({ listen: "127.0.0.1:0", seeds: [node.me().address] });
+  const peerDriver = new HeadcountDriver(new HeadcountPresence(peerNode));
+  t.after(async () => (await peerDriver.shutdown(), peerNode.kill()));
+  await peerDriver.boot();
+  return { peerNode, peerDriver };
+}
+
+test("a room id can be used again as soon as its process has crashed", async (t) => {
+  const { peerNode, peerDriver } = await peer(t);
+  // Several ids, so that each node is the home node of some claim.
+  const roomIds = ["a", "b", "c", "d", "e", "f"];
+  for (const roomId of roomIds) assert.equal(await peerDriver.insert(listing({ roomId, processId: "two" })), true);
+  for (const roomId of roomIds) {
+    await until(() => node.presence.exists(`headcount:colyseus:claim:${roomId}`));
+    await node.presence.expire(`headcount:colyseus:claim:${roomId}`, 600);
+  }
+  await peerDriver.shutdown();
+  peerNode.kill();
+  await until(async () => (await driver.query({})).length === 0);
+  for (const roomId of roomIds) {
+    // Otherwise the claim would time out, which also counts as success.
+    await until(() => node.presence.setNx(`headcount:colyseus:claim:${roomId}`, "").then(() => true, () => false));
+    assert.equal(await driver.insert(listing({ roomId })), true, roomId);
+  }
+});
+
+test("a durable room stays listed when its process crashes or is cleaned up", async (t) => {
+  const { peerNode, peerDriver } = await peer(t);
+  await peerDriver.insert(listing({ roomId: "plain", processId: "two" }));
+  await peerDriver.insert({ ...listing({ roomId: "durable", processId: "two" }), durable: true });
+  await until(async () => (await driver.query({})).length === 2);
+  await peerDriver.shutdown();
+  peerNode.kill();
+  await until(async () => !(await driver.has("plain")));
+  await driver.cleanup("two");
+  assert.deepEqual((await driver.query({})).map(({ roomId, durable }) => [roomId, durable]), [["durable", true]]);
+});
+
+test("a process does not remove the listing of a durable room that has moved to another", async () => {
+  await driver.insert({ ...listing(), durable: true });
+  await other.persist({ ...listing({ processId: "two" }), durable: true }, true);
+  assert.equal(await driver.remove("room"), false);
+  assert.equal((await driver.findOne({ roomId: "room" })).processId, "two");
+  assert.equal(await other.remove("room"), true);
 });

@@ -1,0 +1,61 @@
+// Colyseus' LobbyRoom, when the process of a listed room fails.
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+
+import { LobbyRoom, initializeRoomCache, matchMaker, subscribeLobby } from "@colyseus/core";
+import { Node } from "headcount";
+import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
+
+import { until } from "../processes.mjs";
+
+// The tests kill their nodes, because leaving would wait for a crashed peer.
+const node = await Node.start({ listen: "127.0.0.1:0" });
+const presence = new HeadcountPresence(node);
+const driver = new HeadcountDriver(presence);
+await matchMaker.setup(presence, driver);
+matchMaker.defineRoomType("lobby", class extends LobbyRoom { autoDispose = false; });
+await matchMaker.accept();
+after(async () => {
+  await matchMaker.gracefullyShutdown();
+  await driver.shutdown();
+  node.kill();
+});
+
+/** Starts a process's presence and driver with one room, and a lobby here that offers it. */
+async function lobbyWith(t, roomId) {
+  const peer = new HeadcountPresence(Node.start({ listen: "127.0.0.1:0", seeds: [node.me().address] }));
+  const peerDriver = new HeadcountDriver(peer);
+  t.after(async () => (await peerDriver.shutdown(), (await peer.node).kill()));
+  await peer.hset("roomcount", roomId, "1,0");
+  await peerDriver.insert(initializeRoomCache({ name: "game", roomId, processId: roomId }));
+  await until(() => driver.has(roomId));
+  const lobby = matchMaker.getLocalRoomById((await matchMaker.handleCreateRoom("lobby", {})).roomId);
+  const isOffered = () => lobby.rooms.some((room) => room.roomId === roomId);
+  assert.ok(isOffered());
+  return { peer, peerDriver, isOffered };
+}
+
+test("a lobby stops offering the rooms of a crashed process", async (t) => {
+  const { peer, isOffered } = await lobbyWith(t, "crashed");
+  (await peer.node).kill();
+  await until(() => !isOffered());
+});
+
+test("a lobby offers a room again when its stalled process lists it again", async (t) => {
+  const { isOffered } = await lobbyWith(t, "stalled");
+  const offers = [];
+  t.after(await subscribeLobby((roomId, room) => roomId === "stalled" && offers.push(Boolean(room))));
+  // What Colyseus does after a failed health check.
+  await matchMaker.stats.excludeProcess("stalled");
+  await driver.cleanup("stalled");
+  await until(() => offers.length === 2);
+  assert.deepEqual(offers, [false, true]);
+  assert.ok(isOffered());
+});
+
+test("a running process's removal of a room is left for that process to publish", async (t) => {
+  const { peerDriver, isOffered } = await lobbyWith(t, "running");
+  await peerDriver.remove("running");
+  await until(async () => (await driver.query({ name: "game", processId: "running" })).length === 0);
+  assert.ok(isOffered());
+});
