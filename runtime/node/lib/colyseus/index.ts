@@ -1,4 +1,5 @@
 import "../bundle-check.js";
 
 export { HeadcountDriver } from "./driver.js";
+export { type ForwardingOptions, forwardWebSockets } from "./forwarding.js";
 export { HeadcountPresence } from "./presence.js";

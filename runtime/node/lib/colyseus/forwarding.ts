@@ -1,0 +1,127 @@
+// WebSocket forwarding: any Colyseus process accepts any client, so that all processes can share one public address.
+import type { IncomingMessage } from "node:http";
+import net from "node:net";
+
+import type { Server, Transport } from "@colyseus/core" with { "resolution-mode": "import" };
+
+import { createError } from "../errors.js";
+import { HeadcountDriver } from "./driver.js";
+import { ForwardingListener, parseListenAddress } from "./forwarding-listener.js";
+import { type Upgrade, parseRoomId } from "./forwarding-protocol.js";
+import { ForwardingRouter } from "./forwarding-router.js";
+import { announce, withdraw } from "./forwarding-routes.js";
+import { HeadcountPresence } from "./presence.js";
+import { warn } from "./warnings.js";
+
+export interface ForwardingOptions {
+  /**
+   * The `ip:port`, or a range such as `"0.0.0.0:7960-7969"`, on which this process accepts forwarded connections from
+   * the others. They connect to that port at the node's advertised IP address. Default: that address and any free port.
+   */
+  listen?: string;
+  /** How long a client may wait for its room's process, in milliseconds. Default 10,000. */
+  timeout?: number;
+  /** How many clients may wait in this process at once. Default 10,000. */
+  maxWaiting?: number;
+}
+
+const DEFAULTS = { timeout: 10_000, maxWaiting: 10_000 };
+
+/** The members of a Colyseus server that its declaration marks as protected. */
+interface ServerInternals {
+  driver?: unknown;
+  _onTransportReady?: PromiseLike<Transport>;
+}
+
+const forwardingServers = new WeakSet<object>();
+
+/**
+ * Makes a Colyseus server forward each WebSocket to the process that has its room. Call it in every process, before
+ * `listen`. The server must use a `HeadcountPresence`, a `HeadcountDriver` and the default WebSocket transport.
+ *
+ * ```js
+ * const server = defineServer({ rooms, presence, driver: new HeadcountDriver(presence) });
+ * await forwardWebSockets(server);
+ * await server.listen(2567);
+ * ```
+ *
+ * Resolves once this process accepts forwarded connections. Rejects with `BADOPTION` or `NOSTART`. Forwarding ends when
+ * the server shuts down.
+ */
+export async function forwardWebSockets(server: Pick<Server, "options" | "transport">, options: ForwardingOptions = {}): Promise<void> {
+  const { listen, timeout, maxWaiting } = checkOptions(options);
+  const { presence, driver } = (server as Partial<Server> | undefined)?.options ?? {};
+  if (!(presence instanceof HeadcountPresence && driver instanceof HeadcountDriver)) {
+    throw createError("BADOPTION", "forwardWebSockets needs a Colyseus server whose options include a HeadcountPresence and a HeadcountDriver");
+  }
+  // The development server of `colyseus/vite` is a single process, and replaces the presence and the driver.
+  const { driver: activeDriver = driver, _onTransportReady: transportReady } = server as ServerInternals;
+  if (!transportReady || activeDriver !== driver) return;
+  if (forwardingServers.has(server)) throw createError("BADOPTION", "forwardWebSockets was already called for this server; call it once");
+  forwardingServers.add(server);
+
+  const { server: httpServer } = await transportReady;
+  if (!(httpServer instanceof net.Server)) {
+    throw createError("BADOPTION", "forwardWebSockets needs a transport on a Node HTTP server, such as @colyseus/ws-transport; with other transports, set publicAddress instead");
+  }
+  const { shared } = presence;
+  const node = await presence.node;
+  const listings = await driver.listings();
+  const emit = httpServer.emit.bind(httpServer) as (event: string | symbol, ...args: unknown[]) => boolean;
+
+  const local = {
+    processId: () => shared.processId,
+    has({ request }: Upgrade): boolean {
+      const roomId = parseRoomId(request);
+      // Colyseus subscribes to a room's topic for exactly as long as the room can take clients.
+      if (roomId === undefined || !shared.topics.has(`$${roomId}`)) return false;
+      // A process that was paused may still have a durable room that has since moved.
+      const listing = listings.peek(roomId);
+      return !listing?.durable || listing.processId === shared.processId;
+    },
+    accept: ({ request, socket, head }: Upgrade) => void emit("upgrade", request, socket, head),
+  };
+
+  const listener = new ForwardingListener(local);
+  const port = await listener.listen(listen ?? node.me().address.replace(/\d+$/, "0"));
+  listener.onError((error) => warn("could not accept a forwarded WebSocket", error));
+  const router = new ForwardingRouter({ node, listings, local, timeout, maxWaiting });
+
+  // An event listener could not keep the transport's own listener from completing the handshake.
+  httpServer.emit = (event: string | symbol, ...args: unknown[]): boolean => {
+    const roomId = event === "upgrade" ? parseRoomId(args[0] as IncomingMessage) : undefined;
+    if (roomId === undefined) return emit(event, ...args);
+    const [request, socket, head] = args as [IncomingMessage, net.Socket, Buffer];
+    router.route({ request, socket, head }, roomId);
+    return true;
+  };
+
+  const announceAs = (processId: string): void => {
+    announce(node, processId, port, listener.secret).catch((error: unknown) => warn("could not announce this process; clients cannot be forwarded to it", error));
+  };
+  if (shared.processId === undefined) shared.events.once("processId", announceAs);
+  else announceAs(shared.processId);
+
+  const close = (): void => {
+    router.close();
+    listener.close();
+  };
+  node.once("end", close);
+  shared.events.once("shutdown", () => {
+    node.off("end", close);
+    close();
+    // If this fails, the node has stopped, which also removes the announcement.
+    if (shared.processId !== undefined) withdraw(node, shared.processId).catch(() => undefined);
+  });
+}
+
+function checkOptions(options: ForwardingOptions): typeof DEFAULTS & { listen: string | undefined } {
+  const { listen, timeout = DEFAULTS.timeout, maxWaiting = DEFAULTS.maxWaiting, ...others } = options;
+  const [unknown] = Object.keys(others);
+  if (unknown !== undefined) throw createError("BADOPTION", `forwardWebSockets has no option \`${unknown}\`; its options are listen, timeout and maxWaiting`);
+  for (const [name, value] of Object.entries({ timeout, maxWaiting })) {
+    if (!Number.isSafeInteger(value) || value < 1) throw createError("BADOPTION", `the option \`${name}\` of forwardWebSockets must be a positive integer, not ${JSON.stringify(value)}`);
+  }
+  if (listen !== undefined) parseListenAddress(listen);
+  return { listen, timeout, maxWaiting };
+}

@@ -1,0 +1,226 @@
+// Clients that connect to one Colyseus process and play in a room on another.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import http from "node:http";
+import net from "node:net";
+import { after, test } from "node:test";
+
+import { Client } from "@colyseus/sdk";
+import { Node } from "headcount";
+import { HeadcountDriver, HeadcountPresence, forwardWebSockets } from "headcount/colyseus";
+import { WebSocket } from "ws";
+
+import { start, stopAll, until } from "../processes.mjs";
+
+const ROOMS = "headcount:colyseus:rooms";
+const ANNOUNCEMENTS = "headcount:colyseus:forwarding";
+
+const node = await Node.start({ name: "test", listen: "127.0.0.1:0", detectionTime: "20s" });
+after(() => (stopAll(), node.kill()));
+
+const server = (name, forwarding) => start("colyseus/forwarding-server.mjs", { name, seeds: [node.me().address], detectionTime: "20s", forwarding });
+const [entry, owner, strict] = await Promise.all([server("entry", { timeout: 120_000 }), server("owner", { timeout: 120_000 }), server("strict", { timeout: 1_500, maxWaiting: 2 })]);
+await until(async () => (await node.presence.hlen(ANNOUNCEMENTS)) === 3);
+
+const sdk = ({ port }) => new Client(`http://127.0.0.1:${port}`);
+const pathOf = ({ processId, roomId, sessionId }) => `/${processId}/${roomId}?sessionId=${sessionId}`;
+
+/** Opens a WebSocket. Its `outcome` resolves with "open", or with the error. */
+function connect({ port }, seat, options) {
+  const socket = new WebSocket(`ws://127.0.0.1:${port}${pathOf(seat)}`, options);
+  socket.outcome = new Promise((resolve) => socket.on("open", () => resolve("open")).on("error", ({ message }) => resolve(message)));
+  socket.closed = new Promise((resolve) => socket.on("close", resolve));
+  return socket;
+}
+
+/** Lists a room as durable and on the given process, and waits until the servers have seen it. */
+async function listAt(processId, roomId, servers = [entry, owner]) {
+  await node.presence.hset(ROOMS, roomId, JSON.stringify({ name: "moving", roomId, processId, clients: 0, maxClients: null, durable: true }));
+  for (const server of servers) await until(async () => (await server.ask("listedProcess", roomId)) === processId);
+}
+
+async function seatAt(server) {
+  const seat = await server.ask("seat");
+  await until(() => node.presence.hexists(ROOMS, seat.roomId));
+  await until(async () => (await entry.ask("listedProcess", seat.roomId)) === server.processId);
+  return seat;
+}
+
+function echo(room, message) {
+  room.send("echo", message);
+  return new Promise((resolve) => room.onMessage("echo", resolve));
+}
+
+/** Completes a whole join through `server`, which has then also read the requests that were sent to it earlier. */
+async function playThrough(server) {
+  const room = await sdk(server).consumeSeatReservation(await seatAt(owner));
+  assert.deepEqual(await echo(room, 1), ["owner", 1]);
+  await room.leave();
+}
+
+test("clients of any process play in the same room, and receive its close code", async () => {
+  const seat = await seatAt(owner);
+  const rooms = [await sdk(entry).consumeSeatReservation({ ...seat, processId: "outdated" }), await sdk(entry).joinById(seat.roomId), await sdk(owner).joinById(seat.roomId)];
+  for (const room of rooms) {
+    assert.deepEqual(await echo(room, "hello"), ["owner", "hello"]);
+    room.send("kick", 4321);
+    assert.equal(await new Promise((resolve) => room.onLeave(resolve)), 4321);
+  }
+});
+
+test("onAuth sees the same address and headers as on a direct connection", { skip: process.platform !== "linux" && "needs the address 127.0.0.9" }, async () => {
+  const auth = async (server, headers) => {
+    const seat = await seatAt(owner);
+    const socket = connect(server, seat, { localAddress: "127.0.0.9", headers: { host: "game.example", ...headers } });
+    await until(() => owner.ask("auth", seat));
+    const seen = await owner.ask("auth", seat);
+    delete seen.headers["sec-websocket-key"];
+    socket.terminate();
+    return seen;
+  };
+  for (const [headers, ip] of [[{ cookie: "name=caf\u00e9" }, "127.0.0.9"], [{ "x-forwarded-for": "192.0.2.7" }, "192.0.2.7"]]) {
+    const forwarded = await auth(entry, headers);
+    assert.equal(forwarded.ip, ip);
+    assert.deepEqual(forwarded, await auth(owner, headers));
+  }
+  const { secret } = JSON.parse(await node.presence.hget(ANNOUNCEMENTS, owner.processId));
+  for (const server of [entry, owner]) assert.equal((await auth(server, { "Headcount-Forwarded": `${secret},192.0.2.7,1` })).ip, "127.0.0.9");
+});
+
+test("the forwarding port refuses connections without the secret", async () => {
+  const seat = await seatAt(owner);
+  const { port, secret } = JSON.parse(await node.presence.hget(ANNOUNCEMENTS, owner.processId));
+  const firstByte = async (presented) => {
+    const socket = net.connect(port, "127.0.0.1").on("error", () => {});
+    socket.write(`GET ${pathOf(seat)} HTTP/1.1\r\nheadcount-forwarded: ${presented},192.0.2.7,1\r\nHost: game\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n`);
+    const byte = await new Promise((resolve) => socket.on("data", (data) => resolve(data[0])).on("close", () => resolve(null)));
+    socket.destroy();
+    return byte;
+  };
+  for (const wrong of ["", "0".repeat(secret.length), "\u00e9".repeat(secret.length)]) assert.equal(await firstByte(wrong), null);
+  assert.equal(await firstByte(secret), 6);
+  assert.notEqual(await connect({ port }, seat).outcome, "open");
+});
+
+for (const [situation, processId] of [["is down", () => "crashed"], ["no longer has it", () => strict.processId], ["is the entry process, which no longer has it", () => entry.processId]]) {
+  test(`a client waits for a durable room whose listed process ${situation}`, async () => {
+    const seat = await seatAt(owner);
+    await listAt(processId(), seat.roomId);
+    const socket = connect(entry, seat);
+    await playThrough(entry);
+    assert.equal(socket.readyState, WebSocket.CONNECTING);
+    await listAt(owner.processId, seat.roomId);
+    assert.equal(await socket.outcome, "open");
+    await until(() => owner.ask("hasClient", seat));
+    socket.terminate();
+    await until(async () => !(await owner.ask("hasClient", seat)));
+  });
+}
+
+test("a client that waits at the room's next process joins there, but not before the listing names it", async () => {
+  const seat = await seatAt(owner);
+  await listAt("crashed", seat.roomId);
+  const socket = connect(owner, seat);
+  await playThrough(owner);
+  assert.equal(socket.readyState, WebSocket.CONNECTING);
+  await listAt(owner.processId, seat.roomId);
+  await until(() => owner.ask("hasClient", seat));
+  socket.terminate();
+});
+
+test("waiting is bounded in time and in the number of clients", async () => {
+  await listAt("crashed", "stuck", [strict]);
+  const outcomes = await Promise.all([1, 2, 3].map((sessionId) => connect(strict, { processId: "crashed", roomId: "stuck", sessionId }).outcome));
+  assert.deepEqual(outcomes, Array(3).fill("Unexpected server response: 503"));
+  const warnings = await strict.ask("warnings");
+  assert.equal(warnings.length, 2, warnings.join("\n"));
+  assert.match(warnings[0], /refusing clients, because 2 are already waiting/);
+  assert.match(warnings[1], /refused a client of the room stuck after 1500 ms: its process crashed is down/);
+});
+
+test("only announcements of cluster members are used", async () => {
+  let connections = 0;
+  const outsider = net.createServer((socket) => (connections++, socket.destroy())).listen(0, "127.0.0.1");
+  await once(outsider, "listening");
+  const announcements = { stranger: JSON.stringify({ version: 1, node: "stranger", port: outsider.address().port, secret: "a" }), garbled: "{", "no-port": JSON.stringify({ version: 1, node: "test", port: 65_536, secret: "a" }) };
+  const sockets = [];
+  for (const [processId, text] of Object.entries(announcements)) {
+    await node.presence.hset(ANNOUNCEMENTS, processId, text);
+    await listAt(processId, processId, [entry]);
+    sockets.push(connect(entry, { processId, roomId: processId, sessionId: "a" }));
+  }
+  await playThrough(entry);
+  assert.deepEqual(sockets.map(({ readyState }) => readyState), Array(3).fill(WebSocket.CONNECTING));
+  assert.equal(connections, 0);
+  assert.deepEqual(await entry.ask("warnings"), []);
+  for (const socket of sockets) socket.terminate();
+  outsider.close();
+});
+
+test("Colyseus itself rejects a client of an unknown room, and answers latency probes", async () => {
+  await assert.rejects(sdk(entry).consumeSeatReservation({ name: "game", processId: owner.processId, roomId: "unknown", sessionId: "a" }), /seat reservation expired/);
+  assert.equal(typeof (await sdk(entry).getLatency({ timeout: 60_000 })), "number");
+});
+
+test("the entry process does not buffer for a client that stops reading", async () => {
+  const [count, bytes] = [64, 1 << 20];
+  const seat = await seatAt(owner);
+  const socket = connect(entry, seat);
+  await once(socket, "message");
+  let received = 0;
+  socket.on("message", (data) => (received += data.length === bytes ? 1 : 0)).pause();
+  await owner.ask("flood", seat, count, bytes);
+  for (let round = 0; round < 5; round++) await playThrough(entry);
+  assert.ok((await owner.ask("unsentBytes", seat)) > 0);
+  socket.resume();
+  await until(() => received === count);
+  socket.terminate();
+});
+
+test("a forwarded client is disconnected when its room moves away from a paused process", { skip: process.platform === "win32" }, async (t) => {
+  const seat = await seatAt(owner);
+  const socket = connect(entry, seat);
+  await once(socket, "message");
+  owner.child.kill("SIGSTOP");
+  t.after(() => owner.child.kill("SIGCONT"));
+  await listAt(strict.processId, seat.roomId, [entry]);
+  assert.equal(await socket.closed, 1006);
+});
+
+test("a forwarded client is disconnected when its room's process is killed", async () => {
+  const socket = connect(entry, await seatAt(strict));
+  await once(socket, "message");
+  strict.child.kill("SIGKILL");
+  assert.equal(await socket.closed, 1006);
+});
+
+test("an entry process that shuts down disconnects its forwarded and waiting clients, and exits", async () => {
+  const seat = await seatAt(owner);
+  await listAt("crashed", "stuck", [entry]);
+  const waiting = connect(entry, { processId: "crashed", roomId: "stuck", sessionId: "a" });
+  const socket = connect(entry, seat);
+  await once(socket, "message");
+  const exited = once(entry.child, "exit");
+  await entry.ask("end");
+  assert.deepEqual([await socket.closed, await waiting.closed], [1006, 1006]);
+  await until(async () => !(await owner.ask("hasClient", seat)));
+  assert.deepEqual(await exited, [0, null]);
+});
+
+test("invalid servers and options are rejected", async () => {
+  const presence = new HeadcountPresence(node);
+  const options = { presence, driver: new HeadcountDriver(presence) };
+  const serverWith = (transport = { server: http.createServer() }) => ({ options, _onTransportReady: Promise.resolve(transport) });
+  const rejects = (server, forwarding, code, message) => assert.rejects(forwardWebSockets(server, forwarding), { code, message });
+  await rejects({ options: { presence } }, {}, "BADOPTION", /HeadcountDriver/);
+  await rejects(serverWith({}), {}, "BADOPTION", /set publicAddress instead/);
+  for (const invalid of [{ timeout: 0 }, { timeout: "1s" }, { maxWaiting: 0 }, { listen: 7960 }, { listen: "127.0.0.1:65536" }, { listen: "127.0.0.1:9-8" }, { port: 1 }]) {
+    await rejects(serverWith(), invalid, "BADOPTION", new RegExp(`\`${Object.keys(invalid)[0]}\``));
+  }
+  await rejects(serverWith(), { listen: `127.0.0.1:${owner.port}` }, "NOSTART", /EADDRINUSE/);
+
+  const server = serverWith();
+  await forwardWebSockets(server, { listen: `127.0.0.1:${owner.port}-${Math.min(owner.port + 50, 65_535)}` });
+  await rejects(server, {}, "BADOPTION", /call it once/);
+  await options.driver.shutdown();
+});
