@@ -40,6 +40,17 @@ interface NodeProvider {
   shared?: SharedState;
 }
 
+/** @internal The host of this process's durable rooms, which owns their ids and decides when they are listed. */
+export interface DurableRooms {
+  /** Takes the place of `insert`. */
+  record(room: Listing): Promise<boolean>;
+  mayList(room: Listing): boolean;
+  /** Resolves once a room has a host again, or after a timeout. */
+  whileMoving(roomId: string): Promise<void>;
+  /** During a shutdown, resolves once all rooms have been handed over. */
+  settled(): Promise<void>;
+}
+
 /** What a write of a listing needs. */
 interface Handles {
   index: ListingIndex;
@@ -63,9 +74,16 @@ export class HeadcountDriver implements MatchMakerDriver {
   #handles?: Promise<Handles>;
   #checkTimer: NodeJS.Timeout | undefined;
   #isShutDown = false;
+  /** @internal */
+  durableRooms?: DurableRooms;
 
   constructor(presence: NodeProvider) {
     this.#provider = presence;
+  }
+
+  /** @internal */
+  get node(): Promise<Node> {
+    return this.#provider.node;
   }
 
   #open(): Promise<Handles> {
@@ -114,6 +132,7 @@ export class HeadcountDriver implements MatchMakerDriver {
     const compare = comparator(sortOptions ?? {});
     let first: IndexEntry | undefined;
     for (const entry of await this.#find(conditions)) if (!first || compare(entry.room, first.room) < 0) first = entry;
+    if (first?.room.durable) await this.durableRooms?.whileMoving(first.room.roomId);
     return (first && parseListing(first.text)) as Room;
   }
 
@@ -123,7 +142,8 @@ export class HeadcountDriver implements MatchMakerDriver {
   }
 
   /** Records a room unless its id is taken. If several processes insert the same id at once, one gets `true`. */
-  async insert(room: IRoomCache): Promise<boolean> {
+  async insert(room: Listing): Promise<boolean> {
+    if (room.durable && this.durableRooms) return this.durableRooms.record(room);
     const { roomId } = room;
     if (this.#rooms.has(roomId)) return false;
     this.#rooms.set(roomId, room);
@@ -172,7 +192,7 @@ export class HeadcountDriver implements MatchMakerDriver {
   async #write(room: Listing, waitsForReplication: boolean): Promise<boolean> {
     const { index, presence, acknowledged } = await this.#open();
     const { roomId } = room;
-    if (this.#unlisted.has(room)) return false;
+    if (this.#unlisted.has(room) || this.durableRooms?.mayList(room) === false) return false;
     const { shared, owned } = waitsForReplication ? acknowledged : { shared: presence, owned: presence.owned() };
     const written = (room.durable ? shared : owned).hset(ROOMS_KEY, roomId, serializeListing(room));
     // The next query must see the write even if nobody awaits it.
@@ -205,8 +225,9 @@ export class HeadcountDriver implements MatchMakerDriver {
   }
 
   /** Creates or updates a room's listing. A room without an id is still being created, and is listed later. */
-  async persist(room: IRoomCache, create = false): Promise<boolean> {
+  async persist(room: Listing, create = false): Promise<boolean> {
     if (!room.roomId) return false;
+    if (create && room.durable && this.durableRooms) return this.durableRooms.record(room);
     if (create) {
       await this.#addListing(room);
       return true;
@@ -249,6 +270,7 @@ export class HeadcountDriver implements MatchMakerDriver {
 
   /** Removes the listings of a process that has failed or is leaving. Its durable rooms stay listed while they move. */
   async cleanup(processId: string): Promise<void> {
+    await this.durableRooms?.settled();
     const rooms = (await this.#find({ processId })).filter(({ room }) => !room.durable);
     await Promise.all(rooms.map(({ room }) => this.remove(room.roomId)));
   }

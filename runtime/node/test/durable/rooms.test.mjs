@@ -1,0 +1,203 @@
+// Durable rooms on real processes, with each supported version of Colyseus and its SDK.
+//
+// With HEADCOUNT_LONG=1, the proof runs with 60 bots and with both versions.
+import assert from "node:assert/strict";
+import fs from "node:fs";
+import os from "node:os";
+import path from "node:path";
+import { after, describe, test } from "node:test";
+
+import { freePorts } from "../ports.mjs";
+import { stopAll, until } from "../processes.mjs";
+import { Cluster, PREFIX, current, previous } from "./cluster.mjs";
+import { prove } from "./proof.mjs";
+
+after(stopAll);
+
+const isLong = Boolean(process.env.HEADCOUNT_LONG);
+const stacks = [current, await previous(after)];
+
+/** The SDK's decoder reports an inconsistent state only on the console. */
+const decoderReports = [];
+console.warn = console.error = (message) => /refId|schema/.test(String(message)) && decoderReports.push(String(message));
+
+function scenario(stack, name, options, run) {
+  test(`${stack.version}: ${name}`, async (t) => {
+    const cluster = new Cluster(stack, options);
+    t.after(() => cluster.close());
+    await run(cluster, t);
+  });
+}
+
+const hasNote = async (server, pattern) => (await server.ask("notes")).some((note) => pattern.test(note));
+const claimOf = async (server, roomId) => JSON.parse(await server.ask("data", "get", `${PREFIX}claim:${roomId}`));
+const snapshotsOf = (server, { birth, roomId }) => server.ask("data", "hgetall", `${PREFIX}saved:${birth}:${roomId}`);
+
+describe("durable rooms", { concurrency: 3 }, () => {
+  for (const stack of isLong ? stacks : [current]) {
+    scenario(stack, "bots play through a rolling restart, a crash and a pause", {}, (cluster) => prove(cluster, isLong ? 60 : 12));
+  }
+
+  for (const stack of stacks) {
+    scenario(stack, "a room moves with everything that it had, and resumes after a crash", { settings: { saveInterval: 60_000 } }, async (cluster) => {
+      const first = await cluster.start();
+      const roomId = await first.ask("create", "game", { map: "desert" });
+      const bots = [await cluster.join(roomId, "ann"), await cluster.join(roomId, "bob")];
+      const [ann, bob] = bots;
+      const seat = await first.ask("reserve", roomId, { name: "cat" });
+      const patientId = await first.ask("create", "patient");
+      const absent = await cluster.join(patientId, "dan");
+      const unseen = await cluster.join(patientId, "eve");
+      for (const { room } of [absent, unseen]) room.reconnection.maxRetries = 0;
+      absent.room.connection.close(4010);
+      await until(() => hasNote(first, /^onDrop \S+ dan/));
+      ann.room.send("roll", 6);
+      ann.room.send("scout", bob.id);
+      ann.room.send("configure", { metadata: { round: 2 }, private: true, locked: true, maxClients: 5 });
+      await until(() => ann.room.state.players.get(bob.id).plan);
+      const annOnClient = ann.room.state.players.get(ann.id);
+      const { createdAt } = await cluster.listing(roomId);
+
+      // A deploy, while points are under way.
+      const [second, third] = await Promise.all([cluster.start(), cluster.start()]);
+      const timer = setInterval(() => bots.forEach((bot) => bot.sent < 500 && bot.point()), 2);
+      await until(() => ann.counted > 5);
+      const notes = await cluster.stop(first);
+      clearInterval(timer);
+      assert.deepEqual(notes.filter((note) => note.includes(roomId)), [`onUnloadRoom ${roomId}`]);
+      await until(async () => {
+        const { players } = (await cluster.room(roomId)).state;
+        return bots.every(({ id, sent }) => players[id].score === sent);
+      });
+      await cluster.converge(bots);
+      const moved = await cluster.room(roomId);
+      assert.deepEqual(moved.options, { map: "desert" });
+      assert.match(moved.dice, /^Map\(1\) { '.+' => { eyes: 6n, at: 1970-01-01T00:00:00.000Z } }$/);
+      assert.equal(moved.swords, Object.values(moved.state.items).filter(({ edge }) => edge).length);
+      await until(async () => (await cluster.listing(roomId)).processId === moved.server.processId);
+      const listing = { name: "game", roomId, processId: moved.server.processId, clients: 3, maxClients: 5, metadata: { round: 2 }, private: true, locked: true, unlisted: false, durable: true, createdAt };
+      assert.deepEqual(await cluster.listing(roomId), listing);
+      if (stack === current) assert.equal(ann.room.state.players.get(ann.id), annOnClient, "clients keep their objects");
+
+      // Views show what they did before, and no more.
+      for (const bot of bots) bot.room.send("tell", `new secret of ${bot.id}`);
+      for (const { room, id } of bots) await until(() => room.state.players.get(id).secret === `new secret of ${id}`);
+      await cluster.converge(bots);
+      assert.equal(ann.room.state.players.get(bob.id).plan, "plan of bob");
+      assert.deepEqual([bob.room.state.players.get(ann.id).secret, bob.room.state.players.get(ann.id).plan], [undefined, undefined]);
+
+      // A reserved seat is still valid. So is the token of an absent player, while a seat that is not reclaimed is freed.
+      bots.push(await cluster.adopt(await cluster.client().consumeSeatReservation(seat)));
+      const patient = await cluster.room(patientId);
+      await until(() => hasNote(patient.server, /^onLeave \S+ eve/));
+      await until(async () => (await cluster.listing(patientId)).clients === 1);
+      const back = await cluster.adopt(await cluster.client().reconnect(absent.room.reconnectionToken));
+      assert.deepEqual([...back.room.state.players.keys()], [absent.id]);
+      await back.room.leave();
+      await until(() => hasNote(patient.server, /^onDispose/));
+
+      // A crash rolls back to the last snapshot, also on the clients.
+      bob.point("savedPoint");
+      await until(() => bob.counted === bob.sent);
+      const saved = (await cluster.room(roomId)).state;
+      for (let count = 0; count < 4; count++) ann.point();
+      ann.room.send("win");
+      await until(() => bots.every(({ room }) => room.state.winner));
+      await cluster.kill(moved.server);
+      assert.deepEqual((await cluster.room(roomId)).state, saved);
+      await cluster.converge(bots);
+      for (const bot of [...bots, ...bots]) bot.point();
+      await until(async () => (await cluster.room(roomId)).state.players[bob.id].score === bob.sent);
+      await cluster.converge(bots);
+
+      // A room that ends leaves nothing behind.
+      const last = moved.server === second ? third : second;
+      const claim = await claimOf(last, roomId);
+      ann.room.send("end");
+      await until(() => bots.every(({ leftWith }) => leftWith === 4000));
+      await until(async () => (await last.ask("data", "scard", `${PREFIX}rooms`)) === 0);
+      assert.deepEqual([await claimOf(last, roomId), await snapshotsOf(last, claim), await last.ask("listings"), await last.ask("users")], [null, {}, [], 0]);
+      assert.ok(await hasNote(last, new RegExp(`^onDispose ${roomId}`)));
+    });
+  }
+
+  scenario(current, "a snapshot that a new version cannot read is kept for a rollback", {}, async (cluster) => {
+    const old = await cluster.start();
+    const roomId = await old.ask("create", "game");
+    const bot = await cluster.join(roomId, "ann");
+    bot.point();
+    const incompatible = await cluster.start({ roundType: ["number"] });
+    await cluster.stop(old);
+    await until(() => hasNote(incompatible, /could not restore the room .* State.round was saved as a value, but is now a array of value/));
+    await until(async () => (await cluster.listing(roomId)).locked);
+    assert.ok(!(await hasNote(incompatible, /^onDispose|^onLeave/)));
+
+    const rolledBack = await cluster.start();
+    await cluster.converge([bot]);
+    assert.equal(bot.room.state.players.get(bot.id).score, 1);
+    assert.equal((await cluster.room(roomId)).server, rolledBack);
+    await until(async () => !(await cluster.listing(roomId)).locked);
+  });
+
+  scenario(current, "rooms survive a full shutdown with dataDir", {}, async (cluster, t) => {
+    const dataDir = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
+    t.after(() => fs.rmSync(dataDir, { recursive: true, maxRetries: 5 }));
+    const seeds = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+    const startBoth = () => Promise.all(seeds.map((listen, index) => cluster.start({ name: `disk-${index}`, listen, seeds, dataDir })));
+    const servers = await startBoth();
+    const bots = [];
+    for (const server of servers) bots.push(await cluster.join(await server.ask("create", "game"), "ann"));
+    for (const bot of [...bots, ...bots]) bot.point();
+    await until(() => bots.every(({ counted }) => counted === 2));
+    await Promise.all(servers.map((server) => cluster.stop(server)));
+
+    await startBoth();
+    await cluster.converge(bots);
+    assert.deepEqual(bots.map(({ room, id }) => room.state.players.get(id).score), [2, 2]);
+  });
+
+  scenario(current, "snapshots, ids and claims in one process", { settings: { saveInterval: 50 }, limits: { maxValueBytes: "64KiB" } }, async (cluster) => {
+    const server = await cluster.start();
+    const roomId = await server.ask("create", "game", { id: "fixed" });
+    const bot = await cluster.join(roomId, "ann");
+    const claim = await claimOf(server, roomId);
+    const snapshot = async () => String(Object.values(await snapshotsOf(server, claim)));
+
+    // Each snapshot has the room's clock, so an unchanged text means that none was written while another room took two.
+    const other = await cluster.join(await server.ask("create", "game"), "bob");
+    const otherClaim = await claimOf(server, other.room.roomId);
+    const saveOther = async () => {
+      other.point();
+      await until(async () => String(Object.values(await snapshotsOf(server, otherClaim))).includes(`${other.id} ${other.sent}`));
+    };
+    await saveOther();
+    const idle = await snapshot();
+    await saveOther();
+    await saveOther();
+    assert.equal(await snapshot(), idle, "a room that has not changed is not saved");
+    bot.room.send("roll", 5);
+    await until(async () => (await snapshot()).includes(`{"$":"bigint","value":"5"}`));
+
+    const small = await snapshot();
+    bot.room.send("pad", 64 * 1024);
+    await until(() => hasNote(server, /could not save the room fixed.*max_value_bytes/));
+    assert.equal(await snapshot(), small);
+    bot.room.send("pad", 3);
+    await until(async () => (await snapshot()).includes(`"xxx"`));
+
+    assert.equal(await server.ask("create", "game", { id: "fixed" }), roomId);
+    assert.equal((await cluster.room(roomId)).clients, 1, "a second room with the same id is discarded");
+
+    // What a healed partition leaves: first the claim of a minority, and then that of a majority.
+    const overwrite = (isDoubtful) => server.ask("data", "set", `${PREFIX}claim:${roomId}`, JSON.stringify({ ...claim, term: "other", epoch: isDoubtful ? 10 : 21, isDoubtful }));
+    await overwrite(true);
+    await until(async () => (await claimOf(server, roomId)).term === claim.term);
+    await until(async () => String(Object.keys(await snapshotsOf(server, claim))) === "11");
+    assert.equal(bot.reconnections, 0);
+    await overwrite(false);
+    await until(() => hasNote(server, /the room fixed also ran on the other side of a partition/));
+    await until(() => bot.reconnections === 1);
+  });
+});
+
+test("no client's decoder has met an unknown object", () => assert.deepEqual(decoderReports, []));

@@ -1,0 +1,54 @@
+// A Colyseus server with durable rooms, controlled by commands from its parent.
+import { inspect } from "node:util";
+
+import { Server, matchMaker } from "@colyseus/core";
+import { WebSocketTransport } from "@colyseus/ws-transport";
+import { HeadcountDriver, HeadcountPresence, durable, forwardWebSockets } from "headcount/colyseus";
+
+import { serveCommands } from "../child.mjs";
+import { defineGame } from "./game.mjs";
+
+const { roundType, settings, ...options } = JSON.parse(process.argv[2]);
+const notes = [];
+const note = (...words) => notes.push(words.join(" "));
+process.removeAllListeners("warning").on("warning", ({ message }) => note("warning", message));
+
+const pointTimes = [];
+const Game = defineGame({ roundType, note, onPoint: () => pointTimes.push(Date.now()) });
+
+/** A room with Colyseus' own way of allowing reconnection. */
+class Patient extends Game {
+  onDrop(client) {
+    note("onDrop", this.roomId, client.auth.name);
+    this.allowReconnection(client, 600);
+  }
+}
+
+const presence = new HeadcountPresence({ listen: "127.0.0.1:0", ...options });
+const server = new Server({ greet: false, transport: new WebSocketTransport({ pingMaxRetries: 100 }), presence, driver: new HeadcountDriver(presence) });
+server.define("game", durable(Game, { matchMaker, reconnectionTimeout: 300_000, ...settings }));
+server.define("patient", durable(Patient, { matchMaker, reconnectionTimeout: 100 }));
+await forwardWebSockets(server);
+await server.listen(0, "127.0.0.1");
+
+const node = await presence.node;
+const running = new Set();
+for (const handler of Object.values(matchMaker.getAllHandlers())) handler.on("create", (room) => running.add(room)).on("dispose", (room) => running.delete(room));
+
+const describe = ({ state, options, dice, locked, clients }) => ({ state, options, dice: inspect(dice, { breakLength: Infinity }), locked, clients: clients.length, swords: [...state.items.values()].filter((item) => item.constructor.name === "Sword").length });
+
+const commands = {
+  /** Creates a room in this process. */
+  create: async (name, options = {}) => (await matchMaker.handleCreateRoom(name, options)).roomId,
+  tryCreate: (name, options) => commands.create(name, options).catch(({ message }) => message),
+  reserve: (roomId, options) => matchMaker.joinById(roomId, options),
+  rooms: () => [...running].map((room) => [room.roomId, describe(room)]),
+  listings: () => matchMaker.query({}),
+  users: () => matchMaker.stats.local.ccu,
+  pointsSince: (time) => pointTimes.filter((at) => at >= time).length,
+  notes: () => notes,
+  data: (command, ...args) => node.presence[command](...args),
+  end: () => server.gracefullyShutdown(false).then(() => notes),
+};
+
+serveCommands(commands, { address: node.me().address, port: server.transport.server.address().port, processId: matchMaker.processId });
