@@ -578,7 +578,7 @@ export class RoomAdapter {
     });
     this.#joining.add(client);
     try {
-      await onJoin(current);
+      await (token ? withWebSocketGlobal(() => onJoin(current)) : onJoin(current));
       await tokenSent;
     } finally {
       this.#joining.delete(client);
@@ -698,6 +698,24 @@ export class RoomAdapter {
 const isConnectionLoss = (code: number | undefined): boolean => code === CLOSE.abnormal || code === CLOSE.mayTryReconnect;
 
 function ignore(): void {}
+
+const WEB_SOCKET_STUB = { OPEN: 1 };
+let stubUsers = 0;
+
+/**
+ * A reconnection reads `WebSocket.OPEN`, and fails on Node 20, which has no such global. The stub exists only for that
+ * moment, because other libraries would take it for a working class.
+ */
+async function withWebSocketGlobal(reconnect: () => Promise<void>): Promise<void> {
+  const globals = globalThis as { WebSocket?: unknown };
+  globals.WebSocket ??= WEB_SOCKET_STUB;
+  stubUsers++;
+  try {
+    await reconnect();
+  } finally {
+    if (--stubUsers === 0 && globals.WebSocket === WEB_SOCKET_STUB) delete globals.WebSocket;
+  }
+}
 
 /** Replaces a method of one object with a function that also receives the original, or `ignore` if there is none. */
 function wrap<Target extends object, Name extends keyof Target, Method extends Hook = Extract<Target[Name], Hook>>(
