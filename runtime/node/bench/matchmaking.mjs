@@ -59,8 +59,8 @@ async function measure(rooms, redisPort) {
   const atOnce = (request) => Promise.all(Array.from({ length: PLAYERS }, (_, player) => request(player)));
   const scenarios = {
     [`${PLAYERS} players join at once`]: () => atOnce(join),
-    [`${PLAYERS} players join one after another`]: async () => {
-      for (let player = 0; player < PLAYERS; player++) await join(player);
+    [`${PLAYERS / 5} players join one after another`]: async () => {
+      for (let player = 0; player < PLAYERS; player += 5) await join(player);
     },
     [`${PLAYERS} players create rooms at once`]: () => atOnce(() => matchMaker.joinOrCreate("game", { map: nextNewMap++ })),
   };

@@ -101,7 +101,7 @@ export class HeadcountDriver implements MatchMakerDriver {
     const { roomId } = conditions;
     const matches = matcher(conditions);
     const found = [];
-    for (const entry of typeof roomId === "string" ? [index.read(roomId)] : await index.all()) if (entry && matches(entry.room)) found.push(entry);
+    for (const entry of typeof roomId === "string" ? [index.read(roomId)] : await index.candidates(conditions)) if (entry && matches(entry.room)) found.push(entry);
     return found;
   }
 
@@ -190,7 +190,7 @@ export class HeadcountDriver implements MatchMakerDriver {
     try {
       const { index } = await this.#open();
       // Fails if the node has stopped, which ends these checks.
-      await index.all();
+      await index.candidates({});
       for (const [roomId, room] of this.#rooms) if (!index.peek(roomId) && !(await this.has(roomId))) await this.persist(room);
     } catch (error) {
       clearInterval(this.#checkTimer);

@@ -8,6 +8,7 @@ import type { HeadcountError } from "../errors.js";
 import { fastPaths } from "../native.js";
 import type { Ending, Presence } from "../presence.js";
 import { type Listing, ROOMS_KEY, parseListing } from "./listing.js";
+import { type Conditions, field } from "./query.js";
 import { warn } from "./warnings.js";
 
 /** How long a query waits for watch events that are still queued, before it reads the whole hash instead. */
@@ -15,6 +16,9 @@ const CATCH_UP = { attempts: 5, intervalMs: 1 };
 
 /** The delay from a gap in the watch to reading the whole hash. A burst of changes causes many gaps, which share one read. */
 const RELOAD_DELAY_MS = 50;
+
+/** How many fields get a secondary index. Conditions on further fields are checked room by room. */
+const MAX_INDEXED_FIELDS = 32;
 
 /** A listing with its JSON text. Callers share `room`, and must not mutate it. */
 export interface IndexEntry {
@@ -30,6 +34,8 @@ interface IndexEvents {
 export class ListingIndex extends EventEmitter<IndexEvents> {
   readonly #presence: Presence;
   readonly #entries = new Map<string, IndexEntry>();
+  /** Secondary indexes, for the fields that queries have used. */
+  readonly #byField = new Map<string, FieldIndex>();
   /** The fields of the hash that are not valid listings. */
   readonly #invalid = new Set<string>();
   #watch?: Ending;
@@ -43,7 +49,7 @@ export class ListingIndex extends EventEmitter<IndexEvents> {
 
   static async open(presence: Presence): Promise<ListingIndex> {
     const index = new ListingIndex(presence);
-    index.#watch = await presence.watch(ROOMS_KEY, ({ field }) => void index.#onChange(field), { gap: () => void index.#onChange(null) });
+    index.#watch = await presence.watch(ROOMS_KEY, (change) => void index.#onChange(change.field), { gap: () => void index.#onChange(null) });
     await index.#reload();
     return index;
   }
@@ -64,12 +70,28 @@ export class ListingIndex extends EventEmitter<IndexEvents> {
   }
 
   /**
-   * Returns all listings. The node acknowledges a new listing before the watch reports it, and missing that listing
-   * would create a second room, so the index first catches up if its size differs from that of the hash.
+   * Returns the listings that satisfy the most selective of the conditions.
+   *
+   * The node acknowledges a new listing before the watch reports it, and missing that listing would create a second
+   * room, so the index first catches up if its size differs from that of the hash.
    */
-  async all(): Promise<Iterable<IndexEntry>> {
+  async candidates(conditions: Conditions): Promise<Iterable<IndexEntry>> {
     if (!(await this.#hasSameSize())) await (this.#catchingUp ??= this.#catchUp().finally(() => (this.#catchingUp = undefined)));
-    return this.#entries.values();
+    let fewest: ReadonlyMap<string, IndexEntry> = this.#entries;
+    for (const [name, value] of Object.entries(conditions)) {
+      const entries = this.#fieldIndex(name)?.get(value);
+      if (entries && entries.size < fewest.size) fewest = entries;
+    }
+    return fewest.values();
+  }
+
+  #fieldIndex(name: string): FieldIndex | undefined {
+    let index = this.#byField.get(name);
+    if (index || this.#byField.size >= MAX_INDEXED_FIELDS) return index;
+    index = new FieldIndex(name);
+    for (const [roomId, entry] of this.#entries) index.replace(roomId, undefined, entry);
+    this.#byField.set(name, index);
+    return index;
   }
 
   async #hasSameSize(): Promise<boolean> {
@@ -113,6 +135,7 @@ export class ListingIndex extends EventEmitter<IndexEvents> {
     const entry = text === null ? undefined : this.#parse(roomId, text);
     if (entry) this.#entries.set(roomId, entry);
     else this.#entries.delete(roomId);
+    for (const index of this.#byField.values()) index.replace(roomId, previous, entry);
     if (entry && !previous) this.emit("added", entry.room);
     if (previous && !entry) this.emit("removed", previous.room);
   }
@@ -127,5 +150,31 @@ export class ListingIndex extends EventEmitter<IndexEvents> {
       this.#invalid.add(roomId);
       return undefined;
     }
+  }
+}
+
+/** The listings by their value of one field, and then by room id. */
+class FieldIndex {
+  readonly #name: string;
+  readonly #byValue = new Map<unknown, Map<string, IndexEntry>>();
+
+  constructor(name: string) {
+    this.#name = name;
+  }
+
+  get(value: unknown): ReadonlyMap<string, IndexEntry> {
+    return this.#byValue.get(value) ?? new Map();
+  }
+
+  /** A room whose value is unchanged keeps its position, so that matchmaking fills one room before the next. */
+  replace(roomId: string, previous: IndexEntry | undefined, next: IndexEntry | undefined): void {
+    const value = next && field(next.room, this.#name);
+    const previousValue = previous && field(previous.room, this.#name);
+    if (previous && (!next || value !== previousValue)) {
+      const entries = this.#byValue.get(previousValue);
+      entries?.delete(roomId);
+      if (entries?.size === 0) this.#byValue.delete(previousValue);
+    }
+    if (next) this.#byValue.set(value, (this.#byValue.get(value) ?? new Map<string, IndexEntry>()).set(roomId, next));
   }
 }

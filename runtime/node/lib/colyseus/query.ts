@@ -3,15 +3,14 @@ import type { IRoomCache, SortOptions } from "@colyseus/core" with { "resolution
 
 export type Conditions = Partial<IRoomCache> & Record<string, unknown>;
 
-function field(room: IRoomCache, name: string): unknown {
+export function field(room: IRoomCache, name: string): unknown {
   if (Object.hasOwn(room, name)) return room[name as keyof IRoomCache];
   const metadata = room.metadata as Record<string, unknown> | undefined;
   return metadata && Object.hasOwn(metadata, name) ? metadata[name] : undefined;
 }
 
 export function matcher(conditions: Conditions): (room: IRoomCache) => boolean {
-  // Colyseus puts the application's own filters last. They reject the most rooms, so they are tested first.
-  const fields = Object.entries(conditions).reverse();
+  const fields = Object.entries(conditions);
   return (room) => fields.every(([name, value]) => field(room, name) === value);
 }
 

@@ -131,6 +131,27 @@ test("queries follow updates by another process, also after the watch has missed
   assert.deepEqual(await reader.query({}), []);
 });
 
+test("queries agree with a scan of all rooms, on more fields than are indexed", async () => {
+  const values = [undefined, null, 0, 1, "1", true, { nested: 1 }];
+  const names = Array.from({ length: 40 }, (_, n) => `field${n}`);
+  const rooms = new Map();
+  let seed = 1;
+  const pick = (items) => items[(seed = (seed * 48_271) % 2_147_483_647) % items.length];
+  for (let step = 0; step < 400; step++) {
+    const roomId = pick([..."abcdefghijkl"]);
+    if (step % 5 === 4) {
+      rooms.delete(roomId);
+      await driver.remove(roomId);
+    } else {
+      rooms.set(roomId, Object.fromEntries(names.map((name) => [name, pick(values)])));
+      await driver.persist(listing({ roomId, metadata: rooms.get(roomId) }));
+    }
+    const conditions = Object.fromEntries(Array.from({ length: 1 + (step % 2) }, () => [pick(names), pick(values.slice(0, -1))]));
+    const expected = [...rooms].filter(([, metadata]) => Object.entries(conditions).every(([name, value]) => metadata[name] === value));
+    assert.deepEqual((await driver.query(conditions)).map(({ roomId }) => roomId).sort(), expected.map(([roomId]) => roomId).sort());
+  }
+});
+
 test("an invalid listing is ignored with a warning", async () => {
   const warned = once(process, "warning");
   await driver.persist(listing(), true);
