@@ -60,9 +60,9 @@ export async function forwardWebSockets(server: Pick<Server, "options" | "transp
   if (forwardingServers.has(server)) throw createError("BADOPTION", "forwardWebSockets was already called for this server; call it once");
   forwardingServers.add(server);
 
-  const { server: httpServer } = await transportReady;
-  if (!(httpServer instanceof net.Server)) {
-    throw createError("BADOPTION", "forwardWebSockets needs a transport on a Node HTTP server, such as @colyseus/ws-transport; with other transports, set publicAddress instead");
+  const { server: httpServer, protocol = "ws" } = await transportReady;
+  if (!(httpServer instanceof net.Server) || !protocol.startsWith("ws")) {
+    throw createError("BADOPTION", "forwardWebSockets needs a WebSocket transport on a Node HTTP server, such as @colyseus/ws-transport; with other transports, set publicAddress instead");
   }
   const { shared } = presence;
   const node = await presence.node;

@@ -213,7 +213,7 @@ test("invalid servers and options are rejected", async () => {
   const serverWith = (transport = { server: http.createServer() }) => ({ options, _onTransportReady: Promise.resolve(transport) });
   const rejects = (server, forwarding, code, message) => assert.rejects(forwardWebSockets(server, forwarding), { code, message });
   await rejects({ options: { presence } }, {}, "BADOPTION", /HeadcountDriver/);
-  await rejects(serverWith({}), {}, "BADOPTION", /set publicAddress instead/);
+  for (const transport of [{}, { server: http.createServer(), protocol: "h3" }]) await rejects(serverWith(transport), {}, "BADOPTION", /set publicAddress instead/);
   for (const invalid of [{ timeout: 0 }, { timeout: "1s" }, { maxWaiting: 0 }, { listen: 7960 }, { listen: "127.0.0.1:65536" }, { listen: "127.0.0.1:9-8" }, { port: 1 }]) {
     await rejects(serverWith(), invalid, "BADOPTION", new RegExp(`\`${Object.keys(invalid)[0]}\``));
   }
