@@ -70,9 +70,7 @@ export class Cluster {
     server.ask = (...args) => (queue = queue.catch(() => {}).then(() => ask(...args)));
     this.#all.push(server);
     this.servers.push(server);
-    for (const observer of this.servers) {
-      await until(async () => Object.values(await observer.ask("data", "hgetall", `${PREFIX}hosts`)).some((info) => info.includes(server.processId) && info.includes("game")));
-    }
+    await server.ask("hosting");
     return server;
   }
 

@@ -5,6 +5,9 @@ import { saveRoom } from "headcount/colyseus";
 
 const TEAM_TAG = 2;
 
+/** With schema 4, a client that has received a set in a full state deletes the wrong elements, in any room. */
+const CAN_DELETE_FROM_SETS = "reset" in Schema;
+
 function define(schemaClass, fields) {
   for (const [name, fieldType] of Object.entries(fields)) type(fieldType)(schemaClass.prototype, name);
 }
@@ -84,7 +87,7 @@ export function defineGame({ roundType = "number", note, onPoint }) {
       const key = `${sessionId} ${score % 3}`;
       if (items.has(key)) items.delete(key);
       else items.set(key, score % 2 ? new Sword().assign({ weight: score, edge: "sharp" }) : new Item().assign({ weight: score }));
-      badges.delete(`${sessionId} ${score - 2}`);
+      if (CAN_DELETE_FROM_SETS) badges.delete(`${sessionId} ${score - 2}`);
       badges.add(`${sessionId} ${score}`);
       this.state.leader ??= player;
       return score;

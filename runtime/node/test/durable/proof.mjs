@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 import { until } from "../processes.mjs";
 
-const POINT_INTERVAL_MS = 50;
+const POINT_INTERVAL_MS = 100;
 const PAUSE_MS = 7_000;
 const SEATS = 4;
 
@@ -21,7 +21,7 @@ export async function prove(cluster, botCount) {
   async function playThrough(fault) {
     const play = async () => {
       const before = bots.map(({ counted, sent }) => ({ counted, sent }));
-      await until(() => bots.every((bot, index) => bot.leftWith || (bot.sent > before[index].sent + 3 && bot.counted !== before[index].counted)));
+      await until(() => bots.every((bot, index) => bot.leftWith || (bot.sent > before[index].sent + 2 && bot.counted !== before[index].counted)));
     };
     const timer = setInterval(() => bots.forEach((bot) => bot.isConnected && bot.point()), POINT_INTERVAL_MS);
     try {

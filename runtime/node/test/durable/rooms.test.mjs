@@ -128,7 +128,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
     bot.point();
     const incompatible = await cluster.start({ roundType: ["number"] });
     await cluster.stop(old);
-    await until(() => hasNote(incompatible, /could not restore the room .* State.round was saved as a value, but is now a array of value/));
+    await until(() => hasNote(incompatible, /could not restore the room .* State.round was saved with the type "value", but now has the type "array of value"/));
     await until(async () => (await cluster.listing(roomId)).locked);
     assert.ok(!(await hasNote(incompatible, /^onDispose|^onLeave/)));
 

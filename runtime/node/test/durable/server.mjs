@@ -1,4 +1,5 @@
 // A Colyseus server with durable rooms, controlled by commands from its parent.
+import { setTimeout as sleep } from "node:timers/promises";
 import { inspect } from "node:util";
 
 import { Server, matchMaker } from "@colyseus/core";
@@ -38,9 +39,13 @@ for (const handler of Object.values(matchMaker.getAllHandlers())) handler.on("cr
 const describe = ({ state, options, dice, locked, clients }) => ({ state, options, dice: inspect(dice, { breakLength: Infinity }), locked, clients: clients.length, swords: [...state.items.values()].filter((item) => item.constructor.name === "Sword").length });
 
 const commands = {
+  /** Resolves once this process has announced that it adopts rooms. */
+  hosting: async () => {
+    const isAnnounced = (info) => info.includes(matchMaker.processId) && info.includes("game");
+    while (!Object.values(await node.presence.hgetall("headcount:colyseus:durable:1:hosts")).some(isAnnounced)) await sleep(20);
+  },
   /** Creates a room in this process. */
   create: async (name, options = {}) => (await matchMaker.handleCreateRoom(name, options)).roomId,
-  tryCreate: (name, options) => commands.create(name, options).catch(({ message }) => message),
   reserve: (roomId, options) => matchMaker.joinById(roomId, options),
   rooms: () => [...running].map((room) => [room.roomId, describe(room)]),
   listings: () => matchMaker.query({}),

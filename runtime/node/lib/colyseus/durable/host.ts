@@ -175,11 +175,12 @@ export class Host implements DurableRooms, RoomOwner {
       await store.deleteSnapshots(claim);
       return false;
     }
-    if (!room.start()) throw createError("ERR", `the room ${roomId} stopped while it was being created`);
+    room.start();
     this.#rooms.set(roomId, room);
     await this.#options.driver.persist(room.listing);
     // Waiting for this snapshot also waits for the listing, so that no process creates a second room for the next player.
     await room.trySave(true);
+    room.checkLoaded();
     return true;
   }
 
@@ -364,7 +365,8 @@ export class Host implements DurableRooms, RoomOwner {
     try {
       await restore({ store, term, claim, snapshot: parseSnapshot(text) });
       const room = this.#rooms.get(roomId);
-      if (!room?.start()) throw new Error("it stopped while it was being restored");
+      if (!room) throw new Error("it stopped while it was being restored");
+      room.start();
       const saving = room.trySave(false);
       await driver.persist(room.listing);
       if (await saving) await store.deleteEpochs(claim, epochs);

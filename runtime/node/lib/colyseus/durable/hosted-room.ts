@@ -97,18 +97,24 @@ export class HostedRoom implements RoomListener {
     this.#options = JSON.stringify(restoration?.snapshot.options ?? encodeValue(Object.fromEntries(own)));
     await this.#owner.starting(this);
     await onCreate(options);
-    if (!restoration) return;
-    this.room.roomId = restoration.claim.roomId;
-    await applySnapshot(restoration.snapshot, this.room, this.#adapter);
+    if (restoration) {
+      this.room.roomId = restoration.claim.roomId;
+      await applySnapshot(restoration.snapshot, this.room, this.#adapter);
+    }
+    this.checkLoaded();
   }
 
-  /** Starts taking snapshots, once the room has its claim. Returns `false` if the room has stopped in the meantime. */
-  start(): boolean {
-    if (this.#phase !== "starting") return false;
+  /** Throws if the room has been unloaded. Colyseus would otherwise register it, and wait for its disposal at shutdown. */
+  checkLoaded(): void {
+    if (this.#phase === "unloaded") throw createError("ERR", `the room ${this.room.roomId} stopped while it was being created, because this process is leaving or was paused; try again`);
+  }
+
+  /** Starts taking snapshots, once the room has its claim. Throws if the room has stopped in the meantime. */
+  start(): void {
+    if (this.#phase !== "starting") throw createError("ERR", `the room ${this.room.roomId} stopped while it was being created; try again`);
     this.#phase = "running";
     this.#restoration = undefined;
     this.#saveTimer = setInterval(() => void this.trySave(false), this.#settings.saveInterval).unref();
-    return true;
   }
 
   mayRun(): boolean {

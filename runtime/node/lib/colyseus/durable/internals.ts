@@ -557,14 +557,18 @@ export class RoomAdapter {
 
   /** Replaces a session's previous token with the one under which its seat is held. */
   #currentToken(sessionId: string, token: string | undefined): string | undefined {
-    if (!token || this.#previousTokens.get(sessionId) !== token) return token;
+    return token && this.#previousTokens.get(sessionId) === token ? this.#tokenOf(sessionId) : token;
+  }
+
+  #tokenOf(sessionId: string): string | undefined {
     return (this.#absent.get(sessionId)?.client ?? this.#room.clients.find((client) => client.sessionId === sessionId))?.reconnectionToken;
   }
 
   async #join(client: Client, token: string | undefined, onJoin: (token: string | undefined) => Promise<void>): Promise<void> {
     if (!this.#listener.mayRun() || (token && this.#onClientClosed)) return client.leave(CLOSE.mayTryReconnect);
     const current = this.#currentToken(client.sessionId, token);
-    if (token) {
+    // Colyseus 0.17 has not checked the token yet.
+    if (token && current === this.#tokenOf(client.sessionId)) {
       this.#previousTokens.set(client.sessionId, token);
       this.#reconnected.add(client);
     }

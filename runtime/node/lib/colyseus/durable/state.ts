@@ -131,7 +131,7 @@ export function restoreState(state: TrackedState, saved: SavedState, library: Sc
       const field = fieldsOf(actual).find((candidate) => candidate.name === name);
       const value = values[position] ?? null;
       if (!field) return;
-      if (typeOf(field) !== type) throw new Error(`the field ${actual.name}.${name} was saved as a ${type}, but is now a ${typeOf(field)}`);
+      if (typeOf(field) !== type) throw new Error(`the field ${actual.name}.${name} was saved with the type "${type}", but now has the type "${typeOf(field)}"`);
       if (value === null) instance[name] = undefined;
       else if (field.kind === "value" || field.kind === "ref") instance[name] = restoreElement(value, field, instance[name]);
       else restoreCollection(value as SavedRef, field, instance);

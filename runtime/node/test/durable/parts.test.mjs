@@ -1,0 +1,160 @@
+// The parts of durable rooms that need no cluster: options, versions, values, states and placement.
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import fs from "node:fs";
+import os from "node:os";
+import path from "node:path";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+
+import { Room, matchMaker } from "@colyseus/core";
+import * as library from "@colyseus/schema";
+import { durable, saveRoom } from "headcount/colyseus";
+
+import { TrackedState } from "../../dist/colyseus/durable/internals.js";
+import { plan } from "../../dist/colyseus/durable/placement.js";
+import { parseSnapshot } from "../../dist/colyseus/durable/snapshot.js";
+import { restoreState, saveState } from "../../dist/colyseus/durable/state.js";
+import { nextEpoch } from "../../dist/colyseus/durable/store.js";
+import { decodeValue, encodeValue } from "../../dist/colyseus/durable/values.js";
+
+const { $refId, Decoder, Encoder, StateView, schema, t } = library;
+const throughJson = (value) => JSON.parse(JSON.stringify(value));
+
+class Game extends Room {}
+
+test("invalid arguments are refused", async () => {
+  const refuses = (call, message) => assert.throws(call, { code: "BADOPTION", message });
+  refuses(() => durable(Game), /needs the matchMaker/);
+  refuses(() => durable(class {}, { matchMaker }), /extends the Room/);
+  refuses(() => durable(durable(Game, { matchMaker }), { matchMaker }), /Game is already durable/);
+  refuses(() => durable(Game, { matchMaker, saveEvery: 1 }), /no option `saveEvery`/);
+  for (const [name, min, max] of [["saveInterval", 50, 60_000], ["reconnectionTimeout", 100, 86_400_000]]) {
+    for (const value of [min, max]) assert.equal(durable(Game, { matchMaker, [name]: value }).name, "Game");
+    for (const value of [min - 1, max + 1, "1s"]) refuses(() => durable(Game, { matchMaker, [name]: value }), new RegExp(name));
+  }
+  await assert.rejects(saveRoom(new Game()), { code: "BADOPTION" });
+});
+
+test("a durable room needs the headcount driver", async (t) => {
+  t.mock.method(console, "error", () => {});
+  await matchMaker.setup();
+  matchMaker.defineRoomType("game", durable(Game, { matchMaker }));
+  await assert.rejects(matchMaker.handleCreateRoom("game", {}), /durable rooms need a HeadcountDriver/);
+});
+
+test("an unknown version of Colyseus or of its schema library is refused", (t) => {
+  const project = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
+  t.after(() => fs.rmSync(project, { recursive: true }));
+  fs.cpSync(fileURLToPath(new URL("../../dist", import.meta.url)), path.join(project, "dist"), { recursive: true });
+  const check = (versions) => {
+    for (const [name, version] of Object.entries(versions)) {
+      const directory = path.join(project, "node_modules/@colyseus", name);
+      fs.mkdirSync(path.join(directory, "build"), { recursive: true });
+      fs.writeFileSync(path.join(directory, "build/index.cjs"), "");
+      fs.writeFileSync(path.join(directory, "package.json"), JSON.stringify({ version, main: "build/index.cjs" }));
+    }
+    const script = `require("./dist/colyseus/durable/internals.js").checkVersions(class { allowReconnection() {} })`;
+    return spawnSync(process.execPath, ["-e", script], { cwd: project, encoding: "utf8" }).stderr;
+  };
+  assert.match(check({ core: "0.19.0", schema: "5.0.0" }), /support @colyseus\/core 0.17 and 0.18, but 0.19.0 is installed/);
+  assert.match(check({ core: "0.18.0", schema: "6.0.0" }), /support @colyseus\/schema 4 and 5, but 6.0.0 is installed/);
+  assert.match(check({ core: "0.18.99", schema: "5.0.0" }), /0.18.99, because its Room has no __init/);
+});
+
+test("values come back unchanged, or are refused", () => {
+  const values = [null, undefined, "", NaN, -Infinity, 2n ** 70n, new Date(5), [1, undefined], new Map([[{ a: 1 }, new Set([1n])]]), Buffer.of(1, 2), Uint8Array.of(3), { $: "Date", value: 1 }, JSON.parse(`{"__proto__":1}`)];
+  for (const value of values) assert.deepEqual(decodeValue(throughJson(encodeValue(value))), value);
+  const nested = (depth) => (depth === 0 ? 0 : [nested(depth - 1)]);
+  assert.deepEqual(encodeValue(nested(100)), nested(100));
+  assert.throws(() => encodeValue(nested(101)), /circular or nested more than 100 levels/);
+  assert.throws(() => encodeValue(new Float32Array(1)), /Float32Array cannot be saved/);
+  assert.throws(() => parseSnapshot(`{"version":2}`), /format version 2/);
+});
+
+function track(root) {
+  const encoder = new Encoder(root);
+  return { root, encoder, state: new TrackedState(root, encoder) };
+}
+
+function move(from, root, idGap = 0) {
+  const to = track(root);
+  return { ...to, refs: restoreState(to.state, throughJson(saveState(from.state)), library, idGap) };
+}
+
+test("a state keeps its ids, classes and shared objects", () => {
+  const Unit = schema({ health: t.number(), path: t.array("number"), cooldown: t.number().noSync() }, "Unit");
+  const [Archer, Knight] = [Unit.extend({ arrows: t.number() }), Unit.extend({ horse: t.string() })];
+  const State = schema({ units: t.map(Unit), queue: t.array(Unit), bag: t.collection("string"), best: t.ref(Unit), angle: t.quantized({ min: 0, max: 8, bits: 8 }) }, "State");
+  const old = track(new State({ angle: 3 }));
+  old.root.units.set("a", new Archer({ health: Infinity, arrows: 2, path: [1, 2], cooldown: 7 })).set("k", new Knight({ horse: "grey" }));
+  old.root.queue.push(old.root.units.get("k"), new Unit({ health: 1 }));
+  old.root.best = old.root.units.get("a");
+  for (const item of ["x", "y", "y"]) old.root.bag.add(item);
+  old.root.bag.delete("x");
+  const client = new Decoder(new State());
+  client.decode(old.encoder.encodeAll());
+
+  const leftover = new Unit({ health: 9 });
+  const { root, encoder } = move(old, new State({ queue: [leftover] }), 1_000);
+  assert.deepEqual(root.toJSON(), old.root.toJSON());
+  assert.deepEqual([root.units.get("a").constructor, root.units.get("k").constructor, root.best.cooldown], [Archer, Knight, 7]);
+  assert.equal(root.best, root.units.get("a"));
+  assert.equal(root.best[$refId], old.root.best[$refId]);
+
+  // A client of the old process can apply the new one's patches, even without a full state.
+  root.queue.push(leftover, new Archer({ arrows: 1 }));
+  root.best.health = 5;
+  root.bag.delete("y");
+  client.decode(encoder.encode());
+  assert.deepEqual(client.state.toJSON(), root.toJSON());
+  assert.ok(leftover[$refId] >= 1_000);
+});
+
+test("a new version may add and remove fields, but not change their kind or drop a subclass", () => {
+  const Unit = schema({ health: t.number() }, "Unit");
+  const old = track(new (schema({ gone: t.string(), round: t.number(), unit: t.ref(Unit) }))({ gone: "x", round: 3 }));
+  const Next = schema({ added: t.string(), round: t.number() });
+  assert.deepEqual(move(old, new Next({ added: "new" })).root.toJSON(), { added: "new", round: 3 });
+  assert.throws(() => move(old, new (schema({ round: t.map("number") }))()), /round was saved with the type "value", but now has the type "map of value"/);
+
+  const Boss = Unit.extend({ rage: t.number() }, "Boss");
+  const withBoss = track(new (schema({ unit: t.ref(Unit) }))({ unit: new Boss() }));
+  assert.throws(() => move(withBoss, new (schema({ unit: t.ref(schema({ health: t.number() }, "Unit")) }))()), /Boss, which is not a known subclass of Unit/);
+});
+
+test("a restored view shows the same elements of a collection, and keeps its subscriptions", () => {
+  const Card = schema({ face: t.string() }, "Card");
+  const State = schema({ hands: t.map(Card).view(), table: t.map(Card).view(), effects: t.stream(Card) }, "State");
+  const old = track(new State({ hands: { mine: new Card({ face: "A" }), theirs: new Card({ face: "K" }) } }));
+  old.root.effects.add(new Card({ face: "spark" }));
+  const oldView = new StateView();
+  oldView.add(old.root.hands.get("mine"));
+  oldView.subscribe(old.root.table).subscribe(old.root.effects);
+
+  const { root, encoder, state, refs } = move(old, new State());
+  const view = new StateView();
+  for (const entry of old.state.saveView(oldView, old.state.refs())) state.showInView(view, refs.get(entry[0]), entry);
+  const client = new Decoder(new State());
+  const cursor = { offset: 0 };
+  encoder.encodeAll(cursor);
+  client.decode(encoder.encodeAllView(view, cursor.offset, cursor));
+  root.table.set("open", new Card({ face: "7" }));
+  const patchCursor = { offset: 0 };
+  encoder.encode(patchCursor);
+  client.decode(encoder.encodeView(view, patchCursor.offset, patchCursor));
+  assert.deepEqual(client.state.toJSON(), { hands: { mine: { face: "A" } }, table: { open: { face: "7" } }, effects: [{ face: "spark" }] });
+});
+
+test("rooms go to the least loaded hosts that can run them", () => {
+  const orphans = Array.from({ length: 10 }, (_, index) => ({ roomId: `room-${index}`, name: "game", failedOn: [] }));
+  const hosts = [{ term: "a", names: ["game"], load: 4 }, { term: "b", names: ["game"], load: 0 }, { term: "c", names: ["chat"], load: 0 }];
+  const targets = plan(orphans, hosts);
+  assert.deepEqual([...targets.values()].sort().join(""), "aaabbbbbbb");
+  assert.deepEqual(plan(orphans.toReversed(), hosts.toReversed()), targets, "every host computes the same plan");
+  assert.deepEqual([...plan([{ roomId: "x", name: "game", failedOn: ["b"] }, { roomId: "y", name: "game", failedOn: ["a", "b"] }], hosts)], [["x", "a"]]);
+});
+
+test("the sides of a partition never share an epoch", () => {
+  assert.deepEqual([0, 1, 2].map((epoch) => [nextEpoch(epoch, false), nextEpoch(epoch, true)]), [[1, 2], [3, 2], [3, 4]]);
+});
