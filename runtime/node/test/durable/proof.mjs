@@ -1,5 +1,6 @@
 // Bots play on three processes behind one balancer, through a rolling restart, a crash and a pause.
 import assert from "node:assert/strict";
+import { clearInterval, setInterval } from "node:timers";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { until } from "../processes.mjs";

@@ -6,6 +6,7 @@ import fs from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { after, describe, test } from "node:test";
+import { clearInterval, setInterval } from "node:timers";
 
 import { freePorts } from "../ports.mjs";
 import { stopAll, until } from "../processes.mjs";

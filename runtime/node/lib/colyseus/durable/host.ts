@@ -11,13 +11,13 @@ import type { Listing } from "../listing.js";
 import { warn } from "../warnings.js";
 import { type HostedRoom, type Ownership, type Restoration, type RoomOwner, deleteRoom } from "./hosted-room.js";
 import { type MatchMaker, isAccepting, isShuttingDown, processTopic } from "./internals.js";
-import { Term, hasTermEnded, isLeaseVisible } from "./lease.js";
+import { Term, hasTermEnded, isLeaseVisible, watchLeases } from "./lease.js";
 import { plan } from "./placement.js";
 import { parseSnapshot } from "./snapshot.js";
 import { type Claim, RoomStore, makeClaim, nextEpoch } from "./store.js";
 
-/** How often leases are checked. A change of a claim is noticed at once. */
-const CHECK_INTERVAL_MS = 50;
+/** How often the host looks for orphans. It also does so at once when a claim is released or a lease ends. */
+const CHECK_INTERVAL_MS = 250;
 
 /** How often the listings of this host's rooms are checked, and its announcement is updated. */
 const REPAIR_INTERVAL_MS = 1_000;
@@ -40,6 +40,10 @@ const RELEASE_POLL_MS = 5;
 
 /** How long a request for a particular room waits while that room moves. */
 const MOVE_TIMEOUT_MS = 10_000;
+const MOVE_POLL_MS = 25;
+
+/** How long the same warning is not repeated. */
+const WARNING_INTERVAL_MS = 10_000;
 
 const MAX_CONCURRENT_ADOPTIONS = 100;
 
@@ -77,7 +81,10 @@ export class Host implements DurableRooms, RoomOwner {
   readonly #startedAt = performance.now();
   #repairedAt = -Infinity;
   #sweptAt = -Infinity;
+  readonly #warnings = new Set<string>();
+  #warningsSince = -Infinity;
   #isChecking = false;
+  #isCheckDue = false;
   #isClosed = false;
 
   constructor(options: HostOptions) {
@@ -97,9 +104,16 @@ export class Host implements DurableRooms, RoomOwner {
       for (const room of this.#rooms.values()) room.unload(false);
     });
     const onGap = (): void => void this.#readAllClaims().catch((error: unknown) => this.#warn("could not read the claims of durable rooms", error));
-    await this.#store.watchClaims((roomId) => void this.#readClaim(roomId).then(() => this.#claims.get(roomId)?.term === null && this.#check()), onGap);
+    const onChange = async (roomId: string): Promise<void> => {
+      await this.#readClaim(roomId);
+      // The plan changes with each room that is adopted.
+      if (this.#claims.get(roomId)?.term === null || this.#orphanedAt.size > 0) this.#check();
+    };
+    await this.#store.watchClaims((roomId) => void onChange(roomId), onGap);
+    await watchLeases(this.#node.presence, () => this.#check());
     await this.#readAllClaims();
     this.#inherited = new Set([...this.#claims.values()].map(({ text }) => text));
+    this.#check();
   }
 
   /** Returns the current term, and begins a new one if that has ended. */
@@ -217,7 +231,7 @@ export class Host implements DurableRooms, RoomOwner {
       const host = claim.term === null ? undefined : (await this.#store.hosts()).get(claim.term);
       const listing = (await this.#options.driver.findByIds([roomId])).get(roomId);
       if (host && host.processId === listing?.processId) return;
-      await sleep(CHECK_INTERVAL_MS);
+      await sleep(MOVE_POLL_MS);
     }
   }
 
@@ -256,7 +270,8 @@ export class Host implements DurableRooms, RoomOwner {
     const isOursStronger = other ? other.isDoubtful || (claim.epoch > other.epoch && !claim.isDoubtful) : true;
     if (!isOursStronger) {
       this.#warn(`the room ${roomId} also ran on the other side of a partition; this instance stops, and its clients reconnect to the other`);
-      return room.unload(false);
+      room.unload(false);
+      return;
     }
     const next = makeClaim({ ...claim, isDoubtful: false, epoch: nextEpoch(Math.max(claim.epoch, other?.epoch ?? 0), false) });
     const reclaim = async (): Promise<void> => {
@@ -271,10 +286,12 @@ export class Host implements DurableRooms, RoomOwner {
   // ---- Adoption
 
   #check(): void {
+    this.#isCheckDue = true;
     if (this.#isChecking || this.#isClosed) return;
     this.#isChecking = true;
     const run = async (): Promise<void> => {
       await this.#opened;
+      this.#isCheckDue = false;
       const isLeaving = isShuttingDown(this.#options.matchMaker);
       // A node that is leaving ends its term, which is no reason for a warning or for a new one.
       const term = isLeaving ? this.#currentTerm : await this.#validTerm();
@@ -284,8 +301,13 @@ export class Host implements DurableRooms, RoomOwner {
       if (now - this.#sweptAt >= SWEEP_INTERVAL_MS) await this.#sweep(term, now);
       if (!isLeaving) await this.#adoptOrphans(term, now);
     };
+    const finish = (error?: unknown): void => {
+      this.#isChecking = false;
+      if (error === undefined && this.#isCheckDue) this.#check();
+      else if (error !== undefined && !isTransient(error)) this.#warn("could not check for durable rooms to adopt", error);
+    };
     // In a later turn of the event loop, so that one run handles many changes.
-    setImmediate(() => void run().catch((error: unknown) => isTransient(error) || this.#warn("could not check for durable rooms to adopt", error)).finally(() => (this.#isChecking = false)));
+    setImmediate(() => void run().then(finish, finish));
   }
 
   async #repair(term: Term, now: number): Promise<void> {
@@ -399,7 +421,15 @@ export class Host implements DurableRooms, RoomOwner {
   }
 
   #warn(message: string, cause?: unknown): void {
-    if (!this.#isClosed && (cause as HeadcountError | undefined)?.code !== "CLOSED") warn(message, cause);
+    const now = performance.now();
+    if (this.#isClosed || (cause as HeadcountError | undefined)?.code === "CLOSED") return;
+    // Each check repeats what has failed.
+    if (now - this.#warningsSince >= WARNING_INTERVAL_MS) {
+      this.#warningsSince = now;
+      this.#warnings.clear();
+    }
+    if (!this.#warnings.has(message)) warn(message, cause);
+    this.#warnings.add(message);
   }
 }
 

@@ -63,7 +63,7 @@ export class HostedRoom implements RoomListener {
   #savedAt = -Infinity;
   #requestedSave: Promise<boolean> | undefined;
   #saveTimer: NodeJS.Timeout | undefined;
-  #unloadHook: Promise<void> | undefined;
+  #unloadHook: Promise<unknown> | undefined;
 
   constructor(room: Room, matchMaker: MatchMaker, settings: RoomSettings, owner: RoomOwner, restoration: Restoration | undefined) {
     this.room = room;
@@ -200,8 +200,8 @@ export class HostedRoom implements RoomListener {
     this.unload();
   }
 
-  #callUnloadHook(): Promise<void> {
-    const call = async (): Promise<void> => void (await this.room.onUnloadRoom?.());
+  #callUnloadHook(): Promise<unknown> {
+    const call = async (): Promise<unknown> => await this.room.onUnloadRoom?.();
     return (this.#unloadHook ??= call().catch((error: unknown) => warn(`onUnloadRoom of the room ${this.room.roomId} failed`, error)));
   }
 
@@ -229,8 +229,8 @@ export class HostedRoom implements RoomListener {
   ending(): void {
     if (this.#phase === "unloaded" || this.#phase === "ended") return;
     // A room that could not be restored, or that this process no longer owns, is not over.
-    if (this.#restoration || !this.mayRun()) return this.unload();
-    this.#stop("ended", this.ownership ? deleteRoom(this.ownership) : Promise.resolve());
+    if (this.#restoration || !this.mayRun()) this.unload();
+    else this.#stop("ended", this.ownership ? deleteRoom(this.ownership) : Promise.resolve());
   }
 
   #stop(phase: "ended" | "unloaded", settled: Promise<void>): void {

@@ -18,7 +18,7 @@ export interface DurableOptions {
 const RANGES = { saveInterval: [50, 60_000], reconnectionTimeout: [100, 86_400_000] } as const;
 
 /** How often to check whether Colyseus has been given its driver. */
-const SETUP_POLL_MS = 50;
+const SETUP_POLL_MS = 250;
 
 /** Marks durable classes. Their subclasses inherit it. */
 const DURABLE = Symbol("durable");

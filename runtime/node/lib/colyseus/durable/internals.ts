@@ -539,7 +539,7 @@ export class RoomAdapter {
       const reconnection = allow(client, seconds);
       // After a move, the code that would end a manual reconnection is no longer running.
       const entry = { client, until: Date.now() + (typeof seconds === "number" ? seconds * 1000 : 0) };
-      const forget = (): void => void (this.#absent.get(client.sessionId) === entry && this.#absent.delete(client.sessionId));
+      const forget = (): boolean => this.#absent.get(client.sessionId) === entry && this.#absent.delete(client.sessionId);
       // A plain promise is a refusal.
       if (!reconnection.reject) return reconnection;
       this.#absent.set(client.sessionId, entry);
@@ -565,7 +565,10 @@ export class RoomAdapter {
   }
 
   async #join(client: Client, token: string | undefined, onJoin: (token: string | undefined) => Promise<void>): Promise<void> {
-    if (!this.#listener.mayRun() || (token && this.#onClientClosed)) return client.leave(CLOSE.mayTryReconnect);
+    if (!this.#listener.mayRun() || (token && this.#onClientClosed)) {
+      client.leave(CLOSE.mayTryReconnect);
+      return;
+    }
     const current = this.#currentToken(client.sessionId, token);
     // Colyseus 0.17 has not checked the token yet.
     if (token && current === this.#tokenOf(client.sessionId)) {
@@ -575,10 +578,13 @@ export class RoomAdapter {
     let tokenSent: Promise<void> | undefined;
     wrap(client, "raw", (raw, data, ...rest) => {
       if (!this.#listener.mayRun() || this.#closed.has(client)) return;
-      if (data[0] !== FRAME.joinRoom) return raw(data, ...rest);
-      // A client whose token is in no snapshot could not reconnect after a crash.
-      const frame = Uint8Array.from(data);
-      tokenSent = this.#listener.tokenIssued().then(() => (this.#listener.mayRun() ? raw(frame, ...rest) : undefined));
+      if (data[0] === FRAME.joinRoom) {
+        // A client whose token is in no snapshot could not reconnect after a crash.
+        const frame = Uint8Array.from(data);
+        tokenSent = this.#listener.tokenIssued().then(() => (this.#listener.mayRun() ? raw(frame, ...rest) : undefined));
+      } else {
+        raw(data, ...rest);
+      }
     });
     this.#joining.add(client);
     try {
@@ -590,13 +596,14 @@ export class RoomAdapter {
     if (this.#onClientClosed || this.#isUnloaded) client.leave(CLOSE.mayTryReconnect);
   }
 
-  async #leave(client: Client, code: number | undefined, onLeave: Room["_onLeave"]): Promise<void> {
+  async #leave(client: Client, code: number | undefined, onLeave: Room["_onLeave"]): Promise<unknown> {
     const room = this.#room;
     if (!this.#listener.mayRun()) return;
-    if (!room.clients.includes(client)) return void (await onLeave(client, code));
+    if (!room.clients.includes(client)) return onLeave(client, code);
     if (this.#onClientClosed && isConnectionLoss(code)) {
       this.#closed.add(client);
-      return this.#onClientClosed();
+      this.#onClientClosed();
+      return;
     }
     // Colyseus holds no seat for a client that has not confirmed its connection, even if it had joined before.
     if (isConnectionLoss(code) && this.#reconnected.has(client)) delete client._enqueuedMessages;
@@ -604,7 +611,8 @@ export class RoomAdapter {
     if (isConnectionLoss(code) && !room.onDrop && !client._enqueuedMessages) {
       room.clients.delete(client);
       room._inputController?.freeze(client);
-      return this.#hold(client, this.#reconnectionSeconds);
+      this.#hold(client, this.#reconnectionSeconds);
+      return;
     }
     const entry = { client, until: 0 };
     this.#absent.set(client.sessionId, entry);

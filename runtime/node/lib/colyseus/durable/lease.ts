@@ -7,7 +7,7 @@ import { randomUUID } from "node:crypto";
 
 import type { Lock } from "../../lock.js";
 import type { Node } from "../../node.js";
-import type { Presence } from "../../presence.js";
+import type { Ending, Presence } from "../../presence.js";
 
 const lockKey = (name: string): string => `headcount:lock:1:${name}`;
 const leaseKey = (term: string): string => `headcount:lease:1:${term}`;
@@ -60,6 +60,11 @@ export class Term {
 /** Whether the local replica has a term's lease. A new lease may not have replicated yet. */
 export async function isLeaseVisible(presence: Presence, term: string): Promise<boolean> {
   return (await presence.exists(leaseKey(term))) === 1;
+}
+
+/** Calls `onEnd` whenever any node's lease is removed from the local replica. */
+export function watchLeases(presence: Presence, onEnd: () => void): Promise<Ending> {
+  return presence.watch(leaseKey(""), (change) => (change.new === null ? onEnd() : undefined), { prefix: true });
 }
 
 /** Whether a term has ended, according to its lease's home node. */
