@@ -30,14 +30,15 @@ async function start(index) {
 /** Connects a client to the next game server that accepts the connection. */
 let turn = 0;
 function balance(client, attemptsLeft = gamePorts.length) {
-  const server = net.connect({ host: "127.0.0.1", port: gamePorts[turn++ % gamePorts.length], noDelay: true });
+  const server = net.connect({ host: "127.0.0.1", port: gamePorts[turn++ % gamePorts.length], noDelay: true }).unref();
   const retry = () => (attemptsLeft > 1 ? balance(client, attemptsLeft - 1) : client.destroy());
   server.once("error", retry).once("connect", () => {
     server.off("error", retry).on("error", () => client.destroy());
     client.on("close", () => server.end()).pipe(server).pipe(client);
   });
 }
-net.createServer({ noDelay: true }, (client) => balance(client.on("error", () => {}))).listen(publicPort, "127.0.0.1").unref();
+// The balancer's sockets must not keep this process running once the servers have exited.
+net.createServer({ noDelay: true }, (client) => balance(client.unref().on("error", () => {}))).listen(publicPort, "127.0.0.1").unref();
 
 // Forward signals, so that the servers leave gracefully.
 for (const signal of ["SIGINT", "SIGTERM"]) {

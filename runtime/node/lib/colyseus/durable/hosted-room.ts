@@ -60,7 +60,7 @@ export class HostedRoom implements RoomListener {
   #saved: { details: string; state: string; nextId: number } | undefined;
   #hasChanged = true;
   #isFailing = false;
-  #savedAt = -Infinity;
+  #requestedSaveAt = -Infinity;
   #requestedSave: Promise<boolean> | undefined;
   #saveTimer: NodeJS.Timeout | undefined;
   #unloadHook: Promise<unknown> | undefined;
@@ -142,8 +142,9 @@ export class HostedRoom implements RoomListener {
 
   /** Takes a snapshot soon, one for all concurrent callers. Resolves with whether the other nodes have confirmed it. */
   #requestSave(): Promise<boolean> {
-    return (this.#requestedSave ??= sleep(Math.max(0, this.#savedAt + MIN_SAVE_GAP_MS - performance.now())).then(() => {
+    return (this.#requestedSave ??= sleep(Math.max(0, this.#requestedSaveAt + MIN_SAVE_GAP_MS - performance.now())).then(() => {
       this.#requestedSave = undefined;
+      this.#requestedSaveAt = performance.now();
       this.#hasChanged = true;
       return this.isActive && this.#warnOnFailure(this.save(true));
     }));
@@ -170,7 +171,6 @@ export class HostedRoom implements RoomListener {
     this.#hasChanged = false;
     if (isSkippable && state === this.#saved?.state) return false;
     this.#saved = { details: capture.details, state, nextId: this.#adapter.nextId };
-    this.#savedAt = performance.now();
     return store.save(claim, capture.encode(state, this.#options, isFinal), waits);
   }
 
