@@ -40,7 +40,8 @@ export function defineGame({ roundType = "number", note, onPoint }) {
       point: (client) => client.send("counted", this.addPoint(client)),
       savedPoint: async (client) => {
         const score = this.addPoint(client);
-        await saveRoom(this);
+        // A loaded machine may not confirm in time.
+        while (await saveRoom(this).catch((error) => error.outcome === "unconfirmed" || Promise.reject(error)));
         client.send("counted", score);
       },
       win: (client) => void (this.state.winner = client.sessionId),

@@ -29,7 +29,7 @@ test("invalid arguments are refused", async () => {
   refuses(() => durable(class {}, { matchMaker }), /extends the Room/);
   refuses(() => durable(durable(Game, { matchMaker }), { matchMaker }), /Game is already durable/);
   refuses(() => durable(Game, { matchMaker, saveEvery: 1 }), /no option `saveEvery`/);
-  for (const [name, min, max] of [["saveInterval", 50, 60_000], ["reconnectionTimeout", 100, 86_400_000]]) {
+  for (const [name, min, max] of [["saveInterval", 50, 60_000], ["reconnectionTimeout", 100, 86_400_000], ["handoverTimeout", 0, 60_000]]) {
     for (const value of [min, max]) assert.equal(durable(Game, { matchMaker, [name]: value }).name, "Game");
     for (const value of [min - 1, max + 1, "1s"]) refuses(() => durable(Game, { matchMaker, [name]: value }), new RegExp(name));
   }

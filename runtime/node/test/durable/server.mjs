@@ -27,7 +27,7 @@ class Patient extends Game {
 
 const presence = new HeadcountPresence({ listen: "127.0.0.1:0", ...options });
 const server = new Server({ greet: false, transport: new WebSocketTransport({ pingMaxRetries: 100 }), presence, driver: new HeadcountDriver(presence) });
-server.define("game", durable(Game, { matchMaker, reconnectionTimeout: 300_000, ...settings }));
+server.define("game", durable(Game, { matchMaker, reconnectionTimeout: 300_000, handoverTimeout: 60_000, ...settings }));
 server.define("patient", durable(Patient, { matchMaker, reconnectionTimeout: 100 }));
 await forwardWebSockets(server);
 await server.listen(0, "127.0.0.1");

@@ -15,9 +15,6 @@ import { encodeValue } from "./values.js";
 /** The least time between two snapshots that joins or `saveRoom` have requested. */
 const MIN_SAVE_GAP_MS = 25;
 
-/** How long a move waits for clients to close. Messages that arrive later are lost. */
-const CLOSE_TIMEOUT_MS = 500;
-
 /** How long a move waits for `onUnloadRoom`. */
 const UNLOAD_TIMEOUT_MS = 2_000;
 
@@ -26,6 +23,7 @@ export interface RoomSettings {
   version: string;
   saveInterval: number;
   reconnectionTimeout: number;
+  handoverTimeout: number;
 }
 
 /** A claim that this process holds. */
@@ -194,7 +192,7 @@ export class HostedRoom implements RoomListener {
   /** Hands the room over with everything that its clients have sent. */
   async #move(): Promise<void> {
     this.#phase = "moving";
-    await withTimeout(this.#adapter.closeClients(), CLOSE_TIMEOUT_MS);
+    await withTimeout(this.#adapter.closeClients(), this.#settings.handoverTimeout);
     if (!this.isActive) return;
     if (!(await withTimeout(this.#callUnloadHook(), UNLOAD_TIMEOUT_MS))) warn(`onUnloadRoom of the room ${this.room.roomId} took more than ${String(UNLOAD_TIMEOUT_MS)} ms; the room moves without waiting for it`);
     this.unload();

@@ -13,9 +13,11 @@ export interface DurableOptions {
   saveInterval?: number;
   /** How long a seat is held after a move or a lost connection, in milliseconds, from 100 to 86,400,000. Default 30,000. */
   reconnectionTimeout?: number;
+  /** How long a move waits for the last messages of slow clients, in milliseconds, from 0 to 60,000. Default 500. */
+  handoverTimeout?: number;
 }
 
-const RANGES = { saveInterval: [50, 60_000], reconnectionTimeout: [100, 86_400_000] } as const;
+const RANGES = { saveInterval: [50, 60_000], reconnectionTimeout: [100, 86_400_000], handoverTimeout: [0, 60_000] } as const;
 
 /** How often to check whether Colyseus has been given its driver. */
 const SETUP_POLL_MS = 250;
@@ -102,14 +104,14 @@ function hostOf(matchMaker: MatchMaker): Host | undefined {
   });
 }
 
-function checkOptions(options: DurableOptions | undefined): { matchMaker: MatchMaker; saveInterval: number; reconnectionTimeout: number } {
-  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, ...others } = options ?? {};
+function checkOptions(options: DurableOptions | undefined): { matchMaker: MatchMaker } & Record<keyof typeof RANGES, number> {
+  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, ...others } = options ?? {};
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval and reconnectionTimeout`);
+  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout and handoverTimeout`);
   if (typeof (matchMaker as Partial<MatchMaker> | undefined)?.handleCreateRoom !== "function") {
     throw createError("BADOPTION", "durable needs the matchMaker that Colyseus exports, as in durable(MyRoom, { matchMaker })");
   }
-  const settings = { saveInterval, reconnectionTimeout };
+  const settings = { saveInterval, reconnectionTimeout, handoverTimeout };
   for (const [name, [min, max]] of Object.entries(RANGES)) {
     const value = settings[name as keyof typeof RANGES];
     if (!Number.isInteger(value) || value < min || value > max) {
