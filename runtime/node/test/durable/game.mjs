@@ -35,6 +35,7 @@ export function defineGame({ roundType = "number", note, onPoint }) {
 
   return class Game extends Room {
     maxClients = 4;
+    seatReservationTimeout = 300;
     dice = new Map();
     messages = {
       point: (client) => client.send("counted", this.addPoint(client)),

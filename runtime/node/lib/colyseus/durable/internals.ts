@@ -333,7 +333,7 @@ export interface Room {
   state: unknown;
   maxClients: number;
   autoDispose: boolean;
-  clock: { elapsedTime: number; tick(time?: number): void };
+  clock: { elapsedTime: number; tick(): void };
   clients: Client[] & { delete(client: Client): boolean };
   onCreate?: (options: unknown) => unknown;
   onDrop?: (client: Client, code?: number) => unknown;
@@ -495,7 +495,7 @@ export class RoomAdapter {
   #interceptTraffic(mergesFullState: boolean): void {
     const room = this.#room;
     const listener = this.#listener;
-    wrap(room.clock, "tick", (tick, ...args) => (listener.mayRun() ? tick(...args) : undefined));
+    wrap(room.clock, "tick", (tick) => (listener.mayRun() ? tick() : undefined));
     wrap(room, "broadcastPatch", (broadcastPatch) => listener.mayRun() && broadcastPatch());
     // Not bound in advance, because simulated latency replaces this method on the prototype.
     const prototype = Object.getPrototypeOf(room) as Room;
