@@ -51,6 +51,10 @@ export function defineGame({ roundType = "number", note, onPoint }) {
       tell: (client, secret) => void (client.userData.player.secret = secret),
       pad: (_, bytes) => void (this.padding = "x".repeat(bytes)),
       configure: (_, updates) => this.setMatchmaking(updates),
+      cut: (client) => {
+        this.cutsReconnection = true;
+        client.ref.terminate();
+      },
       end: () => this.disconnect(),
     };
 
@@ -75,6 +79,11 @@ export function defineGame({ roundType = "number", note, onPoint }) {
       client.view.add(player);
     }
 
+    onReconnect(client) {
+      if (this.cutsReconnection) client.ref.terminate();
+      this.cutsReconnection = false;
+    }
+
     onLeave(client) {
       note("onLeave", this.roomId, client.auth.name);
       if (this.state.leader === client.userData.player) this.state.leader = undefined;
@@ -90,7 +99,7 @@ export function defineGame({ roundType = "number", note, onPoint }) {
       if (items.has(key)) items.delete(key);
       else items.set(key, score % 2 ? new Sword().assign({ weight: score, edge: "sharp" }) : new Item().assign({ weight: score }));
       if (CAN_DELETE_FROM_SETS) badges.delete(`${sessionId} ${score - 2}`);
-      badges.add(`${sessionId} ${score}`);
+      if (badges.size < 40) badges.add(`${sessionId} ${score}`);
       this.state.leader ??= player;
       return score;
     }

@@ -179,6 +179,11 @@ describe("durable rooms", { concurrency: 3 }, () => {
     bot.room.send("roll", 5);
     await until(async () => (await snapshot()).includes(`{"$":"bigint","value":"5"}`));
 
+    // A connection that is lost again during the reconnection does not cost the seat.
+    other.room.send("cut");
+    await until(() => other.reconnections === 1 || other.leftWith);
+    await cluster.converge([other]);
+
     const small = await snapshot();
     bot.room.send("pad", 64 * 1024);
     await until(() => hasNote(server, /could not save the room fixed.*max_value_bytes/));

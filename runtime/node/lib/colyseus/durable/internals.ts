@@ -305,6 +305,7 @@ interface Client {
   sessionId: string;
   reconnectionToken: string;
   state: number;
+  readyState?: number;
   auth?: unknown;
   userData?: unknown;
   view?: View | undefined;
@@ -416,6 +417,8 @@ export class RoomAdapter {
   /** Clients that have not been sent their token yet. */
   readonly #joining = new Set<Client>();
   readonly #reconnected = new WeakSet<Client>();
+  /** Clients that this process has told to leave. */
+  readonly #dismissed = new WeakSet<Client>();
   /** Clients whose connections have closed for a move. They stay in `room.clients`, so the game sees no change. */
   readonly #closed = new WeakSet<Client>();
   readonly #watchedSerializers = new WeakSet<Serializer>();
@@ -586,6 +589,10 @@ export class RoomAdapter {
         raw(data, ...rest);
       }
     });
+    wrap(client, "leave", (leave, ...args) => {
+      this.#dismissed.add(client);
+      leave(...args);
+    });
     this.#joining.add(client);
     try {
       await (token ? withWebSocketGlobal(() => onJoin(current)) : onJoin(current));
@@ -598,6 +605,13 @@ export class RoomAdapter {
 
   async #leave(client: Client, code: number | undefined, onLeave: Room["_onLeave"]): Promise<unknown> {
     const room = this.#room;
+    // Colyseus takes a connection that is lost during a reconnection for a refusal by `onReconnect`.
+    if (code === CLOSE.failedToReconnect && this.#joining.has(client) && client.readyState !== WEB_SOCKET_STUB.OPEN && !this.#dismissed.has(client)) {
+      // Colyseus frees the old seat a few microtasks from now, and must not free the new one.
+      await new Promise((resolve) => process.nextTick(resolve));
+      client.state = CLIENT.leaving;
+      code = CLOSE.abnormal;
+    }
     if (!this.#listener.mayRun()) return;
     if (!room.clients.includes(client)) return onLeave(client, code);
     if (this.#onClientClosed && isConnectionLoss(code)) {
