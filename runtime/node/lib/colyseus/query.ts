@@ -3,14 +3,15 @@ import type { IRoomCache, SortOptions } from "@colyseus/core" with { "resolution
 
 export type Conditions = Partial<IRoomCache> & Record<string, unknown>;
 
-function field(room: IRoomCache, name: string): unknown {
+export function field(room: IRoomCache, name: string): unknown {
   if (Object.hasOwn(room, name)) return room[name as keyof IRoomCache];
   const metadata = room.metadata as Record<string, unknown> | undefined;
   return metadata && Object.hasOwn(metadata, name) ? metadata[name] : undefined;
 }
 
-export function matches(room: IRoomCache, conditions: Conditions): boolean {
-  return Object.entries(conditions).every(([name, value]) => field(room, name) === value);
+export function matcher(conditions: Conditions): (room: IRoomCache) => boolean {
+  const fields = Object.entries(conditions);
+  return (room) => fields.every(([name, value]) => field(room, name) === value);
 }
 
 export function comparator(options: SortOptions): (a: IRoomCache, b: IRoomCache) => number {
