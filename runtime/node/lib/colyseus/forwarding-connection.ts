@@ -100,6 +100,16 @@ export class ForwardedConnection {
     return this.upgrade;
   }
 
+  /** Closes only the direction to the client. Resolves once all that the client has sent has reached its room. */
+  drain(): Promise<void> {
+    const { socket } = this.upgrade;
+    const upstream = this.#upstream;
+    if (!upstream || upstream.destroyed) return Promise.resolve();
+    upstream.unpipe(socket).resume();
+    socket.end();
+    return new Promise((resolve) => upstream.once("close", () => resolve()));
+  }
+
   /** Closes the connection as a network failure would, after which the SDK reconnects. */
   readonly destroy = (): void => {
     this.#abandonAttempt();

@@ -1,4 +1,6 @@
 // Sends each client to the process that its room's listing names, and holds it while that process cannot take it.
+import { setTimeout as sleep } from "node:timers/promises";
+
 import type { Node } from "../node.js";
 import { ForwardedConnection, refuse } from "./forwarding-connection.js";
 import type { LocalRooms } from "./forwarding-listener.js";
@@ -18,6 +20,9 @@ const UNLISTED_TIMEOUT_MS = 1_000;
 
 /** The least time between two warnings of one kind. A failure usually affects many clients at once. */
 const WARNING_INTERVAL_MS = 10_000;
+
+/** How long a process that is shutting down waits for its forwarded clients to close. */
+const DRAIN_TIMEOUT_MS = 1_000;
 
 export interface RouterOptions {
   node: Node;
@@ -142,6 +147,15 @@ export class ForwardingRouter {
     if (now - (this.#warnedAt.get(kind) ?? -Infinity) < WARNING_INTERVAL_MS) return;
     this.#warnedAt.set(kind, now);
     warn(message);
+  }
+
+  /** Like `close`, but first passes on what the clients have already sent. */
+  async drain(): Promise<void> {
+    this.#isClosed = true;
+    for (const connection of this.#waiting) connection.destroy();
+    const drained = Promise.all([...this.#established.keys()].map((connection) => connection.drain()));
+    await Promise.race([drained, sleep(DRAIN_TIMEOUT_MS, undefined, { ref: false })]);
+    this.close();
   }
 
   /** Closes all forwarded connections, so that their clients reconnect through another process. */

@@ -109,7 +109,8 @@ export async function forwardWebSockets(server: Pick<Server, "options" | "transp
   node.once("end", close);
   shared.events.once("shutdown", () => {
     node.off("end", close);
-    close();
+    listener.close();
+    shared.draining = router.drain();
     // If this fails, the node has stopped, which also removes the announcement.
     if (shared.processId !== undefined) withdraw(node, shared.processId).catch(() => undefined);
   });

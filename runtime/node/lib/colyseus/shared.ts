@@ -24,6 +24,8 @@ export class SharedState {
   readonly topics: Topics;
   readonly requestCounter: RequestCounter;
   readonly events = new EventEmitter<{ processId: [processId: string]; shutdown: [] }>();
+  /** Resolves when the connections that this process forwards have closed at its shutdown. */
+  draining: Promise<void> | undefined;
   #processId: string | undefined;
   readonly #ownsNode: boolean;
   /** Set once the node is ready. */
@@ -97,6 +99,7 @@ export class SharedState {
     this.#isShutDown = true;
     this.events.emit("shutdown");
     this.topics.removeAll();
+    await this.draining;
     const node = await this.node;
     if (this.#ownsNode) await node.leave();
   }
