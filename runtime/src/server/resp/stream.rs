@@ -35,7 +35,6 @@ impl Stream for tokio::net::UnixStream {
     }
 }
 
-#[cfg(test)]
 impl Stream for tokio::io::DuplexStream {
     fn is_closed_by_peer(&self) -> bool {
         false
