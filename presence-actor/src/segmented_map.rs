@@ -134,12 +134,26 @@ impl<V> SegmentedMap<V> {
     }
 
     pub(crate) fn get_mut(&mut self, name: &[u8]) -> Option<&mut V> {
+        self.entry_mut(name).map(|(_, value)| value)
+    }
+
+    /// As [`get_mut`](Self::get_mut), with the stored name.
+    pub(crate) fn entry_mut(&mut self, name: &[u8]) -> Option<(&Blob, &mut V)> {
         self.hint = self.find(name)?;
         Some(self.at_mut(self.hint))
     }
 
     /// An entry's value; `make` makes it when there is no such entry.
     pub(crate) fn get_or_insert_with(&mut self, name: &[u8], make: impl FnOnce() -> V) -> &mut V {
+        self.entry_or_insert_with(name, make).1
+    }
+
+    /// As [`get_or_insert_with`](Self::get_or_insert_with), with the stored name.
+    pub(crate) fn entry_or_insert_with(
+        &mut self,
+        name: &[u8],
+        make: impl FnOnce() -> V,
+    ) -> (&Blob, &mut V) {
         match self.find(name) {
             Some(position) => {
                 self.hint = position;
@@ -334,9 +348,10 @@ impl<V> SegmentedMap<V> {
         segment.entries.get(position.index as usize)
     }
 
-    /// The value at a position where one was found.
-    fn at_mut(&mut self, position: Position) -> &mut V {
-        &mut self.segment_at_mut(position).entries[position.index as usize].1
+    /// The entry at a position where one was found.
+    fn at_mut(&mut self, position: Position) -> (&Blob, &mut V) {
+        let (name, value) = &mut self.segment_at_mut(position).entries[position.index as usize];
+        (name, value)
     }
 
     fn segment_at_mut(&mut self, position: Position) -> &mut Segment<V> {
@@ -347,7 +362,7 @@ impl<V> SegmentedMap<V> {
     }
 
     /// Inserts an entry that is known to be absent.
-    fn push(&mut self, hash: u64, name: Blob, value: V) -> &mut V {
+    fn push(&mut self, hash: u64, name: Blob, value: V) -> (&Blob, &mut V) {
         if let Layout::Single(segment) = &mut self.layout
             && segment.entries.len() >= MAX_SEGMENT_ENTRIES
         {
@@ -559,7 +574,7 @@ impl<V> Segment<V> {
     }
 
     /// Grows by a few entries and not by doubling: a segment is small, and there are many.
-    fn push(&mut self, hash: u64, name: Blob, value: V) -> &mut V {
+    fn push(&mut self, hash: u64, name: Blob, value: V) -> (&Blob, &mut V) {
         if self.entries.len() == self.entries.capacity() {
             let more = (self.entries.len() / 4).clamp(1, 4);
             self.entries.reserve_exact(more);
@@ -567,7 +582,8 @@ impl<V> Segment<V> {
         let last = self.entries.len();
         self.set_fingerprint(last, hash);
         self.entries.push((name, value));
-        &mut self.entries[last].1
+        let (name, value) = &mut self.entries[last];
+        (name, value)
     }
 
     fn take(&mut self, index: usize, seed: u64) -> (Blob, V) {
@@ -809,7 +825,7 @@ mod tests {
     fn colliding_hashes_do_not_grow_the_directory() {
         let mut entries: SegmentedMap<u32> = SegmentedMap::new(0);
         for n in 0..2 * MAX_SEGMENT_ENTRIES as u32 {
-            assert_eq!(*entries.push(0, name(n)[..].into(), n), n);
+            assert_eq!(*entries.push(0, name(n)[..].into(), n).1, n);
         }
         let Layout::Split(directory) = &entries.layout else {
             panic!("a large table has a directory")

@@ -252,7 +252,7 @@ fn add_to_ledger(expected: &mut Ledger, key: &Blob, key_state: &KeyState) {
 fn add_register_to_ledger(
     expected: &mut Ledger,
     key: &Blob,
-    field: Option<&[u8]>,
+    field: Option<&Blob>,
     register: &Register,
 ) {
     let mut context = RegisterContext {

@@ -18,6 +18,7 @@ use super::list::List;
 use super::owner_counts::OwnerCounts;
 use super::register::{Register, RegisterContext, ValueExpiry};
 use super::set::Members;
+use crate::blob::Blob;
 use crate::inline_vec::InlineVec;
 use crate::reply::Type;
 use crate::segmented_map::SegmentedMap;
@@ -74,11 +75,14 @@ impl Fields {
             .visible_count(self.registers.len(), authors, scan)
     }
 
-    /// Changes the entries of a field. The field is stored for as long as it has any.
-    pub(crate) fn update(&mut self, field: &[u8], update: impl FnOnce(&mut Register)) {
-        let register = self.registers.get_or_insert_with(field, Register::default);
+    /// Changes the entries of a field, which `update` receives with the stored name. The field is
+    /// stored for as long as it has any.
+    pub(crate) fn update(&mut self, field: &[u8], update: impl FnOnce(&Blob, &mut Register)) {
+        let (name, register) = self
+            .registers
+            .entry_or_insert_with(field, Register::default);
         let before = self.counts.owners(register.tags());
-        update(register);
+        update(name, register);
         self.counts
             .replace(&before, self.counts.owners(register.tags()));
         if register.is_empty() {
@@ -89,7 +93,7 @@ impl Fields {
     }
 
     /// As [`update`](Self::update), for all fields.
-    fn update_all(&mut self, mut update: impl FnMut(&[u8], &mut Register)) {
+    fn update_all(&mut self, mut update: impl FnMut(&Blob, &mut Register)) {
         self.registers.retain(|field, register| {
             update(field, register);
             !register.is_empty()
@@ -248,6 +252,21 @@ impl KeyState {
                 .hash
                 .get_or_insert_with(make)
                 .invalidate_cache(),
+        }
+    }
+
+    /// Changes the entries of a field, or of the string. A hash is created with `seed` if needed.
+    pub(crate) fn update_register(
+        &mut self,
+        field: Option<&[u8]>,
+        seed: u64,
+        update: impl FnOnce(Option<&Blob>, &mut Register),
+    ) {
+        match field {
+            None => update(None, self.string_mut()),
+            Some(field) => self
+                .hash_or_insert(seed)
+                .update(field, |field, register| update(Some(field), register)),
         }
     }
 

@@ -15,10 +15,11 @@ use super::digest::Digest;
 use super::erase::Erasure;
 use super::expiry::{DeadlineQueue, ExpiryEntry};
 use super::key_state::KeyState;
-use super::ledger::{Ledger, OwnedSlot, Slot};
+use super::ledger::{Ledger, Slot};
 use super::list::Element;
 use super::memory_cost;
-use super::register::{RegisterContext, ValueExpiry};
+use super::owner_index::OwnedSlot;
+use super::register::{Register, RegisterContext, ValueExpiry};
 use super::watches::Watches;
 use crate::blob::Blob;
 use crate::borrowed_bytes::RawList;
@@ -178,13 +179,15 @@ impl Keyspace {
                 self.update(key.0, authors, |state, ledger, mut tombstones| {
                     let Some(hash) = state.hash_mut() else { return };
                     for field in &fields.0 {
-                        let mut context = RegisterContext {
-                            key: key.0,
-                            field: Some(field.0),
-                            ledger,
-                            tombstones: tombstones.as_deref_mut(),
-                        };
-                        hash.update(field.0, |register| register.erase(erase, &mut context));
+                        hash.update(field.0, |field, register| {
+                            let mut context = RegisterContext {
+                                key: key.0,
+                                field: Some(field),
+                                ledger,
+                                tombstones: tombstones.as_deref_mut(),
+                            };
+                            register.erase(erase, &mut context);
+                        });
                     }
                 });
             }
@@ -248,17 +251,19 @@ impl Keyspace {
             let hash = state.hash_or_insert(seed);
             for pair in pairs.0.chunks_exact(2) {
                 let (field, value) = (pair[0].0, pair[1].0);
-                let mut context = RegisterContext {
-                    key,
-                    field: Some(field),
-                    ledger,
-                    tombstones: tombstones.as_deref_mut(),
-                };
-                hash.update(field, |register| match tag {
-                    Some(tag) => {
-                        register.replace(erase, tag, value, ValueExpiry::Never, &mut context);
+                hash.update(field, |field, register| {
+                    let mut context = RegisterContext {
+                        key,
+                        field: Some(field),
+                        ledger,
+                        tombstones: tombstones.as_deref_mut(),
+                    };
+                    match tag {
+                        Some(tag) => {
+                            register.replace(erase, tag, value, ValueExpiry::Never, &mut context);
+                        }
+                        None => register.erase(erase, &mut context),
                     }
-                    None => register.erase(erase, &mut context),
                 });
             }
         });
@@ -340,18 +345,16 @@ impl Keyspace {
     ) {
         let seed = self.seed;
         self.update(key, authors, |state, ledger, tombstones| {
-            let mut context = RegisterContext {
-                key,
-                field,
-                ledger,
-                tombstones,
+            let apply = |field: Option<&Blob>, register: &mut Register| {
+                let mut context = RegisterContext {
+                    key,
+                    field,
+                    ledger,
+                    tombstones,
+                };
+                register.apply_step(tag, step, &mut context);
             };
-            match field {
-                None => state.string_mut().apply_step(tag, step, &mut context),
-                Some(field) => state.hash_or_insert(seed).update(field, |register| {
-                    register.apply_step(tag, step, &mut context);
-                }),
-            }
+            state.update_register(field, seed, apply);
         });
     }
 
@@ -390,13 +393,13 @@ impl Keyspace {
             }
             OwnedSlot::Field(field) => {
                 if let Some(hash) = state.hash_mut() {
-                    let mut context = RegisterContext {
-                        key,
-                        field: Some(field),
-                        ledger,
-                        tombstones,
-                    };
-                    hash.update(field, |register| {
+                    hash.update(field, |field, register| {
+                        let mut context = RegisterContext {
+                            key,
+                            field: Some(field),
+                            ledger,
+                            tombstones,
+                        };
                         register.drop_entries(should_remove, &mut context);
                     });
                 }

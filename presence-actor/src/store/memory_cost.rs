@@ -34,8 +34,13 @@ const VECTOR_ENTRY_BYTES: usize = 40;
 const TOMBSTONE_BYTES: usize = 53;
 /// An entry of a string beyond its key.
 const STRING_BYTES: usize = 10;
-/// A location in the index of an owner's entries.
-const OWNER_INDEX_BYTES: usize = 110;
+/// An owner in the owner index.
+const OWNER_BYTES: usize = 35;
+/// A key in the owner index, with room for one slot.
+const OWNED_KEY_BYTES: usize = 115;
+/// The tree of an owner's slots in a key if there are several, and each slot in it.
+const OWNED_TREE_BYTES: usize = 160;
+const OWNED_SLOT_BYTES: usize = 38;
 
 /// The cost of a value of `bytes` bytes, beyond an entry's inline storage.
 pub(super) fn of_value(bytes: usize) -> usize {
@@ -51,7 +56,7 @@ pub(super) fn of_tombstone(name: &[u8]) -> usize {
 }
 
 /// The cost of an entry at a slot, with a value of `value` bytes.
-pub(super) fn of_entry(key: &[u8], slot: Slot<'_>, is_owned: bool, value: usize) -> usize {
+pub(super) fn of_entry(key: &[u8], slot: Slot<'_>, value: usize) -> usize {
     let (entry, name) = match slot {
         Slot::String => (STRING_BYTES, 0),
         Slot::Member(member) => (MEMBER_BYTES, heap_bytes(member.len())),
@@ -59,12 +64,24 @@ pub(super) fn of_entry(key: &[u8], slot: Slot<'_>, is_owned: bool, value: usize)
         Slot::Element(_) => (ELEMENT_BYTES, 0),
         Slot::Expiry => (EXPIRY_BYTES + DEADLINE, heap_bytes(key.len())),
     };
-    let owned = if is_owned {
-        OWNER_INDEX_BYTES + heap_bytes(key.len()) + name
-    } else {
-        0
-    };
-    entry + name + of_value(value) + owned
+    entry + name + of_value(value)
+}
+
+/// The cost in the owner index of an owner that has entries at this many locations, without the
+/// locations.
+pub(super) fn of_owner(locations: usize) -> usize {
+    if locations > 0 { OWNER_BYTES } else { 0 }
+}
+
+/// The cost in the owner index of an owner's slots in one key. Their names cost nothing, because
+/// they are shared.
+pub(super) fn of_owned_slots(key: &[u8], slots: usize) -> usize {
+    let first = OWNED_KEY_BYTES + heap_bytes(key.len());
+    match slots {
+        0 => 0,
+        1 => first,
+        _ => first + OWNED_TREE_BYTES + slots * OWNED_SLOT_BYTES,
+    }
 }
 
 /// What the content of a string's or field's entry costs in addition to [`of_entry`].

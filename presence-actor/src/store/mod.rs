@@ -20,6 +20,7 @@ pub(crate) mod ledger;
 pub(crate) mod list;
 pub(crate) mod memory_cost;
 mod owner_counts;
+pub(crate) mod owner_index;
 pub(crate) mod register;
 pub(crate) mod scan;
 pub(crate) mod set;

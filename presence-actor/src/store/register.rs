@@ -180,13 +180,17 @@ impl<'a> VisibleValue<'a> {
 #[derive(Debug)]
 pub(crate) struct RegisterContext<'a> {
     pub(crate) key: &'a [u8],
-    pub(crate) field: Option<&'a [u8]>,
+    pub(crate) field: Option<&'a Blob>,
     pub(crate) ledger: &'a mut Ledger,
     /// `None` if no peer could send a snapshot.
     pub(crate) tombstones: Option<&'a mut CounterTombstones>,
 }
 
-impl RegisterContext<'_> {
+impl<'a> RegisterContext<'a> {
+    pub(crate) fn field_bytes(&self) -> Option<&'a [u8]> {
+        self.field.map(|field| &**field)
+    }
+
     pub(crate) fn entry_added(&mut self, entry: &Entry) {
         let slot = self.field.map_or(Slot::String, Slot::Field);
         self.ledger
@@ -204,12 +208,13 @@ impl RegisterContext<'_> {
     }
 
     fn record_tombstone(&mut self, entry: &Entry) {
+        let field = self.field_bytes();
         if let (Content::Count(count), Some(tombstones)) =
             (entry.content(), self.tombstones.as_deref_mut())
         {
             let key = TombstoneKey {
                 key: self.key,
-                field: self.field,
+                field,
                 origin: entry.tag.origin,
                 owner: entry.tag.owner,
             };
@@ -356,7 +361,7 @@ impl Register {
             }
             let tag = entry.tag;
             if let Some(count) = entry.contribution_mut()
-                && let Some(part) = erase.observed_part(context.field, &tag, count.epoch)
+                && let Some(part) = erase.observed_part(context.field_bytes(), &tag, count.epoch)
                 && (count.erased_through + 1..tag.seq).contains(&part.seq)
             {
                 count.erased_through = part.seq;

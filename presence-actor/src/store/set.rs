@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::authors::Authors;
 use super::ledger::{Ledger, Slot};
-use super::owner_counts::{OwnerCounts, Owners};
+use super::owner_counts::OwnerCounts;
 use super::register::write_order;
 use crate::blob::Blob;
 use crate::dot::Tag;
@@ -114,32 +114,26 @@ impl Members {
 
     /// Adds a member; an earlier entry of the same origin and owner is replaced.
     pub(crate) fn add(&mut self, key: &[u8], member: &[u8], tag: Tag, ledger: &mut Ledger) {
-        if let Some(tags) = self.entries.get_mut(member) {
-            if let Some(known) = tags
-                .iter_mut()
-                .find(|known| known.origin == tag.origin && known.owner == tag.owner)
-            {
-                if tag.supersedes(known) {
-                    *known = tag;
-                }
-                return;
+        let (member, tags) = self.entries.entry_or_insert_with(member, Tags::default);
+        if let Some(known) = tags
+            .iter_mut()
+            .find(|known| known.origin == tag.origin && known.owner == tag.owner)
+        {
+            if tag.supersedes(known) {
+                *known = tag;
             }
-            let before = self.counts.owners(tags.iter().copied());
-            tags.push(tag);
-            self.counts
-                .replace(&before, self.counts.owners(tags.iter().copied()));
-            // An entry of another owner may show a member that was hidden.
-            self.cache.get_mut().list = None;
-        } else {
-            self.cache.get_mut().list = None;
-            self.entries.insert(member, InlineVec::One(tag));
-            self.counts
-                .replace(&Owners::new(), self.counts.owners([tag]));
-            if self.counts.needs_recount(self.entries.len()) {
-                self.recount();
-            }
+            return;
         }
+        let before = self.counts.owners(tags.iter().copied());
+        tags.push(tag);
+        self.counts
+            .replace(&before, self.counts.owners(tags.iter().copied()));
+        // Even if the member is not new, an entry of another owner may show it again.
+        self.cache.get_mut().list = None;
         ledger.entry_added(key, Slot::Member(member), &tag, 0);
+        if self.counts.needs_recount(self.entries.len()) {
+            self.recount();
+        }
     }
 
     /// Puts an entry in place of an earlier one of the same origin and owner. Returns whether there
@@ -158,7 +152,7 @@ impl Members {
         should_remove: impl Fn(&Tag) -> bool,
         ledger: &mut Ledger,
     ) {
-        let Some(tags) = self.entries.get_mut(member) else {
+        let Some((name, tags)) = self.entries.entry_mut(member) else {
             return;
         };
         self.cache.get_mut().list = None;
@@ -166,7 +160,7 @@ impl Members {
         tags.retain(|tag| {
             let keep = !should_remove(tag);
             if !keep {
-                ledger.entry_removed(key, Slot::Member(member), tag, 0);
+                ledger.entry_removed(key, Slot::Member(name), tag, 0);
             }
             keep
         });

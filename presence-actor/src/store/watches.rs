@@ -22,7 +22,7 @@ use super::authors::Authors;
 use super::before_image::{BeforeImage, WatchedSlot};
 use super::change::{Change, WatchEvent};
 use super::key_state::KeyState;
-use super::ledger::OwnedSlot;
+use super::owner_index::OwnedSlot;
 use crate::blob::Blob;
 use crate::element::ElementKey;
 use crate::limits::MAX_WATCHED_ENTRIES;

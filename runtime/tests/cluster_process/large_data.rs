@@ -16,7 +16,7 @@ const LARGE_KEY_ENTRIES: usize = 2_000_000;
 
 /// A name, how often the commands are repeated, and the commands. `#` stands for the repetition,
 /// `@` for its hundredth.
-const SHAPES: [(&str, usize, &[&str]); 20] = [
+const SHAPES: [(&str, usize, &[&str]); 24] = [
     ("strings", 500_000, &["SET k:# v"]),
     ("strings of 100 bytes", 300_000, &["SET k:# LONGLONGLONG"]),
     ("strings with SET EX", 300_000, &["SET k:# v EX 3600"]),
@@ -61,6 +61,14 @@ const SHAPES: [(&str, usize, &[&str]); 20] = [
         300_000,
         &["ZINCRBY k # LONG#", "ZRANGE k 0 0"],
     ),
+    ("ephemeral strings", 200_000, &["OWNED SET k:# v"]),
+    ("ephemeral sets of 100", 400_000, &["OWNED SADD k:@ p:#"]),
+    (
+        "presences, topics of 100",
+        400_000,
+        &["TRACK t:@ player:# v"],
+    ),
+    ("presences, topics of 1", 200_000, &["TRACK t:# player:# v"]),
 ];
 
 fn start(plan: Plan) -> (Node, Client) {
@@ -103,15 +111,18 @@ fn pipeline(client: &mut Client, numbers: &[usize], commands: &[&str]) {
 }
 
 #[test]
-#[ignore = "writes six million entries"]
+#[ignore = "writes eight million entries"]
 fn the_resident_size_is_close_to_the_reported_size_for_each_shape_of_data() {
     println!(
         "{:<40}{:>10}{:>10}{:>8}",
         "bytes for each repetition", "resident", "reported", "ratio"
     );
+    let config = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&config, "[resp]\nmax_owned_entries = 1_000_000\n").unwrap();
+    let flags = ["--config", config.path().to_str().unwrap()];
     let mut wrong = Vec::new();
     for (shape, count, commands) in SHAPES {
-        let (mut node, mut client) = start(Plan::new("a"));
+        let (mut node, mut client) = start(Plan::new("a").flags(&flags));
         let empty = resident_bytes(&node);
         let numbers: Vec<usize> = (0..count).collect();
         // A command that begins with THEN runs after all others, once for each hundred.

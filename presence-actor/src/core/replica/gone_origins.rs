@@ -12,7 +12,7 @@ use crate::dot::{OriginIx, Owner};
 use crate::journal::JournalRecord;
 use crate::op::{Action, CounterStep};
 use crate::store::authors::OriginStatus;
-use crate::store::ledger::OwnedSlot;
+use crate::store::owner_index::OwnedSlot;
 use crate::store::register::{Content, Entry, ValueExpiry};
 
 impl Replica {

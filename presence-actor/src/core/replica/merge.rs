@@ -234,18 +234,15 @@ impl Replica {
         });
         self.keyspace
             .update(&key, &self.origins, |key_state, ledger, _| {
-                let mut ctx = RegisterContext {
-                    key: &key,
-                    field,
-                    ledger,
-                    tombstones: None,
-                };
-                match field {
-                    None => change.apply(key_state.string_mut(), &tag, &mut ctx),
-                    Some(field) => key_state
-                        .hash_or_insert(seed)
-                        .update(field, |register| change.apply(register, &tag, &mut ctx)),
-                }
+                key_state.update_register(field, seed, |field, register| {
+                    let mut ctx = RegisterContext {
+                        key: &key,
+                        field,
+                        ledger,
+                        tombstones: None,
+                    };
+                    change.apply(register, &tag, &mut ctx);
+                });
             });
     }
 

@@ -71,13 +71,15 @@ impl Sweep<'_> {
             }
             ScanPosition::Field(field, _) => {
                 if let Some(hash) = key_state.hash_mut() {
-                    let mut ctx = RegisterContext {
-                        key,
-                        field: Some(field),
-                        ledger,
-                        tombstones: None,
-                    };
-                    hash.update(field, |register| self.sweep_register(register, &mut ctx));
+                    hash.update(field, |field, register| {
+                        let mut ctx = RegisterContext {
+                            key,
+                            field: Some(field),
+                            ledger,
+                            tombstones: None,
+                        };
+                        self.sweep_register(register, &mut ctx);
+                    });
                 }
             }
             ScanPosition::Expiry => {
@@ -107,7 +109,7 @@ impl Sweep<'_> {
     }
 
     fn sweep_register(&self, register: &mut Register, ctx: &mut RegisterContext<'_>) {
-        let (key, field) = (ctx.key, ctx.field);
+        let (key, field) = (ctx.key, ctx.field_bytes());
         retain_entries(
             register,
             |entry| !self.should_remove_entry(key, field, entry),

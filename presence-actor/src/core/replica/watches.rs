@@ -194,7 +194,7 @@ impl Replica {
             for slot in self.keyspace.ledger.locations_of(ix) {
                 self.keyspace
                     .watches
-                    .touch_location(&self.keyspace.keys, slot, &self.origins);
+                    .touch_location(&self.keyspace.keys, &slot, &self.origins);
             }
         }
     }

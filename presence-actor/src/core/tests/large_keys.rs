@@ -174,7 +174,7 @@ fn counting_keys_while_a_node_is_down_visits_only_the_keys_in_which_it_owns_entr
         .keys_owned_by(|origin| origin != node.me)
         .map(|key| &**key)
         .collect();
-    assert_eq!(visited, [&b"string"[..], b"set", b"both"]);
+    assert_eq!(visited, [&b"both"[..], b"set", b"string"]);
     assert_eq!(node.keys(now).len(), 3);
     world.introduce(0, 1);
     assert_eq!(world.nodes[0].keys(now).len(), 5);
