@@ -12,6 +12,9 @@ mod competitor;
 mod measure;
 #[path = "../../cluster/tests/ports/mod.rs"]
 mod ports;
+#[allow(dead_code)] // other benchmarks use the rest
+#[path = "measure/process.rs"]
+mod process;
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpStream};
@@ -113,29 +116,13 @@ impl Server {
 
     /// The CPU time of all threads, in microseconds.
     fn cpu_micros(&self) -> f64 {
-        let threads =
-            |process: &Competitor| std::fs::read_dir(format!("/proc/{}/task", process.0.id()));
-        let threads = self
-            .processes
-            .iter()
-            .flat_map(|process| threads(process).expect("this needs Linux"))
-            .flatten();
-        let stats = threads
-            .filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
-        stats
-            .filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok())
-            .sum::<f64>()
-            / 1e3
+        let nodes = self.processes.iter();
+        nodes.map(|node| process::cpu_micros(&node.0)).sum()
     }
 
     /// The resident size of the first process, in megabytes.
     fn resident_mb(&self) -> f64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.processes[0].0.id()));
-        let status = status.expect("this needs Linux");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        let kilobytes =
-            line.and_then(|line| line.trim_end_matches("kB").trim().parse::<f64>().ok());
-        kilobytes.expect("a resident size") * 1024.0 / 1e6
+        process::resident_mb(&self.processes[0].0)
     }
 
     /// Microseconds of processor time for a command, and thousands of commands a second.
