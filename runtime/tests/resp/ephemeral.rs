@@ -189,6 +189,16 @@ fn only_a_connection_that_owns_entries_must_keep_sending() {
     assert_eq!(blocked.read_reply(), "closed");
     until_reply(&node, "SCARD free", ":0");
     assert_eq!(finished.call("PING"), "+PONG");
+
+    // A stalled machine may delay a PING too long, and then gets another attempt.
+    until("a client that pings outlives the timeout", || {
+        let mut pinging = connect(&node);
+        pinging.call("OWNED SADD free s3");
+        (0..20).all(|_| {
+            std::thread::sleep(Duration::from_millis(50));
+            pinging.call("PING") == "+PONG"
+        })
+    });
 }
 
 #[test]
@@ -304,10 +314,10 @@ fn a_paused_node_does_not_execute_the_writes_of_a_client_that_gave_up() {
     let (resume, resumed) = mpsc::channel();
     let (pause, paused) = mpsc::channel();
     let presence = node.presence();
-    let pauser = std::thread::spawn(move || {
+    let lock_holder = std::thread::spawn(move || {
         presence.shared().write(|_, _| {
             pause.send(()).unwrap();
-            resumed.recv().unwrap()
+            resumed.recv().unwrap();
         });
     });
     paused.recv().unwrap();
@@ -315,7 +325,7 @@ fn a_paused_node_does_not_execute_the_writes_of_a_client_that_gave_up() {
     new.send("RECLAIM SADD free s2\r\nTRACK room alice s2\r\n");
     drop((old, new));
     resume.send(()).unwrap();
-    pauser.join().unwrap();
+    lock_holder.join().unwrap();
     until("all four are refused", || {
         node.stats().presence.resp_refused == 4
     });
