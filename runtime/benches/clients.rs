@@ -46,7 +46,7 @@ const PHASE: Duration = Duration::from_secs(10);
 const START_BATCH: usize = 500;
 /// Atomic commands use this many keys, so that every node is the home node of some.
 const COUNTERS: usize = 30;
-const SHORT_CONNECTIONS: usize = 1_000;
+const SHORT_CONNECTIONS: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const RUN_TIMEOUT: Duration = Duration::from_mins(10);
 
@@ -120,7 +120,7 @@ async fn run(count: usize) {
 }
 
 fn report(name: &str, value: impl std::fmt::Display) {
-    println!("  {name:<44}{value}");
+    println!("  {name:<46}{value}");
 }
 
 fn seconds(duration: Duration) -> String {
