@@ -148,10 +148,15 @@ impl Ledger {
         locations.map(|(location, _)| location).collect()
     }
 
-    /// All locations of an origin's owned entries.
-    pub(crate) fn locations_of(&self, origin: OriginIx) -> impl Iterator<Item = (Blob, OwnedSlot)> {
+    /// All locations of the entries of an origin's selected owners.
+    pub(crate) fn locations_of(
+        &self,
+        origin: OriginIx,
+        is_selected: impl Fn(Owner) -> bool,
+    ) -> impl Iterator<Item = (Blob, OwnedSlot)> {
         self.owned
             .owners(origin)
+            .filter(move |owner| is_selected(*owner))
             .flat_map(move |owner| self.owned.locations(origin, owner))
             .map(|(location, _)| location)
     }

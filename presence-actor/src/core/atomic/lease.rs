@@ -178,6 +178,11 @@ impl ViewLease {
     }
 
     #[cfg(test)]
+    pub(crate) fn discard_held_for_test(&mut self) {
+        self.held.clear();
+    }
+
+    #[cfg(test)]
     pub(super) fn is_for_view(&self, view: u64) -> bool {
         self.view == view
     }
@@ -673,7 +678,9 @@ impl State {
         let Some(grants) = &lease.handover else {
             return;
         };
-        if self.is_confirming() && self.has_quorum_of(grants, now) {
+        if self.is_confirming() && self.has_quorum_of(grants, now)
+            || self.can_confirm_primary_writes(now)
+        {
             return;
         }
         let is_awaited = lease

@@ -163,6 +163,12 @@ impl State {
         }
     }
 
+    /// Whether batches are waiting for a quorum, under grants that are still valid.
+    pub(super) fn can_confirm_primary_writes(&self, now: WallMs) -> bool {
+        let primary = &self.atomic.primary;
+        primary.is_confirming() && self.has_quorum_of(&primary.grants, now)
+    }
+
     /// Reports which batches a quorum has, and fails the others if their grants have expired.
     pub(super) fn confirm_primary_writes(&mut self, now: WallMs) {
         if !self.atomic.primary.is_confirming() {

@@ -115,7 +115,7 @@ impl Replica {
         let graces = &mut self.clients.origins_in_grace;
         let ended: Vec<_> = graces.extract_if(.., |_, until| *until <= uptime).collect();
         for (origin, _) in ended {
-            self.touch_owned_entries(origin, now);
+            self.touch_owned_entries(origin, Owner::is_client, now);
             self.origins.set_client_grace(origin, false);
             self.notify_watchers(None, now);
             if self.origins.status(origin) == OriginStatus::Gone {

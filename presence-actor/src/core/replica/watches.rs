@@ -7,7 +7,7 @@ use headcount_cluster::{Origin, WallMs};
 
 use super::Replica;
 use crate::blob::Blob;
-use crate::dot::OriginIx;
+use crate::dot::{OriginIx, Owner};
 use crate::error::{Error, Result};
 use crate::limits::MAX_WATCHED_ENTRIES;
 use crate::pubsub::Mailbox;
@@ -181,17 +181,25 @@ impl Replica {
 
     /// Changes whether an origin's ephemeral entries are visible, and notifies watchers.
     pub(crate) fn change_status(&mut self, ix: OriginIx, status: OriginStatus, now: WallMs) {
-        self.touch_owned_entries(ix, now);
+        // Clients' entries that are visible stay so, because their grace period begins or continues.
+        let keeps_clients =
+            self.origins.status(ix) == OriginStatus::Up || self.origins.is_in_client_grace(ix);
+        self.touch_owned_entries(ix, |owner| !(keeps_clients && owner.is_client()), now);
         self.update_client_grace(ix, status);
         self.origins.set_status(ix, status);
         self.notify_watchers(None, now);
     }
 
     /// Records for watchers that an origin's ephemeral entries may be about to be hidden or shown.
-    pub(super) fn touch_owned_entries(&mut self, ix: OriginIx, now: WallMs) {
+    pub(super) fn touch_owned_entries(
+        &mut self,
+        ix: OriginIx,
+        is_affected: impl Fn(Owner) -> bool,
+        now: WallMs,
+    ) {
         self.notify_expired(now);
         if !self.keyspace.watches.is_empty() {
-            for slot in self.keyspace.ledger.locations_of(ix) {
+            for slot in self.keyspace.ledger.locations_of(ix, is_affected) {
                 self.keyspace
                     .watches
                     .touch_location(&self.keyspace.keys, &slot, &self.origins);

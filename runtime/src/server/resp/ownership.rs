@@ -28,6 +28,7 @@ const LOST: &str = "must write its ephemeral entries again, because this node wa
 pub(super) struct Ownership {
     shared: Arc<Shared>,
     liveness_timeout: Duration,
+    client_grace: Duration,
     /// Opened by the first ephemeral write, with the last time at which the client was active.
     session: Option<(ClientSession, Instant)>,
     pub(super) stream: WeakStream,
@@ -38,6 +39,7 @@ impl Ownership {
         Self {
             shared: Arc::clone(&server.node.shared),
             liveness_timeout: server.settings.liveness_timeout,
+            client_grace: server.limits.client_grace,
             session: None,
             stream: WeakStream::new(),
         }
@@ -106,10 +108,13 @@ impl Ownership {
             return Err(LOST);
         }
         if active_at.elapsed() >= self.liveness_timeout {
+            // After a pause of this node, the grace period may already be over.
+            if entries == 0 || active_at.elapsed() >= self.liveness_timeout + self.client_grace {
+                self.end();
+            }
             if entries > 0 {
                 return Err(SILENT);
             }
-            self.end();
         }
         Ok(())
     }

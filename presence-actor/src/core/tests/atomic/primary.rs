@@ -147,3 +147,16 @@ fn a_message_follows_the_write_of_a_primary_that_has_crashed() {
     assert!(mailbox.poll_next(&mut context).is_ready());
     assert_eq!(world.get(2, "k").as_deref(), Some("v"));
 }
+
+#[test]
+fn a_view_change_right_after_a_lapse_fails_no_batch() {
+    let mut world = candidates(3, HomeRequires::Majority);
+    let mut confirmation = set_as_primary(&mut world, 0, "v").unwrap();
+    let excluded = headcount_cluster::ClusterEvent::Excluded([world.origin(2)].into());
+    world.nodes[0].atomic.lease.discard_held_for_test();
+    assert!(!world.nodes[0].check_lease(world.now));
+    world.nodes[0].handle_cluster(&excluded, world.now);
+    world.nodes[0].drive_atomic(world.now);
+    world.flush();
+    assert_eq!(confirmation.try_recv(), Ok(()));
+}
