@@ -10,11 +10,14 @@ import { until } from "./until.mjs";
 export const PASSWORD = "default-secret";
 export const USER = { username: "web", password: "web-secret" };
 
-/** Starts `count` nodes. Each has a `host` and `port` for clients, and `stop(signal)`, which returns the exit code. */
-export async function startNodes(count) {
+/**
+ * Starts `count` nodes, with the environment variables in `settings`. Each has a `host` and `port` for clients,
+ * `stop(signal)`, which returns the exit code, and `startAgain(peers)`, which returns a new node on the same port.
+ */
+export async function startNodes(count, settings = {}) {
   const nodes = [];
   try {
-    for (const name of "abc".slice(0, count)) nodes.push(await startNode(name, nodes));
+    for (const name of "abc".slice(0, count)) nodes.push(await startNode(name, nodes, settings));
   } catch (error) {
     await stopAll(nodes);
     throw error;
@@ -25,9 +28,10 @@ export async function startNodes(count) {
 /** Kills nodes or servers. */
 export const stopAll = (processes) => Promise.all(processes.map((process) => process.stop("SIGKILL")));
 
-async function startNode(name, peers) {
+async function startNode(name, peers, settings) {
   const seeds = peers.length > 0 ? ["--seeds", peers.map(({ address }) => address).join(), "--require-join"] : [];
-  const child = spawn(fileURLToPath(new URL("start-node", import.meta.url)), [name, ...seeds], { detached: true });
+  const options = { detached: true, env: { ...process.env, ...settings } };
+  const child = spawn(fileURLToPath(new URL("start-node", import.meta.url)), [name, ...seeds], options);
   const exited = once(child, "exit");
   const stop = async (signal) => {
     child.kill(signal);
@@ -44,5 +48,7 @@ async function startNode(name, peers) {
     await stop("SIGKILL");
     throw new Error(`node ${name} did not start:\n${printed.stderr}`, { cause });
   }
-  return { address: ready()[1], host: "127.0.0.1", port: Number(respPort()[1]), stop };
+  const port = Number(respPort()[1]);
+  const startAgain = (others) => startNode(name, others, { ...settings, RESP_PORT: port });
+  return { name, address: ready()[1], host: "127.0.0.1", port, stop, startAgain };
 }
