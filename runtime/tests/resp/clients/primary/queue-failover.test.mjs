@@ -13,7 +13,6 @@ const JOBS = Number(process.env.QUEUE_JOBS ?? 300);
 const CONCURRENCY = 8;
 /** The signals that successive primaries get. The oldest node is the primary, so three restarts cover all nodes. */
 const SIGNALS = ["SIGTERM", "SIGTERM", "SIGTERM", "SIGKILL"];
-const CLIENT_OPTIONS = { password: PASSWORD, maxRetriesPerRequest: null, retryStrategy: () => 100 };
 /** A job whose worker lost its connection is run again after these times, however often that happens. */
 const STALLED_JOBS = { lockDuration: 2000, stalledInterval: 500, maxStalledCount: 1000 };
 /**
@@ -32,8 +31,11 @@ test(`with a majority, none of ${JOBS} jobs is lost in a rolling restart and a c
     if (FAILOVER_ERROR.test(message)) failoverErrors++;
   };
 
+  // A worker that is closed while it reconnects can leave a connection behind, which would keep the process alive.
+  let isOver = false;
+  const clientOptions = { password: PASSWORD, maxRetriesPerRequest: null, retryStrategy: () => (isOver ? null : 100) };
   const sentinel = { name: "headcount", sentinels: addresses, sentinelPassword: PASSWORD };
-  const producer = new Redis({ ...CLIENT_OPTIONS, ...sentinel }).on("error", record);
+  const producer = new Redis({ ...clientOptions, ...sentinel }).on("error", record);
   const queue = new Queue("jobs", { connection: producer }).on("error", record);
 
   const processed = new Set();
@@ -45,10 +47,11 @@ test(`with a majority, none of ${JOBS} jobs is lost in a rolling restart and a c
   };
   // One worker stays with each node, so that most of their commands are forwarded.
   const workers = addresses.map((address) => {
-    const options = { ...STALLED_JOBS, concurrency: CONCURRENCY, connection: { ...CLIENT_OPTIONS, ...address } };
+    const options = { ...STALLED_JOBS, concurrency: CONCURRENCY, connection: { ...clientOptions, ...address } };
     return new Worker("jobs", run, options).on("error", record).on("failed", (_, error) => failures.push(error));
   });
   t.after(async () => {
+    isOver = true;
     await Promise.all(workers.map((worker) => worker.close(true)));
     await queue.close();
     producer.disconnect();
