@@ -225,6 +225,7 @@ impl State {
             self.atomic.lease.required_vector.clear();
         }
         if serving && !served {
+            self.atomic.has_peer_progress = true;
             self.reset_history();
             self.report_unresponsive(now);
         }

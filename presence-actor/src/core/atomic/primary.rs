@@ -11,12 +11,13 @@
 //!
 //! With `majority`, the replies of a batch are valid only once a quorum has everything that the
 //! batch could read. That must happen while the grants of a quorum are valid, because the next
-//! primary learns of those writes from the version vectors in its own grants.
+//! primary learns of those writes from the version vectors in its own grants. If the grants expire
+//! first, as when the primary stalls, new ones of the same [`Term`] are as good.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use headcount_cluster::{Incarnation, NodeId, Origin, WallMs};
+use headcount_cluster::{Hlc, Incarnation, NodeId, Origin, WallMs};
 use tokio::sync::oneshot;
 
 use super::lease::Grants;
@@ -25,6 +26,9 @@ use crate::core::State;
 use crate::core::peer::Peer;
 use crate::error::{Error, Result};
 use crate::wire::{Frame, LINK_PROTOCOL_WITH_PRIMARY, RedisRole};
+
+/// Gossip rounds for which unconfirmed batches wait for an expired lease to be granted again.
+const MAX_LAPSE_ROUNDS: u64 = 25;
 
 /// Where the commands that need the primary can be executed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +45,7 @@ pub enum PrimaryStatus {
     Unavailable(Error),
 }
 
-/// Resolves once a quorum has the writes of a batch. Fails if the lease expires first, in which
+/// Resolves once a quorum has the writes of a batch. Fails if the lease is lost first, in which
 /// case the writes may or may not survive.
 pub type Confirmation = oneshot::Receiver<()>;
 
@@ -55,6 +59,17 @@ pub(crate) struct PrimaryState {
     unconfirmed: VecDeque<(Dot, oneshot::Sender<()>)>,
     /// The grants that protect the unconfirmed batches.
     grants: Grants,
+    /// The term and the gossip round in which those grants were last held.
+    term: Term,
+    renewed_in: u64,
+}
+
+/// A period in which no other primary has served. A node that grants a lease for another view
+/// reports that view's timestamps in its later grants, which raises the earliest timestamp.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Term {
+    view: u64,
+    earliest_stamp: Hlc,
 }
 
 impl PrimaryState {
@@ -113,7 +128,7 @@ impl State {
         }
         let (sender, confirmation) = oneshot::channel();
         self.atomic.primary.unconfirmed.push_back((last, sender));
-        self.atomic.primary.grants = self.held_grants();
+        self.renew_primary_grants();
         self.request_acks();
         Some(confirmation)
     }
@@ -169,13 +184,21 @@ impl State {
         primary.is_confirming() && self.has_quorum_of(&primary.grants, now)
     }
 
-    /// Reports which batches a quorum has, and fails the others if their grants have expired.
+    /// Reports which batches a quorum has, and fails those that can no longer be confirmed.
     pub(super) fn confirm_primary_writes(&mut self, now: WallMs) {
         if !self.atomic.primary.is_confirming() {
             return;
         }
-        if !self.has_quorum_of(&self.atomic.primary.grants, now) {
-            return self.atomic.primary.fail_unconfirmed();
+        let is_same_term = self.atomic.primary.term == self.term();
+        if is_same_term && self.is_serving(now) {
+            self.renew_primary_grants();
+        }
+        let primary = &self.atomic.primary;
+        if !self.has_quorum_of(&primary.grants, now) {
+            if !is_same_term || self.uptime.round() >= primary.renewed_in + MAX_LAPSE_ROUNDS {
+                self.atomic.primary.fail_unconfirmed();
+            }
+            return;
         }
         let waiting = self.atomic.primary.unconfirmed.iter();
         let confirmed = waiting
@@ -184,8 +207,18 @@ impl State {
         for (_, sender) in self.atomic.primary.unconfirmed.drain(..confirmed) {
             let _ = sender.send(());
         }
-        if self.is_serving(now) {
-            self.atomic.primary.grants = self.held_grants();
+    }
+
+    fn renew_primary_grants(&mut self) {
+        self.atomic.primary.grants = self.held_grants();
+        self.atomic.primary.term = self.term();
+        self.atomic.primary.renewed_in = self.uptime.round();
+    }
+
+    fn term(&self) -> Term {
+        Term {
+            view: self.view_id(),
+            earliest_stamp: self.earliest_stamp(),
         }
     }
 

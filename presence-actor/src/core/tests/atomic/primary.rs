@@ -108,7 +108,7 @@ fn a_partitioned_primary_confirms_nothing_and_its_write_loses_whatever_its_clock
     world.run_rounds(4);
     world.mark_down(0);
     let mut confirmation = set_as_primary(&mut world, 0, "old").unwrap();
-    world.run_rounds(15);
+    world.run_rounds(30);
     assert_eq!(confirmation.try_recv(), Err(TryRecvError::Closed));
     assert_eq!(status(&mut world, 0), PrimaryStatus::Pending);
     set_as_primary(&mut world, 1, "new");
@@ -159,4 +159,28 @@ fn a_view_change_right_after_a_lapse_fails_no_batch() {
     world.nodes[0].drive_atomic(world.now);
     world.flush();
     assert_eq!(confirmation.try_recv(), Ok(()));
+}
+
+#[test]
+fn a_stalled_primary_confirms_a_batch_unless_another_has_served_meanwhile() {
+    for is_replaced in [false, true] {
+        let mut world = candidates(3, HomeRequires::Majority);
+        let mut confirmation = set_as_primary(&mut world, 0, "old").unwrap();
+        world.isolate(0);
+        if is_replaced {
+            world.mark_down(0);
+        }
+        world.run_rounds_on(&[1, 2], 15);
+        if is_replaced {
+            set_as_primary(&mut world, 1, "new");
+        }
+        (1..3).for_each(|other| world.introduce(0, other));
+        world.run_rounds(15);
+        let expected = if is_replaced {
+            Err(TryRecvError::Closed)
+        } else {
+            Ok(())
+        };
+        assert_eq!(confirmation.try_recv(), expected);
+    }
 }
