@@ -46,10 +46,10 @@ export function restoreRequest({ request, socket }: Upgrade, secret: string): bo
   const presentedBytes = Buffer.from(presented);
   if (name !== HEADER || presentedBytes.length !== expectedBytes.length || !timingSafeEqual(presentedBytes, expectedBytes)) return false;
 
-  // Node derives both of these from `rawHeaders` on first use, with the original count, so they go first.
+  // Node derives `headers` and `headersDistinct` from `rawHeaders` on first use, with the original count.
   Reflect.deleteProperty(request.headers, HEADER);
-  Reflect.deleteProperty((request as Partial<IncomingMessage>).headersDistinct ?? {}, HEADER);
   request.rawHeaders.splice(0, 2);
+  Object.defineProperty(request, "headersDistinct", { value: groupHeaders(request.rawHeaders), writable: true, configurable: true });
   // A client on a Unix socket has no address.
   Object.defineProperties(socket, {
     remoteAddress: { value: address || undefined },
@@ -57,4 +57,14 @@ export function restoreRequest({ request, socket }: Upgrade, secret: string): bo
     remoteFamily: { value: address ? (isIPv6(address) ? "IPv6" : "IPv4") : undefined },
   });
   return true;
+}
+
+/** Replaces Node's getter of `headersDistinct`, which in some releases throws for a header named `constructor`. */
+function groupHeaders(rawHeaders: string[]): Record<string, string[]> {
+  const groups = Object.create(null) as Record<string, string[]>;
+  for (let index = 0; index < rawHeaders.length; index += 2) {
+    const [name, value] = rawHeaders.slice(index, index + 2) as [string, string];
+    (groups[name.toLowerCase()] ??= []).push(value);
+  }
+  return groups;
 }
