@@ -1,5 +1,8 @@
 // A Colyseus server that forwards WebSockets, controlled by commands from its parent.
+import timers from "node:timers/promises";
+
 import { Room, defineRoom, defineServer, matchMaker } from "@colyseus/core";
+import { WebSocketTransport } from "@colyseus/ws-transport";
 import { HeadcountDriver, HeadcountPresence, forwardWebSockets } from "headcount/colyseus";
 
 import { serveCommands } from "../child.mjs";
@@ -8,12 +11,15 @@ const { forwarding, ...options } = JSON.parse(process.argv[2]);
 const warnings = [];
 process.removeAllListeners("warning").on("warning", ({ message }) => warnings.push(message));
 
+let farewells = 0;
+
 class Game extends Room {
   autoDispose = false;
   seatReservationTimeout = 300;
   messages = {
     echo: (client, message) => client.send("echo", [options.name, message]),
     kick: (client, code) => client.leave(code),
+    bye: () => void farewells++,
   };
   onAuth(client, _, { ip, headers }) {
     return { ip, headers: Object.fromEntries(headers) };
@@ -21,11 +27,15 @@ class Game extends Room {
 }
 
 const presence = new HeadcountPresence({ listen: "127.0.0.1:0", ...options });
-const server = defineServer({ greet: false, rooms: { game: defineRoom(Game) }, presence, driver: new HeadcountDriver(presence) });
+// Pings would disconnect a client that a test keeps from reading for nine seconds.
+const transport = new WebSocketTransport({ pingInterval: 0 });
+const server = defineServer({ greet: false, transport, rooms: { game: defineRoom(Game) }, presence, driver: new HeadcountDriver(presence) });
 await forwardWebSockets(server, forwarding);
 await server.listen(0, "127.0.0.1");
 
 const clientOf = ({ roomId, sessionId }) => matchMaker.getLocalRoomById(roomId).clients.getById(sessionId);
+
+let startTimeouts, shutdown;
 
 const commands = {
   /** Reserves a seat in a new room of this process. */
@@ -39,7 +49,15 @@ const commands = {
   },
   unsentBytes: (seat) => clientOf(seat).ref.bufferedAmount,
   warnings: () => warnings,
-  end: () => server.gracefullyShutdown(false),
+  farewells: () => farewells,
+  /** Begins to shut down. The timeout for forwarded clients starts only with `end`. */
+  beginShutdown: () => {
+    const { setTimeout } = timers;
+    const started = new Promise((resolve) => (startTimeouts = resolve));
+    timers.setTimeout = (...args) => started.then(() => setTimeout(...args));
+    shutdown = server.gracefullyShutdown(false);
+  },
+  end: () => (startTimeouts(), shutdown),
 };
 
 serveCommands(commands, { address: (await presence.node).me().address, port: server.transport.server.address().port, processId: matchMaker.processId });

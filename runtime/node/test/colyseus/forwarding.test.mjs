@@ -87,6 +87,16 @@ test("onAuth sees the same address and headers as on a direct connection", { ski
   for (const server of [entry, owner]) assert.equal((await auth(server, { "Headcount-Forwarded": `${secret},192.0.2.7,1` })).ip, "127.0.0.9");
 });
 
+test("a header that is named like a property of all objects does not crash the room's process", async () => {
+  for (const name of ["constructor", "__proto__"]) {
+    const request = `GET ${pathOf(await seatAt(owner))} HTTP/1.1`;
+    const socket = net.connect(entry.port, "127.0.0.1");
+    socket.write([request, "Host: game", `${name}: a`, "Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13", `Sec-WebSocket-Key: ${"A".repeat(22)}==`, "\r\n"].join("\r\n"));
+    assert.match(String(await once(socket, "data")), /^HTTP\/1.1 101 /);
+    socket.destroy();
+  }
+});
+
 test("the forwarding port refuses connections without the secret", async () => {
   const seat = await seatAt(owner);
   const { port, secret } = JSON.parse(await node.presence.hget(ANNOUNCEMENTS, owner.processId));
@@ -194,17 +204,28 @@ test("a forwarded client is disconnected when its room's process is killed", asy
   assert.equal(await socket.closed, 1006);
 });
 
-test("an entry process that shuts down disconnects its forwarded and waiting clients, and exits", async () => {
-  const seat = await seatAt(owner);
+test("an entry process that shuts down passes on its clients' last messages, disconnects them, and exits", async () => {
+  const [JOIN_ROOM, BYE] = [Buffer.of(10), Buffer.of(13, 0xa3, ...Buffer.from("bye"))];
+  const seats = [await seatAt(owner), await seatAt(owner)];
   await listAt("crashed", "stuck", [entry]);
   const waiting = connect(entry, { processId: "crashed", roomId: "stuck", sessionId: "a" });
-  const socket = connect(entry, seat);
-  await once(socket, "message");
+  const [talking, stalled] = seats.map((seat) => connect(entry, seat));
+  // The latest possible message: the entry process has closed its side, but the client has not noticed yet.
+  talking.on("upgrade", ({ socket }) => socket.prependListener("end", () => talking.send(BYE)));
+  await Promise.all([once(talking, "message"), once(stalled, "message")]);
+  talking.send(JOIN_ROOM);
+  stalled.pause();
   const exited = once(entry.child, "exit");
+  await entry.ask("beginShutdown");
+  assert.deepEqual([await talking.closed, await waiting.closed], [1006, 1006]);
+  await until(async () => !(await owner.ask("hasClient", seats[0])));
+  assert.equal(await owner.ask("farewells"), 1);
+
+  // A client that never closes its side does not keep the process running.
   await entry.ask("end");
-  assert.deepEqual([await socket.closed, await waiting.closed], [1006, 1006]);
-  await until(async () => !(await owner.ask("hasClient", seat)));
   assert.deepEqual(await exited, [0, null]);
+  await until(async () => !(await owner.ask("hasClient", seats[1])));
+  stalled.terminate();
 });
 
 test("invalid servers and options are rejected", async () => {
