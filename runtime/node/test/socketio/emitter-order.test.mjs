@@ -1,4 +1,6 @@
 // The order of an emitter's calls, bursts of calls, and emitters and servers of different versions.
+//
+// With HEADCOUNT_LONG=1, the burst has 60,000 events.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
@@ -14,6 +16,7 @@ import { client, closeAll } from "./cluster.mjs";
 import { stopAll, waitForPeers, startServer } from "./servers.mjs";
 
 const TIMEOUT = { timeout: 280_000 };
+const BURST = process.env.HEADCOUNT_LONG ? 60_000 : 2_000;
 const range = (length) => Array.from({ length }, (_, index) => index);
 const names = (socket) => socket.received.map(([name]) => name);
 
@@ -66,11 +69,11 @@ describe("an emitter", () => {
     for (const { received } of sockets) assert.deepEqual(received.map(([, number]) => number), range(200));
   });
 
-  test("delivers 60,000 events from one loop, in order", TIMEOUT, async () => {
+  test(`delivers ${BURST} events from one loop, in order`, TIMEOUT, async () => {
     const [, socket] = await connectClients();
-    const counts = await Promise.all(range(60_000).map((number) => emitter.to(socket.id).emit("number", number)));
+    const counts = await Promise.all(range(BURST).map((number) => emitter.to(socket.id).emit("number", number)));
     assert.deepEqual(new Set(counts), new Set([1]));
-    await until(() => socket.received.length === 60_000);
+    await until(() => socket.received.length === BURST);
     assert.ok(socket.received.every(([, number], index) => number === index));
   });
 

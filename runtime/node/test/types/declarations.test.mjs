@@ -1,4 +1,6 @@
 // The package's type declarations, as an application compiles them without `skipLibCheck`.
+//
+// The package itself is compiled with @types/node 20, so that version is repeated here only with HEADCOUNT_LONG=1.
 import assert from "node:assert/strict";
 import fs from "node:fs";
 import os from "node:os";
@@ -10,7 +12,10 @@ import ts from "typescript";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 
-for (const [version, types] of [[20, "@types/node"], [26, "types-node-26"]]) {
+const versions = [[26, "types-node-26"]];
+if (process.env.HEADCOUNT_LONG) versions.push([20, "@types/node"]);
+
+for (const [version, types] of versions) {
   test(`the declarations compile with @types/node ${version}`, (context) => {
     const typeRoot = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
     context.after(() => fs.rmSync(typeRoot, { recursive: true }));
