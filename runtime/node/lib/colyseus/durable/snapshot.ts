@@ -11,6 +11,12 @@ const VERSION = 1;
  */
 export const ID_GAP = 100_000;
 
+/** How much JSON the seats of players who have not joined yet may add to a snapshot, in bytes. */
+const MAX_RESERVATION_BYTES = 256 * 1024;
+
+/** How deeply a reservation is nested in `Details`. */
+const RESERVATION_DEPTH = 3;
+
 /** A link to an object in the state, or to one of the snapshot's views. */
 type Link = { id: number } | { view: number };
 
@@ -53,8 +59,25 @@ export class Capture {
     this.#state = adapter.trackedState();
     const cache = room.onCacheRoom?.();
     if (cache instanceof Promise) throw new Error("onCacheRoom returned a promise; it must return its value at once");
-    const details: Details = { matchmaking: adapter.saveMatchmaking(), cache, plainState: this.#state ? undefined : room.state };
+    const matchmaking = adapter.saveMatchmaking();
+    matchmaking.reservations = this.#savable(matchmaking.reservations);
+    const details: Details = { matchmaking, cache, plainState: this.#state ? undefined : room.state };
     this.details = JSON.stringify(encodeValue(details, (value) => this.#link(value)));
+  }
+
+  /** A reservation holds whatever options its client has sent, which must not keep the room from being saved. */
+  #savable(reservations: Matchmaking["reservations"]): Matchmaking["reservations"] {
+    let available = MAX_RESERVATION_BYTES;
+    return reservations.filter((reservation) => {
+      try {
+        const bytes = Buffer.byteLength(JSON.stringify(encodeValue(reservation, (value) => this.#link(value), RESERVATION_DEPTH)));
+        if (bytes > available) return false;
+        available -= bytes;
+        return true;
+      } catch {
+        return false;
+      }
+    });
   }
 
   #link(value: object): Link | undefined {
