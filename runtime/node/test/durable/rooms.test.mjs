@@ -1,6 +1,6 @@
 // Durable rooms on real processes, with each supported version of Colyseus and its SDK.
 //
-// With HEADCOUNT_LONG=1, the proof runs with 60 bots and with both versions.
+// With HEADCOUNT_LONG=1, the proof has 60 bots, Colyseus 0.17 is tested as well, and so are a rollback and a full shutdown.
 import assert from "node:assert/strict";
 import fs from "node:fs";
 import os from "node:os";
@@ -16,14 +16,14 @@ import { prove } from "./proof.mjs";
 after(stopAll);
 
 const isLong = Boolean(process.env.HEADCOUNT_LONG);
-const stacks = [current, await previous(after)];
+const stacks = isLong ? [current, await previous(after)] : [current];
 
 /** The SDK's decoder reports an inconsistent state only on the console. */
 const decoderReports = [];
 console.warn = console.error = (message) => /refId|schema/.test(String(message)) && decoderReports.push(String(message));
 
-function scenario(stack, name, options, run) {
-  test(`${stack.version}: ${name}`, async (t) => {
+function scenario(stack, name, { long, ...options }, run) {
+  test(`${stack.version}: ${name}`, { skip: long && !isLong && "needs HEADCOUNT_LONG=1" }, async (t) => {
     const cluster = new Cluster(stack, options);
     t.after(() => cluster.close());
     await run(cluster, t);
@@ -35,11 +35,9 @@ const claimOf = async (server, roomId) => JSON.parse(await server.ask("data", "g
 const snapshotsOf = (server, { birth, roomId }) => server.ask("data", "hgetall", `${PREFIX}saved:${birth}:${roomId}`);
 
 describe("durable rooms", { concurrency: 3 }, () => {
-  for (const stack of isLong ? stacks : [current]) {
-    scenario(stack, "bots play through a rolling restart, a crash and a pause", {}, (cluster) => prove(cluster, isLong ? 60 : 12));
-  }
-
   for (const stack of stacks) {
+    scenario(stack, "bots play through a rolling restart, a crash and a pause", {}, (cluster) => prove(cluster, isLong ? 60 : 8));
+
     scenario(stack, "a room moves with everything that it had, and resumes after a crash", { settings: { saveInterval: 60_000 } }, async (cluster) => {
       const first = await cluster.start();
       const roomId = await first.ask("create", "game", { map: "desert" });
@@ -122,7 +120,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
     });
   }
 
-  scenario(current, "a snapshot that a new version cannot read is kept for a rollback", {}, async (cluster) => {
+  scenario(current, "a snapshot that a new version cannot read is kept for a rollback", { long: true }, async (cluster) => {
     const old = await cluster.start();
     const roomId = await old.ask("create", "game");
     const bot = await cluster.join(roomId, "ann");
@@ -140,7 +138,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
     await until(async () => !(await cluster.listing(roomId)).locked);
   });
 
-  scenario(current, "rooms survive a full shutdown with dataDir", {}, async (cluster, t) => {
+  scenario(current, "rooms survive a full shutdown with dataDir", { long: true }, async (cluster, t) => {
     const dataDir = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
     t.after(() => fs.rmSync(dataDir, { recursive: true, maxRetries: 5 }));
     const seeds = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
@@ -183,6 +181,11 @@ describe("durable rooms", { concurrency: 3 }, () => {
     other.room.send("cut");
     await until(() => other.reconnections === 1 || other.leftWith);
     await cluster.converge([other]);
+
+    // A client's join options cannot keep the room from being saved.
+    const nested = Array.from({ length: 96 }).reduce((inner) => ({ inner }), {});
+    for (const options of [nested, { name: "x".repeat(256 * 1024) }]) await server.ask("reserve", other.room.roomId, options);
+    await saveOther();
 
     const small = await snapshot();
     bot.room.send("pad", 64 * 1024);

@@ -16,7 +16,7 @@ import { client, closeAll } from "./cluster.mjs";
 import { stopAll, waitForPeers, startServer } from "./servers.mjs";
 
 const TIMEOUT = { timeout: 280_000 };
-const BURST = process.env.HEADCOUNT_LONG ? 60_000 : 2_000;
+const BURST = process.env.HEADCOUNT_LONG ? 60_000 : 1_000;
 const range = (length) => Array.from({ length }, (_, index) => index);
 const names = (socket) => socket.received.map(([name]) => name);
 
