@@ -327,7 +327,7 @@ fn a_script_runs_inside_a_transaction_and_never_blocks() {
 #[test]
 fn the_scripts_of_a_transaction_share_a_time_limit() {
     let node = start_primary("a", |config| {
-        config.resp.script_timeout = Duration::from_millis(20)
+        config.resp.script_timeout = Duration::from_millis(20);
     });
     let mut client = connect(&node);
     client.call("MULTI");

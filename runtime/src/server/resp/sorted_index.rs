@@ -164,7 +164,7 @@ mod tests {
             let shared = presence.shared();
             shared.read(|state, now| indexes.read(state, key, now, address).unwrap())
         };
-        let indexed = || {
+        let find_index = || {
             let table = indexes.table.lock();
             let (index, last_used) = table.get(&b"large"[..])?;
             Some((index.try_read(address)?, *last_used))
@@ -172,7 +172,7 @@ mod tests {
         read(b"small");
         read(b"large");
         let built = async {
-            while indexed().is_none() {
+            while find_index().is_none() {
                 tokio::task::yield_now().await;
             }
         };
@@ -182,7 +182,7 @@ mod tests {
         }
         let before = Instant::now();
         let used = read(b"large");
-        let (index, last_used) = indexed().unwrap();
+        let (index, last_used) = find_index().unwrap();
         assert_eq!(used, index);
         assert!(last_used >= before);
         assert_eq!(indexes.table.lock().len(), 1);

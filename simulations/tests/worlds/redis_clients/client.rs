@@ -213,7 +213,7 @@ impl Client {
                     operation,
                     start,
                     end,
-                })
+                });
             }
             Err(Failure::Error(error)) if !error.contains("outcome is unknown") => *event = None,
             Err(_) => {}

@@ -32,13 +32,13 @@ pub(super) fn check<O: Operation>(history: &[Event<O>]) -> Result<(), usize> {
                 .enumerate()
                 .filter(|(index, _)| !done[*index])
         };
-        let Some((horizon, stuck)) = open()
+        let Some((horizon, next_to_end)) = open()
             .filter_map(|(index, event)| Some((event.end?, index)))
             .min()
         else {
             return Ok(());
         };
-        furthest = furthest.max(stuck);
+        furthest = furthest.max(next_to_end);
         let mut candidates: Vec<(usize, &Event<O>)> = Vec::new();
         for (index, event) in open().take_while(|(_, event)| event.start < horizon) {
             // Equal operations with unknown outcomes are interchangeable.
