@@ -215,7 +215,10 @@ fn no_command_reaches_a_key_of_another_database() {
                 );
             }
             client.call("FLUSHDB");
-            assert_eq!(node.digest(), digest, "{name} wrote outside its database");
+            // A key that has just expired stays in the digest until it is removed.
+            until(&format!("nothing is left of {name}"), || {
+                node.digest() == digest
+            });
         }
     }
 }
