@@ -445,9 +445,9 @@ struct Watcher {
 
 #[derive(Clone, Copy, Default)]
 struct Leaves {
-    /// Of players whom their server has untracked.
+    /// The leaves of players that their server untracked.
     real: usize,
-    /// Of players who are still on their server.
+    /// The leaves of players who are still on their server.
     spurious: usize,
 }
 

@@ -1,7 +1,7 @@
 //! Redis streams: appends on the home node, and reads and removals on any node.
 //!
 //! Invariants: an id is greater than all that the stream has had, and no node applies an entry
-//! before its predecessor. Whoever removes the last entry first writes a marker, which keeps its id
+//! before its predecessor. Removing the last entry first writes a marker, which keeps its id
 //! and the key's expiry. See [`crate::stream_format`] for the stored form.
 
 use std::ops::{Range, RangeInclusive};
