@@ -112,11 +112,6 @@ impl State {
         Ok(self.fan_out(topic, payload, None))
     }
 
-    /// Delivers a message to this node's subscribers only.
-    pub fn publish_locally(&mut self, topic: &[u8], payload: &[u8]) {
-        self.deliver(topic, payload, Bytes::copy_from_slice);
-    }
-
     pub(crate) fn check_publish(&self, topic: &[u8], payload: &[u8]) -> Result<()> {
         self.check_topic(topic)?;
         self.limits.check_message(payload)

@@ -35,6 +35,8 @@ pub(super) struct Client {
     pub(super) connected_at: Instant,
     /// Whether it is blocked in a pop that has no element yet, or in `WAIT` or `WAITAOF`.
     pub(super) is_blocked: AtomicBool,
+    /// Whether it has subscribed to `+switch-master`.
+    pub(super) follows_failovers: AtomicBool,
     /// The number of its selected database.
     pub(super) database: AtomicU8,
     pub(super) info: Mutex<ClientInfo>,
@@ -110,6 +112,7 @@ impl Client {
             local_addr,
             connected_at: Instant::now(),
             is_blocked,
+            follows_failovers: AtomicBool::new(false),
             database: AtomicU8::new(0),
             info,
             inbox,

@@ -180,7 +180,7 @@ impl RespServer {
             let state = Arc::clone(state);
             server
                 .tasks
-                .spawn_local(async move { failover_events::announce(&state, address).await });
+                .spawn_local(async move { failover_events::announce(&state).await });
         }
         Ok(server)
     }

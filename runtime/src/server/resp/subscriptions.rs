@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use headcount_presence::internal::{MessageListener, SHARD_PREFIX, SubscriptionId};
 use headcount_presence::limits::SLICE_ENTRIES;
@@ -14,6 +15,7 @@ use super::ServerState;
 use super::clients::Client;
 use super::context::Args;
 use super::error::RespResult;
+use super::failover_events;
 use super::presence_channels::PresenceChannels;
 use super::replies::ReplyWriter;
 
@@ -113,6 +115,9 @@ impl Subscriptions {
             .shared
             .write_topics(|state| state.listen(kind.subscription_kind(), &topics, &listener))?;
         self.presence.append(presence);
+        if kind == ChannelKind::Channel && new.contains(failover_events::CHANNEL) {
+            self.client.follows_failovers.store(true, Ordering::Relaxed);
+        }
         let mut ids: BTreeMap<&[u8], SubscriptionId> = new.into_iter().zip(ids).collect();
         for name in names {
             self.by_kind[kind as usize].extend(ids.remove(name).map(|id| ((*name).into(), id)));
@@ -175,6 +180,11 @@ impl Subscriptions {
         if kind == ChannelKind::Channel {
             for (name, _) in removed {
                 self.presence.remove(name);
+                if *name == failover_events::CHANNEL {
+                    self.client
+                        .follows_failovers
+                        .store(false, Ordering::Relaxed);
+                }
             }
         }
         for batch in removed.chunks(SLICE_ENTRIES) {

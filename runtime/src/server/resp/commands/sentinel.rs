@@ -7,7 +7,7 @@
 use super::arguments::Lowercase;
 use crate::server::resp::context::Args;
 use crate::server::resp::error::{ErrorReply, RespResult, excerpt};
-use crate::server::resp::failover_events::primary_address;
+use crate::server::resp::failover_events::Topology;
 use crate::server::resp::replies::ReplyWriter;
 use crate::server::resp::session::Session;
 
@@ -26,11 +26,8 @@ pub(super) fn sentinel(session: &mut Session, args: Args<'_>) -> RespResult {
     let local_addr = client
         .local_addr
         .ok_or("ERR a Unix socket has no address to report; connect over TCP")?;
-    let master = server
-        .node
-        .shared
-        .read(|state, _| primary_address(state, local_addr))
-        .unwrap_or(local_addr);
+    let topology = server.node.shared.read(|state, _| Topology::of(state));
+    let master = topology.master(local_addr);
     let ip = master.ip().to_canonical().to_string();
     let port = master.port().to_string();
     let describe = |out: &mut ReplyWriter| {
