@@ -4,7 +4,7 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked
+RUN cargo build --release --locked --features lua
 
 FROM debian:bookworm-slim
 # The certificates are for a rediss:// backend or import.

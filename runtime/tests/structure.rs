@@ -206,3 +206,11 @@ fn the_replica_knows_no_other_part_of_the_core() {
         assert_eq!(atomic, None, "{}", file.display());
     }
 }
+
+/// Cargo allows one Lua in a program, so this default would break servers that embed their own.
+#[test]
+fn lua_is_not_a_default_feature() {
+    let mut manifest = include_str!("../Cargo.toml").lines();
+    let defaults = manifest.find(|line| line.starts_with("default = "));
+    assert!(!defaults.unwrap().contains("lua"));
+}

@@ -14,7 +14,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     #[cfg(not(feature = "lua"))]
     (
         "eval* script",
-        "this binary was built without the cargo feature `lua`. Build it with that feature",
+        "this binary was built without the cargo feature `lua`. Build or install it with `--features lua`",
     ),
     (
         "fcall* function",
