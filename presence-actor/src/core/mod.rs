@@ -246,7 +246,7 @@ impl State {
     fn end_expired_clients(&mut self, now: WallMs) {
         let mut budget = self.batch_sizes.slice_entries;
         while budget > 0
-            && let Some(session) = self.replica.pop_expired_client()
+            && let Some(session) = self.replica.pop_expired_client(now)
         {
             budget = budget.saturating_sub(self.count_owned(session).max(1));
             self.end_session(session, now);
@@ -282,7 +282,7 @@ impl State {
         let due = self.keyspace.deadlines.is_due(now) || self.has_atomic_work(now);
         due || self.has_backlog()
             || !self.pending_purge.is_empty()
-            || self.has_expired_client()
+            || self.has_expired_client(now)
             || self.snapshot_loader.is_merging()
     }
 

@@ -515,7 +515,7 @@ impl State {
             let before = tail;
             let op = wire::decode_op(&mut tail)?;
             let raw = &before[..before.len() - tail.len()];
-            *budget = budget.saturating_sub(op.action.weight());
+            *budget = budget.saturating_sub(self.cost_of(ix, &op.action));
             stamp = stamp.max(op.stamp);
             let expected = self.last_received(author);
             if next <= expected {
@@ -558,6 +558,15 @@ impl State {
             });
         }
         Ok(())
+    }
+
+    /// The approximate number of entries that applying an operation changes.
+    fn cost_of(&self, author: OriginIx, action: &Action<'_>) -> usize {
+        if let Action::EndSession { session } = action {
+            self.keyspace.ledger.location_count(author, *session).max(1)
+        } else {
+            action.weight()
+        }
     }
 
     /// An operation's dependencies normally arrive on their authors' links. If there is no such
@@ -614,7 +623,7 @@ impl State {
                             break;
                         };
                         let op = wire::decode_op(&mut &raw[..])?;
-                        *budget = budget.saturating_sub(op.action.weight());
+                        *budget = budget.saturating_sub(self.cost_of(ix, &op.action));
                         self.apply_remote(ix, seq, &op, &raw, now);
                     }
                     self.replica.origins.get_mut(ix).buffer.waiting_since =

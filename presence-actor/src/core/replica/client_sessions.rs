@@ -21,6 +21,13 @@ use crate::session_numbers::SessionNumbers;
 use crate::store::authors::OriginStatus;
 use crate::uptime::Uptime;
 
+/// The entries of disconnected clients that a node removes in one [`REMOVAL_WINDOW_MS`]. Its peers
+/// must apply each removal too, and their atomic commands would queue behind a larger burst.
+pub(crate) const REMOVALS_PER_WINDOW: usize = 4_000;
+
+/// It matches the interval at which background work resumes.
+pub(crate) const REMOVAL_WINDOW_MS: u64 = 50;
+
 /// The session of one client connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientSession {
@@ -43,6 +50,9 @@ pub(crate) struct ClientSessions {
     disconnected: VecDeque<(Uptime, Owner)>,
     /// Origins that are not Up, and until when their clients' entries are shown.
     origins_in_grace: BTreeMap<OriginIx, Uptime>,
+    /// The latest window in which sessions expired, and the number of their entries.
+    removal_window: u64,
+    removed: usize,
 }
 
 impl Default for ClientSessions {
@@ -51,6 +61,18 @@ impl Default for ClientSessions {
             numbers: SessionNumbers::new(Owner::CLIENTS),
             disconnected: VecDeque::new(),
             origins_in_grace: BTreeMap::new(),
+            removal_window: 0,
+            removed: 0,
+        }
+    }
+}
+
+impl ClientSessions {
+    fn removed_in_window(&self, now: WallMs) -> usize {
+        if self.removal_window == now.0 / REMOVAL_WINDOW_MS {
+            self.removed
+        } else {
+            0
         }
     }
 }
@@ -76,18 +98,21 @@ impl Replica {
         self.clients.disconnected.push_back((until, session.owner));
     }
 
-    /// Whether the grace period of a disconnected session has ended.
-    pub(crate) fn has_expired_client(&self) -> bool {
+    /// Whether the grace period of a disconnected session has ended, and it can be removed now.
+    pub(crate) fn has_expired_client(&self, now: WallMs) -> bool {
         let first = self.clients.disconnected.front();
         first.is_some_and(|(until, _)| *until <= self.uptime.uptime())
+            && self.clients.removed_in_window(now) < REMOVALS_PER_WINDOW
     }
 
-    /// Takes a disconnected session whose grace period has ended.
-    pub(crate) fn pop_expired_client(&mut self) -> Option<Owner> {
-        if !self.has_expired_client() {
+    /// Takes such a session.
+    pub(crate) fn pop_expired_client(&mut self, now: WallMs) -> Option<Owner> {
+        if !self.has_expired_client(now) {
             return None;
         }
         let (_, owner) = self.clients.disconnected.pop_front()?;
+        self.clients.removed = self.clients.removed_in_window(now) + self.count_owned(owner);
+        self.clients.removal_window = now.0 / REMOVAL_WINDOW_MS;
         Some(owner)
     }
 

@@ -6,7 +6,9 @@ use std::task::{Context, Poll, Waker};
 use headcount_cluster::GoneReason;
 
 use super::world::{ROUND_MS, World};
-use crate::core::replica::client_sessions::ClientSession;
+use crate::core::replica::client_sessions::{
+    ClientSession, REMOVAL_WINDOW_MS, REMOVALS_PER_WINDOW,
+};
 use crate::core::replica::client_writes::ClientSlot;
 use crate::dot::Owner;
 use crate::limits::Limits;
@@ -294,4 +296,51 @@ fn many_expired_sessions_are_ended_in_slices() {
     assert_eq!(world.smembers(0, "free").len(), sessions / 2);
     world.work();
     assert_eq!(world.smembers(0, "free").len(), 0);
+}
+
+/// Opens a session on node 0 that adds `count` members of its own.
+fn connect_with_members(world: &mut World, count: usize) -> ClientSession {
+    let session = world.nodes[0].replica.open_client_session();
+    for number in 0..count {
+        let member = format!("{:?} {number}", session.owner());
+        world.sadd_as(session.owner(), 0, "players", &member);
+    }
+    session
+}
+
+#[test]
+fn a_peer_counts_the_entries_of_an_ended_session_towards_its_slice() {
+    let mut world = World::new(2);
+    let slice = world.batch_sizes.slice_entries;
+    let sessions = [(); 3].map(|()| connect_with_members(&mut world, slice));
+    world.flush();
+    for session in sessions {
+        world.nodes[0].end_session(session.owner(), world.now);
+    }
+    world.transmit(0, usize::MAX);
+    while !world.nodes[1].has_backlog() {
+        assert!(world.deliver(0, 1, false), "all were ended in one slice");
+    }
+    assert_eq!(world.smembers(1, "players").len(), 2 * slice);
+    world.flush();
+    assert_eq!(world.smembers(1, "players").len(), 0);
+}
+
+#[test]
+fn the_entries_of_many_expired_sessions_are_removed_at_a_limited_rate() {
+    const EACH: usize = REMOVALS_PER_WINDOW / 2;
+    let mut world = World::new(1);
+    for _ in 0..5 {
+        let session = connect_with_members(&mut world, EACH);
+        world.nodes[0].replica.disconnect_client(session);
+    }
+    for _ in 0..=grace_rounds() {
+        world.now = world.now.plus_ms(ROUND_MS);
+        world.gossip(0);
+    }
+    for remaining in [3 * EACH, EACH, 0] {
+        world.work();
+        assert_eq!(world.smembers(0, "players").len(), remaining);
+        world.now = world.now.plus_ms(REMOVAL_WINDOW_MS);
+    }
 }
