@@ -3,6 +3,14 @@
 use super::*;
 
 #[test]
+fn a_subcommand_that_libraries_probe_for_is_not_counted_as_a_refusal() {
+    let node = single_node();
+    let reply = connect(&node).call("CLIENT MAINT_NOTIFICATIONS ON moving-endpoint-type none");
+    assert!(reply.starts_with("-ERR unknown subcommand"), "{reply}");
+    assert_eq!(node.stats().presence.resp_refused, 0);
+}
+
+#[test]
 fn a_client_whose_select_was_refused_reaches_no_key() {
     let node = single_node();
     let mut client = connect(&node);

@@ -36,6 +36,12 @@ pub(super) fn client(session: &mut Session, args: Args<'_>) -> RespResult {
         },
         // A node evicts neither clients nor keys.
         ("no-evict" | "no-touch", [_]) => out.put(()),
+        // Some libraries try this on every connection, and expect the error. It is therefore neither
+        // logged nor counted as a refusal.
+        ("maint_notifications", _) => {
+            out.error(&unknown_subcommand(args[0]));
+            Ok(())
+        }
         ("reply", [mode]) => out.put(
             *reply_mode = match (Lowercase::new(mode).as_str(), *reply_mode) {
                 ("on", _) => ReplyMode::On,
@@ -59,12 +65,13 @@ pub(super) fn client(session: &mut Session, args: Args<'_>) -> RespResult {
         ("kill", filters @ [_, _, ..]) => {
             kill(session, filters).and_then(|killed| session.out.put(killed))
         }
-        _ => Err(ErrorReply::unknown_subcommand(
-            "CLIENT",
-            args[0],
-            "ID, GETNAME, SETNAME, SETINFO, REPLY, INFO, LIST and KILL",
-        )),
+        _ => Err(unknown_subcommand(args[0])),
     }
+}
+
+fn unknown_subcommand(name: &[u8]) -> ErrorReply {
+    let supported = "ID, GETNAME, SETNAME, SETINFO, REPLY, INFO, LIST and KILL";
+    ErrorReply::unknown_subcommand("CLIENT", name, supported)
 }
 
 /// Validates a label, so that it cannot inject a field or a line into `CLIENT LIST`.
