@@ -15,6 +15,7 @@ use headcount::Command;
 use headcount_cluster::Origin;
 
 use super::Verdict;
+use super::ephemeral::is_of_redis_client;
 use crate::history::{History, Sample};
 use crate::knobs;
 use crate::model::commands;
@@ -99,11 +100,12 @@ pub(super) fn check(history: &History) -> Verdict {
         },
     );
     // If the run ends before the allowed time has passed, nothing is reported.
-    let allowed = if evicts_tombstones {
+    let rounds = if evicts_tombstones {
         REPAIR_ROUNDS
     } else {
         CONVERGENCE_ROUNDS
-    } * history.plan.settings.gossip_ms;
+    };
+    let allowed = rounds * history.plan.settings.gossip_ms + client_grace_ms(history);
     let mut equal_at = first.at;
     for sample in connected {
         if sample.has_converged() || !sample.is_connected() {
@@ -120,6 +122,16 @@ pub(super) fn check(history: &History) -> Verdict {
     }
     check_same_reads(history, last, &mut verdict);
     verdict
+}
+
+/// Each node times the grace period of a lost node's Redis clients from when it noticed the loss, so
+/// their entries can differ for that long.
+fn client_grace_ms(history: &History) -> u64 {
+    if history.asked.iter().any(is_of_redis_client) {
+        history.plan.settings.config().client_grace.as_millis() as u64
+    } else {
+        0
+    }
 }
 
 /// The background comparison repairs differences, which would hide them from the digests here.

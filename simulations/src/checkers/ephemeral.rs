@@ -174,7 +174,7 @@ pub(super) fn entries(history: &History) -> Vec<EphemeralEntry<'_>> {
 }
 
 /// Whether a request writes through the session of a Redis client.
-fn is_of_redis_client(request: &RequestRecord) -> bool {
+pub(super) fn is_of_redis_client(request: &RequestRecord) -> bool {
     request.client >= FIRST_REDIS_CLIENT
         && matches!(
             request.ask,

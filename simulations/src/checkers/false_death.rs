@@ -23,6 +23,10 @@ use crate::plan::Fault;
 /// How soon after reconnecting a live owner's entries must be visible everywhere.
 const VISIBILITY_TIMEOUT_MS: u64 = 2_000;
 
+/// How many gossip rounds early a client's grace period may end. A round in which the observer's
+/// clock jumps ahead, or in which it resumes from a pause, counts twice.
+const GRACE_EARLY_ROUNDS: u64 = 2;
+
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new(
@@ -72,6 +76,7 @@ fn check_client_grace(history: &History, owned: &EphemeralEntry, verdict: &mut V
     let Some(grace_ms) = owned.grace_ms.filter(|_| owned.is_unique) else {
         return;
     };
+    let grace_ms = grace_ms.saturating_sub(GRACE_EARLY_ROUNDS * history.plan.settings.gossip_ms);
     let mut visibility = VisibilityCache::new(&owned.entry);
     // For each observer, when it last showed the entry and considered its owner Up.
     let mut shown_at: BTreeMap<Origin, u64> = BTreeMap::new();

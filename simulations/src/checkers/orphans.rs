@@ -30,13 +30,13 @@ const DETECTION_TIMEOUT_MS: u64 = 10_000;
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::new("G2", "no entry of a Gone owner is visible anywhere");
-    let mut ownerless: BTreeMap<Vec<Origin>, Vec<OwnerlessSample>> = BTreeMap::new();
+    let mut ownerless: BTreeMap<_, Vec<OwnerlessSample>> = BTreeMap::new();
     for owned in ephemeral::entries(history)
         .into_iter()
         .filter(|owned| owned.is_unique)
     {
         let moments = ownerless
-            .entry(owned.owners.clone())
+            .entry((owned.owners.clone(), owned.grace_ms))
             .or_insert_with(|| ownerless_samples(history, &owned));
         let slack_ms = GRACE_SLACK_ROUNDS * history.plan.settings.gossip_ms;
         let grace_ms = owned.grace_ms.map_or(0, |grace_ms| grace_ms + slack_ms);
@@ -127,11 +127,14 @@ fn ownerless_samples<'a>(history: &'a History, owned: &EphemeralEntry) -> Vec<Ow
     let mut moments = Vec::new();
     let mut current: Vec<Option<(Origin, usize)>> = vec![None; history.plan.nodes];
     let mut runs = 0;
-    for sample in &history.samples {
+    for (index, sample) in history.samples.iter().enumerate() {
         for (node, observed) in sample.running() {
             if observed.paused || owned.has_live_owner(observed) {
                 current[node] = None;
                 continue;
+            }
+            if owned.grace_ms.is_some() && may_have_been_up(history, owned, index, node) {
+                current[node] = None;
             }
             let previous = current[node].filter(|(process, _)| *process == observed.origin);
             let run = previous.map_or(runs, |(_, run)| run);
@@ -146,6 +149,26 @@ fn ownerless_samples<'a>(history: &'a History, owned: &EphemeralEntry) -> Vec<Ow
         }
     }
     moments
+}
+
+/// Whether a node may have considered the owner Up for a moment since the previous sample, which
+/// starts a new grace period. That happens when an owner returns only to leave, or to learn that it
+/// was declared Gone.
+fn may_have_been_up(history: &History, owned: &EphemeralEntry, index: usize, node: usize) -> bool {
+    let [before, after] = &history.samples[index.saturating_sub(1)..=index] else {
+        return false;
+    };
+    let knowledge = |sample: &Sample| {
+        let observed = sample.nodes[node].as_ref()?;
+        let state = observed.members.get(&owned.owners[0]).copied();
+        Some((observed.suspicions, state))
+    };
+    let is_ending = |process: &Process| {
+        process.origin == owned.owners[0]
+            && process.until.is_some_and(|(at, _)| at <= after.at)
+            && process.could_receive(before.at)
+    };
+    knowledge(before) != knowledge(after) || history.processes.iter().any(is_ending)
 }
 
 fn check_during_run(

@@ -19,6 +19,7 @@ mod first_read;
 mod flapping_link;
 mod flood;
 mod full_shutdown;
+mod game_servers;
 mod guarded_data;
 mod half_broken_host;
 mod heard_late;
@@ -109,6 +110,7 @@ const ADDED: &[Scenario] = &[
     deleted_counters::SCENARIO,
     crashes::SCENARIO,
     rejecting_firewall::SCENARIO,
+    game_servers::SCENARIO,
 ];
 
 pub(crate) const DELETED_COUNTERS: &str = deleted_counters::SCENARIO.name;
