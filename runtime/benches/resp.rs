@@ -31,12 +31,13 @@ const ROUNDS: usize = 3;
 const PLAYERS: usize = 1_000_000;
 
 /// A command, and the number of subscribers to its channel. `__rand_int__` takes 10,000 values.
-const WORKLOADS: [(&str, usize); 10] = [
+const WORKLOADS: [(&str, usize); 11] = [
     ("SET key:__rand_int__ xxx", 0),
     ("GET key:__rand_int__", 0),
     ("INCR counter:__rand_int__", 0),
     ("SADD set element:__rand_int__", 0),
     ("HSET hash element:__rand_int__ xxx", 0),
+    ("ZADD board __rand_int__ element:__rand_int__", 0),
     ("LPUSH list xxx", 0),
     ("RPOP list", 0),
     ("PUBLISH news xxx", 0),
