@@ -184,6 +184,47 @@ fn a_released_home_node_is_never_sent_a_fractional_increment() {
     assert!(new.ask("STATS").contains(&"links_lost:0".to_owned()));
 }
 
+#[cfg(feature = "lua")]
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn primary_mode_waits_for_a_released_node_which_replicates_all_of_its_data() {
+    let plan = Plan::new("old").binary(released_binary());
+    let mut old = plan.start();
+    let flags = ["--resp-listen", "127.0.0.1:0", "--resp-mode", "primary"];
+    let new_plan = Plan::new("new").seeds([&plan]).flags(&flags);
+    let mut new = new_plan.spawn();
+    let mut client =
+        crate::wire::Client::connect(new.ready().split_once(" resp=").unwrap().1.parse().unwrap());
+    let script = "EVAL redis.call('SET','x',1);return(redis.call('INCR','n')) 0";
+    let refusal = client.call(script);
+    assert!(refusal.contains("while old runs a release"), "{refusal}");
+    assert_eq!(client.call("INCR n"), ":1");
+    assert_eq!(client.call("OWNED SADD free s1"), ":1");
+    old.eventually_shows("SMEMBERS free", &["\"s1\""]);
+    assert_eq!(client.call("RESET"), "+RESET");
+    old.eventually_shows("SCARD free", &["(integer) 0"]);
+
+    // A paused node gets the transaction's markers as operations when it resumes.
+    old.signal(Signal::STOP);
+    new.logs("the primary is now new");
+    assert_eq!(client.call(script), ":2");
+    for line in ["XADD s * f v", "RENAME x y", "SELECT 3", "SET n 9"] {
+        let reply = client.call(line);
+        assert!(!reply.starts_with('-'), "{line}: {reply}");
+    }
+    old.signal(Signal::CONT);
+    for is_restarted in [false, true] {
+        if is_restarted {
+            old = old.kill().seeds([&new_plan]).start();
+        }
+        old.eventually_shows("GET y", &["\"1\""]);
+        old.eventually_shows("GET n", &["\"2\""]);
+        let digest = new.ask("DIGEST");
+        old.eventually("DIGEST", "both have the same data", |it| *it == digest);
+    }
+    assert_eq!(old.ask("HOMED INCR n"), ["(integer) 3"]);
+}
+
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn beside_a_released_node_a_crash_takes_the_detection_time() {

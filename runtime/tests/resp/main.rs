@@ -76,6 +76,14 @@ fn until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
+/// Waits until a node's view of the home nodes has this many others.
+fn until_in_view(node: &Node, peers: usize) {
+    let shared = node.presence().shared().clone();
+    until("the peers are in the view", || {
+        shared.read(|state, _| state.redis_addresses().count()) == peers
+    });
+}
+
 fn until_blocked(node: &Node, clients: usize) {
     until("the pops block", || {
         connect(node)

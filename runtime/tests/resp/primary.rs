@@ -16,6 +16,8 @@ fn cluster_with(change: impl Fn(&mut Config)) -> [Node; 3] {
             change(config);
         });
         seeds.push(node.me().addr.to_string());
+        // The oldest node is the primary, and ages are compared in milliseconds.
+        std::thread::sleep(Duration::from_millis(2));
         node
     });
     until("all name the primary", || {
@@ -57,7 +59,7 @@ fn clients_at_different_nodes_see_one_order() {
 
 #[test]
 fn a_forwarded_pipeline_keeps_its_order_around_local_commands() {
-    let nodes = cluster();
+    let nodes = cluster_with(|config| config.limits.subscribe_wait = DEADLINE);
     let mut client = connect(&nodes[1]);
     let mut subscriber = connect(&nodes[2]);
     subscriber.call("SUBSCRIBE news");
@@ -194,12 +196,27 @@ fn a_leave_of_the_primary_fails_no_command_and_is_announced() {
 fn without_a_primary_a_node_announces_itself_when_another_leaves() {
     let [a, b, _c] = three_nodes();
     let mut sentinel = connect(&b);
-    // Outlast one interval at which the node looks at its peers.
-    sentinel.call("BLPOP nothing 0.1");
+    until_in_view(&b, 2);
+    // Outlast the interval at which the node looks at its peers, on the thread that does so.
+    let wait = b.runtime().spawn(async {
+        for _ in 0..2 {
+            tokio::time::sleep(Duration::from_millis(60)).await;
+        }
+    });
+    block_on(wait).unwrap();
     sentinel.call("SUBSCRIBE +switch-master");
+    let mut application = connect(&b);
+    application.call("PSUBSCRIBE *");
+    let mut former = connect(&b);
+    former.call("SUBSCRIBE +switch-master");
+    former.call("UNSUBSCRIBE");
     let announcement = format!("headcount 127.0.0.1 {} 127.0.0.1 {}", port(&a), port(&b));
     block_on(a.leave());
     assert!(sentinel.read_reply().contains(&announcement));
+    // Any event for these clients was queued together with the sentinel's.
+    connect(&b).call("PUBLISH news last");
+    assert!(application.read_reply().contains("last"));
+    assert_eq!(former.call("PING"), "+PONG");
 }
 
 #[test]
@@ -233,6 +250,20 @@ fn replies_beyond_the_send_queue_are_delayed_and_not_dropped() {
     for client in &mut clients {
         assert_eq!(client.read_reply().len(), value.len() + 2);
     }
+}
+
+#[test]
+fn a_write_that_waited_for_the_lock_does_not_get_an_earlier_time_that_would_end_the_lease() {
+    let node = single_node();
+    let shared = node.presence().shared().clone();
+    std::thread::scope(|scope| {
+        let (waiter, released_at) = shared.write(|_, _| {
+            let waiter = scope.spawn(|| shared.write(|_, now| now));
+            std::thread::sleep(Duration::from_millis(100));
+            (waiter, shared.now())
+        });
+        assert!(waiter.join().unwrap() >= released_at);
+    });
 }
 
 #[test]

@@ -22,6 +22,20 @@ fn the_documented_session_runs_as_printed() {
 }
 
 #[test]
+#[ignore = "collects 512 MiB; ./test --long runs it"]
+fn xread_of_one_stream_many_times_is_refused_at_the_reply_limit() {
+    const ENTRIES: usize = 10_000;
+    let node = single_node();
+    let mut client = connect(&node);
+    client.send("XADD s * f v\r\n".repeat(ENTRIES));
+    (0..ENTRIES).for_each(|_| drop(client.read_reply()));
+    let [keys, ids] = ["s ", "0 "].map(|word| word.repeat(10_000));
+    let error = client.call(&format!("XREAD STREAMS {keys}{}", ids.trim_end()));
+    assert!(error.contains("over the limit of 512 MiB"), "{error:.200}");
+    assert_eq!(client.call("XLEN s"), format!(":{ENTRIES}"));
+}
+
+#[test]
 fn ids_and_entries_are_accepted_up_to_their_limits() {
     let node = start_with("a", |config| config.limits.max_value_bytes = 100);
     let (largest, too_large) = ("v".repeat(91), "v".repeat(92));
@@ -166,6 +180,7 @@ fn follow(mut client: Client, key: &str, count: usize) -> Vec<String> {
 fn readers_skip_no_entry_while_a_home_node_leaves() {
     const ENTRIES: usize = 60;
     let [a, b, c] = three_nodes();
+    until_in_view(&a, 2);
     let is_at_c = |key: &String| {
         let limits = InspectLimits { items: 0, bytes: 0 };
         let presence = a.presence();

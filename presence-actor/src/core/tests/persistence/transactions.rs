@@ -4,7 +4,7 @@ use super::cluster::{PersistentCluster, SMALL};
 use crate::core::tests::world::World;
 use crate::dot::Owner;
 use crate::element::End;
-use crate::limits::{Limits, MAX_OP_BUFFER_BYTES};
+use crate::limits::{Limits, MAX_OP_BUFFER_BYTES, MAX_TRANSACTION_BUFFER_BYTES};
 
 const WRITES: usize = 8;
 
@@ -66,6 +66,26 @@ fn a_transaction_may_exceed_the_buffer_for_blocked_operations() {
     world.flush();
     assert!(has_transaction(&world, 1, &value));
     assert_eq!(world.get(1, "next").as_deref(), Some("v"));
+}
+
+#[test]
+fn a_transaction_beyond_its_buffer_arrives_through_a_snapshot() {
+    let mut world = World::new(2);
+    let filler = "v".repeat(1024 * 1024);
+    world.nodes[0].replica.begin_transaction();
+    for _ in 0..=MAX_TRANSACTION_BUFFER_BYTES / filler.len() {
+        world.set(0, "filler", &filler);
+        world.transmit(0, usize::MAX);
+        world.flush();
+    }
+    write_transaction(&mut world, 0, "new");
+    world.set(0, "next", "v");
+    world.flush();
+    assert_eq!(world.get(1, "filler"), None);
+    world.run_rounds(40);
+    assert!(has_transaction(&world, 1, "new"));
+    assert_eq!(world.get(1, "next").as_deref(), Some("v"));
+    assert_eq!(world.nodes[1].incoming.blocked().count(), 0);
 }
 
 #[test]

@@ -237,3 +237,23 @@ pub(in crate::server::resp) fn send_unwatch(server: &ServerState, primary: &Node
         .dispatcher
         .send_one_way(&to, REQUEST_NAME, &[&request]);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Config, Node};
+
+    #[tokio::test]
+    async fn a_batch_whose_reply_timed_out_fails_and_is_not_sent_again() {
+        let node = Node::builder("a").listen("127.0.0.1:0").start();
+        let server = ServerState::new(&node.await.unwrap(), &Config::default());
+        let batch = [&b"incr"[..], b"get"].map(|name| commands::find(name).unwrap());
+        let timeout = RequestError::DeadlineOver {
+            node: NodeId::new("b").unwrap(),
+            within: REPLY_TIMEOUT,
+        };
+        let step = handle_failure(&server, &batch, &timeout);
+        let errors = encode_errors(&[OUTCOME_UNKNOWN, READ_INTERRUPTED]);
+        assert_eq!((step.consumed, step.replies), (2, errors));
+    }
+}

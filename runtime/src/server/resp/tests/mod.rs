@@ -6,6 +6,7 @@
 mod parser;
 mod partition;
 mod session;
+mod timeouts;
 
 /// Runs a test on a single thread, like a node.
 fn run<T>(test: impl Future<Output = T>) -> T {

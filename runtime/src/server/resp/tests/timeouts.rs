@@ -1,0 +1,75 @@
+//! Timeouts that are too long to wait for. The nodes run in real time, and the part under test runs
+//! on the test's thread with a paused clock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{advance, pause, sleep, timeout};
+
+use super::run;
+use crate::server::resp::ownership::{Ownership, SILENT};
+use crate::server::resp::session::Session;
+use crate::server::resp::{ServerState, watch};
+use crate::{Config, Node, NodeBuilder, Presence as _, RespMode};
+
+async fn start(name: &str, seed: Option<&Node>) -> Arc<ServerState> {
+    let mut config = Config {
+        name: Some(name.to_owned()),
+        listen: "127.0.0.1:0".to_owned(),
+        seeds: seed.iter().map(|it| it.me().addr.to_string()).collect(),
+        ..Config::default()
+    };
+    config.resp.mode = RespMode::Primary;
+    let node = NodeBuilder::from(config.clone()).start().await.unwrap();
+    node.ready().await.unwrap();
+    Arc::new(ServerState::new(&node, &config))
+}
+
+#[test]
+fn a_client_that_timed_out_during_a_pause_of_its_node_gets_no_second_grace_period() {
+    run(async {
+        let server = start("a", None).await;
+        let liveness_timeout = server.settings.liveness_timeout;
+        let long_pause = liveness_timeout + server.limits.client_grace;
+        for (silence, is_kept) in [(long_pause, false), (liveness_timeout, true)] {
+            pause();
+            let mut ownership = Ownership::new(&server);
+            let added = ownership
+                .write(|replica, owner, now| Ok(replica.sadd(owner, b"free", &[b"s1"], now)?));
+            assert_eq!(added.ok(), Some(1));
+            advance(silence).await;
+            assert_eq!(ownership.check(), Err(SILENT));
+            tokio::time::resume();
+            let is_member = server.presence.sismember("free", "s1").await;
+            assert_eq!(is_member, Ok(is_kept));
+        }
+    });
+}
+
+#[test]
+fn the_primary_releases_a_forwarded_watch_after_an_hour() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
+    // Not with `run`, whose timeout would end with the paused clock.
+    runtime.block_on(async {
+        let primary = start("a", None).await;
+        let other = start("b", Some(&primary.node)).await;
+        let peer = other.node.me().node;
+        let shared = &primary.node.shared;
+        while !shared.read(|state, _| state.is_primary() && state.is_linked(&peer) == Some(true)) {
+            sleep(Duration::from_millis(10)).await;
+        }
+        pause();
+        let mut session = Session::for_peer(&primary, &peer, 1024);
+        assert!(watch::watch(&mut session, &[b"k"]).is_ok());
+        let ticket = watch::guard(&mut session).ticket;
+        for (minutes, is_watched) in [(59, true), (2, false)] {
+            advance(Duration::from_mins(minutes)).await;
+            let sweep = timeout(Duration::from_secs(6), watch::sweep(&primary));
+            assert!(sweep.await.is_err());
+            assert_eq!(primary.watched.is_unchanged(ticket), is_watched);
+        }
+    });
+}
