@@ -4,6 +4,7 @@
 // the buffers of its two sockets.
 import { type Socket, connect } from "node:net";
 
+import { FrameTracker, RECONNECT_FRAME } from "./forwarding-frames.js";
 import { ACCEPTED, type Upgrade, encodeRequest } from "./forwarding-protocol.js";
 import type { Route } from "./forwarding-routes.js";
 
@@ -32,6 +33,7 @@ export class ForwardedConnection {
   /** The process that was last tried, and the connection to it while that is open. */
   #processId?: string;
   #upstream: Socket | undefined;
+  readonly #frames = new FrameTracker();
   #retryAt = 0;
   #retryDelay = RETRY_DELAY_MS.first;
 
@@ -87,11 +89,16 @@ export class ForwardedConnection {
   #pipe(upstream: Socket, reply: Buffer): void {
     const { socket, head } = this.upgrade;
     socket.off("end", this.destroy).setNoDelay(true).setTimeout(0);
+    this.#track(reply);
     if (reply.length > 0) socket.write(reply);
     if (head.length > 0) upstream.write(head);
     socket.pipe(upstream).pipe(socket);
-    upstream.on("close", () => closeAfterFlush(socket));
+    upstream.on("data", this.#track).on("close", () => closeAfterFlush(socket));
   }
+
+  readonly #track = (chunk: Buffer): void => {
+    for (let offset = 0; offset < chunk.length; ) offset = this.#frames.advance(chunk, offset);
+  };
 
   /** Gives up the client's socket, so that the local transport can have it. */
   detach(): Upgrade {
@@ -100,13 +107,25 @@ export class ForwardedConnection {
     return this.upgrade;
   }
 
-  /** Closes only the direction to the client. Resolves once all that the client has sent has reached its room. */
+  /**
+   * Sends the client a close frame. Its reply follows its last message, and makes the room's process close the
+   * connection, at which point this resolves. A TCP half-close would not do, because many balancers end both directions.
+   */
   drain(): Promise<void> {
     const { socket } = this.upgrade;
     const upstream = this.#upstream;
     if (!upstream || upstream.destroyed) return Promise.resolve();
-    upstream.unpipe(socket).resume();
-    socket.end();
+    const frames = this.#frames;
+    const finishFrame = (chunk: Buffer): void => {
+      let offset = 0;
+      while (offset < chunk.length && !frames.canInsert) offset = frames.advance(chunk, offset);
+      if (offset > 0) socket.write(chunk.subarray(0, offset));
+      if (!frames.canInsert) return;
+      upstream.off("data", finishFrame);
+      if (!frames.hasClosed) socket.write(RECONNECT_FRAME);
+    };
+    upstream.unpipe(socket).off("data", this.#track).on("data", finishFrame).resume();
+    finishFrame(Buffer.alloc(0));
     return new Promise((resolve) => upstream.once("close", () => resolve()));
   }
 

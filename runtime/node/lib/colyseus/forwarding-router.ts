@@ -1,5 +1,5 @@
 // Sends each client to the process that its room's listing names, and holds it while that process cannot take it.
-import { setTimeout as sleep } from "node:timers/promises";
+import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 
 import type { Node } from "../node.js";
 import { ForwardedConnection, refuse } from "./forwarding-connection.js";
@@ -21,15 +21,13 @@ const UNLISTED_TIMEOUT_MS = 1_000;
 /** The least time between two warnings of one kind. A failure usually affects many clients at once. */
 const WARNING_INTERVAL_MS = 10_000;
 
-/** How long a process that is shutting down waits for its forwarded clients to close. */
-const DRAIN_TIMEOUT_MS = 1_000;
-
 export interface RouterOptions {
   node: Node;
   listings: ListingIndex;
   local: LocalRooms & { processId(): string | undefined };
   timeout: number;
   maxWaiting: number;
+  drainTimeout: number;
 }
 
 export class ForwardingRouter {
@@ -154,7 +152,12 @@ export class ForwardingRouter {
     this.#isClosed = true;
     for (const connection of this.#waiting) connection.destroy();
     const drained = Promise.all([...this.#established.keys()].map((connection) => connection.drain()));
-    await Promise.race([drained, sleep(DRAIN_TIMEOUT_MS, undefined, { ref: false })]);
+    const { drainTimeout } = this.#options;
+    // After a stall, timers run before the input that has arrived in the meantime.
+    const timedOut = sleep(drainTimeout, undefined, { ref: false }).then(() => nextTurn(true));
+    if ((await Promise.race([drained, timedOut])) === true) {
+      warn(`forwarded clients did not close within ${String(drainTimeout)} ms, so their last messages may be lost; see the option \`drainTimeout\` of forwardWebSockets`);
+    }
     this.close();
   }
 

@@ -23,9 +23,14 @@ export interface ForwardingOptions {
   timeout?: number;
   /** How many clients may wait in this process at once. Default 10,000. */
   maxWaiting?: number;
+  /** How long a shutdown waits for the last messages of forwarded clients, in milliseconds. Default 5,000. */
+  drainTimeout?: number;
 }
 
-const DEFAULTS = { timeout: 10_000, maxWaiting: 10_000 };
+const DEFAULTS = { timeout: 10_000, maxWaiting: 10_000, drainTimeout: 5_000 };
+
+/** The longest delay of a timer. */
+const MAX_OPTION = 2 ** 31 - 1;
 
 /** The members of a Colyseus server that its declaration marks as protected. */
 interface ServerInternals {
@@ -49,8 +54,8 @@ const forwardingServers = new WeakSet<object>();
  * the server shuts down.
  */
 export async function forwardWebSockets(server: Pick<Server, "options" | "transport">, options: ForwardingOptions = {}): Promise<void> {
-  const { listen, timeout, maxWaiting } = checkOptions(options);
-  const { presence, driver } = (server as Partial<Server> | undefined)?.options ?? {};
+  const { listen, ...limits } = checkOptions(options);
+  const { presence, driver, publicAddress } = (server as Partial<Server> | undefined)?.options ?? {};
   if (!(presence instanceof HeadcountPresence && driver instanceof HeadcountDriver)) {
     throw createError("BADOPTION", "forwardWebSockets needs a Colyseus server whose options include a HeadcountPresence and a HeadcountDriver");
   }
@@ -64,6 +69,7 @@ export async function forwardWebSockets(server: Pick<Server, "options" | "transp
   if (!(httpServer instanceof net.Server) || !protocol.startsWith("ws")) {
     throw createError("BADOPTION", "forwardWebSockets needs a WebSocket transport on a Node HTTP server, such as @colyseus/ws-transport; with other transports, set publicAddress instead");
   }
+  if (publicAddress) warn(`clients connect to the publicAddress ${publicAddress}, and so bypass the address that forwardWebSockets lets all processes share; remove publicAddress`);
   const { shared } = presence;
   const node = await presence.node;
   const listings = await driver.listings();
@@ -85,7 +91,7 @@ export async function forwardWebSockets(server: Pick<Server, "options" | "transp
   const listener = new ForwardingListener(local);
   const port = await listener.listen(listen ?? node.me().address.replace(/\d+$/, "0"));
   listener.onError((error) => warn("could not accept a forwarded WebSocket", error));
-  const router = new ForwardingRouter({ node, listings, local, timeout, maxWaiting });
+  const router = new ForwardingRouter({ node, listings, local, ...limits });
 
   // An event listener could not keep the transport's own listener from completing the handshake.
   httpServer.emit = (event: string | symbol, ...args: unknown[]): boolean => {
@@ -117,12 +123,12 @@ export async function forwardWebSockets(server: Pick<Server, "options" | "transp
 }
 
 function checkOptions(options: ForwardingOptions): typeof DEFAULTS & { listen: string | undefined } {
-  const { listen, timeout = DEFAULTS.timeout, maxWaiting = DEFAULTS.maxWaiting, ...others } = options;
+  const { listen, timeout = DEFAULTS.timeout, maxWaiting = DEFAULTS.maxWaiting, drainTimeout = DEFAULTS.drainTimeout, ...others } = options;
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw createError("BADOPTION", `forwardWebSockets has no option \`${unknown}\`; its options are listen, timeout and maxWaiting`);
-  for (const [name, value] of Object.entries({ timeout, maxWaiting })) {
-    if (!Number.isSafeInteger(value) || value < 1) throw createError("BADOPTION", `the option \`${name}\` of forwardWebSockets must be a positive integer, not ${JSON.stringify(value)}`);
+  if (unknown !== undefined) throw createError("BADOPTION", `forwardWebSockets has no option \`${unknown}\`; its options are listen, timeout, maxWaiting and drainTimeout`);
+  for (const [name, value] of Object.entries({ timeout, maxWaiting, drainTimeout })) {
+    if (!Number.isSafeInteger(value) || value < 1 || value > MAX_OPTION) throw createError("BADOPTION", `the option \`${name}\` of forwardWebSockets must be an integer from 1 to ${String(MAX_OPTION)}, not ${JSON.stringify(value)}`);
   }
   if (listen !== undefined) parseListenAddress(listen);
-  return { listen, timeout, maxWaiting };
+  return { listen, timeout, maxWaiting, drainTimeout };
 }

@@ -1,6 +1,4 @@
 // A Colyseus server that forwards WebSockets, controlled by commands from its parent.
-import timers from "node:timers/promises";
-
 import { Room, defineRoom, defineServer, matchMaker } from "@colyseus/core";
 import { WebSocketTransport } from "@colyseus/ws-transport";
 import { HeadcountDriver, HeadcountPresence, forwardWebSockets } from "headcount/colyseus";
@@ -35,8 +33,6 @@ await server.listen(0, "127.0.0.1");
 
 const clientOf = ({ roomId, sessionId }) => matchMaker.getLocalRoomById(roomId).clients.getById(sessionId);
 
-let startTimeouts, shutdown;
-
 const commands = {
   /** Reserves a seat in a new room of this process. */
   seat: async () => matchMaker.reserveSeatFor(await matchMaker.handleCreateRoom("game", {}), {}),
@@ -50,14 +46,7 @@ const commands = {
   unsentBytes: (seat) => clientOf(seat).ref.bufferedAmount,
   warnings: () => warnings,
   farewells: () => farewells,
-  /** Begins to shut down. The timeout for forwarded clients starts only with `end`. */
-  beginShutdown: () => {
-    const { setTimeout } = timers;
-    const started = new Promise((resolve) => (startTimeouts = resolve));
-    timers.setTimeout = (...args) => started.then(() => setTimeout(...args));
-    shutdown = server.gracefullyShutdown(false);
-  },
-  end: () => (startTimeouts(), shutdown),
+  end: () => server.gracefullyShutdown(false).then(() => warnings),
 };
 
 serveCommands(commands, { address: (await presence.node).me().address, port: server.transport.server.address().port, processId: matchMaker.processId });

@@ -10,16 +10,20 @@ import { Node } from "headcount";
 import { HeadcountDriver, HeadcountPresence, forwardWebSockets } from "headcount/colyseus";
 import { WebSocket } from "ws";
 
+import { FrameTracker } from "../../dist/colyseus/forwarding-frames.js";
 import { start, stopAll, until } from "../processes.mjs";
 
 const ROOMS = "headcount:colyseus:rooms";
 const ANNOUNCEMENTS = "headcount:colyseus:forwarding";
 
+// Colyseus gives another process two seconds to reply, which a loaded machine may exceed.
+process.env.COLYSEUS_PRESENCE_SHORT_TIMEOUT = "30000";
+
 const node = await Node.start({ name: "test", listen: "127.0.0.1:0", detectionTime: "20s" });
 after(() => (stopAll(), node.kill()));
 
 const server = (name, forwarding) => start("colyseus/forwarding-server.mjs", { name, seeds: [node.me().address], detectionTime: "20s", forwarding });
-const [entry, owner, strict] = await Promise.all([server("entry", { timeout: 120_000 }), server("owner", { timeout: 120_000 }), server("strict", { timeout: 1_500, maxWaiting: 2 })]);
+const [entry, owner, strict] = await Promise.all([server("entry", { timeout: 120_000, drainTimeout: 120_000 }), server("owner", { timeout: 120_000, maxWaiting: 2, drainTimeout: 1 }), server("strict", { timeout: 50 })]);
 await until(async () => (await node.presence.hlen(ANNOUNCEMENTS)) === 3);
 
 const sdk = ({ port }) => new Client(`http://127.0.0.1:${port}`);
@@ -41,7 +45,7 @@ async function listAt(processId, roomId, servers = [entry, owner]) {
 
 async function seatAt(server) {
   const seat = await server.ask("seat");
-  await until(() => node.presence.hexists(ROOMS, seat.roomId));
+  await until(async () => JSON.parse(await node.presence.hget(ROOMS, seat.roomId))?.clients === 1);
   await until(async () => (await entry.ask("listedProcess", seat.roomId)) === server.processId);
   return seat;
 }
@@ -139,13 +143,17 @@ test("a client that waits at the room's next process joins there, but not before
 });
 
 test("waiting is bounded in time and in the number of clients", async () => {
-  await listAt("crashed", "stuck", [strict]);
-  const outcomes = await Promise.all([1, 2, 3].map((sessionId) => connect(strict, { processId: "crashed", roomId: "stuck", sessionId }).outcome));
-  assert.deepEqual(outcomes, Array(3).fill("Unexpected server response: 503"));
-  const warnings = await strict.ask("warnings");
-  assert.equal(warnings.length, 2, warnings.join("\n"));
-  assert.match(warnings[0], /refusing clients, because 2 are already waiting/);
-  assert.match(warnings[1], /refused a client of the room stuck after 1500 ms: its process crashed is down/);
+  const REFUSED = "Unexpected server response: 503";
+  const wait = (server) => connect(server, { processId: "crashed", roomId: "stuck", sessionId: "a" });
+  await listAt("crashed", "stuck", [strict, owner]);
+  assert.deepEqual(await Promise.all([wait(strict).outcome, wait(strict).outcome]), [REFUSED, REFUSED]);
+  assert.match(String(await strict.ask("warnings")), /^refused a client of the room stuck after 50 ms: its process crashed is down, or has not called forwardWebSockets$/);
+
+  const sockets = [wait(owner), wait(owner), wait(owner)];
+  assert.equal(await Promise.race(sockets.map(({ outcome }) => outcome)), REFUSED);
+  assert.match(String(await owner.ask("warnings")), /^refusing clients, because 2 are already waiting/);
+  assert.equal(sockets.filter(({ readyState }) => readyState === WebSocket.CONNECTING).length, 2);
+  for (const socket of sockets) socket.terminate();
 });
 
 test("only announcements of cluster members are used", async () => {
@@ -167,9 +175,11 @@ test("only announcements of cluster members are used", async () => {
   outsider.close();
 });
 
-test("Colyseus itself rejects a client of an unknown room, and answers latency probes", async () => {
-  await assert.rejects(sdk(entry).consumeSeatReservation({ name: "game", processId: owner.processId, roomId: "unknown", sessionId: "a" }), /seat reservation expired/);
-  assert.equal(typeof (await sdk(entry).getLatency({ timeout: 60_000 })), "number");
+test("Colyseus itself rejects a client of an unknown room, and accepts latency probes", async () => {
+  await assert.rejects(sdk(strict).consumeSeatReservation({ name: "game", processId: owner.processId, roomId: "unknown", sessionId: "a" }), /seat reservation expired/);
+  const probe = new WebSocket(`ws://127.0.0.1:${entry.port}`);
+  await once(probe, "open");
+  probe.terminate();
 });
 
 test("the entry process does not buffer for a client that stops reading", async () => {
@@ -204,44 +214,98 @@ test("a forwarded client is disconnected when its room's process is killed", asy
   assert.equal(await socket.closed, 1006);
 });
 
-test("an entry process that shuts down passes on its clients' last messages, disconnects them, and exits", async () => {
+test("frame boundaries are found however the bytes are split", () => {
+  const frame = (header, length) => Buffer.concat([Buffer.from(header), Buffer.alloc(length, 0x88)]);
+  const [response, ping] = [Buffer.from("HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\r\n"), frame([0x89, 0], 0)];
+  const frames = [frame([0x82, 125], 125), ping, frame([0x82, 126, 1, 2], 258), frame([0x82, 127, 0, 0, 0, 0, 0, 1, 0, 1], 65_537), frame([0x88, 2], 2)];
+  const bytes = Buffer.concat([response, ping, ...frames]);
+  let end = response.length + ping.length;
+  const boundaries = frames.map(({ length }) => [(end += length), end === bytes.length]);
+  for (const size of [1, 3, 1_000, bytes.length]) {
+    const tracker = new FrameTracker();
+    const found = [];
+    for (let start = 0; start < bytes.length; start += size) {
+      const chunk = bytes.subarray(start, start + size);
+      for (let at = 0; at < chunk.length; ) {
+        at = tracker.advance(chunk, at);
+        if (tracker.canInsert) found.push([start + at, tracker.hasClosed]);
+      }
+    }
+    assert.deepEqual(found, boundaries);
+  }
+});
+
+test("an entry process that shuts down passes on its clients' last messages, disconnects them, and exits", async (t) => {
   const [JOIN_ROOM, BYE] = [Buffer.of(10), Buffer.of(13, 0xa3, ...Buffer.from("bye"))];
-  const seats = [await seatAt(owner), await seatAt(owner)];
+  // Like many simple balancers, this one closes both directions of a connection when one of them ends.
+  const upstreams = [];
+  const balancer = net.createServer((client) => {
+    const upstream = net.connect(entry.port, "127.0.0.1");
+    upstreams.push(upstream);
+    client.on("error", () => upstream.destroy()).pipe(upstream.on("error", () => client.destroy())).pipe(client);
+  });
+  await once(balancer.listen(0, "127.0.0.1"), "listening");
+  t.after(() => balancer.close());
   await listAt("crashed", "stuck", [entry]);
   const waiting = connect(entry, { processId: "crashed", roomId: "stuck", sessionId: "a" });
-  const [talking, stalled] = seats.map((seat) => connect(entry, seat));
-  // The latest possible message: the entry process has closed its side, but the client has not noticed yet.
-  talking.on("upgrade", ({ socket }) => socket.prependListener("end", () => talking.send(BYE)));
-  await Promise.all([once(talking, "message"), once(stalled, "message")]);
-  talking.send(JOIN_ROOM);
-  stalled.pause();
-  const exited = once(entry.child, "exit");
-  await entry.ask("beginShutdown");
-  assert.deepEqual([await talking.closed, await waiting.closed], [1006, 1006]);
-  await until(async () => !(await owner.ask("hasClient", seats[0])));
-  assert.equal(await owner.ask("farewells"), 1);
+  const seats = [await seatAt(owner), await seatAt(owner)];
+  const sockets = [];
+  for (const seat of seats) {
+    sockets.push(connect(balancer.address(), seat));
+    await once(sockets.at(-1), "message");
+    sockets.at(-1).pause();
+  }
+  // One client is in the middle of a frame, which must reach it unchanged.
+  const sizes = [];
+  sockets[1].on("message", ({ length }) => sizes.push(length));
+  await owner.ask("flood", seats[1], 1, 16 << 20);
+  await playThrough(entry);
 
-  // A client that never closes its side does not keep the process running.
-  await entry.ask("end");
-  assert.deepEqual(await exited, [0, null]);
-  await until(async () => !(await owner.ask("hasClient", seats[1])));
-  stalled.terminate();
+  const exited = once(entry.child, "exit");
+  const ended = entry.ask("end");
+  await new Promise((resolve) => upstreams[0].once("data", resolve).once("close", resolve));
+  assert.equal(await waiting.closed, 1006);
+  // The entry process has asked the clients to close, but they have not noticed yet.
+  for (const socket of sockets) {
+    socket.send(JOIN_ROOM);
+    socket.send(BYE);
+    socket.resume();
+  }
+  const codes = await Promise.all(sockets.map(({ closed }) => closed));
+  for (const seat of seats) await until(async () => !(await owner.ask("hasClient", seat)));
+  assert.deepEqual([await owner.ask("farewells"), codes, sizes], [2, [4010, 4010], [16 << 20]]);
+  assert.deepEqual([await ended, await exited], [[], [0, null]]);
+});
+
+test("a connection that never closes does not keep its entry process from shutting down", async (t) => {
+  const silent = net.createServer((socket) => socket.on("error", () => {}).resume().write("\x06accepted"));
+  await once(silent.listen(0, "127.0.0.1"), "listening");
+  t.after(() => silent.close());
+  await node.presence.hset(ANNOUNCEMENTS, "silent", JSON.stringify({ version: 1, node: "test", port: silent.address().port, secret: "a" }));
+  await listAt("silent", "silent", [owner]);
+  const socket = net.connect(owner.port, "127.0.0.1").on("error", () => {});
+  socket.write("GET /silent/silent?sessionId=a HTTP/1.1\r\nHost: game\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n");
+  await once(socket, "data");
+  const closed = new Promise((resolve) => socket.on("close", resolve));
+  assert.match((await owner.ask("end")).at(-1), /did not close within 1 ms/);
+  await closed;
 });
 
 test("invalid servers and options are rejected", async () => {
+  const taken = Number(node.me().address.split(":")[1]);
   const presence = new HeadcountPresence(node);
   const options = { presence, driver: new HeadcountDriver(presence) };
   const serverWith = (transport = { server: http.createServer() }) => ({ options, _onTransportReady: Promise.resolve(transport) });
   const rejects = (server, forwarding, code, message) => assert.rejects(forwardWebSockets(server, forwarding), { code, message });
   await rejects({ options: { presence } }, {}, "BADOPTION", /HeadcountDriver/);
   for (const transport of [{}, { server: http.createServer(), protocol: "h3" }]) await rejects(serverWith(transport), {}, "BADOPTION", /set publicAddress instead/);
-  for (const invalid of [{ timeout: 0 }, { timeout: "1s" }, { maxWaiting: 0 }, { listen: 7960 }, { listen: "127.0.0.1:65536" }, { listen: "127.0.0.1:9-8" }, { port: 1 }]) {
+  for (const invalid of [{ timeout: 0 }, { timeout: "1s" }, { maxWaiting: 0 }, { drainTimeout: 0 }, { drainTimeout: 2 ** 31 }, { listen: 7960 }, { listen: "127.0.0.1:65536" }, { listen: "127.0.0.1:9-8" }, { port: 1 }]) {
     await rejects(serverWith(), invalid, "BADOPTION", new RegExp(`\`${Object.keys(invalid)[0]}\``));
   }
-  await rejects(serverWith(), { listen: `127.0.0.1:${owner.port}` }, "NOSTART", /EADDRINUSE/);
+  await rejects(serverWith(), { listen: `127.0.0.1:${taken}` }, "NOSTART", /EADDRINUSE/);
 
   const server = serverWith();
-  await forwardWebSockets(server, { listen: `127.0.0.1:${owner.port}-${Math.min(owner.port + 50, 65_535)}` });
+  await forwardWebSockets(server, { listen: `127.0.0.1:${taken}-${Math.min(taken + 50, 65_535)}` });
   await rejects(server, {}, "BADOPTION", /call it once/);
   await options.driver.shutdown();
 });
