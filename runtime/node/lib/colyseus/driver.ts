@@ -45,7 +45,11 @@ export interface DurableRooms {
   /** Takes the place of `insert`. */
   record(room: Listing): Promise<boolean>;
   mayList(room: Listing): boolean;
-  /** Resolves once a room has a host again, or after a timeout. */
+  /** Whether this process is handing the room over. */
+  isLeaving(roomId: string): boolean;
+  /** Whether the room waits for a missing persistent node, so that matchmaking must not choose it. */
+  isSuspended(roomId: string): boolean;
+  /** Resolves once a room has a host again, or after a timeout. Rejects if the room is suspended. */
   whileMoving(roomId: string): Promise<void>;
   /** During a shutdown, resolves once all rooms have been handed over. */
   settled(): Promise<void>;
@@ -131,7 +135,8 @@ export class HeadcountDriver implements MatchMakerDriver {
   async findOne<Room>(conditions: Conditions, sortOptions?: SortOptions): Promise<Room> {
     const compare = comparator(sortOptions ?? {});
     let first: IndexEntry | undefined;
-    for (const entry of await this.#find(conditions)) if (!first || compare(entry.room, first.room) < 0) first = entry;
+    const isSkipped = ({ durable, roomId }: Listing): boolean => durable === true && roomId !== conditions.roomId && this.durableRooms?.isSuspended(roomId) === true;
+    for (const entry of await this.#find(conditions)) if ((!first || compare(entry.room, first.room) < 0) && !isSkipped(entry.room)) first = entry;
     if (first?.room.durable) await this.durableRooms?.whileMoving(first.room.roomId);
     return (first && parseListing(first.text)) as Room;
   }

@@ -28,6 +28,8 @@ export function parseRoomId({ url = "" }: IncomingMessage): string | undefined {
   return /^[\w-]+$/.test(processId) && /^[\w-]+$/.test(roomId) ? roomId : undefined;
 }
 
+export const isReconnection = ({ url = "" }: IncomingMessage): boolean => /[?&]reconnectionToken=/.test(url);
+
 export function encodeRequest({ request, socket }: Upgrade, secret: string): Buffer {
   const lines = [`${request.method ?? "GET"} ${request.url ?? "/"} HTTP/1.1`, `${HEADER}: ${secret},${socket.remoteAddress ?? ""},${String(socket.remotePort ?? "")}`];
   const { rawHeaders } = request;

@@ -7,7 +7,7 @@ import type { Server, Transport } from "@colyseus/core" with { "resolution-mode"
 import { createError } from "../errors.js";
 import { HeadcountDriver } from "./driver.js";
 import { ForwardingListener, parseListenAddress } from "./forwarding-listener.js";
-import { type Upgrade, parseRoomId } from "./forwarding-protocol.js";
+import { type Upgrade, isReconnection, parseRoomId } from "./forwarding-protocol.js";
 import { ForwardingRouter } from "./forwarding-router.js";
 import { announce, withdraw } from "./forwarding-routes.js";
 import { HeadcountPresence } from "./presence.js";
@@ -81,6 +81,8 @@ export async function forwardWebSockets(server: Pick<Server, "options" | "transp
       const roomId = parseRoomId(request);
       // Colyseus subscribes to a room's topic for exactly as long as the room can take clients.
       if (roomId === undefined || !shared.topics.has(`$${roomId}`)) return false;
+      // The room would close the connection at once, and lose what the client has sent on it.
+      if (isReconnection(request) && driver.durableRooms?.isLeaving(roomId)) return false;
       // A process that was paused may still have a durable room that has since moved.
       const listing = listings.peek(roomId);
       return !listing?.durable || listing.processId === shared.processId;

@@ -17,6 +17,9 @@ const root = path.join(here, "../..");
 // The SDK reports each reconnection attempt.
 console.info = () => {};
 
+// Colyseus gives another process two seconds to reply, which a loaded machine may exceed.
+process.env.COLYSEUS_PRESENCE_SHORT_TIMEOUT = "30000";
+
 export const current = { version: "0.18", script: "durable/server.mjs", sdk: await import("@colyseus/sdk") };
 
 /** Makes a project that has the 0.17 release of each Colyseus package under its real name. */
@@ -43,7 +46,10 @@ export class Cluster {
   #started = 0;
   #turn = 0;
   #sockets = new Set();
-  #balancer = net.createServer({ allowHalfOpen: true, noDelay: true }, (client) => this.#balance(client));
+  /** By session id, the sockets of a client's latest WebSocket. */
+  #connections = new Map();
+  /** Like many simple balancers, it closes both directions of a connection when one of them ends. */
+  #balancer = net.createServer({ noDelay: true }, (client) => this.#balance(client));
 
   constructor(stack, options = {}) {
     this.stack = stack;
@@ -54,13 +60,31 @@ export class Cluster {
   #balance(client) {
     const server = this.servers[this.#turn++ % this.servers.length];
     if (!server) return client.destroy();
-    const upstream = net.connect({ port: server.port, host: "127.0.0.1", allowHalfOpen: true, noDelay: true });
+    const upstream = net.connect({ port: server.port, host: "127.0.0.1", noDelay: true });
+    client.once("data", (request) => this.#connections.set(/sessionId=([\w-]+)/.exec(request)?.[1], { client, upstream }));
     for (const [from, to] of [[client, upstream], [upstream, client]]) {
       this.#sockets.add(from);
       from.on("error", () => to.destroy()).on("close", () => this.#sockets.delete(from)).pipe(to);
     }
   }
 
+  connectionOf(bot) {
+    return this.#connections.get(bot.id);
+  }
+
+  /** Breaks a bot's connection. */
+  cut(bot) {
+    for (const socket of Object.values(this.connectionOf(bot))) socket.destroy();
+  }
+
+  /** Holds back all that is sent to a bot, until the returned function is called. */
+  stall(bot) {
+    const { client, upstream } = this.connectionOf(bot);
+    upstream.unpipe(client);
+    return () => upstream.pipe(client);
+  }
+
+  /** Resolves once the new server and all others know each other as hosts of durable rooms. */
   async start(options = {}) {
     const name = options.name ?? `server-${this.#started++}`;
     const server = await start(this.stack.script, { name, seeds: this.servers.map(({ address }) => address), ...this.options, ...options });
@@ -70,7 +94,8 @@ export class Cluster {
     server.ask = (...args) => (queue = queue.catch(() => {}).then(() => ask(...args)));
     this.#all.push(server);
     this.servers.push(server);
-    await server.ask("hosting");
+    const processIds = this.servers.map(({ processId }) => processId);
+    await Promise.all(this.servers.map((each) => each.ask("hosting", processIds)));
     return server;
   }
 
@@ -110,15 +135,12 @@ export class Cluster {
 
   /** Makes a bot of a joined room. */
   async adopt(room) {
-    const bot = { room, id: room.sessionId, sent: 0, counted: 0, lost: 0, reconnections: 0, isConnected: true };
+    const bot = { room, id: room.sessionId, sent: 0, counted: 0, drops: 0, reconnections: 0, isConnected: true };
     this.bots.push(bot);
     room.reconnection.minUptime = 0;
     Object.assign(room.reconnection, { maxDelay: 500, maxRetries: 240, maxEnqueuedMessages: 1_000 });
-    room.onMessage("counted", (score) => {
-      bot.lost += Math.max(0, bot.counted + 1 - score);
-      bot.counted = score;
-    });
-    room.onDrop(() => (bot.isConnected = false));
+    room.onMessage("counted", (score) => (bot.counted = score));
+    room.onDrop(() => Object.assign(bot, { isConnected: false, drops: bot.drops + 1 }));
     room.onReconnect(() => Object.assign(bot, { isConnected: true, reconnections: bot.reconnections + 1 }));
     room.onError(() => {});
     room.onLeave((code) => Object.assign(bot, { leftWith: code, isConnected: false }));
@@ -145,14 +167,22 @@ export class Cluster {
     return (await this.servers[0].ask("listings")).find((listing) => listing.roomId === roomId);
   }
 
+  /** Waits until the rooms have counted each point that these bots have sent, exactly once. */
+  countAll(bots) {
+    return this.#untilEqual(bots, (bot, room) => [room?.state.players[bot.id].score, bot.sent]);
+  }
+
   /** Waits until all these bots are connected, and have the same public state as their rooms. */
-  async converge(bots) {
+  converge(bots) {
+    return this.#untilEqual(bots, (bot, room) => [bot.isConnected && publicPart(bot.room.state), publicPart(room?.state)]);
+  }
+
+  async #untilEqual(bots, pairOf) {
     let difference;
     await until(async () => {
       assert.deepEqual(bots.filter((bot) => bot.leftWith).map((bot) => bot.leftWith), [], "no bot is thrown out");
       const rooms = await this.rooms();
-      const pairs = bots.map(({ room, isConnected }) => [isConnected && publicPart(room.state), publicPart(rooms.get(room.roomId)?.state)]);
-      difference = pairs.find(([client, server]) => !isDeepStrictEqual(client, server));
+      difference = bots.map((bot) => pairOf(bot, rooms.get(bot.room.roomId))).find((pair) => !isDeepStrictEqual(...pair));
       return !difference;
     }).catch((error) => {
       if (error.message.startsWith("timed out")) assert.deepEqual(...difference);

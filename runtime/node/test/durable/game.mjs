@@ -8,6 +8,11 @@ const TEAM_TAG = 2;
 /** With schema 4, a client that has received a set in a full state deletes the wrong elements, in any room. */
 const CAN_DELETE_FROM_SETS = "reset" in Schema;
 
+class Deck {}
+
+/** Values that a snapshot cannot hold. */
+const UNSAVABLE = { instance: () => [new Deck()], function: () => ({ shuffle() {} }), floats: () => ({ heights: new Float32Array(1) }) };
+
 function define(schemaClass, fields) {
   for (const [name, fieldType] of Object.entries(fields)) type(fieldType)(schemaClass.prototype, name);
 }
@@ -55,12 +60,22 @@ export function defineGame({ roundType = "number", note, onPoint }) {
         this.cutsReconnection = true;
         client.ref.terminate();
       },
+      cutAndDelay: (client, messageCount) => {
+        this.awaitedMessages = messageCount;
+        client.ref.terminate();
+      },
+      cutAndRotateLog: (client) => {
+        this.rotatesLog = true;
+        client.ref.terminate();
+      },
+      keep: (_, kind) => void (this.kept = UNSAVABLE[kind]?.()),
       end: () => this.disconnect(),
     };
 
     onCreate(options) {
       if (options.id) this.roomId = options.id;
       this.options = options;
+      this.kept = UNSAVABLE[options.keep]?.();
       this.state = new State().assign({ players: new MapSchema(), log: new ArraySchema(), items: new MapSchema(), badges: new SetSchema() });
       this.state.items.set("first", new Item().assign({ weight: 1 }));
       this.state.log.push("created");
@@ -79,9 +94,12 @@ export function defineGame({ roundType = "number", note, onPoint }) {
       client.view.add(player);
     }
 
-    onReconnect(client) {
+    async onReconnect(client) {
       if (this.cutsReconnection) client.ref.terminate();
       this.cutsReconnection = false;
+      // The first message confirms the reconnection, and is answered with the full state.
+      if (this.rotatesLog) client.ref.once("message", () => this.state.log.push(`was ${this.state.log.shift()}`));
+      if (this.awaitedMessages > 0) await new Promise((resolve) => client.ref.on("message", () => --this.awaitedMessages === 0 && resolve()));
     }
 
     onLeave(client) {
@@ -105,7 +123,7 @@ export function defineGame({ roundType = "number", note, onPoint }) {
     }
 
     onCacheRoom() {
-      return { dice: this.dice, padding: this.padding };
+      return { dice: this.dice, padding: this.padding, kept: this.kept };
     }
 
     onRestoreRoom({ dice }) {

@@ -17,6 +17,7 @@ import { parseSnapshot } from "../../dist/colyseus/durable/snapshot.js";
 import { restoreState, saveState } from "../../dist/colyseus/durable/state.js";
 import { nextEpoch } from "../../dist/colyseus/durable/store.js";
 import { decodeValue, encodeValue } from "../../dist/colyseus/durable/values.js";
+import { until } from "../processes.mjs";
 
 const { $refId, Decoder, Encoder, StateView, schema, t } = library;
 const throughJson = (value) => JSON.parse(JSON.stringify(value));
@@ -38,9 +39,13 @@ test("invalid arguments are refused", async () => {
 
 test("a durable room needs the headcount driver", async (t) => {
   t.mock.method(console, "error", () => {});
-  await matchMaker.setup();
   matchMaker.defineRoomType("game", durable(Game, { matchMaker }));
-  await assert.rejects(matchMaker.handleCreateRoom("game", {}), /durable rooms need a HeadcountDriver/);
+  const { mock } = t.mock.method(process, "emitWarning", () => {});
+  await matchMaker.setup();
+  await until(() => mock.callCount() > 0);
+  assert.match(mock.calls[0].arguments[0], /durable rooms need a HeadcountDriver/);
+  // Colyseus uses the code as the HTTP status of its reply to the client.
+  await assert.rejects(matchMaker.handleCreateRoom("game", {}), { code: 523, message: /durable rooms need a HeadcountDriver/ });
 });
 
 test("an unknown version of Colyseus or of its schema library is refused", (t) => {
@@ -68,7 +73,7 @@ test("values come back unchanged, or are refused", () => {
   const nested = (depth) => (depth === 0 ? 0 : [nested(depth - 1)]);
   assert.deepEqual(encodeValue(nested(100)), nested(100));
   assert.throws(() => encodeValue(nested(101)), /circular or nested more than 100 levels/);
-  assert.throws(() => encodeValue(new Float32Array(1)), /Float32Array cannot be saved/);
+  assert.throws(() => encodeValue({ maps: [new Float32Array(1)] }, { name: "options" }), /options\.maps\[0] is a Float32Array, which cannot be saved/);
   assert.throws(() => parseSnapshot(`{"version":2}`), /format version 2/);
 });
 
@@ -109,6 +114,48 @@ test("a state keeps its ids, classes and shared objects", () => {
   client.decode(encoder.encode());
   assert.deepEqual(client.state.toJSON(), root.toJSON());
   assert.ok(leftover[$refId] >= 1_000);
+});
+
+test("a restored map does not reuse the indexes by which clients knew its entries", () => {
+  const State = schema({ scores: t.map("number") }, "State");
+  for (const idGap of [0, 100_000]) {
+    const old = track(new State({ scores: { gone: 0, ann: 1 } }));
+    old.root.scores.delete("gone");
+    old.encoder.discardChanges();
+    const snapshot = throughJson(saveState(old.state));
+    // After a crash, a client may know entries that are in no snapshot.
+    if (idGap > 0) old.root.scores.delete("ann");
+    old.encoder.discardChanges();
+    old.root.scores.set("ann", 1);
+    const client = new Decoder(new State());
+    client.decode(old.encoder.encodeAll());
+
+    const { root, encoder, state } = track(new State());
+    restoreState(state, snapshot, library, idGap);
+    client.decodeResync(encoder.encodeAll());
+    // For an entry that comes and goes between two patches, the client receives only the deletion of its index.
+    for (const key of ["a", "b", "c"]) root.scores.set(key, 0).delete(key);
+    client.decode(encoder.encode());
+    assert.deepEqual(client.state.toJSON(), { scores: { ann: 1 } });
+  }
+});
+
+test("a client can apply the patch that empties its collections, whichever of them it knows", (context) => {
+  const Team = schema({ members: t.array("string") }, "Team");
+  const Guild = Team.extend({ ranks: t.map("number") }, "Guild");
+  const State = schema({ scores: t.map("number"), team: t.ref(Team) }, "State");
+  const { root, encoder, state } = track(new State({ scores: { ann: 1 }, team: new Team({ members: ["ann"] }) }));
+  const [fresh, outdated] = [new Decoder(new State()), new Decoder(new State())];
+  outdated.decode(encoder.encodeAll());
+  root.team = new Guild({ members: ["bob"], ranks: { bob: 2 } });
+  const reports = context.mock.method(console, "error", () => {});
+  for (const client of [fresh, outdated]) {
+    client.decode(state.clearPatch(undefined), { offset: 1 });
+    assert.deepEqual(reports.mock.calls.map((call) => call.arguments[0]), []);
+    assert.deepEqual(client.state.toJSON(), { scores: {}, team: { members: [], ranks: {} } });
+    client.decode(encoder.encodeAll());
+    assert.deepEqual(client.state.toJSON(), root.toJSON());
+  }
 });
 
 test("a new version may add and remove fields, but not change their kind or drop a subclass", () => {

@@ -6,12 +6,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../processes.mjs";
 
 const POINT_INTERVAL_MS = 100;
-const PAUSE_MS = 7_000;
 const SEATS = 4;
 
 const sum = (items, measure) => items.reduce((total, item) => total + measure(item), 0);
 
-export async function prove(cluster, botCount) {
+/** The pause lasts `pauseMs`, or until the rooms have been adopted if that takes longer. */
+export async function prove(cluster, botCount, pauseMs) {
   await cluster.start();
   await Promise.all([cluster.start(), cluster.start()]);
   const bots = [];
@@ -24,7 +24,7 @@ export async function prove(cluster, botCount) {
       const before = bots.map(({ counted, sent }) => ({ counted, sent }));
       await until(() => bots.every((bot, index) => bot.leftWith || (bot.sent > before[index].sent + 2 && bot.counted !== before[index].counted)));
     };
-    const timer = setInterval(() => bots.forEach((bot) => bot.isConnected && bot.point()), POINT_INTERVAL_MS);
+    const timer = setInterval(() => bots.forEach((bot) => bot.point()), POINT_INTERVAL_MS);
     try {
       await play();
       await fault();
@@ -55,7 +55,7 @@ export async function prove(cluster, botCount) {
       await cluster.stop(old);
     }
   });
-  assert.equal(sum(bots, ({ lost }) => lost), 0, "a deploy loses no point that was counted");
+  await cluster.countAll(bots);
   assert.ok(bots.every(({ reconnections }) => reconnections > 0));
 
   await playThrough(async () => {
@@ -67,12 +67,12 @@ export async function prove(cluster, botCount) {
     const paused = await busiest();
     cluster.remove(paused);
     paused.child.kill("SIGSTOP");
-    const pausedAt = Date.now();
-    await Promise.all([sleep(PAUSE_MS), until(async () => (await cluster.rooms()).size === roomIds.length)]);
+    await Promise.all([sleep(pauseMs), until(async () => (await cluster.rooms()).size === roomIds.length)]);
+    const resumedAt = Date.now();
     paused.child.kill("SIGCONT");
     await until(async () => (await paused.ask("rooms")).length === 0);
     cluster.servers.push(paused);
     // Its sockets were full of points when it woke up. One handler may have been running when it was paused.
-    assert.ok((await paused.ask("pointsSince", pausedAt + PAUSE_MS - 1_000)) <= 1, "a process that has lost its rooms counts no more points");
+    assert.ok((await paused.ask("pointsSince", resumedAt)) <= 1, "a process that has lost its rooms counts no more points");
   });
 }

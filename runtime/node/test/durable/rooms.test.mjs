@@ -30,13 +30,19 @@ function scenario(stack, name, { long, ...options }, run) {
   });
 }
 
+function temporaryDirectory(t) {
+  const directory = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
+  t.after(() => fs.rmSync(directory, { recursive: true, maxRetries: 5 }));
+  return directory;
+}
+
 const hasNote = async (server, pattern) => (await server.ask("notes")).some((note) => pattern.test(note));
 const claimOf = async (server, roomId) => JSON.parse(await server.ask("data", "get", `${PREFIX}claim:${roomId}`));
 const snapshotsOf = (server, { birth, roomId }) => server.ask("data", "hgetall", `${PREFIX}saved:${birth}:${roomId}`);
 
 describe("durable rooms", { concurrency: 3 }, () => {
   for (const stack of stacks) {
-    scenario(stack, "bots play through a rolling restart, a crash and a pause", {}, (cluster) => prove(cluster, isLong ? 60 : 8));
+    scenario(stack, "bots play through a rolling restart, a crash and a pause", { detectionTime: "3s" }, (cluster) => (isLong ? prove(cluster, 60, 7_000) : prove(cluster, 8, 0)));
 
     scenario(stack, "a room moves with everything that it had, and resumes after a crash", { settings: { saveInterval: 60_000 } }, async (cluster) => {
       const first = await cluster.start();
@@ -48,7 +54,8 @@ describe("durable rooms", { concurrency: 3 }, () => {
       const absent = await cluster.join(patientId, "dan");
       const unseen = await cluster.join(patientId, "eve");
       for (const { room } of [absent, unseen]) room.reconnection.maxRetries = 0;
-      absent.room.connection.close(4010);
+      // Not `connection.close(4010)`: the SDK would discard its state at once, and still decode the patches in flight.
+      cluster.cut(absent);
       await until(() => hasNote(first, /^onDrop \S+ dan/));
       ann.room.send("roll", 6);
       ann.room.send("scout", bob.id);
@@ -59,16 +66,23 @@ describe("durable rooms", { concurrency: 3 }, () => {
 
       // A deploy, while points are under way.
       const [second, third] = await Promise.all([cluster.start(), cluster.start()]);
-      const timer = setInterval(() => bots.forEach((bot) => bot.sent < 500 && bot.point()), 2);
+      const timer = setInterval(() => bots.forEach((bot) => bot.sent < 500 && bot.point()), 2).unref();
       await until(() => ann.counted > 5);
-      const notes = await cluster.stop(first);
+      const resumeBob = cluster.stall(bob);
+      const oldConnection = cluster.connectionOf(ann);
+      const stopped = cluster.stop(first);
+      // Ann is back while the room still waits for Bob. Had it accepted her connection, it would lose what she sends.
+      await until(() => cluster.connectionOf(ann) !== oldConnection);
+      const { sent } = ann;
+      await until(() => ann.sent >= Math.min(sent + 20, 500));
+      bob.point();
+      resumeBob();
+      const notes = await stopped;
       clearInterval(timer);
       assert.deepEqual(notes.filter((note) => note.includes(roomId)), [`onUnloadRoom ${roomId}`]);
-      await until(async () => {
-        const { players } = (await cluster.room(roomId)).state;
-        return bots.every(({ id, sent }) => players[id].score === sent);
-      });
+      await cluster.countAll(bots);
       await cluster.converge(bots);
+      assert.equal(ann.drops, 1, "a client waits for a moving room");
       const moved = await cluster.room(roomId);
       assert.deepEqual(moved.options, { map: "desert" });
       assert.match(moved.dice, /^Map\(1\) { '.+' => { eyes: 6n, at: 1970-01-01T00:00:00.000Z } }$/);
@@ -114,9 +128,8 @@ describe("durable rooms", { concurrency: 3 }, () => {
       const claim = await claimOf(last, roomId);
       ann.room.send("end");
       await until(() => bots.every(({ leftWith }) => leftWith === 4000));
-      await until(async () => (await last.ask("data", "scard", `${PREFIX}rooms`)) === 0);
+      await until(async () => (await last.ask("data", "scard", `${PREFIX}rooms`)) === 0 && hasNote(last, new RegExp(`^onDispose ${roomId}`)));
       assert.deepEqual([await claimOf(last, roomId), await snapshotsOf(last, claim), await last.ask("listings"), await last.ask("users")], [null, {}, [], 0]);
-      assert.ok(await hasNote(last, new RegExp(`^onDispose ${roomId}`)));
     });
   }
 
@@ -139,8 +152,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
   });
 
   scenario(current, "rooms survive a full shutdown with dataDir", { long: true }, async (cluster, t) => {
-    const dataDir = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
-    t.after(() => fs.rmSync(dataDir, { recursive: true, maxRetries: 5 }));
+    const dataDir = temporaryDirectory(t);
     const seeds = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
     const startBoth = () => Promise.all(seeds.map((listen, index) => cluster.start({ name: `disk-${index}`, listen, seeds, dataDir })));
     const servers = await startBoth();
@@ -153,6 +165,31 @@ describe("durable rooms", { concurrency: 3 }, () => {
     await startBoth();
     await cluster.converge(bots);
     assert.deepEqual(bots.map(({ room, id }) => room.state.players.get(id).score), [2, 2]);
+  });
+
+  scenario(current, "joins do not wait for the rooms of a persistent node that has not restarted", {}, async (cluster, t) => {
+    const dataDir = temporaryDirectory(t);
+    const server = await cluster.start({ name: "here", dataDir });
+    const roomId = await server.ask("create", "game");
+    const bot = await cluster.join(roomId, "ann");
+    // What another persistent node leaves behind when it stops at the same time.
+    await server.ask("data", "hset", "headcount:disks", "missing", "");
+    await cluster.stop(server);
+
+    const restarted = await cluster.start({ name: "here", dataDir });
+    await assert.rejects(cluster.client().joinById(roomId), /is waiting for a server that has not restarted; try again in \d+ s/);
+    const newcomer = await cluster.adopt(await cluster.client().joinOrCreate("game"));
+    assert.notEqual(newcomer.room.roomId, roomId);
+    assert.ok(await hasNote(restarted, /durable rooms wait up to 60 s for missing persistent nodes.*FORGET missing/));
+
+    // A room that was running when a process started has no newer snapshot elsewhere, so it fails over as usual.
+    const next = await cluster.start({ publicAddress: "game.example" });
+    await cluster.kill(restarted);
+    await cluster.room(newcomer.room.roomId);
+    assert.ok(!(await cluster.rooms()).has(roomId));
+    await next.ask("data", "hdel", "headcount:disks", "missing", "here");
+    await cluster.converge([bot, newcomer]);
+    for (const warning of [/publicAddress.*durable rooms/, /publicAddress.*forwardWebSockets/]) assert.ok(await hasNote(next, warning));
   });
 
   scenario(current, "snapshots, ids and claims in one process", { settings: { saveInterval: 50 }, limits: { maxValueBytes: "64KiB" } }, async (cluster) => {
@@ -182,6 +219,31 @@ describe("durable rooms", { concurrency: 3 }, () => {
     await until(() => other.reconnections === 1 || other.leftWith);
     await cluster.converge([other]);
 
+    // The SDK sends as soon as its socket is open, but Colyseus listens only after `onReconnect`. 1,000 messages are kept.
+    other.room.send("cutAndDelay", 1_001);
+    await until(() => !other.isConnected && other.room.connection.isOpen);
+    for (let count = 0; count < 1_000; count++) other.point();
+    other.room.send("point");
+    await cluster.countAll([other]);
+
+    // A change that is in the full state must not reach the client again in the next patch.
+    other.room.send("cutAndRotateLog");
+    await until(() => other.room.state.log.some((line) => line.startsWith("was")));
+    other.point();
+    await until(() => other.room.state.players.get(other.id).score === other.sent);
+    await cluster.converge([other]);
+
+    // A value that cannot be saved is reported with its path: to the client that creates the room, or in a warning.
+    await assert.rejects(cluster.client().create("game", { keep: "floats" }), /onCacheRoom\(\)\.kept\.heights is a Float32Array/);
+    const warnings = { instance: /onCacheRoom\(\)\.kept\[0] is an instance of Deck/, function: /onCacheRoom\(\)\.kept\.shuffle is a function/, floats: /could not save the room .*kept\.heights is a Float32Array/ };
+    for (const [kind, warning] of Object.entries(warnings)) {
+      other.room.send("keep", kind);
+      await until(() => hasNote(server, warning));
+    }
+    other.room.send("keep", "instance");
+    await saveOther();
+    assert.equal((await server.ask("notes")).filter((note) => warnings.instance.test(note)).length, 1);
+
     // A client's join options cannot keep the room from being saved.
     const nested = Array.from({ length: 96 }).reduce((inner) => ({ inner }), {});
     for (const options of [nested, { name: "x".repeat(256 * 1024) }]) await server.ask("reserve", other.room.roomId, options);
@@ -209,11 +271,4 @@ describe("durable rooms", { concurrency: 3 }, () => {
   });
 });
 
-// Known defect: on a busy machine, a client occasionally gets a patch for the state's first collection before it has
-// that collection. The scenarios still require every client's state to end up equal to the server's.
-const KNOWN_REPORT = '"refId" not found: 1';
-
-test("no client's decoder has met an unknown object, except for the known case", (t) => {
-  if (decoderReports.includes(KNOWN_REPORT)) t.diagnostic(`known defect: ${KNOWN_REPORT}`);
-  assert.deepEqual(decoderReports.filter((report) => report !== KNOWN_REPORT), []);
-});
+test("no client's decoder has met an unknown object", () => assert.deepEqual(decoderReports, []));

@@ -9,7 +9,7 @@ import { HeadcountDriver, HeadcountPresence, durable, forwardWebSockets } from "
 import { serveCommands } from "../child.mjs";
 import { defineGame } from "./game.mjs";
 
-const { roundType, settings, ...options } = JSON.parse(process.argv[2]);
+const { roundType, settings, publicAddress, ...options } = JSON.parse(process.argv[2]);
 const notes = [];
 const note = (...words) => notes.push(words.join(" "));
 process.removeAllListeners("warning").on("warning", ({ message }) => note("warning", message));
@@ -25,11 +25,11 @@ class Patient extends Game {
   }
 }
 
-const presence = new HeadcountPresence({ listen: "127.0.0.1:0", ...options });
-const server = new Server({ greet: false, transport: new WebSocketTransport({ pingMaxRetries: 100 }), presence, driver: new HeadcountDriver(presence) });
+const presence = new HeadcountPresence({ listen: "127.0.0.1:0", detectionTime: "20s", ...options });
+const server = new Server({ greet: false, publicAddress, transport: new WebSocketTransport({ pingMaxRetries: 100 }), presence, driver: new HeadcountDriver(presence) });
 server.define("game", durable(Game, { matchMaker, reconnectionTimeout: 300_000, handoverTimeout: 60_000, ...settings }));
-server.define("patient", durable(Patient, { matchMaker, reconnectionTimeout: 100 }));
-await forwardWebSockets(server);
+server.define("patient", durable(Patient, { matchMaker, reconnectionTimeout: 100, handoverTimeout: 60_000 }));
+await forwardWebSockets(server, { timeout: 120_000, drainTimeout: 120_000 });
 await server.listen(0, "127.0.0.1");
 
 const node = await presence.node;
@@ -39,10 +39,12 @@ for (const handler of Object.values(matchMaker.getAllHandlers())) handler.on("cr
 const describe = ({ state, options, dice, locked, clients }) => ({ state, options, dice: inspect(dice, { breakLength: Infinity }), locked, clients: clients.length, swords: [...state.items.values()].filter((item) => item.constructor.name === "Sword").length });
 
 const commands = {
-  /** Resolves once this process has announced that it adopts rooms. */
-  hosting: async () => {
-    const isAnnounced = (info) => info.includes(matchMaker.processId) && info.includes("game");
-    while (!Object.values(await node.presence.hgetall("headcount:colyseus:durable:1:hosts")).some(isAnnounced)) await sleep(20);
+  /** Resolves once this process knows that all these adopt rooms. */
+  hosting: async (processIds) => {
+    for (const processId of processIds) {
+      const isAnnounced = (info) => info.includes(processId) && info.includes("game");
+      while (!Object.values(await node.presence.hgetall("headcount:colyseus:durable:1:hosts")).some(isAnnounced)) await sleep(20);
+    }
   },
   /** Creates a room in this process. */
   create: async (name, options = {}) => (await matchMaker.handleCreateRoom(name, options)).roomId,

@@ -9,8 +9,9 @@ import type { Node } from "../../node.js";
 import type { DurableRooms, HeadcountDriver } from "../driver.js";
 import type { Listing } from "../listing.js";
 import { warn } from "../warnings.js";
+import { ColdStart } from "./cold-start.js";
 import { type HostedRoom, type Ownership, type Restoration, type RoomOwner, deleteRoom } from "./hosted-room.js";
-import { type MatchMaker, isAccepting, isShuttingDown, processTopic } from "./internals.js";
+import { type MatchMaker, failRequest, isAccepting, isShuttingDown, processTopic } from "./internals.js";
 import { Term, hasTermEnded, isLeaseVisible, watchLeases } from "./lease.js";
 import { plan } from "./placement.js";
 import { parseSnapshot } from "./snapshot.js";
@@ -30,9 +31,6 @@ const PLAN_TIMEOUT_MS = 2_000;
 
 /** How long a host waits before it tries again to restore a room that no host could. */
 const RETRY_INTERVAL_MS = 10_000;
-
-/** How long a new host waits for the data files of absent nodes, which may hold newer snapshots. */
-const COLD_START_TIMEOUT_MS = 60_000;
 
 /** How long a process that is shutting down waits for its claims to be released. Its lease ends with it anyway. */
 const RELEASE_TIMEOUT_MS = 3_000;
@@ -75,10 +73,8 @@ export class Host implements DurableRooms, RoomOwner {
   readonly #pending = new Map<string, Promise<unknown>>();
   /** When each orphan was first seen, by the text of its claim. */
   #orphanedAt = new Map<string, number>();
-  /** The texts of the claims that were found at startup. */
-  #inherited = new Set<string>();
+  #coldStart: ColdStart | undefined;
   #unclaimedAtLastSweep = new Set<string>();
-  readonly #startedAt = performance.now();
   #repairedAt = -Infinity;
   #sweptAt = -Infinity;
   readonly #warnings = new Set<string>();
@@ -112,7 +108,7 @@ export class Host implements DurableRooms, RoomOwner {
     await this.#store.watchClaims((roomId) => void onChange(roomId), onGap);
     await watchLeases(this.#node.presence, () => this.#check());
     await this.#readAllClaims();
-    this.#inherited = new Set([...this.#claims.values()].map(({ text }) => text));
+    this.#coldStart = await ColdStart.begin(this.#node, this.#store, [...this.#claims.values()]);
     this.#check();
   }
 
@@ -171,7 +167,7 @@ export class Host implements DurableRooms, RoomOwner {
       throw createError("ERR", `a room with the id ${roomId} already exists; join it with joinById`);
     } catch (error) {
       room.unload(false);
-      throw error;
+      return failRequest(error);
     }
   }
 
@@ -222,8 +218,18 @@ export class Host implements DurableRooms, RoomOwner {
     }
   }
 
+  isLeaving(roomId: string): boolean {
+    return this.#rooms.get(roomId)?.isMoving ?? false;
+  }
+
+  isSuspended(roomId: string): boolean {
+    return this.#coldStart?.suspends(this.#claims.get(roomId)) ?? false;
+  }
+
   async whileMoving(roomId: string): Promise<void> {
     await this.#opened;
+    // The message is for players, so it names no node.
+    if (this.isSuspended(roomId)) throw new Error(`the room ${roomId} is waiting for a server that has not restarted; try again in ${String(this.#coldStart?.secondsLeft)} s`);
     const deadline = performance.now() + MOVE_TIMEOUT_MS;
     while (!this.#rooms.get(roomId)?.isActive && !this.#isClosed && performance.now() < deadline) {
       const claim = await this.#store.claim(roomId);
@@ -316,9 +322,9 @@ export class Host implements DurableRooms, RoomOwner {
     await this.#store.announce(term.name, { processId: matchMaker.processId, names: createsRooms ? names() : [] });
     // Until Colyseus has started, repeat this with each check.
     if (matchMaker.state) this.#repairedAt = now;
-    const listed = await driver.findByIds([...this.#rooms.keys()]);
+    const listings = await driver.listings();
     for (const [roomId, room] of this.#rooms) {
-      const { processId, locked } = listed.get(roomId) ?? {};
+      const { processId, locked } = listings.peek(roomId) ?? {};
       if (this.#claims.get(roomId)?.text !== room.ownership?.claim.text) await this.#defend(roomId);
       else if (processId !== room.listing.processId || locked !== room.listing.locked) await driver.persist(room.listing);
     }
@@ -336,11 +342,8 @@ export class Host implements DurableRooms, RoomOwner {
   }
 
   async #adoptOrphans(term: Term, now: number): Promise<void> {
-    let orphans = await this.#findOrphans(term);
-    if (orphans.length > 0 && this.#inherited.size > 0) {
-      if (now - this.#startedAt < COLD_START_TIMEOUT_MS && this.#node.stats().presence.disks_absent) orphans = orphans.filter(({ text }) => !this.#inherited.has(text));
-      else this.#inherited.clear();
-    }
+    await this.#coldStart?.update();
+    const orphans = (await this.#findOrphans(term)).filter((orphan) => !this.#coldStart?.suspends(orphan));
     const orphanedAt = this.#orphanedAt;
     this.#orphanedAt = new Map(orphans.map(({ text }) => [text, orphanedAt.get(text) ?? now]));
     if (orphans.length === 0) return;

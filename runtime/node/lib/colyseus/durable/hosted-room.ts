@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { createError } from "../../errors.js";
 import type { Listing } from "../listing.js";
 import { warn } from "../warnings.js";
-import { type MatchMaker, type Room, RoomAdapter, type RoomListener } from "./internals.js";
+import { type MatchMaker, type Room, RoomAdapter, type RoomListener, failRequest } from "./internals.js";
 import type { Term } from "./lease.js";
 import { Capture, ID_GAP, type Snapshot, applySnapshot } from "./snapshot.js";
 import { type Claim, type RoomStore, makeClaim } from "./store.js";
@@ -17,6 +17,9 @@ const MIN_SAVE_GAP_MS = 25;
 
 /** How long a move waits for `onUnloadRoom`. */
 const UNLOAD_TIMEOUT_MS = 2_000;
+
+/** A shutdown moves all rooms at once, so slow clients are reported only for the first. */
+let hasReportedSlowClients = false;
 
 export interface RoomSettings {
   /** The version of Colyseus. */
@@ -87,13 +90,17 @@ export class HostedRoom implements RoomListener {
     return (this.#phase === "running" || this.#phase === "moving") && this.mayRun();
   }
 
+  get isMoving(): boolean {
+    return this.#phase === "moving";
+  }
+
   async create(options: unknown, onCreate: (options: unknown) => unknown): Promise<void> {
     const restoration = this.#restoration;
     this.listing.durable = true;
     // The defaults of `defineRoom` are not saved. They may be anything, and each process has its own.
     const own = Object.entries(options as object).filter(([name]) => !Object.hasOwn(this.#adapter.defaultOptions, name));
-    this.#options = JSON.stringify(restoration?.snapshot.options ?? encodeValue(Object.fromEntries(own)));
-    await this.#owner.starting(this);
+    this.#options = JSON.stringify(restoration?.snapshot.options ?? encodeValue(Object.fromEntries(own), { name: "options" }));
+    await this.#owner.starting(this).catch(failRequest);
     await onCreate(options);
     if (restoration) {
       this.room.roomId = restoration.claim.roomId;
@@ -104,7 +111,7 @@ export class HostedRoom implements RoomListener {
 
   /** Throws if the room has been unloaded. Colyseus would otherwise register it, and wait for its disposal at shutdown. */
   checkLoaded(): void {
-    if (this.#phase === "unloaded") throw createError("ERR", `the room ${this.room.roomId} stopped while it was being created, because this process is leaving or was paused; try again`);
+    if (this.#phase === "unloaded") throw new Error(`the room ${this.room.roomId} stopped while it was being created, because this process is leaving or was paused; try again`);
   }
 
   /** Starts taking snapshots, once the room has its claim. Throws if the room has stopped in the meantime. */
@@ -192,7 +199,11 @@ export class HostedRoom implements RoomListener {
   /** Hands the room over with everything that its clients have sent. */
   async #move(): Promise<void> {
     this.#phase = "moving";
-    await withTimeout(this.#adapter.closeClients(), this.#settings.handoverTimeout);
+    const { handoverTimeout } = this.#settings;
+    if (!(await withTimeout(this.#adapter.closeClients(), handoverTimeout)) && !hasReportedSlowClients) {
+      hasReportedSlowClients = true;
+      warn(`clients of durable rooms did not close within ${String(handoverTimeout)} ms, so their last messages may be lost; see the option \`handoverTimeout\` of durable`);
+    }
     if (!this.isActive) return;
     if (!(await withTimeout(this.#callUnloadHook(), UNLOAD_TIMEOUT_MS))) warn(`onUnloadRoom of the room ${this.room.roomId} took more than ${String(UNLOAD_TIMEOUT_MS)} ms; the room moves without waiting for it`);
     this.unload();

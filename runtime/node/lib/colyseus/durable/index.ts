@@ -1,9 +1,10 @@
 // Durable Colyseus rooms: rooms that move when their process leaves, and resume elsewhere when it dies.
 import { createError } from "../../errors.js";
 import { HeadcountDriver } from "../driver.js";
+import { warn } from "../warnings.js";
 import { Host } from "./host.js";
 import { HostedRoom, type Restoration, type RoomOwner } from "./hosted-room.js";
-import { type MatchMaker, checkVersions, deriveRoomClass, isDevMode } from "./internals.js";
+import { type MatchMaker, checkVersions, deriveRoomClass, isDevMode, preloadLibrary } from "./internals.js";
 import { decodeValue } from "./values.js";
 
 export interface DurableOptions {
@@ -19,7 +20,7 @@ export interface DurableOptions {
 
 const RANGES = { saveInterval: [50, 60_000], reconnectionTimeout: [100, 86_400_000], handoverTimeout: [0, 60_000] } as const;
 
-/** How often to check whether Colyseus has been given its driver. */
+/** How often to check whether Colyseus has been given another driver. */
 const SETUP_POLL_MS = 250;
 
 /** Marks durable classes. Their subclasses inherit it. */
@@ -48,6 +49,7 @@ export function durable<Class extends abstract new (...args: never[]) => object>
   const version = checkVersions(roomClass);
   const { matchMaker, ...settings } = checkOptions(options);
   if (DURABLE in roomClass) throw createError("BADOPTION", `the class ${roomClass.name} is already durable; call durable once for each class`);
+  preloadLibrary();
   hostWhenSetUp(matchMaker);
   const derived = deriveRoomClass(roomClass, (room) => {
     // In development mode, Colyseus restores rooms itself.
@@ -72,8 +74,10 @@ export async function saveRoom(room: object): Promise<void> {
   await hostedRooms.get(room)?.saveAndWait();
 }
 
+const NO_DRIVER = "durable rooms need a HeadcountDriver; pass `driver: new HeadcountDriver(presence)` to the server, and pass the server's own matchMaker to durable";
+
 const NO_HOST: RoomOwner = {
-  starting: () => Promise.reject(createError("BADOPTION", "durable rooms need a HeadcountDriver; pass one to the server, and pass the server's own matchMaker to durable")),
+  starting: () => Promise.reject(createError("BADOPTION", NO_DRIVER)),
   stopped: () => undefined,
 };
 
@@ -81,8 +85,17 @@ const NO_HOST: RoomOwner = {
 function hostWhenSetUp(matchMaker: MatchMaker): void {
   if (watchedMatchMakers.has(matchMaker)) return;
   watchedMatchMakers.add(matchMaker);
+  let checkedDriver: unknown;
+  const check = (): void => {
+    const { driver, publicAddress } = matchMaker;
+    if (driver === checkedDriver || isDevMode(matchMaker)) return;
+    checkedDriver = driver;
+    if (!hostOf(matchMaker)) warn(NO_DRIVER);
+    else if (publicAddress) warn(`clients reconnect to the publicAddress ${publicAddress} even after this process has stopped, so they cannot follow its durable rooms; remove publicAddress, and use forwardWebSockets`);
+  };
+  matchMaker.onReady?.then(check, () => undefined);
   // Never cleared, because tests set Colyseus up again with a new driver.
-  setInterval(() => isDevMode(matchMaker) || hostOf(matchMaker), SETUP_POLL_MS).unref();
+  setInterval(check, SETUP_POLL_MS).unref();
 }
 
 function hostOf(matchMaker: MatchMaker): Host | undefined {

@@ -19,8 +19,11 @@ const ROOM_METHODS = ["__init", "_onJoin", "_onLeave", "_onMessage", "_reserveSe
 const CLOSE = { abnormal: 1006, consented: 4000, failedToReconnect: 4003, mayTryReconnect: 4010 };
 const CLIENT = { reconnecting: 2, leaving: 4 };
 const FRAME = { joinRoom: 10, statePatch: 15 };
-const PATCH = { switchToStructure: 255, clear: 10, delete: 64 };
+const PATCH = { switchToStructure: 255, typeId: 213, clear: 10, delete: 64, add: 128 };
 const MATCHMAKER = { ready: 1, shuttingDown: 2 };
+
+/** How many messages are kept for a client whose reconnection is still in progress. */
+const MAX_EARLY_MESSAGES = 1_000;
 
 // ---- Versions
 
@@ -57,6 +60,9 @@ export interface MatchMaker {
   readonly state: number | undefined;
   readonly processId: string;
   readonly driver: unknown;
+  readonly publicAddress: string | undefined;
+  /** Resolves when the driver has been set up, before the server listens. */
+  readonly onReady: PromiseLike<unknown> | undefined;
   readonly stats: { local: { ccu: number }; persist(): unknown };
   getAllHandlers(): Record<string, { klass: object; options?: object }>;
   handleCreateRoom(roomName: string, options: unknown): Promise<unknown>;
@@ -69,6 +75,11 @@ export const isDevMode = (matchMaker: MatchMaker): boolean => matchMaker.buildSe
 
 /** The topic to which a process subscribes if it creates rooms, as a standalone matchmaker does not. */
 export const processTopic = (matchMaker: MatchMaker): string => `p:${matchMaker.processId}`;
+
+/** Rethrows an error without its code. Colyseus would use that as an HTTP status, and the client would get no message. */
+export function failRequest(error: unknown): never {
+  throw new Error((error as Error).message, { cause: error });
+}
 
 /** Derives a class that calls `onInit` when Colyseus has set a room up, before `onCreate`. Keeps the class's name. */
 export function deriveRoomClass<Class>(base: Class, onInit: (room: Room) => void): Class {
@@ -148,6 +159,11 @@ let required: SchemaLibrary | undefined;
 /** The library's CommonJS build, whose property keys are also those of its ES module build. */
 const library = (): SchemaLibrary => (required ??= load(resolvePeer("@colyseus/schema")) as SchemaLibrary);
 
+/** Loads the library in advance, because that takes 20 ms, for which the first adopted room would be paused. */
+export function preloadLibrary(): void {
+  library();
+}
+
 /** Returns the build of the library that a state was made with. */
 export async function libraryOf(state: unknown): Promise<SchemaLibrary> {
   if (state instanceof library().Schema) return library();
@@ -159,6 +175,14 @@ const treeOf = (ref: Ref): Tree => ref[library().$changes] as Tree;
 export const idOf = (ref: Ref): number => ref[library().$refId] as number;
 export const isRef = (value: object): value is Ref => library().$changes in value;
 export const isView = (value: object): value is View => "hasTag" in value && "changes" in value && "iterable" in value;
+
+const isVisible = (ref: Ref, view: View | undefined): boolean => !treeOf(ref).isFiltered || view?.has(ref) === true;
+
+function encodeNumber(value: number): number[] {
+  const bytes: number[] = [];
+  library().encode.number(bytes, value, { offset: 0 });
+  return bytes;
+}
 
 const fieldCache = new WeakMap<object, Field[]>();
 
@@ -187,12 +211,23 @@ export function instantiate(schemaClass: SchemaClass): Ref {
   }
 }
 
-/** The index that a set, collection or stream gives its next element. Clients identify elements by that index. */
+/** The index that a collection other than an array gives its next element. Patches identify elements by that index. */
 export const nextIndex = {
-  key: (collection: Ref): string => ("$nextPosition" in collection ? "$nextPosition" : "$refId"),
-  get: (collection: Ref): number => collection[nextIndex.key(collection)] as number,
-  set: (collection: Ref, index: number): void => void (collection[nextIndex.key(collection)] = index),
+  get(collection: Ref): number {
+    const [counter, name] = indexCounter(collection);
+    return (counter[name] as number | undefined) ?? 0;
+  },
+  set(collection: Ref, index: number): void {
+    const [counter, name] = indexCounter(collection);
+    counter[name] = index;
+  },
 };
+
+function indexCounter(collection: Ref): [counter: Ref, name: string] {
+  // A map of version 4 has no journal. It needs none here, because its clients forget their indexes with `clearPatch`.
+  if ("keys" in collection && "set" in collection) return [(collection.journal as Ref | undefined) ?? {}, "nextIndex"];
+  return [collection, "$nextPosition" in collection ? "$nextPosition" : "$refId"];
+}
 
 /** A room's schema state, with the ids by which clients know its objects. */
 export class TrackedState {
@@ -277,23 +312,31 @@ export class TrackedState {
     return this.#patch(this.refs().map((ref) => [ref, operations(ref)]), view);
   }
 
-  /** Builds a patch that empties the outermost collections, for clients that merge a full state into their own. */
+  /**
+   * Builds a patch that empties the outermost collections, for clients that merge a full state into their own. It first
+   * assigns each object to its field, because a client may have no state yet, or may have missed that assignment.
+   */
   clearPatch(view: View | undefined): Uint8Array | undefined {
-    const collections = new Set<Ref>();
+    const changes: [Ref, number[]][] = [];
     const schemas = new Set([this.root]);
     for (const ref of schemas) {
-      for (const { name, kind } of fieldsOf(ref.constructor)) if (kind !== "value" && ref[name]) (kind === "ref" ? schemas : collections).add(ref[name] as Ref);
+      for (const { name, index, kind, child } of fieldsOf(ref.constructor)) {
+        const value = ref[name] as Ref | undefined;
+        if (kind === "value" || !value || !isVisible(value, view)) continue;
+        const assignment = [PATCH.add | index, ...encodeNumber(idOf(value))];
+        if (kind === "ref" && value.constructor !== child) assignment.push(PATCH.typeId, ...encodeNumber(this.classes.get(value.constructor as SchemaClass) ?? 0));
+        changes.push([ref, assignment]);
+        if (kind === "ref") schemas.add(value);
+        else changes.push([value, [PATCH.clear]]);
+      }
     }
-    return this.#patch([...collections].map((ref) => [ref, [PATCH.clear]]), view);
+    return this.#patch(changes, view);
   }
 
   #patch(changes: [Ref, number[]][], view: View | undefined): Uint8Array | undefined {
     const bytes = [FRAME.statePatch];
     for (const [ref, operations] of changes) {
-      if (operations.length === 0 || (treeOf(ref).isFiltered && !view?.has(ref))) continue;
-      bytes.push(PATCH.switchToStructure);
-      library().encode.number(bytes, idOf(ref), { offset: bytes.length });
-      bytes.push(...operations);
+      if (operations.length > 0 && isVisible(ref, view)) bytes.push(PATCH.switchToStructure, ...encodeNumber(idOf(ref)), ...operations);
     }
     return bytes.length > 1 ? Uint8Array.from(bytes) : undefined;
   }
@@ -306,6 +349,8 @@ interface Client {
   reconnectionToken: string;
   state: number;
   readyState?: number;
+  /** The connection. */
+  ref?: EventEmitter;
   auth?: unknown;
   userData?: unknown;
   view?: View | undefined;
@@ -505,10 +550,10 @@ export class RoomAdapter {
     room._onMessage = (client, message) => {
       if (!listener.mayRun()) return;
       listener.changed();
-      if (this.#reconnected.has(client) && message[0] === FRAME.joinRoom) {
+      if (message[0] === FRAME.joinRoom && this.#reconnected.has(client)) {
         this.#previousTokens.delete(client.sessionId);
         // Otherwise the client would apply the pending changes on top of a full state that already has them.
-        if (mergesFullState) room.broadcastPatch();
+        room.broadcastPatch();
       }
       prototype._onMessage.call(room, client, message);
     };
@@ -580,7 +625,7 @@ export class RoomAdapter {
     }
     let tokenSent: Promise<void> | undefined;
     wrap(client, "raw", (raw, data, ...rest) => {
-      if (!this.#listener.mayRun() || this.#closed.has(client)) return;
+      if (!this.#listener.mayRun() || (this.#onClientClosed && this.#closed.has(client))) return;
       if (data[0] === FRAME.joinRoom) {
         // A client whose token is in no snapshot could not reconnect after a crash.
         const frame = Uint8Array.from(data);
@@ -595,12 +640,26 @@ export class RoomAdapter {
     });
     this.#joining.add(client);
     try {
-      await (token ? withWebSocketGlobal(() => onJoin(current)) : onJoin(current));
+      await (token ? this.#keepEarlyMessages(client, () => withWebSocketGlobal(() => onJoin(current))) : onJoin(current));
       await tokenSent;
     } finally {
       this.#joining.delete(client);
     }
     if (this.#onClientClosed || this.#isUnloaded) client.leave(CLOSE.mayTryReconnect);
+  }
+
+  /** The SDK sends as soon as its socket is open, but Colyseus listens only once the reconnection is complete. */
+  async #keepEarlyMessages(client: Client, reconnect: () => Promise<void>): Promise<void> {
+    const { ref } = client;
+    const messages: Uint8Array[] = [];
+    const keep = (message: Uint8Array): unknown => messages.length < MAX_EARLY_MESSAGES && messages.push(message);
+    ref?.on("message", keep);
+    try {
+      await reconnect();
+    } finally {
+      ref?.off("message", keep);
+    }
+    for (const message of messages) ref?.emit("message", message);
   }
 
   async #leave(client: Client, code: number | undefined, onLeave: Room["_onLeave"]): Promise<unknown> {

@@ -1,4 +1,5 @@
 // A room's snapshot: the stored format, and how it is taken from a room and applied to another.
+import { warn } from "../warnings.js";
 import { type Matchmaking, type Ref, type Room, type RoomAdapter, type TrackedState, type View, type ViewEntry, idOf, isRef, isView, libraryOf } from "./internals.js";
 import { type SavedState, restoreState, saveState } from "./state.js";
 import { type Json, decodeValue, encodeValue } from "./values.js";
@@ -14,8 +15,11 @@ export const ID_GAP = 100_000;
 /** How much JSON the seats of players who have not joined yet may add to a snapshot, in bytes. */
 const MAX_RESERVATION_BYTES = 256 * 1024;
 
-/** How deeply a reservation is nested in `Details`. */
-const RESERVATION_DEPTH = 3;
+/** How deeply a reservation is nested in `Matchmaking`. */
+const RESERVATION_DEPTH = 2;
+
+/** The kinds of values that have been reported as lost, for each room name and part of `Details`. */
+const reportedLosses = new Set<string>();
 
 /** A link to an object in the state, or to one of the snapshot's views. */
 type Link = { id: number } | { view: number };
@@ -61,8 +65,21 @@ export class Capture {
     if (cache instanceof Promise) throw new Error("onCacheRoom returned a promise; it must return its value at once");
     const matchmaking = adapter.saveMatchmaking();
     matchmaking.reservations = this.#savable(matchmaking.reservations);
-    const details: Details = { matchmaking, cache, plainState: this.#state ? undefined : room.state };
-    this.details = JSON.stringify(encodeValue(details, (value) => this.#link(value)));
+    const details: Record<keyof Details, Json> = {
+      matchmaking: this.#encode(matchmaking, "matchmaking"),
+      cache: this.#encode(cache, "onCacheRoom()"),
+      plainState: this.#encode(this.#state ? undefined : room.state, "state"),
+    };
+    this.details = JSON.stringify(details);
+  }
+
+  #encode(value: unknown, name: string): Json {
+    const { roomName } = this.#room;
+    const onLoss = (kind: string, path: string): void => {
+      if (reportedLosses.size === reportedLosses.add(`${roomName} ${name} ${kind}`).size) return;
+      warn(`in the room "${roomName}", ${path} is ${kind}, which will not be restored as such; keep only plain data there, and rebuild the rest in onRestoreRoom`);
+    };
+    return encodeValue(value, { name, link: (child) => this.#link(child), onLoss });
   }
 
   /** A reservation holds whatever options its client has sent, which must not keep the room from being saved. */
@@ -70,7 +87,7 @@ export class Capture {
     let available = MAX_RESERVATION_BYTES;
     return reservations.filter((reservation) => {
       try {
-        const bytes = Buffer.byteLength(JSON.stringify(encodeValue(reservation, (value) => this.#link(value), RESERVATION_DEPTH)));
+        const bytes = Buffer.byteLength(JSON.stringify(encodeValue(reservation, { link: (value) => this.#link(value), depth: RESERVATION_DEPTH })));
         if (bytes > available) return false;
         available -= bytes;
         return true;

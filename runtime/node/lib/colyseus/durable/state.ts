@@ -14,8 +14,8 @@ interface SavedClass {
 
 /**
  * A schema instance is `[id, index of its class, ...field values, properties that are not fields?]`. An array is
- * `[id, ...elements]`, a map `[id, key, value, ...]`, and any other collection `[id, next index, index, element, ...]`.
- * An object that has occurred before is only its id.
+ * `[id, ...elements]`, a map `[id, next index, key, value, ...]`, and any other collection
+ * `[id, next index, index, element, ...]`. An object that has occurred before is only its id.
  */
 type SavedRef = number | [number, ...Json[]];
 
@@ -81,6 +81,7 @@ export function saveState(state: TrackedState): SavedState {
     if (field.kind === "array") {
       collection.forEach((element) => saved.push(saveElement(element, field)));
     } else if (field.kind === "map") {
+      saved.push(nextIndex.get(collection));
       collection.forEach((element, key) => saved.push(key, saveElement(element, field)));
     } else if (field.kind in COLLECTION_CLASSES) {
       saved.push(nextIndex.get(collection));
@@ -154,7 +155,9 @@ export function restoreState(state: TrackedState, saved: SavedState, library: Sc
     if (field.kind === "array") {
       for (const item of items) collection.push(restoreElement(item, field));
     } else if (field.kind === "map") {
-      for (let at = 0; at < items.length; at += 2) collection.set(items[at] as string, restoreElement(items[at + 1], field));
+      // Clients remember the old indexes, and would apply the deletion of a reused one to its old key.
+      nextIndex.set(collection, (items[0] as number) + idGap);
+      for (let at = 1; at < items.length; at += 2) collection.set(items[at] as string, restoreElement(items[at + 1], field));
     } else {
       for (let at = 1; at < items.length; at += 2) {
         nextIndex.set(collection, items[at] as number);

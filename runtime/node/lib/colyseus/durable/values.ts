@@ -7,14 +7,31 @@ export type Json = null | boolean | number | string | Json[] | { [name: string]:
 /** Deeper nesting is taken for a cycle. */
 const MAX_DEPTH = 100;
 
-/** Converts objects that are saved elsewhere, such as those in the state. Returns `undefined` for all others. */
-export type LinkEncoder = (value: object) => Json | undefined;
+/** How many levels of a path a message shows. */
+const MAX_SHOWN_DEPTH = 8;
+
+export interface Encoding {
+  /** What messages call the whole value. */
+  name?: string;
+  /** The levels that will enclose the value. */
+  depth?: number;
+  /** Converts objects that are saved elsewhere, such as those in the state. Returns `undefined` for all others. */
+  link?: (value: object) => Json | undefined;
+  /** Receives each part that will not come back as it is: what it is, such as "a function", and where. */
+  onLoss?: (kind: string, path: string) => void;
+}
+
 export type LinkDecoder = (link: Json) => unknown;
+
+/** The property names and indexes that lead to a part of a value. */
+type Path = (string | number)[];
+
+const NO_OPTIONS: Encoding = {};
 
 const tagged = (type: string, value: Json = null): Json => ({ $: type, value });
 
 /** As in JSON, an instance of any other class becomes a plain object, and properties that hold functions are omitted. */
-export function encodeValue(value: unknown, link?: LinkEncoder, depth = 0): Json {
+export function encodeValue(value: unknown, encoding = NO_OPTIONS, path?: Path): Json {
   switch (typeof value) {
     case "string":
     case "boolean":
@@ -24,28 +41,47 @@ export function encodeValue(value: unknown, link?: LinkEncoder, depth = 0): Json
     case "bigint":
       return tagged("bigint", String(value));
     case "object":
-      return value === null ? null : encodeObject(value, link, depth);
-    case "undefined":
+      return value === null ? null : encodeObject(value, encoding, path ?? []);
     case "function":
     case "symbol":
+      encoding.onLoss?.(`a ${typeof value}`, formatPath(encoding, path ?? []));
+      return tagged("undefined");
+    case "undefined":
       return tagged("undefined");
   }
 }
 
-function encodeObject(value: object, link: LinkEncoder | undefined, depth: number): Json {
-  if (depth >= MAX_DEPTH) throw new Error(`a value is circular or nested more than ${String(MAX_DEPTH)} levels deep; keep it out of onCacheRoom, userData, auth and the room's options`);
-  const encode = (child: unknown): Json => encodeValue(child, link, depth + 1);
-  const linked = link?.(value);
+function encodeObject(value: object, encoding: Encoding, path: Path): Json {
+  if (path.length + (encoding.depth ?? 0) >= MAX_DEPTH) throw new Error(`${formatPath(encoding, path)} is circular or nested more than ${String(MAX_DEPTH)} levels deep; keep only plain data there, such as ids in place of objects`);
+  const encode = (child: unknown, key: string | number): Json => {
+    path.push(key);
+    const json = encodeValue(child, encoding, path);
+    path.pop();
+    return json;
+  };
+  const linked = encoding.link?.(value);
   if (linked !== undefined) return tagged("link", linked);
   if (Array.isArray(value)) return Array.from(value, encode);
-  if (value instanceof Date) return tagged("Date", encode(value.getTime()));
+  if (value instanceof Date) return tagged("Date", encodeValue(value.getTime()));
   if (value instanceof Map) return tagged("Map", Array.from(value, encode));
   if (value instanceof Set) return tagged("Set", Array.from(value, encode));
   if (value instanceof Uint8Array) return tagged(Buffer.isBuffer(value) ? "Buffer" : "Uint8Array", Buffer.from(value).toString("base64"));
-  if (ArrayBuffer.isView(value)) throw new Error(`a ${value.constructor.name} cannot be saved; convert it to an array or a Uint8Array`);
-  if ("toJSON" in value && typeof value.toJSON === "function") return encode((value.toJSON as () => unknown)());
-  const entries = Object.entries(value).filter(([, child]) => child !== undefined && typeof child !== "function");
-  return Object.hasOwn(value, "$") ? tagged("Object", entries.map(encode)) : Object.fromEntries(entries.map(([name, child]) => [name, encode(child)]));
+  if (ArrayBuffer.isView(value)) throw new Error(`${formatPath(encoding, path)} is a ${value.constructor.name}, which cannot be saved; convert it to an array or a Uint8Array`);
+  if ("toJSON" in value && typeof value.toJSON === "function") return encode((value.toJSON as () => unknown)(), "toJSON()");
+  const prototype = Object.getPrototypeOf(value) as { constructor?: { name: string } } | null;
+  if (prototype && Object.getPrototypeOf(prototype)) encoding.onLoss?.(`an instance of ${prototype.constructor?.name || "a class"}`, formatPath(encoding, path));
+  const entries: [string, Json][] = [];
+  for (const [name, child] of Object.entries(value)) {
+    if (child === undefined) continue;
+    const json = encode(child, name);
+    if (typeof child !== "function") entries.push([name, json]);
+  }
+  return Object.hasOwn(value, "$") ? tagged("Object", entries) : Object.fromEntries(entries);
+}
+
+function formatPath({ name = "the value" }: Encoding, path: Path): string {
+  const steps = path.slice(0, MAX_SHOWN_DEPTH).map((key) => (typeof key === "number" ? `[${String(key)}]` : `.${key}`));
+  return name + steps.join("") + (path.length > MAX_SHOWN_DEPTH ? "..." : "");
 }
 
 export function decodeValue(json: Json, link?: LinkDecoder): unknown {
