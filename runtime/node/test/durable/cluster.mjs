@@ -43,6 +43,8 @@ export class Cluster {
   servers = [];
   bots = [];
   #all = [];
+  /** Processes that have not started their servers yet. */
+  #spares = [];
   #started = 0;
   #turn = 0;
   #sockets = new Set();
@@ -84,10 +86,17 @@ export class Cluster {
     return () => upstream.pipe(client);
   }
 
+  /** Starts processes for later calls of `start`, because loading Colyseus takes most of a test's time. */
+  prepare(count) {
+    while (this.#spares.length < count) this.#spares.push(start(this.stack.script, {}));
+  }
+
   /** Resolves once the new server and all others know each other as hosts of durable rooms. */
   async start(options = {}) {
     const name = options.name ?? `server-${this.#started++}`;
-    const server = await start(this.stack.script, { name, seeds: this.servers.map(({ address }) => address), ...this.options, ...options });
+    this.prepare(1);
+    const server = await this.#spares.shift();
+    Object.assign(server, await server.ask("start", { name, seeds: this.servers.map(({ address }) => address), ...this.options, ...options }));
     // Replies are not numbered, so ask one question at a time.
     const { ask } = server;
     let queue = Promise.resolve();
@@ -117,11 +126,12 @@ export class Cluster {
     if (server.child.kill("SIGKILL")) await once(server.child, "exit");
   }
 
-  close() {
+  /** Resolves once the servers have exited, and so no longer write to their data directories. */
+  async close() {
     for (const { room } of this.bots) room.reconnection.maxRetries = 0;
-    for (const { child } of this.#all) child.kill("SIGKILL");
     for (const socket of this.#sockets) socket.destroy();
     this.#balancer.close();
+    await Promise.all(this.#all.map((server) => this.kill(server)));
   }
 
   /** Returns an SDK client of the balancer, or of one server. */

@@ -17,7 +17,13 @@ console.info = () => {};
 test("the manual's auction keeps its bids and its timer across a restart", async (t) => {
   const manual = fs.readFileSync(new URL("../../docs/durable-rooms.md", import.meta.url), "utf8");
   const project = fs.mkdtempSync(fileURLToPath(new URL("manual-", import.meta.url)));
-  t.after(() => fs.rmSync(project, { recursive: true, maxRetries: 5 }));
+  let child, room;
+  t.after(async () => {
+    if (room) room.reconnection.maxRetries = 0;
+    // A running node would write its data file again while the directory is being removed.
+    if (child?.kill("SIGKILL")) await once(child, "exit");
+    fs.rmSync(project, { recursive: true, maxRetries: 5 });
+  });
   const [port, nodePort] = await freePorts(2);
   // The package `colyseus` exports everything in `@colyseus/core`.
   const write = (name, text) => fs.writeFileSync(path.join(project, name), text.replace(`"colyseus"`, `"@colyseus/core"`));
@@ -26,16 +32,14 @@ test("the manual's auction keeps its bids and its timer across a restart", async
   write("auction.mjs", `${auction}\nexport class MyRoom extends Auction { messages = { ...this.messages, skip: () => void (this.clock.currentTime -= 3_600_000) }; }`);
   write("server.mjs", `${config.replace("./rooms/MyRoom.js", "./auction.mjs").replace("9020-9029", nodePort).replace(`"1s"`, `"100ms"`)}\nawait server.listen(${port}, "127.0.0.1");`);
   const start = async () => {
-    const child = spawn(process.execPath, ["server.mjs"], { cwd: project, stdio: ["ignore", "ignore", "inherit"] });
-    t.after(() => child.kill("SIGKILL"));
+    child = spawn(process.execPath, ["server.mjs"], { cwd: project, stdio: ["ignore", "ignore", "inherit"] });
     await until(() => isListening(port));
     return child;
   };
 
   const first = await start();
-  const room = await new Client(`http://127.0.0.1:${port}`).joinOrCreate("my_room", { seconds: 3_000 });
+  room = await new Client(`http://127.0.0.1:${port}`).joinOrCreate("my_room", { seconds: 3_000 });
   Object.assign(room.reconnection, { minUptime: 0, maxDelay: 200, maxRetries: 600 });
-  t.after(() => (room.reconnection.maxRetries = 0));
   const received = [];
   room.onError(() => {});
   room.onMessage("*", (type, amount) => received.push([type, amount]));

@@ -12,6 +12,7 @@ const sum = (items, measure) => items.reduce((total, item) => total + measure(it
 
 /** The pause lasts `pauseMs`, or until the rooms have been adopted if that takes longer. */
 export async function prove(cluster, botCount, pauseMs) {
+  cluster.prepare(7);
   await cluster.start();
   await Promise.all([cluster.start(), cluster.start()]);
   const bots = [];

@@ -45,6 +45,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
     scenario(stack, "bots play through a rolling restart, a crash and a pause", { detectionTime: "3s" }, (cluster) => (isLong ? prove(cluster, 60, 7_000) : prove(cluster, 8, 0)));
 
     scenario(stack, "a room moves with everything that it had, and resumes after a crash", { settings: { saveInterval: 60_000 } }, async (cluster) => {
+      cluster.prepare(3);
       const first = await cluster.start();
       const roomId = await first.ask("create", "game", { map: "desert" });
       const bots = [await cluster.join(roomId, "ann"), await cluster.join(roomId, "bob")];
@@ -169,6 +170,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
 
   scenario(current, "joins do not wait for the rooms of a persistent node that has not restarted", {}, async (cluster, t) => {
     const dataDir = temporaryDirectory(t);
+    cluster.prepare(3);
     const server = await cluster.start({ name: "here", dataDir });
     const roomId = await server.ask("create", "game");
     const bot = await cluster.join(roomId, "ann");

@@ -9,53 +9,57 @@ import { HeadcountDriver, HeadcountPresence, durable, forwardWebSockets } from "
 import { serveCommands } from "../child.mjs";
 import { defineGame } from "./game.mjs";
 
-const { roundType, settings, publicAddress, ...options } = JSON.parse(process.argv[2]);
-const notes = [];
-const note = (...words) => notes.push(words.join(" "));
-process.removeAllListeners("warning").on("warning", ({ message }) => note("warning", message));
+const commands = { start };
+serveCommands(commands, {});
 
-const pointTimes = [];
-const Game = defineGame({ roundType, note, onPoint: () => pointTimes.push(Date.now()) });
+/** Starts the server. This is a command, so that a process can load its modules before it is needed. */
+async function start({ roundType, settings, publicAddress, ...options }) {
+  const notes = [];
+  const note = (...words) => notes.push(words.join(" "));
+  process.removeAllListeners("warning").on("warning", ({ message }) => note("warning", message));
 
-/** A room with Colyseus' own way of allowing reconnection. */
-class Patient extends Game {
-  onDrop(client) {
-    note("onDrop", this.roomId, client.auth.name);
-    this.allowReconnection(client, 600);
-  }
-}
+  const pointTimes = [];
+  const Game = defineGame({ roundType, note, onPoint: () => pointTimes.push(Date.now()) });
 
-const presence = new HeadcountPresence({ listen: "127.0.0.1:0", detectionTime: "20s", ...options });
-const server = new Server({ greet: false, publicAddress, transport: new WebSocketTransport({ pingMaxRetries: 100 }), presence, driver: new HeadcountDriver(presence) });
-server.define("game", durable(Game, { matchMaker, reconnectionTimeout: 300_000, handoverTimeout: 60_000, ...settings }));
-server.define("patient", durable(Patient, { matchMaker, reconnectionTimeout: 100, handoverTimeout: 60_000 }));
-await forwardWebSockets(server, { timeout: 120_000, drainTimeout: 120_000 });
-await server.listen(0, "127.0.0.1");
-
-const node = await presence.node;
-const running = new Set();
-for (const handler of Object.values(matchMaker.getAllHandlers())) handler.on("create", (room) => running.add(room)).on("dispose", (room) => running.delete(room));
-
-const describe = ({ state, options, dice, locked, clients }) => ({ state, options, dice: inspect(dice, { breakLength: Infinity }), locked, clients: clients.length, swords: [...state.items.values()].filter((item) => item.constructor.name === "Sword").length });
-
-const commands = {
-  /** Resolves once this process knows that all these adopt rooms. */
-  hosting: async (processIds) => {
-    for (const processId of processIds) {
-      const isAnnounced = (info) => info.includes(processId) && info.includes("game");
-      while (!Object.values(await node.presence.hgetall("headcount:colyseus:durable:1:hosts")).some(isAnnounced)) await sleep(20);
+  /** A room with Colyseus' own way of allowing reconnection. */
+  class Patient extends Game {
+    onDrop(client) {
+      note("onDrop", this.roomId, client.auth.name);
+      this.allowReconnection(client, 600);
     }
-  },
-  /** Creates a room in this process. */
-  create: async (name, options = {}) => (await matchMaker.handleCreateRoom(name, options)).roomId,
-  reserve: (roomId, options) => matchMaker.joinById(roomId, options),
-  rooms: () => [...running].map((room) => [room.roomId, describe(room)]),
-  listings: () => matchMaker.query({}),
-  users: () => matchMaker.stats.local.ccu,
-  pointsSince: (time) => pointTimes.filter((at) => at >= time).length,
-  notes: () => notes,
-  data: (command, ...args) => node.presence[command](...args),
-  end: () => server.gracefullyShutdown(false).then(() => notes),
-};
+  }
 
-serveCommands(commands, { address: node.me().address, port: server.transport.server.address().port, processId: matchMaker.processId });
+  const presence = new HeadcountPresence({ listen: "127.0.0.1:0", detectionTime: "20s", ...options });
+  const server = new Server({ greet: false, publicAddress, transport: new WebSocketTransport({ pingMaxRetries: 100 }), presence, driver: new HeadcountDriver(presence) });
+  server.define("game", durable(Game, { matchMaker, reconnectionTimeout: 300_000, handoverTimeout: 60_000, ...settings }));
+  server.define("patient", durable(Patient, { matchMaker, reconnectionTimeout: 100, handoverTimeout: 60_000 }));
+  await forwardWebSockets(server, { timeout: 120_000, drainTimeout: 120_000 });
+  await server.listen(0, "127.0.0.1");
+
+  const node = await presence.node;
+  const running = new Set();
+  for (const handler of Object.values(matchMaker.getAllHandlers())) handler.on("create", (room) => running.add(room)).on("dispose", (room) => running.delete(room));
+
+  const describe = ({ state, options, dice, locked, clients }) => ({ state, options, dice: inspect(dice, { breakLength: Infinity }), locked, clients: clients.length, swords: [...state.items.values()].filter((item) => item.constructor.name === "Sword").length });
+
+  Object.assign(commands, {
+    /** Resolves once this process knows that all these adopt rooms. */
+    hosting: async (processIds) => {
+      for (const processId of processIds) {
+        const isAnnounced = (info) => info.includes(processId) && info.includes("game");
+        while (!Object.values(await node.presence.hgetall("headcount:colyseus:durable:1:hosts")).some(isAnnounced)) await sleep(20);
+      }
+    },
+    /** Creates a room in this process. */
+    create: async (name, options = {}) => (await matchMaker.handleCreateRoom(name, options)).roomId,
+    reserve: (roomId, options) => matchMaker.joinById(roomId, options),
+    rooms: () => [...running].map((room) => [room.roomId, describe(room)]),
+    listings: () => matchMaker.query({}),
+    users: () => matchMaker.stats.local.ccu,
+    pointsSince: (time) => pointTimes.filter((at) => at >= time).length,
+    notes: () => notes,
+    data: (command, ...args) => node.presence[command](...args),
+    end: () => server.gracefullyShutdown(false).then(() => notes),
+  });
+  return { address: node.me().address, port: server.transport.server.address().port, processId: matchMaker.processId };
+}
