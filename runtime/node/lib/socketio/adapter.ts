@@ -523,12 +523,22 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   override async restoreSession(pid: string, offset: string): Promise<Session> {
+    // Socket.IO treats null as "start a new session", although its types do not allow it.
+    return (await this.#restore(pid, offset)) as Session;
+  }
+
+  async #restore(pid: string, offset: string): Promise<Session | null> {
     await this.#joining;
     await this.#reconciliation?.finished(RECOVERY_TIMEOUT_MS);
-    const { presence } = this.#membership?.node ?? {};
-    const session = presence && (await this.#sessions?.restore(pid, offset, presence, (...between) => this.#requestMissed(...between)));
-    // Socket.IO treats null as "start a new session", although its types do not allow it.
-    return (session ?? null) as unknown as Session;
+    const membership = this.#membership;
+    if (!membership || !this.#sessions) return null;
+    const session = await this.#sessions.restore(pid, offset, membership.node.presence, (...between) => this.#requestMissed(...between));
+    if (!session) return null;
+    // The previous server stores the session before it unregisters the socket, whose id cannot be registered twice.
+    const isFree = await membership.sockets.waitUntilUnregistered(session.sid, RECOVERY_TIMEOUT_MS).catch(() => false);
+    if (isFree) return session;
+    this.#sessions.end(session.sid);
+    return null;
   }
 
   /** Asks the other servers in turn for the packets that a client has missed. */

@@ -1,9 +1,14 @@
 // Registers this process's sockets with the cluster. Room names are strings here; Socket.IO also accepts numbers.
+import { setTimeout } from "node:timers/promises";
+
 import { type Dispatcher, invokeCallback, nextCallId } from "../dispatcher.js";
 import { type NativeValue, native } from "../native.js";
 import type { SocketInfo } from "../rooms.js";
 import { tryDecode } from "./codec.js";
 import { roomToString } from "./room-names.js";
+
+/** How often to check whether another node has unregistered a socket, in milliseconds. */
+const POLL_INTERVAL_MS = 5;
 
 /** Callbacks for the operations of Rust servers and emitters on a local socket. */
 export interface SocketListener {
@@ -68,6 +73,16 @@ export class Sockets {
     native.disconnectSocket(socket);
   }
 
+  /** Waits until no node has registered this socket id. Resolves with `false` if one still has after `timeout` milliseconds. */
+  async waitUntilUnregistered(id: string, timeout: number): Promise<boolean> {
+    const deadline = Date.now() + timeout;
+    while ((await this.#fetch([id], [])).some((socket) => socket.id === id)) {
+      if (Date.now() >= deadline) return false;
+      await setTimeout(POLL_INTERVAL_MS);
+    }
+    return true;
+  }
+
   /** Unregisters all of this server's sockets. */
   close(): void {
     for (const id of [...this.#sockets.keys()]) this.disconnect(id);
@@ -92,9 +107,13 @@ export class Sockets {
   /** Disconnects the selected sockets of the Rust servers on these nodes. */
   async disconnectOn(nodes: string[], rooms: string[], except: string[]): Promise<void> {
     const names = new Set(nodes.map((node) => native.shortName(node)));
-    const selected = JSON.parse((await this.#operate("fetch", rooms, except)) as string) as SocketInfo[];
+    const selected = await this.#fetch(rooms, except);
     const ids = selected.filter(({ server }) => names.has(native.shortName(server))).map(({ id }) => id);
     if (ids.length > 0) await this.#operate("disconnect", ids, []);
+  }
+
+  async #fetch(rooms: string[], except: string[]): Promise<SocketInfo[]> {
+    return JSON.parse((await this.#operate("fetch", rooms, except)) as string) as SocketInfo[];
   }
 
   #operate(operation: string, rooms: string[], except: string[]): Promise<NativeValue> {
