@@ -1,23 +1,25 @@
 // Calls from JavaScript to the matches of `examples/arena`, which a Rust process hosts.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { once } from "node:events";
 import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 
-import { Node } from "headcount";
-
+import { startNode } from "./nodes.mjs";
 import { freePorts } from "./ports.mjs";
 import { until } from "./processes.mjs";
 
 let host, node, duels;
 
 before(async () => {
-  node = await Node.start({ cluster: "arena", listen: "127.0.0.1:0" });
+  node = await startNode({ cluster: "arena" });
   const [port] = await freePorts(1);
   const arena = fileURLToPath(new URL("../../../debug/examples/arena", import.meta.url));
   host = spawn(arena, ["--port", port, "--listen", "127.0.0.1:0", "--seeds", node.me().address], { stdio: ["ignore", "pipe", "ignore"] });
-  await once(host.stdout, "data");
+  await until(() => {
+    assert.equal(host.exitCode, null, "the arena did not start");
+    return host.stdout.read() !== null;
+  });
+  host.stdout.resume();
   duels = node.actors("pong");
 });
 

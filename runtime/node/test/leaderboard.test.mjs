@@ -5,13 +5,13 @@ import { after, before, test } from "node:test";
 
 import { Node } from "headcount";
 
+import { startNode } from "./nodes.mjs";
 import { until } from "./processes.mjs";
 
 let a, b;
 before(async () => {
-  a = await Node.start({ name: "a", listen: "127.0.0.1:0" });
-  b = await Node.start({ name: "b", listen: "127.0.0.1:0", seeds: [a.me().address] });
-  await b.ready();
+  a = await startNode({ name: "a" });
+  b = await startNode({ name: "b" }, [a]);
 });
 after(() => {
   a.kill();

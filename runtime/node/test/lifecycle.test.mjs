@@ -3,7 +3,6 @@ import assert from "node:assert/strict";
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
-import net from "node:net";
 import { createRequire } from "node:module";
 import os from "node:os";
 import path from "node:path";
@@ -11,53 +10,37 @@ import { after, before, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { Worker } from "node:worker_threads";
 
-import { Node } from "headcount";
-
-import { until } from "./processes.mjs";
+import { NODE_OPTIONS, startNode, waitUntilAlone } from "./nodes.mjs";
+import { freePorts, isListening } from "./ports.mjs";
+import { exited, until } from "./processes.mjs";
 
 const require = createRequire(import.meta.url);
 const packageRoot = path.join(path.dirname(fileURLToPath(import.meta.url)), "..");
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
 let node;
 before(async () => {
-  node = await Node.start({ name: "main", listen: "127.0.0.1:0", detectionTime: "1s" });
+  node = await startNode({ name: "main" });
 });
-after(async () => {
-  await node.leave();
+after(() => {
+  node.kill();
   fs.rmSync(directory, { recursive: true });
 });
 
-/** Returns the first of `count` consecutive free ports. */
-async function freePorts(count) {
-  for (let first = 20_000 + (process.pid % 1_000) * 10; ; first += count) {
-    const servers = [];
-    for (let port = first; port < first + count; port++) servers.push(net.createServer().listen(port, "127.0.0.1"));
-    const tried = await Promise.allSettled(servers.map((server) => once(server, "listening")));
-    for (const server of servers) server.close();
-    if (tried.every(({ status }) => status === "fulfilled")) return first;
-  }
-}
-
-const isTaken = (port) =>
-  new Promise((resolve) => {
-    const socket = net.connect(port, "127.0.0.1", () => resolve(true)).once("error", () => resolve(false));
-    socket.once("connect", () => socket.destroy());
-  });
-
-test("processes with the same options form a cluster, and a replacement starts alongside them", async () => {
+test("processes with the same options form a cluster, and a replacement starts alongside them", async (context) => {
   const script = `
     const { Node } = require("headcount");
     const range = process.argv[1];
-    Node.start({ name: "game", listen: range, seeds: [range], detectionTime: "1s" }).then(async (node) => {
+    Node.start({ name: "game", listen: range, seeds: [range], detectionTime: "${NODE_OPTIONS.detectionTime}" }).then(async (node) => {
       process.stdin.once("data", () => node.leave());
       await node.ready();
       const print = () => console.log(node.members().filter(({ state }) => state === "up").map(({ name }) => name).sort().join());
       node.on("member", print);
       print();
     });`;
-  const first = await freePorts(4);
+  const [first] = await freePorts(4);
   const start = () => {
     const child = spawn(process.execPath, ["-e", script, `127.0.0.1:${first}-${first + 3}`], { cwd: packageRoot, stdio: ["pipe", "pipe", "inherit"] });
+    context.after(() => child.kill("SIGKILL"));
     child.lines = "";
     child.stdout.on("data", (data) => (child.lines += data));
     return child;
@@ -69,11 +52,11 @@ test("processes with the same options form a cluster, and a replacement starts a
   await waitForMembers(successor, 0, 1, 2, 3);
   for (const child of workers) {
     child.stdin.end("leave");
-    assert.deepEqual(await once(child, "exit"), [0, null]);
+    assert.deepEqual(await exited(child), [0, null]);
   }
   await waitForMembers(successor, 3);
   successor.stdin.end("leave");
-  assert.deepEqual(await once(successor, "exit"), [0, null]);
+  assert.deepEqual(await exited(successor), [0, null]);
 });
 
 test("a worker thread's node stops with the thread, in any state", async () => {
@@ -81,7 +64,7 @@ test("a worker thread's node stops with the thread, in any state", async () => {
     const { parentPort, workerData } = require("node:worker_threads");
     const { Node } = require("headcount");
     (async () => {
-      const node = await Node.start({ name: "worker", listen: "127.0.0.1:0", detectionTime: "1s", ...workerData });
+      const node = await Node.start(workerData);
       ${then}
     })();`;
   const scenarios = [
@@ -90,17 +73,18 @@ test("a worker thread's node stops with the thread, in any state", async () => {
     ["calls process.exit", `await node.ready(); await node.presence.owned().set("of the worker", "1"); parentPort.postMessage("up"); parentPort.once("message", () => process.exit(0));`],
   ];
   for (const [what, then] of scenarios) {
-    const worker = new Worker(script(then), { eval: true, workerData: { seeds: [node.me().address, "127.0.0.1:1"], joinTimeout: "10m" } });
+    const worker = new Worker(script(then), { eval: true, workerData: { ...NODE_OPTIONS, name: "worker", seeds: [node.me().address, "127.0.0.1:1"], joinTimeout: "10m" } });
     await once(worker, "message");
     await until(() => node.presence.exists("of the worker"));
     worker.postMessage("end");
     if (what !== "calls process.exit") await worker.terminate();
     await until(async () => !(await node.presence.exists("of the worker")));
+    await waitUntilAlone(node);
   }
 });
 
 test("a node that is still starting does not outlive its thread", async () => {
-  const port = await freePorts(1);
+  const [port] = await freePorts(1);
   const script = `
     const { parentPort, workerData } = require("node:worker_threads");
     require("headcount").Node.start(workerData);
@@ -109,9 +93,9 @@ test("a node that is still starting does not outlive its thread", async () => {
   const options = { name: "unborn", listen: `127.0.0.1:${port}`, seeds: ["127.0.0.1:1"], requireJoin: true, joinTimeout: "10m" };
   const worker = new Worker(script, { eval: true, workerData: options });
   await once(worker, "message");
-  await until(() => isTaken(port));
+  await until(() => isListening(port));
   await worker.terminate();
-  await until(async () => !(await isTaken(port)));
+  await until(async () => !(await isListening(port)));
 });
 
 test("copies of the package in one process do not interfere", async () => {
@@ -120,7 +104,7 @@ test("copies of the package in one process do not interfere", async () => {
     return require("headcount");
   };
   const nodes = [];
-  for (const copy of [reload(), reload(), reload()]) nodes.push(await copy.Node.start({ listen: "127.0.0.1:0", seeds: [node.me().address] }));
+  for (const copy of [reload(), reload(), reload()]) nodes.push(await copy.Node.start({ ...NODE_OPTIONS, seeds: [node.me().address] }));
   const received = nodes.map(() => []);
   const subscriptions = [];
   for (const [index, { presence }] of nodes.entries()) subscriptions.push(await presence.subscribe("news", (news) => received[index].push(news)));
@@ -132,13 +116,13 @@ test("copies of the package in one process do not interfere", async () => {
   const presence = new HeadcountPresence(nodes[1]);
   await presence.set("by another copy", "1");
   assert.equal(await nodes[1].presence.get("by another copy"), "1");
-  for (const each of nodes) await each.leave();
+  await Promise.all(nodes.map((each) => each.leave()));
 });
 
 test("a second installation works, but its nodes are rejected by the first", async () => {
   for (const part of ["dist", "native", "package.json"]) fs.cpSync(path.join(packageRoot, part), path.join(directory, "node_modules/headcount", part), { recursive: true });
   const other = createRequire(path.join(directory, "x.js"))("headcount");
-  const theirs = await other.Node.start({ name: "other", listen: "127.0.0.1:0", seeds: [node.me().address] });
+  const theirs = await other.Node.start({ ...NODE_OPTIONS, name: "other", seeds: [node.me().address] });
   await theirs.ready();
   await theirs.presence.set("from the other", "1");
   await until(() => node.presence.get("from the other"));

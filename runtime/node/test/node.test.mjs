@@ -6,18 +6,17 @@ import { Worker } from "node:worker_threads";
 
 import { Node } from "headcount";
 
-import { until } from "./processes.mjs";
+import { startNode } from "./nodes.mjs";
+import { HUNG_MS, until } from "./processes.mjs";
+import { nextWarning } from "./warnings.mjs";
 
 let a, b;
 before(async () => {
-  a = await Node.start({ name: "a", listen: "127.0.0.1:0", detectionTime: "1s" });
-  b = await Node.start({ name: "b", listen: "127.0.0.1:0", detectionTime: "1s", seeds: [a.me().address] });
-  await b.ready();
+  a = await startNode({ name: "a" });
+  b = await startNode({ name: "b" }, [a]);
 });
-after(async () => {
-  await b.leave();
-  await a.leave();
-});
+// Leaving would wait for the node that a test has killed.
+after(() => [a, b].forEach((node) => node.kill()));
 
 const code = (expected) => (error) => error.code === expected && error instanceof Error;
 
@@ -40,7 +39,7 @@ test("writes on one node are readable on another", async () => {
   assert.equal(await there.get("name"), "Zoë ☂");
   assert.equal(await there.get("nothing"), null);
   assert.equal(await there.lpop("queue"), "one");
-  assert.deepEqual(await there.brpop(["none", "queue"], 1), ["queue", "two"]);
+  assert.deepEqual(await there.brpop(["none", "queue"], HUNG_MS / 1000), ["queue", "two"]);
   assert.equal(await there.brpop("queue", 0.05), null);
 });
 
@@ -58,7 +57,7 @@ test("binary and string values round-trip unchanged", async () => {
 test("atomic commands return unique results across nodes", async () => {
   const sums = await Promise.all([a, b, a, b].map(({ presence }) => presence.atomic().incr("ticket")));
   assert.deepEqual(sums.sort(), [1, 2, 3, 4]);
-  const won = await Promise.all([a, b].map(({ presence }) => presence.setNx("seat", "taken", 60)));
+  const won = await Promise.all([a, b].map(({ presence }) => presence.setNx("seat", "taken", 600)));
   assert.deepEqual(won.sort(), [false, true]);
   assert.equal(await a.presence.compareAndSet("seat", "taken", null), true);
   assert.equal(await a.presence.compareAndSet("seat", "taken", "mine"), false);
@@ -102,9 +101,9 @@ test("nodes send requests to each other", async () => {
   for (const node of [a, b]) ends.push(await node.serve("size", (value, from) => ({ from, length: value.length })));
   assert.deepEqual(await a.ask("b", "size", "arena"), { from: "a", length: 5 });
   assert.deepEqual({ ...(await b.askAll("size", [1, 2])) }, { a: { reply: { from: "b", length: 2 } }, b: { reply: { from: "b", length: 2 } } });
-  const warned = new Promise((resolve) => process.once("warning", resolve));
+  const warned = nextWarning(/length/);
   await assert.rejects(a.ask("b", "size"), code("UNKNOWN"));
-  assert.match((await warned).message, /length/);
+  await warned;
   ends.forEach((serving) => serving.end());
   await assert.rejects(a.ask("nobody", "size"), /no node named "nobody"/);
   await until(() => a.ask("b", "size", "").then(() => false, code("NOTSENT")));
@@ -132,7 +131,7 @@ test("sockets of a custom protocol join cluster-wide rooms", async () => {
 
 test("64-bit counters are exact on every kind of handle", async () => {
   const [here, above] = [a.presence, 2n ** 53n];
-  for (const presence of [here, here.owned(), here.atomic(), here.raw(), here.acknowledged(1, 10_000)]) {
+  for (const presence of [here, here.owned(), here.atomic(), here.raw(), here.acknowledged(1, HUNG_MS)]) {
     assert.equal(await presence.incrbyBigInt("exact", above), above);
     assert.equal(await presence.incrbyBigInt("exact", 1n), above + 1n);
     assert.equal(await here.get("exact"), String(above + 1n));
@@ -178,30 +177,31 @@ test("an invalid call fails with a code and a message", async () => {
 });
 
 test("a killed node is reported as down, and its ephemeral entries are removed", async () => {
-  const c = await Node.start({ name: "c", listen: "127.0.0.1:0", detectionTime: "1s", seeds: [a.me().address] });
-  await c.ready();
   const states = [];
   a.on("member", ({ name, state }) => name === "c" && states.push(state));
+  const c = await startNode({ name: "c" }, [a]);
   await c.presence.owned().sadd("online", "cat");
   await until(() => a.presence.sismember("online", "cat"));
   c.kill();
   await until(async () => !(await a.presence.sismember("online", "cat")));
-  await until(() => states.length > 0);
-  assert.deepEqual(states, ["down"]);
+  await until(() => states.length > 1);
+  assert.deepEqual(states, ["up", "down"]);
   assert.equal(a.stats().presence.subscriptions, 0);
 });
 
-test("a node stays up while its event loop is blocked", async () => {
+test("a node stays up while its event loop is blocked", async (context) => {
+  const observer = await startNode({ name: "observer", detectionTime: "3s" });
+  context.after(() => observer.kill());
   const script = `
     const { Node } = require("headcount");
-    Node.start({ name: "busy", listen: "127.0.0.1:0", detectionTime: "1s", seeds: ["${a.me().address}"] }).then(async (node) => {
+    Node.start({ name: "busy", listen: "127.0.0.1:0", detectionTime: "3s", seeds: ["${observer.me().address}"] }).then(async (node) => {
       await node.ready();
       await node.presence.owned().set("busy", "yes");
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4000);
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5000);
       await node.leave();
     });`;
   const states = [];
-  a.on("member", ({ name, state }) => name === "busy" && states.push(state));
+  observer.on("member", ({ name, state }) => name === "busy" && states.push(state));
   const worker = new Worker(script, { eval: true });
   await new Promise((resolve, reject) => worker.on("exit", resolve).on("error", reject));
   await until(() => states.includes("gone"));
@@ -225,7 +225,7 @@ test("the process exits after its node leaves, and a throwing callback affects n
       console.log(received.join());
       await node.leave();
     })();`;
-  const result = spawnSync(process.execPath, ["-e", script], { encoding: "utf8", timeout: 20_000 });
+  const result = spawnSync(process.execPath, ["-e", script], { encoding: "utf8", timeout: HUNG_MS });
   assert.equal(result.status, 0, result.stderr);
   assert.deepEqual(result.stdout.trim().split("\n").sort(), ["1,2", "thrown at 1", "thrown at 2"]);
 });

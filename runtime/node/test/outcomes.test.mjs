@@ -2,25 +2,34 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { Node } from "headcount";
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
 import { native } from "../dist/native.js";
+import { startNode } from "./nodes.mjs";
+import { HUNG_MS, pause, start } from "./processes.mjs";
 
 /** Starts two nodes, and waits until the first has replicated a write to the second. */
-async function startPair(context, overrides = {}) {
-  const options = { listen: "127.0.0.1:0", detectionTime: "10s", ...overrides };
-  const node = await Node.start({ ...options, name: "node" });
-  const peer = await Node.start({ ...options, name: "peer", seeds: [node.me().address] });
+async function startPair(context) {
+  const node = await startNode({ name: "node" });
+  const peer = await startNode({ name: "peer" }, [node]);
   context.after(() => [node, peer].forEach((each) => each.kill()));
-  await peer.ready();
-  await node.presence.acknowledged(1, 30_000).set("linked", "yes");
+  await node.presence.acknowledged(1, HUNG_MS).set("linked", "yes");
   return { node, peer };
 }
 
+/** Like `startPair`, but the peer is a child process. Unlike a killed peer, a paused one stays up without replying. */
+async function startPausablePair(context, options = {}) {
+  const node = await startNode({ ...options, name: "node" });
+  context.after(() => node.kill());
+  const { child } = await start("peer.mjs", { ...options, name: "peer", seeds: [node.me().address] });
+  context.after(() => child.kill("SIGKILL"));
+  await node.presence.acknowledged(1, HUNG_MS).set("linked", "yes");
+  return { node, child };
+}
+
 test("a write that is not acknowledged in time is applied, and its outcome is unconfirmed", async (context) => {
-  const { node, peer } = await startPair(context);
-  peer.kill();
+  const { node, child } = await startPausablePair(context);
+  await pause(child);
   for (const timeout of [0, 50]) {
     await assert.rejects(node.presence.acknowledged(1, timeout).set("key", timeout), { code: "ERR", outcome: "unconfirmed" });
     assert.equal(await node.presence.get("key"), String(timeout));
@@ -53,10 +62,10 @@ test("a reply that is not valid JSON is an error for its node alone", async (con
 });
 
 test("the Colyseus driver keeps a room whose listing is unconfirmed", async (context) => {
-  const { node, peer } = await startPair(context);
+  const { node, child } = await startPausablePair(context);
   const driver = new HeadcountDriver(new HeadcountPresence(node));
   await driver.boot();
-  peer.kill();
+  await pause(child);
   assert.equal(await driver.persist({ name: "game", roomId: "room" }, true), true);
   assert.equal(await driver.has("room"), true);
   await driver.shutdown();
@@ -64,13 +73,16 @@ test("the Colyseus driver keeps a room whose listing is unconfirmed", async (con
 
 test("the outcome of an atomic command is unknown if its home node crashes", async (context) => {
   // Without a majority, the remaining node cannot take over and execute the commands again.
-  const { node, peer } = await startPair(context, { homeRequires: "majority", limits: { homeWait: "2s" } });
+  const { node, child } = await startPausablePair(context, { homeRequires: "majority", limits: { homeWait: "2s" } });
   // About half of the keys have their home on the peer.
   const increment = () => Array.from({ length: 64 }, (_, index) => node.presence.homed().incr(`count:${index}`));
   await Promise.allSettled(increment());
-  const pending = increment();
-  peer.kill();
-  const errors = (await Promise.allSettled([...pending, ...increment()])).flatMap(({ reason }) => reason ?? []);
+  await pause(child);
+  const pending = Promise.allSettled(increment());
+  // The node has sent the commands by the time that a later write has timed out.
+  await assert.rejects(node.presence.acknowledged(1, 50).set("later", "yes"), { outcome: "unconfirmed" });
+  child.kill("SIGKILL");
+  const errors = (await pending).flatMap(({ reason }) => reason ?? []);
   assert.ok(errors.some(({ code, outcome }) => code === "ERR" && outcome === "unknown"), [...new Set(errors.map(String))].join("\n"));
 });
 

@@ -1,29 +1,44 @@
 // The package as a user installs it: in an empty directory, without a Rust toolchain.
 import assert from "node:assert/strict";
 import { spawn, spawnSync } from "node:child_process";
-import { once } from "node:events";
 import fs from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { after, test } from "node:test";
 import { fileURLToPath } from "node:url";
 
+import { HUNG_MS, exited, until } from "./processes.mjs";
+
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
 after(() => fs.rmSync(directory, { recursive: true }));
 
 function run(program, ...args) {
-  const result = spawnSync(program, args, { cwd: directory, encoding: "utf8", timeout: 60_000, env: { ...process.env, NODE_PATH: "", NODE_TEST_CONTEXT: undefined } });
+  const result = spawnSync(program, args, { cwd: directory, encoding: "utf8", timeout: HUNG_MS, env: { ...process.env, NODE_PATH: "", NODE_TEST_CONTEXT: undefined } });
   assert.equal(result.status, 0, `${program} ${args.join(" ")}\n${result.stdout}${result.stderr}`);
   return result.stdout;
 }
 
-test("the manual's examples work with the installed package", async () => {
+test("the manual's examples work with the installed package", async (context) => {
   const here = path.dirname(fileURLToPath(import.meta.url));
   const archives = path.join(here, "../..");
   const archive = fs.readdirSync(archives).find((name) => name.endsWith(".tgz"));
   fs.writeFileSync(path.join(directory, "package.json"), "{}");
-  run("npm", "install", "--no-audit", "--no-fund", "--omit=peer", path.join(archives, archive));
+  run("npm", "install", "--offline", "--no-audit", "--no-fund", "--omit=peer", path.join(archives, archive));
   const manual = fs.readFileSync(path.join(here, "node.md"), "utf8");
+
+  const [server] = /\/\/ server\.mjs\n.*?(?=```)/s.exec(manual);
+  // The example handles SIGINT only after it has printed its line, so a further line says when it can be stopped.
+  fs.writeFileSync(path.join(directory, "server.mjs"), `${server}console.log("stoppable");`);
+  const start = () => {
+    const child = spawn("node", ["server.mjs"], { cwd: directory, stdio: ["ignore", "pipe", "inherit"] });
+    context.after(() => child.kill("SIGKILL"));
+    let output = "";
+    child.stdout.on("data", (text) => (output += text));
+    return { child, ready: () => until(() => output.includes("stoppable")).then(() => output) };
+  };
+  // The first server waits ten seconds for a seed, so the other examples run meanwhile.
+  const predecessor = start();
+
   const [, script] = /```js\n(.*?)```/s.exec(manual);
   fs.writeFileSync(path.join(directory, "first.mjs"), script);
   const [, expected] = /```text\n(.*?)```/s.exec(manual);
@@ -37,17 +52,11 @@ test("the manual's examples work with the installed package", async () => {
   fs.writeFileSync(path.join(directory, "lobby.test.mjs"), lobby);
   assert.match(run("node", "--test", "lobby.test.mjs"), /pass 1/);
 
-  const [server] = /\/\/ server\.mjs\n.*?(?=```)/s.exec(manual);
-  fs.writeFileSync(path.join(directory, "server.mjs"), server);
-  const start = async () => {
-    const child = spawn("node", ["server.mjs"], { cwd: directory, stdio: ["ignore", "pipe", "inherit"] });
-    const [line] = await once(child.stdout, "data");
-    return { child, line: String(line) };
-  };
-  const [predecessor, successor] = [await start(), await start()];
-  assert.match(successor.line, / is ready: synchronised/);
+  await predecessor.ready();
+  const successor = start();
+  assert.match(await successor.ready(), / is ready: synchronised/);
   for (const { child } of [predecessor, successor]) {
     child.kill("SIGINT");
-    assert.deepEqual(await once(child, "exit"), [0, null]);
+    assert.deepEqual(await exited(child), [0, null]);
   }
 });

@@ -4,19 +4,13 @@ import fs from "node:fs";
 import { after, before, test } from "node:test";
 import { inspect } from "node:util";
 
-import { Node } from "headcount";
-
+import { startNode } from "./nodes.mjs";
 import { until } from "./processes.mjs";
 
 let a, b;
-async function join(name) {
-  const node = await Node.start({ name, listen: "127.0.0.1:0", seeds: [a.me().address] });
-  await node.ready();
-  return node;
-}
 before(async () => {
-  a = await Node.start({ name: "a", listen: "127.0.0.1:0" });
-  b = await join("b");
+  a = await startNode({ name: "a" });
+  b = await startNode({ name: "b" }, [a]);
 });
 after(async () => {
   await b.leave();
@@ -78,7 +72,7 @@ test("a lock has one holder, and the next one waits for its release", async () =
 });
 
 test("sockets, sessions and locks can tell that their node has left", async () => {
-  const c = await join("c");
+  const c = await startNode({ name: "c" }, [a]);
   const rooms = await c.rooms("/");
   const connect = (id) => new Promise((resolve) => {
     const socket = rooms.connect(id, { packet: () => {}, end: (...args) => resolve(...args, socket.disconnectReason) });

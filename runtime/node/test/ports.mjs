@@ -1,15 +1,31 @@
 // Ports on loopback.
+import { randomInt } from "node:crypto";
+import dgram from "node:dgram";
 import { once } from "node:events";
 import net from "node:net";
 
-/** Returns ports that are currently free. */
+/** These are below the ephemeral range, so the system never gives one to a connection or to a listener on port 0. */
+const BLOCKS = { firstPort: 10_000, size: 16, count: 600 };
+
+/**
+ * Returns consecutive ports that are free for TCP and UDP. The port before them stays bound until this process exits,
+ * which reserves them against other calls and other test processes.
+ */
 export async function freePorts(count) {
-  const servers = Array.from({ length: count }, () => net.createServer().listen(0, "127.0.0.1"));
-  await Promise.all(servers.map((server) => once(server, "listening")));
-  const ports = servers.map((server) => server.address().port);
-  await Promise.all(servers.map((server) => once(server.close(), "close")));
-  return ports;
+  if (count >= BLOCKS.size) throw new RangeError(`at most ${BLOCKS.size - 1} ports can be reserved at once`);
+  for (let attempt = 0; attempt < BLOCKS.count; attempt++) {
+    const guard = BLOCKS.firstPort + randomInt(BLOCKS.count) * BLOCKS.size;
+    const ports = Array.from({ length: count }, (_, index) => guard + 1 + index);
+    if (!(await binds(net.createServer().listen(guard, "127.0.0.1").unref()))) continue;
+    const probes = ports.flatMap((port) => [net.createServer().listen(port, "127.0.0.1"), dgram.createSocket("udp4").bind(port, "127.0.0.1")]);
+    const bound = await Promise.all(probes.map(binds));
+    await Promise.all(probes.map((probe) => once(probe.close(), "close")));
+    if (bound.every(Boolean)) return ports;
+  }
+  throw new Error("found no free ports");
 }
+
+const binds = (socket) => once(socket, "listening").then(() => true, () => false);
 
 export function isListening(port) {
   return new Promise((resolve) => {

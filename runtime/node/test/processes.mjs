@@ -1,8 +1,15 @@
 // Child processes that tests start and send commands to.
 import assert from "node:assert/strict";
-import { fork } from "node:child_process";
+import { execFileSync, fork } from "node:child_process";
 import { once } from "node:events";
+import fs from "node:fs";
 import { fileURLToPath } from "node:url";
+
+/** The milliseconds after which something that must happen counts as hung. */
+export const HUNG_MS = 120_000;
+
+/** The options of a test that waits for events. It outlasts `until`, whose failure names the condition. */
+export const TIMEOUT = { timeout: HUNG_MS + 60_000 };
 
 const started = [];
 
@@ -29,9 +36,23 @@ export async function start(script, options) {
   return { child, ask, ...info };
 }
 
-/** Polls a condition until it holds. Fails after two minutes. */
+/** Resolves with a child's exit code and signal, even if it has already exited. */
+export async function exited(child) {
+  return child.exitCode === null && child.signalCode === null ? once(child, "exit") : [child.exitCode, child.signalCode];
+}
+
+/** Pauses a child, and waits until the signal has taken effect. */
+export async function pause(child) {
+  const state = () => process.platform === "linux"
+    ? fs.readFileSync(`/proc/${child.pid}/stat`, "utf8").split(") ").at(-1)
+    : execFileSync("ps", ["-o", "state=", "-p", String(child.pid)], { encoding: "utf8" });
+  child.kill("SIGSTOP");
+  await until(() => state().startsWith("T"));
+}
+
+/** Polls a condition until it holds. */
 export async function until(holds) {
-  const deadline = performance.now() + 120_000;
+  const deadline = performance.now() + HUNG_MS;
   while (!(await holds())) {
     assert(performance.now() < deadline, `timed out waiting until ${holds}`);
     await new Promise((resolve) => setTimeout(resolve, 10));

@@ -1,16 +1,15 @@
 // Runs the same checks of the Colyseus Presence interface against Redis and headcount.
 import assert from "node:assert/strict";
-import { spawn, spawnSync } from "node:child_process";
-import { after, test } from "node:test";
+import { test } from "node:test";
 
 import { LocalPresence } from "@colyseus/core";
 import { RedisPresence } from "@colyseus/redis-presence";
 import { Node } from "headcount";
 import { HeadcountPresence } from "headcount/colyseus";
 
-import { until } from "../processes.mjs";
+import { TIMEOUT, until } from "../processes.mjs";
+import { skip, startRedis } from "../redis.mjs";
 import { OTHER_METHODS, STEPS, checkCommands, checkPubSub } from "./interface.mjs";
-import { freePorts, isListening } from "../ports.mjs";
 
 test("the steps cover the interface", () => {
   const methods = Object.getOwnPropertyNames(LocalPresence.prototype).filter((name) => name !== "constructor");
@@ -19,11 +18,11 @@ test("the steps cover the interface", () => {
   assert.equal(methods.length, 33);
 });
 
-test("HeadcountPresence conforms", { timeout: 30_000 }, async () => {
+test("HeadcountPresence conforms", TIMEOUT, async (t) => {
   const presence = new HeadcountPresence({ listen: "127.0.0.1:0" });
+  t.after(() => presence.shutdown());
   await checkCommands(presence);
   await checkPubSub(presence);
-  await presence.shutdown();
 });
 
 test("shutting down a presence ends its subscriptions but not the application's node", async () => {
@@ -41,16 +40,12 @@ test("shutting down a presence ends its subscriptions but not the application's 
   await node.leave();
 });
 
-const hasRedis = spawnSync("redis-server", ["--version"]).status === 0;
-
-test("RedisPresence conforms", { timeout: 30_000, skip: hasRedis ? false : "redis-server is not installed" }, async () => {
-  const [port] = await freePorts(1);
-  const redis = spawn("redis-server", ["--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"], { stdio: "ignore" });
-  after(() => redis.kill());
-  await until(() => isListening(port));
-  const presence = new RedisPresence(port);
+test("RedisPresence conforms", { ...TIMEOUT, skip }, async (t) => {
+  const redis = await startRedis();
+  t.after(redis.end);
+  const presence = new RedisPresence(redis.port);
   // Otherwise it would keep reconnecting after a failed test.
-  after(() => presence.shutdown());
+  t.after(() => presence.shutdown());
   await checkCommands(presence);
   await checkPubSub(presence);
 });

@@ -1,17 +1,19 @@
 // Room listings, which must behave as in Colyseus' own drivers.
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { after, beforeEach, test } from "node:test";
+import timers from "node:timers/promises";
 
 import { initializeRoomCache } from "@colyseus/core";
 import { Node } from "headcount";
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
-import { until } from "../processes.mjs";
+import { startNode, waitUntilAlone } from "../nodes.mjs";
+import { HUNG_MS, until } from "../processes.mjs";
+import { nextWarning } from "../warnings.mjs";
 
 const ROOMS = "headcount:colyseus:rooms";
 
-const node = await Node.start({ listen: "127.0.0.1:0" });
+const node = await startNode();
 const [driver, other] = [1, 2].map(() => new HeadcountDriver(new HeadcountPresence(node)));
 const listing = (overrides = {}) => initializeRoomCache({ name: "game", roomId: "room", processId: "one", ...overrides });
 
@@ -34,7 +36,10 @@ test("a room cannot be inserted again while it is listed", async () => {
   assert.equal(await other.insert(listing({ processId: "two" })), true);
 });
 
-test("only one of two concurrent inserts of a room succeeds", async () => {
+test("only one of two concurrent inserts of a room succeeds", async (t) => {
+  // By design, both succeed if their claims time out, so extend that timer. It is the only unreferenced one here.
+  const { setTimeout } = timers;
+  t.mock.method(timers, "setTimeout", (delay, value, options) => setTimeout(options?.ref === false ? HUNG_MS : delay, value, options));
   const outcomes = await Promise.all([driver, other].map((driver, n) => driver.insert(listing({ processId: `${n}` }))));
   assert.deepEqual([...outcomes].sort(), [false, true]);
   assert.equal((await driver.findOne({ roomId: "room" })).processId, `${outcomes.indexOf(true)}`);
@@ -153,17 +158,17 @@ test("queries agree with a scan of all rooms, on more fields than are indexed", 
 });
 
 test("an invalid listing is ignored with a warning", async () => {
-  const warned = once(process, "warning");
+  const warned = nextWarning(/ignoring the field garbled/);
   await driver.persist(listing(), true);
   await node.presence.hset(ROOMS, "garbled", "{");
   assert.equal((await driver.query({})).length, 1);
-  assert.match((await warned)[0].message, /ignoring the field garbled/);
+  await warned;
   await node.presence.hdel(ROOMS, "garbled");
 });
 
 /** Starts a second node with a driver. */
 async function peer(t) {
-  const peerNode = await Node.start({ listen: "127.0.0.1:0", seeds: [node.me().address] });
+  const peerNode = await startNode({}, [node]);
   const peerDriver = new HeadcountDriver(new HeadcountPresence(peerNode));
   t.after(async () => (await peerDriver.shutdown(), peerNode.kill()));
   await peerDriver.boot();
@@ -181,6 +186,7 @@ test("a room id can be used again as soon as its process has crashed", async (t)
   }
   await peerDriver.shutdown();
   peerNode.kill();
+  await waitUntilAlone(node);
   await until(async () => (await driver.query({})).length === 0);
   for (const roomId of roomIds) {
     // Otherwise the claim would time out, which also counts as success.

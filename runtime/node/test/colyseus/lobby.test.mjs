@@ -3,13 +3,13 @@ import assert from "node:assert/strict";
 import { after, test } from "node:test";
 
 import { LobbyRoom, initializeRoomCache, matchMaker, subscribeLobby } from "@colyseus/core";
-import { Node } from "headcount";
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
+import { startNode, waitUntilAlone } from "../nodes.mjs";
 import { until } from "../processes.mjs";
 
 // The tests kill their nodes, because leaving would wait for a crashed peer.
-const node = await Node.start({ listen: "127.0.0.1:0" });
+const node = await startNode();
 const presence = new HeadcountPresence(node);
 const driver = new HeadcountDriver(presence);
 await matchMaker.setup(presence, driver);
@@ -23,9 +23,13 @@ after(async () => {
 
 /** Starts a process's presence and driver with one room, and a lobby here that offers it. */
 async function lobbyWith(t, roomId) {
-  const peer = new HeadcountPresence(Node.start({ listen: "127.0.0.1:0", seeds: [node.me().address] }));
+  const peer = new HeadcountPresence(startNode({}, [node]));
   const peerDriver = new HeadcountDriver(peer);
-  t.after(async () => (await peerDriver.shutdown(), (await peer.node).kill()));
+  t.after(async () => {
+    await peerDriver.shutdown();
+    (await peer.node).kill();
+    await waitUntilAlone(node);
+  });
   await peer.hset("roomcount", roomId, "1,0");
   await peerDriver.insert(initializeRoomCache({ name: "game", roomId, processId: roomId }));
   await until(() => driver.has(roomId));

@@ -1,15 +1,24 @@
 // Runs the manual's Colyseus examples. The games run in two processes, with players connecting to both.
 import assert from "node:assert/strict";
-import { execFileSync, spawn } from "node:child_process";
-import { once } from "node:events";
+import { execFileSync, spawn, spawnSync } from "node:child_process";
 import fs from "node:fs";
 import { after, test } from "node:test";
 import { fileURLToPath } from "node:url";
 
 import { Client } from "@colyseus/sdk";
 
-import { until } from "../processes.mjs";
+import { HUNG_MS, TIMEOUT, exited, until } from "../processes.mjs";
 import { freePorts, isListening } from "../ports.mjs";
+
+// Colyseus creates a second room if the first takes half a second, or if a process does not reply for two.
+process.env.COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME = "6";
+process.env.COLYSEUS_PRESENCE_SHORT_TIMEOUT = "60000";
+
+/** Returns the number of Colyseus processes that the node at this port knows, as the CLI prints it. */
+function countProcesses(port) {
+  const cli = fileURLToPath(new URL("../../bin/headcount.js", import.meta.url));
+  return spawnSync(process.execPath, [cli, "ask", `127.0.0.1:${port}`, "HLEN", "roomcount"], { encoding: "utf8" }).stdout;
+}
 
 /** Saves the first match of `pattern` in a page of the manual as a script, and returns its path. */
 function saveExample(page, pattern, name) {
@@ -24,7 +33,7 @@ for (const [page, pattern, expected] of [
   ["node.md", /## Colyseus\n.*?```js\n(.*?)```/s, /\d+ has game 1, on the map desert/],
   ["one-address.md", /```js\n(.*?)```/s, /(\d+ has a player from 127\.0\.0\.1\n.*){4}/s],
 ]) {
-  test(`${page}: players on two processes join the same room`, { timeout: 60_000 }, async () => {
+  test(`${page}: players on two processes join the same room`, TIMEOUT, async () => {
     const game = saveExample(page, pattern, page.replace(".md", "-example.mjs"));
     const [a, b] = await freePorts(2);
     let output = "";
@@ -35,6 +44,9 @@ for (const [page, pattern, expected] of [
       return child;
     });
     for (const port of [a, b]) await until(() => isListening(port));
+    // Processes that start at the same time may each start alone, and find each other later.
+    const firstNode = Number(/const ports = "127\.0\.0\.1:(\d+)/.exec(fs.readFileSync(game, "utf8"))[1]);
+    for (const port of [firstNode, firstNode + 1]) await until(() => /\b2\n$/.test(countProcesses(port)));
 
     const join = (port, map) => new Client(`http://127.0.0.1:${port}`).joinOrCreate("game", { map });
     const rooms = await Promise.all([a, b, a, b].map((port) => join(port, "desert")));
@@ -42,14 +54,11 @@ for (const [page, pattern, expected] of [
     await until(() => expected.test(output));
 
     for (const child of processes) child.kill("SIGTERM");
-    for (const child of processes) {
-      if (child.exitCode === null) await once(child, "exit");
-      assert.equal(child.exitCode, 0, output);
-    }
+    for (const child of processes) assert.deepEqual(await exited(child), [0, null], output);
   });
 }
 
 test("the manual's Redis client shares the presence's data", () => {
   const script = saveExample("node.md", /(\/\/ scores\.mjs.*?)```/s, "scores.mjs");
-  assert.equal(execFileSync(process.execPath, [script], { encoding: "utf8", timeout: 60_000 }), "alice has 10\n");
+  assert.equal(execFileSync(process.execPath, [script], { encoding: "utf8", timeout: HUNG_MS }), "alice has 10\n");
 });

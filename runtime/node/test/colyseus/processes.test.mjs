@@ -1,9 +1,12 @@
 // Three Colyseus processes that share their rooms, with both versions of Colyseus.
 import assert from "node:assert/strict";
-import { once } from "node:events";
+import fs from "node:fs";
+import os from "node:os";
+import path from "node:path";
 import { after, test } from "node:test";
 
-import { stopAll, start, until } from "../processes.mjs";
+import { NODE_OPTIONS } from "../nodes.mjs";
+import { TIMEOUT, exited, stopAll, start, until } from "../processes.mjs";
 
 after(stopAll);
 
@@ -12,16 +15,20 @@ after(stopAll);
 process.env.COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME = "12";
 // No client consumes its seat reservation here, and shutdown waits for reservations to expire.
 process.env.COLYSEUS_SEAT_RESERVATION_TIME = "2";
+/** In milliseconds. Colyseus takes a process for dead if it does not reply in time (default 2,000). */
+const SLOW_REPLIES = { COLYSEUS_PRESENCE_SHORT_TIMEOUT: "6000" };
 
 for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
-  const server = (name, seeds) => start("colyseus/server.mjs", { version, name, listen: "127.0.0.1:0", seeds, detectionTime: "1s" });
+  const server = (name, seeds, env) => start("colyseus/server.mjs", { ...NODE_OPTIONS, version, name, seeds, env });
   const startCluster = async () => {
-    const a = await server("a", []);
-    return [a, await server("b", [a.address]), await server("c", [a.address])];
+    const a = await server("a", [], SLOW_REPLIES);
+    const all = [a, ...(await Promise.all(["b", "c"].map((name) => server(name, [a.address], SLOW_REPLIES))))];
+    for (const one of all) await until(async () => (await one.ask("processes")).length === all.length);
+    return all;
   };
   const join = (servers, map) => Promise.all(servers.map((server) => server.ask("joinOrCreate", map)));
 
-  test(`${version}: rooms are created once, callable from all processes and removed with their process`, { timeout: 150_000 }, async () => {
+  test(`${version}: rooms are created once, callable from all processes and removed with their process`, TIMEOUT, async () => {
     const all = await startCluster();
     for (const map of ["desert", "forest", "sea"]) {
       assert.equal(new Set(await join(all, map)).size, 1, `${map}: racing processes make one room`);
@@ -54,19 +61,24 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     await leaving.ask("end");
     assert.deepEqual(await last.ask("processes"), [last.processId]);
     assert.ok((await last.ask("rooms", {})).every((room) => room.processId === last.processId));
-    await once(leaving.child, "exit");
-    assert.equal(leaving.child.exitCode, 0, "the process exits after shutdown");
+    assert.deepEqual(await exited(leaving.child), [0, null], "the process exits after shutdown");
     last.child.kill("SIGKILL");
   });
 
-  test(`${version}: a stalled process lists its rooms again`, { timeout: 60_000 }, async () => {
+  test(`${version}: a stalled process lists its rooms again`, TIMEOUT, async (t) => {
     const a = await server("a", []);
     const room = await a.ask("joinOrCreate", "desert");
     const b = await server("b", [a.address]);
-    const stalled = a.ask("stall", 6_000);
+    const directory = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
+    t.after(() => fs.rmSync(directory, { recursive: true }));
+    const marker = path.join(directory, "stalled");
+    await until(async () => (await b.ask("rooms", {})).length === 1);
+    const stalled = a.ask("stall", marker);
+    await until(() => fs.existsSync(marker));
     // b's request to a times out, so b removes the room's listing.
     const another = await b.ask("joinOrCreate", "desert");
     assert.notEqual(another, room);
+    fs.rmSync(marker);
     await stalled;
     for (const server of [a, b]) {
       await until(async () => (await server.ask("rooms", {})).some(({ roomId }) => roomId === room));

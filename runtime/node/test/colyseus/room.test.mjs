@@ -10,6 +10,9 @@ import { checkCommands, checkPubSub } from "./interface.mjs";
 /** Exceeds the size limits of topics, keys and fields. */
 const LONG = "x".repeat(100_000);
 
+// In seconds. No client consumes its seat reservation here, and the process runs until reservations have expired.
+process.env.COLYSEUS_SEAT_RESERVATION_TIME = "1";
+
 const warnings = [];
 process.on("warning", ({ name, message }) => name === "HeadcountWarning" && warnings.push(message));
 
@@ -85,10 +88,13 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     }
   });
 
-  test(`${version}: matchmaking works with a filter value that exceeds all size limits`, async () => {
-    matchMaker.defineRoomType("long", class extends Room {}).filterBy(["map"]);
-    const joined = await Promise.all([1, 2].map(() => matchMaker.joinOrCreate("long", { map: LONG })));
-    const [first, second] = joined.map(({ roomId }) => roomId);
+  test(`${version}: matchmaking works with a filter value that exceeds all size limits`, async (t) => {
+    matchMaker.defineRoomType("long", class extends Room { autoDispose = false; }).filterBy(["map"]);
+    const joining = [1, 2].map(() => matchMaker.joinOrCreate("long", { map: LONG }));
+    // The second request waits 700 ms for the first, and then creates a room. On a slow machine, it must wait longer.
+    const schedule = globalThis.setTimeout;
+    t.mock.method(globalThis, "setTimeout", (callback, delay, ...args) => schedule(delay === 700 ? () => Promise.any(joining).then(callback) : callback, delay, ...args));
+    const [first, second] = (await Promise.all(joining)).map(({ roomId }) => roomId);
     assert.equal(first, second, "this process counts them");
     await matchMaker.getLocalRoomById(first).disconnect();
   });
@@ -150,7 +156,10 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     await presence.unsubscribe("p:late");
   });
 
-  test(`${version}: a request reaches a room that subscribes shortly afterwards`, async () => {
+  test(`${version}: a request reaches a room that subscribes shortly afterwards`, async (t) => {
+    // The retries end after 200 ms, which must not pass on a slow machine.
+    const frozen = Date.now();
+    t.mock.method(Date, "now", () => frozen);
     const request = requestFromIPC(presence, "$late", "players", [], 1_000_000);
     await subscribeIPC(presence, "$late", () => 3);
     assert.equal(await request, 3);

@@ -1,9 +1,13 @@
 // A Colyseus process without a transport, controlled by commands from its parent.
+import fs from "node:fs";
+
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
 import { serveCommands } from "../child.mjs";
+import { HUNG_MS } from "../processes.mjs";
 
-const { version, ...options } = JSON.parse(process.argv[2]);
+const { version, env, ...options } = JSON.parse(process.argv[2]);
+Object.assign(process.env, env);
 const { Room, matchMaker } = await import(version);
 const presence = new HeadcountPresence(options);
 const node = await presence.node;
@@ -24,8 +28,12 @@ const commands = {
   joinOrCreate: async (map) => (await matchMaker.joinOrCreate("game", { map })).roomId,
   rooms: async (conditions) => (await matchMaker.query(conditions)).map(({ roomId, processId, metadata }) => ({ roomId, processId, metadata })),
   call: (roomId, method) => matchMaker.remoteRoomCall(roomId, method, []),
-  /** Blocks the event loop, like a long garbage collection or a VM migration. */
-  stall: (milliseconds) => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, milliseconds),
+  /** Creates a file, and blocks the event loop until it is deleted, like a long garbage collection or a VM migration. */
+  stall(file) {
+    fs.writeFileSync(file, "");
+    const deadline = performance.now() + HUNG_MS;
+    while (fs.existsSync(file) && performance.now() < deadline) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+  },
   processes: async () => Object.keys(await presence.hgetall("roomcount")),
   end: async () => {
     await matchMaker.gracefullyShutdown();

@@ -1,39 +1,47 @@
 // Socket.IO servers in child processes, and their clients.
-import { once } from "node:events";
-
 import { io as connect } from "socket.io-client";
 
-import { start, until } from "../processes.mjs";
+import { NODE_OPTIONS } from "../nodes.mjs";
+import { HUNG_MS, start, until } from "../processes.mjs";
 
 /** Starts a server with the headcount adapter, or with the Redis adapter if `redis` is a port. */
-export const server = (name, seeds, { redis, ...io } = {}) =>
-  start("socketio/server.mjs", { node: { name, listen: "127.0.0.1:0", seeds, detectionTime: "1s" }, redis, io });
+export async function server(name, seeds, { redis, ...io } = {}) {
+  const started = await start("socketio/server.mjs", { node: { ...NODE_OPTIONS, name, seeds }, redis, io });
+  return { ...started, waitForDisconnect: (id) => started.ask("waitForDisconnect", id) };
+}
 
 const clients = [];
 
-export async function client({ port }, namespace = "/", options = {}) {
-  const socket = connect(`http://127.0.0.1:${port}${namespace}`, { transports: ["websocket"], reconnection: false, forceNew: true, ...options });
+export async function client(server, namespace = "/", options = {}) {
+  const defaults = { transports: ["websocket"], reconnection: false, forceNew: true, timeout: HUNG_MS };
+  const socket = connect(`http://127.0.0.1:${server.port}${namespace}`, { ...defaults, ...options });
   clients.push(socket);
+  socket.server = server;
   socket.received = [];
   socket.onAny((...event) => socket.received.push(event));
-  await once(socket, "connect");
+  await connected(socket);
   return socket;
 }
 
-/** Closes a client's transport, as a network failure would. */
+/** Waits until a connecting client is connected. Rejects if it fails to connect. */
+export const connected = (socket) => new Promise((resolve, reject) => socket.once("connect", resolve).once("connect_error", reject));
+
+/** Closes a client's transport, as a network failure would, and waits until every server can restore its session. */
 export async function dropConnection(socket) {
+  const { id } = socket;
   socket.io.engine.close();
   await until(() => !socket.connected);
+  await socket.server.waitForDisconnect(id);
 }
 
 /** Reconnects a client, to the same server or another. */
-export async function reconnect(socket, { port }) {
-  socket.io.uri = `http://127.0.0.1:${port}`;
-  socket.connect();
-  await once(socket, "connect");
+export async function reconnect(socket, server) {
+  socket.server = server;
+  socket.io.uri = `http://127.0.0.1:${server.port}`;
+  await connected(socket.connect());
 }
 
-export const closeAll = () => clients.forEach((socket) => socket.close());
+export const closeAll = () => clients.splice(0).forEach((socket) => socket.close());
 
 export const join = (socket, room) => socket.emitWithAck("join", room);
 

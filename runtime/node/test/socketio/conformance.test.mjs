@@ -1,19 +1,16 @@
 // Runs the same adapter checks against headcount and the Redis adapter.
 import assert from "node:assert/strict";
-import { spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
 
-import { startRedis } from "../../bench/redis.mjs";
-import { stopAll, until } from "../processes.mjs";
+import { HUNG_MS, TIMEOUT, stopAll, until } from "../processes.mjs";
+import { skip, startRedis } from "../redis.mjs";
 import { client, closeAll, join, waitForRoomSize, startThreeServers } from "./cluster.mjs";
 
 after(() => {
   closeAll();
   stopAll();
 });
-
-const hasRedis = spawnSync("redis-server", ["--version"]).status === 0;
 
 function suite(open) {
   let all, ann, bob, cat;
@@ -22,7 +19,7 @@ function suite(open) {
     [ann, bob, cat] = await Promise.all(all.map((one) => client(one)));
   });
 
-  test("a packet reaches each selected client once, on all servers", { timeout: 30_000 }, async () => {
+  test("a packet reaches each selected client once, on all servers", TIMEOUT, async () => {
     await Promise.all([join(ann, "red"), join(bob, "red"), join(cat, "blue"), join(bob, "blue")]);
     await waitForRoomSize(all, "red", 2);
     await waitForRoomSize(all, "blue", 2);
@@ -40,14 +37,14 @@ function suite(open) {
     assert.deepEqual(received(cat), [["all"], ["blue only"], ["both", { n: 2 }]]);
   });
 
-  test("a packet is sent before a subsequent disconnect", { timeout: 30_000 }, async () => {
+  test("a packet is sent before a subsequent disconnect", TIMEOUT, async () => {
     const leaving = await client(all[0]);
     leaving.emit("farewell");
     await once(leaving, "disconnect");
     assert.deepEqual(leaving.received, [["goodbye"]]);
   });
 
-  test("a client that has just joined on another server receives the next packet", { timeout: 30_000 }, async () => {
+  test("a client that has just joined on another server receives the next packet", TIMEOUT, async () => {
     for (let n = 0; n < 20; n++) {
       await join(bob, `room ${n}`);
       await all[0].ask("io", ["to", `room ${n}`], ["emit", "fresh", n]);
@@ -59,14 +56,14 @@ function suite(open) {
     assert.deepEqual(fresh(), Array.from({ length: 21 }, (_, n) => n));
   });
 
-  test("clients and servers acknowledge events", { timeout: 30_000 }, async () => {
+  test("clients and servers acknowledge events", TIMEOUT, async () => {
     for (const one of [ann, bob, cat]) one.on("question", (ack) => ack(one.id));
-    const answers = await all[1].ask("io", ["timeout", 5000], ["emitWithAck", "question"]);
+    const answers = await all[1].ask("io", ["timeout", HUNG_MS], ["emitWithAck", "question"]);
     assert.deepEqual(answers.sort(), [ann.id, bob.id, cat.id].sort());
     assert.deepEqual((await all[0].ask("ask", "this")).sort(), ["b heard this", "c heard this"]);
   });
 
-  test("any server can list, move and disconnect clients", { timeout: 30_000 }, async () => {
+  test("any server can list, move and disconnect clients", TIMEOUT, async () => {
     await all[0].ask("io", ["in", cat.id], ["socketsJoin", "green"]);
     await waitForRoomSize(all, "green", 1);
     assert.deepEqual((await all[1].ask("sockets", "green"))[0].rooms.sort(), ["blue", "green", cat.id].sort());
@@ -81,7 +78,7 @@ function suite(open) {
 
 describe("headcount", () => suite(() => ({})));
 
-describe("@socket.io/redis-adapter", { skip: hasRedis ? false : "redis-server is not installed" }, () => {
+describe("@socket.io/redis-adapter", { skip }, () => {
   let redis;
   suite(async () => {
     redis = await startRedis();

@@ -5,14 +5,14 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
 
-import { Node } from "headcount";
 import { Emitter } from "headcount/socket.io";
 
 import { native } from "../../dist/native.js";
 import { CallQueue } from "../../dist/socketio/call-queue.js";
 import { decode, encode } from "../../dist/socketio/codec.js";
+import { startNode } from "../nodes.mjs";
 import { until } from "../processes.mjs";
-import { client, closeAll } from "./cluster.mjs";
+import { client, closeAll, connected } from "./cluster.mjs";
 import { stopAll, waitForPeers, startServer } from "./servers.mjs";
 
 const TIMEOUT = { timeout: 280_000 };
@@ -27,15 +27,14 @@ before(async () => {
   servers = [a, await startServer("b", [a])];
   await waitForPeers(...servers);
   // A node without a server, so that events and room operations take different routes.
-  relay = await Node.start({ name: "relay", listen: "127.0.0.1:0", seeds: [a.node.me().address] });
-  await relay.ready();
+  relay = await startNode({ name: "relay" }, [a.node]);
   emitter = await connect();
 });
 after(async () => {
   emitter.close();
   closeAll();
-  await relay.leave();
   await stopAll();
+  relay.kill();
 });
 
 /** Connects a client to each server, and waits until the emitter sees them. */
@@ -98,7 +97,8 @@ describe("an emitter", () => {
       for (const { io } of servers) io.of("/other");
       const sockets = await connectClients();
       const others = sockets.map((socket) => socket.io.socket("/other"));
-      await Promise.all(others.map((other) => once(other, "connect")));
+      await Promise.all(others.map(connected));
+      await waitForPeers(...servers.map(({ io }) => io.of("/other")));
       const plain = await (await relay.rooms("/")).connect(`plain ${args}`, { packet() {} });
       const ids = [...sockets.map(({ id }) => id), plain.id];
       for (const { adapter } of servers) await until(async () => (await adapter.allRooms()).has(plain.id));

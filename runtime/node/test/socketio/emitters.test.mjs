@@ -1,14 +1,12 @@
 // Emitters, and malformed messages from other applications.
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { after, before, test } from "node:test";
 
 import { Node } from "headcount";
 import { Emitter } from "headcount/socket.io";
-import { io as connect } from "socket.io-client";
 
 import { freePorts } from "../ports.mjs";
-import { until } from "../processes.mjs";
+import { TIMEOUT, until } from "../processes.mjs";
 import { dropConnection, client, closeAll, reconnect, join } from "./cluster.mjs";
 import { stopAll, waitForPeers, startServer } from "./servers.mjs";
 
@@ -41,7 +39,7 @@ const received = async (socket, event) => {
   return socket.received.filter(([name]) => name === event).map((received) => received.slice(0, -1));
 };
 
-test("an emitter sends binary data and server-side events", { timeout: 30_000 }, async () => {
+test("an emitter sends binary data and server-side events", TIMEOUT, async () => {
   const bytes = Buffer.from([0, 1, 255]);
   assert.equal(await emitter.emit("bytes", bytes, { deep: [new Uint8Array([7])] }), 2);
   for (const socket of sockets) assert.deepEqual(await received(socket, "bytes"), [["bytes", bytes, { deep: [Buffer.from([7])] }]]);
@@ -51,7 +49,7 @@ test("an emitter sends binary data and server-side events", { timeout: 30_000 },
   await assert.rejects(emitter.serverSideEmit("reload", () => {}), /does not support acknowledgements/);
 });
 
-test("numeric room names work across servers in every method", { timeout: 30_000 }, async () => {
+test("numeric room names work across servers in every method", TIMEOUT, async () => {
   const [ann, bob] = sockets;
   await Promise.all(sockets.map((socket) => join(socket, 42)));
   await until(async () => (await emitter.in(42).fetchSockets()).length === 2);
@@ -78,12 +76,12 @@ test("numeric room names work across servers in every method", { timeout: 30_000
   assert.deepEqual([...rooms].sort(), [ann.id, bob.id, "44"].sort());
 });
 
-test("a reserved event name is rejected", { timeout: 30_000 }, async () => {
+test("a reserved event name is rejected", TIMEOUT, async () => {
   await assert.rejects(emitter.emit("disconnect", "bye"), /"disconnect" is reserved/);
   await assert.rejects(emitter.serverSideEmit("connection", {}), /"connection" is reserved/);
 });
 
-test("malformed messages from other applications do not crash a server", { timeout: 30_000 }, async () => {
+test("malformed messages from other applications do not crash a server", TIMEOUT, async () => {
   const { presence } = all[0].node;
   const rooms = await all[0].node.rooms("/");
   const envelope = (type, data) => JSON.stringify(["life", 1, { uid: "nobody", nsp: "/", type, data }]);
@@ -100,10 +98,10 @@ test("malformed messages from other applications do not crash a server", { timeo
   for (const event of ["disconnect", "connect", "newListener"]) await rooms.broadcast(JSON.stringify([event]));
   all[0].io.emit("after all");
   for (const socket of sockets) await received(socket, "after all");
-  assert.ok(warnings.some((warning) => /"disconnect" is reserved/.test(warning)));
+  await until(() => warnings.some((warning) => /"disconnect" is reserved/.test(warning)));
 });
 
-test("unusual room names and recovery offsets do not crash a server", { timeout: 30_000 }, async () => {
+test("unusual room names and recovery offsets do not crash a server", TIMEOUT, async () => {
   const names = ["", "zero\0byte", "long".repeat(1000), null, true, [], {}, { toString: 1, valueOf: 1 }, 0.5, -1, "1e3", "__proto__"];
   const [ann] = sockets;
   for (const name of names) {
@@ -113,9 +111,7 @@ test("unusual room names and recovery offsets do not crash a server", { timeout:
   }
   const sessions = [["x", "y"], ["\0", "a 1,a 2,,, "], ["long".repeat(1000), "life 9e99"], ["x", ""], [7, {}]];
   for (const [pid, offset] of sessions) {
-    const options = { transports: ["websocket"], forceNew: true, auth: { pid, offset } };
-    const back = connect(`http://127.0.0.1:${all[1].port}`, options);
-    await once(back, "connect");
+    const back = await client(all[1], "/", { auth: { pid, offset } });
     assert.equal(back.recovered, false);
     back.close();
   }
@@ -123,10 +119,11 @@ test("unusual room names and recovery offsets do not crash a server", { timeout:
   for (const socket of sockets) await until(() => socket.received.filter(([event]) => event === "still here").length === 2);
 });
 
-test("a reconnecting client receives the emitter's events that it missed", { timeout: 30_000 }, async () => {
+test("a reconnecting client receives the emitter's events that it missed", TIMEOUT, async () => {
   const socket = await client(all[0]);
   await join(socket, "away");
-  await until(async () => (await emitter.to("away").emit("while away", 1)) === 1);
+  await until(async () => (await emitter.to("away").fetchSockets()).length === 1);
+  assert.equal(await emitter.to("away").emit("while away", 1), 1);
   assert.deepEqual(await received(socket, "while away"), [["while away", 1]]);
   await dropConnection(socket);
   await emitter.to("away").emit("while away", 2);
@@ -137,7 +134,7 @@ test("a reconnecting client receives the emitter's events that it missed", { tim
   assert.deepEqual((await received(socket, "while away")).map(([, number]) => number), [1, 2, 3]);
 });
 
-test("an emitter connects to a node that starts later, and an ignored failure does not crash", { timeout: 30_000 }, async () => {
+test("an emitter connects to a node that starts later, and an ignored failure does not crash", TIMEOUT, async () => {
   await assert.rejects(Emitter.connect({}), { code: "BADOPTION" });
   const [port] = await freePorts(1);
   const connecting = Emitter.connect({ nodes: `127.0.0.1:${port}`, cluster: "late" });
@@ -149,6 +146,8 @@ test("an emitter connects to a node that starts later, and an ignored failure do
   await node.leave();
 });
 
-test("a server-side event that is not acknowledged fails with the message of Socket.IO's adapters", { timeout: 30_000 }, async () => {
-  await assert.rejects(all[0].io.serverSideEmitWithAck("unanswered"), { message: "timeout reached: only 0 responses received out of 1" });
+test("a server-side event that is not acknowledged fails with the message of Socket.IO's adapters", TIMEOUT, async () => {
+  const asking = await startServer("asking", [], { requestsTimeout: 50 });
+  await waitForPeers(asking, await startServer("silent", [asking]));
+  await assert.rejects(asking.io.serverSideEmitWithAck("unanswered"), { message: "timeout reached: only 0 responses received out of 1" });
 });

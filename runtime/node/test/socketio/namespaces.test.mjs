@@ -1,20 +1,20 @@
 // Servers that have long node names, share a node, or create namespaces dynamically.
 import assert from "node:assert/strict";
-import { after, test } from "node:test";
+import { afterEach, test } from "node:test";
 
 import { SendBuffer } from "../../dist/socketio/send-buffer.js";
-import { until } from "../processes.mjs";
+import { TIMEOUT, until } from "../processes.mjs";
 import { client, closeAll } from "./cluster.mjs";
 import { stopAll, waitForPeers, startServer, startServerOn } from "./servers.mjs";
 
-after(async () => {
+afterEach(async () => {
   closeAll();
   await stopAll();
 });
 
 const eventsNamed = (socket, name) => socket.received.filter(([event]) => event === name);
 
-test("the first packets in a new namespace reach all servers in order", { timeout: 30_000 }, async () => {
+test("the first packets in a new namespace reach all servers in order", TIMEOUT, async () => {
   const [a] = [await startServer("a")];
   const b = await startServer("b", [a]);
   await waitForPeers(a, b);
@@ -34,7 +34,7 @@ test("the first packets in a new namespace reach all servers in order", { timeou
   }
 });
 
-test("a namespace works across servers after it is cleaned up and recreated", { timeout: 30_000 }, async () => {
+test("a namespace works across servers after it is cleaned up and recreated", TIMEOUT, async () => {
   const options = { cleanupEmptyChildNamespaces: true };
   const one = await startServer("cleaning", [], options);
   const two = await startServer("cleaning-2", [one], options);
@@ -62,7 +62,7 @@ test("the send buffer is bounded, but accepts a single large message", () => {
   assert.deepEqual(buffer.take(), [small]);
 });
 
-test("a namespace with an invalid name serves only local clients", { timeout: 30_000 }, async () => {
+test("a namespace with an invalid name serves only local clients", TIMEOUT, async () => {
   const warnings = [];
   process.on("warning", ({ message }) => warnings.push(message));
   const server = await startServer("alone");
@@ -74,7 +74,7 @@ test("a namespace with an invalid name serves only local clients", { timeout: 30
   await until(() => clients.every((one) => one.received.length === 1));
 });
 
-test("a packet arrives once when nodes have long names", { timeout: 30_000 }, async () => {
+test("a packet arrives once when nodes have long names", TIMEOUT, async () => {
   const names = ["aaaaa", "bbbbb"].map((pod) => `game-server-eu-west-1-7d9f8b6c5d-${pod}`);
   const first = await startServer(names[0]);
   const second = await startServer(names[1], [first]);
@@ -91,7 +91,7 @@ test("a packet arrives once when nodes have long names", { timeout: 30_000 }, as
   }
 });
 
-test("two servers can share a node, and the second continues after the first closes", { timeout: 30_000 }, async () => {
+test("two servers can share a node, and the second continues after the first closes", TIMEOUT, async () => {
   const one = await startServer("shared");
   const two = await startServerOn(one.node);
   const far = await startServer("far", [one]);

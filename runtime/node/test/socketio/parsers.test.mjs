@@ -1,16 +1,16 @@
 // Values that JSON changes, with the default parser and with a custom one.
 import assert from "node:assert/strict";
-import { after, test } from "node:test";
+import { afterEach, test } from "node:test";
 
 import { Emitter } from "headcount/socket.io";
 import msgpack from "socket.io-msgpack-parser";
 
 import { decode, encodeForClients } from "../../dist/socketio/codec.js";
-import { until } from "../processes.mjs";
+import { HUNG_MS, TIMEOUT, until } from "../processes.mjs";
 import { client, closeAll, dropConnection, reconnect } from "./cluster.mjs";
 import { stopAll, waitForPeers, startServer } from "./servers.mjs";
 
-after(async () => {
+afterEach(async () => {
   closeAll();
   await stopAll();
 });
@@ -19,7 +19,7 @@ const value = { at: new Date(1_700_000_000_123), numbers: [NaN, Infinity, -Infin
 const asJson = JSON.parse(JSON.stringify(value));
 
 for (const [name, options, expected] of [["MessagePack", { parser: msgpack }, value], ["the default parser", {}, asJson]]) {
-  test(`with ${name}, clients of all servers receive the same values`, { timeout: 60_000 }, async (context) => {
+  test(`with ${name}, clients of all servers receive the same values`, TIMEOUT, async (context) => {
     const settings = { ...options, connectionStateRecovery: {} };
     const here = await startServer("here", [], settings);
     const there = await startServer("there", [here], settings);
@@ -36,7 +36,7 @@ for (const [name, options, expected] of [["MessagePack", { parser: msgpack }, va
     for (const socket of sockets) socket.on("question", (question, ack) => ack(question));
     // Socket.IO never clears one of this call's timers, which would keep the test running.
     const timers = context.mock.method(globalThis, "setTimeout");
-    const answers = here.io.timeout(30_000).emitWithAck("question", value);
+    const answers = here.io.timeout(HUNG_MS).emitWithAck("question", value);
     for (const { result } of timers.mock.calls) result.unref();
     timers.mock.restore();
     assert.deepEqual(await answers, [expected, expected]);
@@ -47,7 +47,6 @@ for (const [name, options, expected] of [["MessagePack", { parser: msgpack }, va
 
     // A server that has just started must fetch the missed packet from another.
     await dropConnection(sockets[1]);
-    await until(() => there.io.of("/").sockets.size === 0);
     here.io.emit("missed", value);
     const fresh = await startServer("fresh", [here], settings);
     await waitForPeers(here, there, fresh);

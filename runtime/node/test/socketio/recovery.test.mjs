@@ -1,18 +1,13 @@
 // Connection state recovery: which clients recover, and which packets they receive.
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { after, describe, test } from "node:test";
+import { afterEach, describe, test } from "node:test";
 
 import { encode } from "../../dist/socketio/codec.js";
 import { PacketLog } from "../../dist/socketio/packet-log.js";
-import { until } from "../processes.mjs";
+import { HUNG_MS, TIMEOUT, until } from "../processes.mjs";
+import { nextWarning } from "../warnings.mjs";
 import { dropConnection, client, closeAll, reconnect, join } from "./cluster.mjs";
 import { stopAll, waitForPeers, startServer } from "./servers.mjs";
-
-after(async () => {
-  closeAll();
-  await stopAll();
-});
 
 const to = (...rooms) => ({ rooms: new Set(rooms), except: new Set() });
 /** Encodes an event as it is sent between servers. */
@@ -130,11 +125,13 @@ async function connectedClient(server) {
   return socket;
 }
 
-/** Kills these servers' nodes after a test, because leaving would wait for a node that the test has killed. */
-const killAfter = (context, ...servers) => context.after(() => servers.forEach(({ node }) => node.kill()));
-
 describe("a reconnecting client", () => {
-  test("recovers all packets through a server that has just started", { timeout: 30_000 }, async () => {
+  afterEach(async () => {
+    closeAll();
+    await stopAll();
+  });
+
+  test("recovers all packets through a server that has just started", TIMEOUT, async () => {
     const old = await startServer("old", [], recovery);
     const other = await startServer("other", [old], recovery);
     await waitForPeers(old, other);
@@ -152,10 +149,9 @@ describe("a reconnecting client", () => {
     assert.deepEqual([socket.recovered, numbers(socket)], [true, [0, 1, 2, 3]]);
   });
 
-  test("recovers after another server was killed, also on a server that never emits", { timeout: 60_000 }, async (context) => {
+  test("recovers after another server was killed, also on a server that never emits", TIMEOUT, async () => {
     const silent = await startServer("silent", [], recovery);
     const [sender, victim] = [await startServer("sender", [silent], recovery), await startServer("victim", [silent], recovery)];
-    killAfter(context, silent, sender);
     await waitForPeers(silent, sender, victim);
     const [early, late] = [await client(silent), await client(silent)];
     victim.io.emit("news", 0);
@@ -173,10 +169,9 @@ describe("a reconnecting client", () => {
     }
   });
 
-  test("recovers a killed server's last packets that only another server received", { timeout: 60_000 }, async (context) => {
+  test("recovers a killed server's last packets that only another server received", TIMEOUT, async (context) => {
     const behind = await startServer("behind", [], recovery);
     const [ahead, victim] = [await startServer("ahead", [behind], recovery), await startServer("crashing", [behind], recovery)];
-    killAfter(context, behind, ahead);
     await waitForPeers(behind, ahead, victim);
     const [away, witness] = [await client(behind), await client(ahead)];
     victim.io.emit("news", 0);
@@ -190,9 +185,6 @@ describe("a reconnecting client", () => {
     victim.node.kill();
     await waitForPeers(behind, ahead);
     await dropConnection(witness);
-    // Wait until the session is stored and replicated.
-    await until(async () => (await ahead.io.local.fetchSockets()).length === 0);
-    await ahead.node.presence.acknowledged(1, 30_000).set("replicated", "yes");
     for (const socket of [away, witness]) {
       await reconnect(socket, behind);
       assert.equal(socket.recovered, true);
@@ -201,7 +193,7 @@ describe("a reconnecting client", () => {
     }
   });
 
-  test("gets a new session if no server has a missed packet", { timeout: 30_000 }, async () => {
+  test("gets a new session if no server has a missed packet", TIMEOUT, async () => {
     const old = await startServer("lonely", [], recovery);
     const socket = await connectedClient(old);
     const survivor = await startServer("keeper", [old]);
@@ -214,27 +206,65 @@ describe("a reconnecting client", () => {
     assert.equal(socket.recovered, false);
   });
 
-  test("recovers although volatile, local and acknowledged packets are not logged", { timeout: 30_000 }, async () => {
+  test("recovers although volatile, local and acknowledged packets are not logged", TIMEOUT, async () => {
     const one = await startServer("one", [], recovery);
     const two = await startServer("two", [one], recovery);
     await waitForPeers(one, two);
     const socket = await connectedClient(one);
     socket.on("question", (text, ack) => ack(`${text} yes`));
     const here = one.io.of("/").sockets.get(socket.id);
-    const answer = await here.timeout(5000).emitWithAck("question", "ready?");
+    const answer = await here.timeout(HUNG_MS).emitWithAck("question", "ready?");
     assert.equal(answer, "ready? yes");
     await one.io.fetchSockets();
-    for (const { io } of [one, two]) io.volatile.emit("now", "a text that is no place");
-    one.io.local.emit("now", "nor is this");
-    await until(() => socket.received.filter(([event]) => event === "now").length === 3);
+    for (const [earlier, sender] of [one.io.volatile, two.io.volatile, one.io.local].entries()) {
+      // Socket.IO drops a volatile packet while the transport is still writing an earlier one.
+      await until(() => here.conn.transport.writable);
+      sender.emit("now", "a text that is not an offset");
+      await until(() => socket.received.filter(([event]) => event === "now").length === earlier + 1);
+    }
     await dropConnection(socket);
     one.io.emit("news", 1);
     await reconnect(socket, two);
+    assert.equal(socket.recovered, true);
     await until(() => numbers(socket).length === 2);
-    assert.deepEqual([socket.recovered, numbers(socket)], [true, [0, 1]]);
+    assert.deepEqual(numbers(socket), [0, 1]);
   });
 
-  test("receives packets that are sent while a middleware is running", { timeout: 30_000 }, async () => {
+  /** Drops a client's connection. Its server stores the session, but unregisters the socket only with `unregister`. */
+  async function dropButKeepRegistered(context) {
+    const old = await startServer("old", [], recovery);
+    const next = await startServer("next", [old], recovery);
+    await waitForPeers(old, next);
+    const socket = await connectedClient(old);
+    const { id } = socket;
+    const delAll = context.mock.method(old.adapter, "delAll", () => {});
+    await dropConnection(socket);
+    delAll.mock.restore();
+    return { socket, next, unregister: () => old.adapter.delAll(id) };
+  }
+
+  test("is registered on its new server although its session was replicated before its removal", TIMEOUT, async (context) => {
+    const { socket, next, unregister } = await dropButKeepRegistered(context);
+    // The wait for the removal must not time out, however slow the machine is.
+    const frozen = Date.now();
+    context.mock.method(Date, "now", () => frozen);
+    const claims = context.mock.method(next.node.presence, "del");
+    const back = reconnect(socket, next);
+    await until(() => claims.mock.callCount() > 0);
+    unregister();
+    await back;
+    assert.equal(socket.recovered, true);
+    const registered = await (await next.node.rooms("/")).to(socket.id).sockets();
+    assert.deepEqual(registered.map(({ server }) => server), ["next"]);
+  });
+
+  test("gets a new session if its previous server does not unregister it", TIMEOUT, async (context) => {
+    const { socket, next } = await dropButKeepRegistered(context);
+    await reconnect(socket, next);
+    assert.equal(socket.recovered, false);
+  });
+
+  test("receives packets that are sent while a middleware is running", TIMEOUT, async () => {
     const slow = await startServer("slow", [], { connectionStateRecovery: { skipMiddlewares: false } });
     let middleware;
     slow.io.use((socket, next) => (middleware ? middleware(socket, next) : next()));
@@ -251,7 +281,7 @@ describe("a reconnecting client", () => {
     assert.deepEqual([socket.recovered, numbers(socket)], [true, [0, 1, 2]]);
   });
 
-  test("does not receive packets from before it joined a room", { timeout: 30_000 }, async () => {
+  test("does not receive packets from before it joined a room", TIMEOUT, async () => {
     const connection = (socket) => socket.on("join", (room, done) => done(socket.join(room)));
     const server = await startServer("rooms", [], { ...recovery, connection });
     const socket = await connectedClient(server);
@@ -264,15 +294,15 @@ describe("a reconnecting client", () => {
     assert.deepEqual(numbers(socket), [0, 1]);
   });
 
-  test("gets a new session if its data is not serializable, and the server continues", { timeout: 30_000 }, async () => {
+  test("gets a new session if its data is not serializable, and the server continues", TIMEOUT, async () => {
     const connection = (socket) => (socket.data.itself = socket.data);
     const server = await startServer("circular", [], { ...recovery, connection });
     const other = await startServer("asking", [server], recovery);
     await waitForPeers(server, other);
     const socket = await connectedClient(server);
-    const warned = once(process, "warning");
+    const warned = nextWarning(/`socket.data`.*cannot be serialized as JSON/);
     assert.deepEqual((await other.io.fetchSockets()).map(({ id, data }) => [id, data]), [[socket.id, {}]]);
-    assert.match((await warned)[0].message, /`socket.data`.*cannot be serialized as JSON/);
+    await warned;
     await dropConnection(socket);
     await reconnect(socket, server);
     assert.equal(socket.recovered, false);

@@ -8,19 +8,23 @@ import { createClient } from "redis";
 import { Server } from "socket.io";
 
 import { serveCommands } from "../child.mjs";
+import { HUNG_MS } from "../processes.mjs";
+import { waitForDisconnect } from "./servers.mjs";
 
 const { node: options, redis, io: overrides } = JSON.parse(process.argv[2]);
 const node = await Node.start(options);
 await node.ready();
 
+const adapterOptions = { requestsTimeout: HUNG_MS };
+
 async function overRedis(port) {
   const clients = [1, 2].map(() => createClient({ url: `redis://127.0.0.1:${port}` }));
   await Promise.all(clients.map((client) => client.connect()));
-  return createRedisAdapter(...clients);
+  return createRedisAdapter(...clients, adapterOptions);
 }
 
 const http = createServer();
-const io = new Server(http, { adapter: redis ? await overRedis(redis) : createAdapter(node), ...overrides });
+const io = new Server(http, { adapter: redis ? await overRedis(redis) : createAdapter(node, adapterOptions), ...overrides });
 
 io.on("connection", (socket) => {
   socket.on("join", (room, done) => {
@@ -46,6 +50,7 @@ const commands = {
   sockets: async (room) => (await io.in(room).fetchSockets()).map((socket) => ({ id: socket.id, rooms: [...socket.rooms] })),
   servers: () => io.of("/").adapter.serverCount(),
   ask: (text) => io.serverSideEmitWithAck("ask", text),
+  waitForDisconnect: (id) => waitForDisconnect(io, node, id),
   leave: () => node.leave(),
   async end() {
     await new Promise((resolve) => io.close(resolve));

@@ -2,32 +2,37 @@
 import { once } from "node:events";
 import { createServer } from "node:http";
 
-import { Node } from "headcount";
 import { createAdapter } from "headcount/socket.io";
 import { Server } from "socket.io";
 
-import { until } from "../processes.mjs";
+import { startNode } from "../nodes.mjs";
+import { HUNG_MS, until } from "../processes.mjs";
 
 const ends = [];
 
-/** Starts a server on a node. `connection` is called with each socket; other options go to Socket.IO. */
-export async function startServerOn(node, { connection = () => {}, ...options } = {}) {
+/** Starts a server on a node. `connection` is called with each socket; the remaining options go to Socket.IO. */
+export async function startServerOn(node, { connection = () => {}, requestsTimeout = HUNG_MS, ...options } = {}) {
   const http = createServer();
-  const io = new Server(http, { adapter: createAdapter(node), ...options });
+  const io = new Server(http, { adapter: createAdapter(node, { requestsTimeout }), ...options });
   io.on("connection", connection);
   http.listen(0, "127.0.0.1");
   await once(http, "listening");
   const end = () => io.close();
   ends.unshift(end);
-  return { io, node, end, port: http.address().port, adapter: io.of("/").adapter };
+  return { io, node, end, port: http.address().port, adapter: io.of("/").adapter, waitForDisconnect: (id) => waitForDisconnect(io, node, id) };
+}
+
+/** Waits until a server has noticed that a socket is disconnected, and all nodes have what the server then stored. */
+export async function waitForDisconnect(io, node, id) {
+  await until(() => !io.of("/").sockets.has(id));
+  // A node's writes are replicated in order.
+  await node.presence.acknowledged("all", HUNG_MS).set("replicated", id);
 }
 
 /** Starts a server on a new node, which uses the nodes of `peers` as seeds. */
 export async function startServer(name, peers = [], options = {}) {
-  const seeds = peers.map(({ node }) => node.me().address);
-  const node = await Node.start({ name, listen: "127.0.0.1:0", seeds, detectionTime: "1s" });
-  ends.push(() => node.leave());
-  await node.ready();
+  const node = await startNode({ name }, peers.map((peer) => peer.node));
+  ends.push(() => node.kill());
   return startServerOn(node, options);
 }
 
@@ -36,6 +41,7 @@ export async function waitForPeers(...servers) {
   for (const { adapter } of servers) await until(async () => (await adapter.serverCount()) === servers.length);
 }
 
+/** Closes all servers, and kills their nodes, because leaving would wait for any node that a test has killed. */
 export async function stopAll() {
   for (const end of ends.splice(0)) await end();
 }
