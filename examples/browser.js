@@ -5,6 +5,7 @@
 "use strict";
 const assert = require("node:assert/strict");
 const { spawn, spawnSync } = require("node:child_process");
+const { randomInt } = require("node:crypto");
 const { once } = require("node:events");
 const fs = require("node:fs");
 const net = require("node:net");
@@ -46,12 +47,17 @@ function launch() {
   });
 }
 
-/** Returns loopback ports that are currently free. */
+/**
+ * Returns loopback ports that are currently free. They are below the ephemeral range, so the system does not give one
+ * to a connection or to a listener on port 0 before it is used.
+ */
 async function freePorts(count) {
-  const servers = Array.from({ length: count }, () => net.createServer().listen(0, "127.0.0.1"));
-  await Promise.all(servers.map((server) => once(server, "listening")));
-  const ports = servers.map((server) => server.address().port);
-  await Promise.all(servers.map((server) => once(server.close(), "close")));
+  const ports = [];
+  for (let port = randomInt(10_000, 19_000); ports.length < count; port++) {
+    const server = net.createServer().listen(port, "127.0.0.1");
+    await once(server, "listening").then(() => ports.push(port), () => {});
+    await once(server.close(), "close");
+  }
   return ports;
 }
 

@@ -74,8 +74,10 @@ class Subscriber:
     """Receives the joins and leaves of the topic `players`."""
 
     def __init__(self, node: Node) -> None:
-        self.pubsub = node.client.pubsub(ignore_subscribe_messages=True)
+        self.pubsub = node.client.pubsub()
         self.pubsub.subscribe("headcount:presence:players")
+        # `subscribe` does not wait for the confirmation, and earlier changes would be missed.
+        until("the subscription is confirmed", self.pubsub.get_message)
 
     def expect(self, what: str, *expected: str) -> None:
         """Checks the next changes, each as `+player@server` or `-player@server`, in any order."""

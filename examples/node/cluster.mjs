@@ -1,14 +1,21 @@
 // Starts three processes of an example, and restarts any that exits. Each gets three ports: for its page, its node and
 // its game server. The game servers share one public port, behind a round-robin load balancer.
 import { fork } from "node:child_process";
+import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import net from "node:net";
 
+/**
+ * Returns loopback ports that are currently free. They are below the ephemeral range, so the system does not give one
+ * to a connection or to a listener on port 0 before it is used.
+ */
 async function freePorts(count) {
-  const servers = Array.from({ length: count }, () => net.createServer().listen(0, "127.0.0.1"));
-  await Promise.all(servers.map((server) => once(server, "listening")));
-  const ports = servers.map((server) => server.address().port);
-  await Promise.all(servers.map((server) => once(server.close(), "close")));
+  const ports = [];
+  for (let port = randomInt(10_000, 19_000); ports.length < count; port++) {
+    const server = net.createServer().listen(port, "127.0.0.1");
+    await once(server, "listening").then(() => ports.push(port), () => {});
+    await once(server.close(), "close");
+  }
   return ports;
 }
 

@@ -4,6 +4,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
 
+import { freePorts } from "./ports.mjs";
 import { until } from "./until.mjs";
 
 /** The logins that `start-node` sets. */
@@ -17,7 +18,10 @@ export const USER = { username: "web", password: "web-secret" };
 export async function startNodes(count, settings = {}) {
   const nodes = [];
   try {
-    for (const name of "abc".slice(0, count)) nodes.push(await startNode(name, nodes, settings));
+    // A port that the system had chosen could be given away while its node restarts.
+    for (const [at, port] of (await freePorts(count)).entries()) {
+      nodes.push(await startNode("abc"[at], nodes, { ...settings, RESP_PORT: port }));
+    }
   } catch (error) {
     await stopAll(nodes);
     throw error;
@@ -49,6 +53,6 @@ async function startNode(name, peers, settings) {
     throw new Error(`node ${name} did not start:\n${printed.stderr}`, { cause });
   }
   const port = Number(respPort()[1]);
-  const startAgain = (others) => startNode(name, others, { ...settings, RESP_PORT: port });
+  const startAgain = (others) => startNode(name, others, settings);
   return { name, address: ready()[1], host: "127.0.0.1", port, stop, startAgain };
 }

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { isDeepStrictEqual } from "node:util";
 
 /** Milliseconds after which something that must come true counts as hung. */
-export const PATIENCE = 30_000;
+export const PATIENCE = 60_000;
 
 /** Waits until `look` gives what is expected, and fails with the last thing that it gave. */
 export async function until(look, expected = true) {

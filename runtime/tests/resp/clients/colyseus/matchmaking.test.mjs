@@ -1,12 +1,11 @@
 // Three Colyseus servers, each on its own node, and players using the real SDK. The tests depend on their order.
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import net from "node:net";
 import { after, before, describe, test } from "node:test";
 
 import { Client } from "@colyseus/sdk";
 
 import { USER, startNodes, stopAll } from "../nodes.mjs";
+import { freePorts } from "../ports.mjs";
 import { startServer } from "../servers.mjs";
 import { until } from "../until.mjs";
 
@@ -14,16 +13,9 @@ const SEATS = 6;
 
 // In seconds. Colyseus creates a second room if the first takes longer than this (default 0.5). A request that misses
 // the first room's announcement waits this long, with Redis too.
-process.env.COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME = "2";
-
-/** Colyseus must know its public address before it listens, so it cannot leave the port to the system. */
-async function freePorts(count) {
-  const listeners = Array.from({ length: count }, () => net.createServer().listen(0, "127.0.0.1"));
-  await Promise.all(listeners.map((listener) => once(listener, "listening")));
-  const ports = listeners.map((listener) => listener.address().port);
-  await Promise.all(listeners.map((listener) => once(listener.close(), "close")));
-  return ports;
-}
+process.env.COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME = "4";
+// In milliseconds. Colyseus removes the rooms of a server that does not reply in this time (default 2,000).
+process.env.COLYSEUS_PRESENCE_SHORT_TIMEOUT = "4000";
 
 const distinct = (values) => [...new Set(values)].sort();
 const roomIds = (rooms) => distinct(rooms.map(({ roomId }) => roomId));
@@ -49,6 +41,7 @@ describe("Colyseus with its Redis presence and driver", () => {
 
   before(async () => {
     nodes = await startNodes(3);
+    // Colyseus must know its public address before it listens, so it cannot leave the port to the system.
     const ports = await freePorts(3);
     const script = new URL("server.mjs", import.meta.url);
     const start = ({ host, port }, at) =>

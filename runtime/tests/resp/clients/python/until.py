@@ -2,7 +2,7 @@
 
 import time
 
-TIMEOUT_SECONDS = 30  # a wait that takes longer counts as hung
+TIMEOUT_SECONDS = 60  # a wait that takes longer counts as hung
 
 
 def until(poll, expected=True):

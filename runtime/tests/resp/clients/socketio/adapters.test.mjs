@@ -46,6 +46,8 @@ for (const [adapter, library] of [
       const script = new URL("server.mjs", import.meta.url);
       const start = (node, at) => startServer(script, { name: "abc"[at], adapter, library, node });
       servers = await Promise.all(nodes.map(start));
+      // A subscription does not wait for a node that is not linked yet.
+      for (const server of servers) await until(() => server.ask("servers"), servers.length);
       for (const [guest, { server, rooms }] of Object.entries(GUESTS)) {
         const options = { auth: { guest, rooms }, transports: ["websocket"], forceNew: true, reconnection: false };
         const socket = io(servers[server].url, options);
