@@ -13,6 +13,7 @@ import { durable, saveRoom } from "headcount/colyseus";
 
 import { TrackedState } from "../../dist/colyseus/durable/internals.js";
 import { plan } from "../../dist/colyseus/durable/placement.js";
+import { MAX_GROUP_SIZE, scheduleSaves } from "../../dist/colyseus/durable/save-timers.js";
 import { parseSnapshot } from "../../dist/colyseus/durable/snapshot.js";
 import { restoreState, saveState } from "../../dist/colyseus/durable/state.js";
 import { nextEpoch } from "../../dist/colyseus/durable/store.js";
@@ -204,4 +205,24 @@ test("rooms go to the least loaded hosts that can run them", () => {
 
 test("the sides of a partition never share an epoch", () => {
   assert.deepEqual([0, 1, 2].map((epoch) => [nextEpoch(epoch, false), nextEpoch(epoch, true)]), [[1, 2], [3, 2], [3, 4]]);
+});
+
+test("rooms share a timer up to the size of a group, and it ends with its last room", (context) => {
+  const timers = [];
+  context.mock.method(globalThis, "setInterval", (fire, interval) => {
+    const timer = { fire, interval, unref: () => timer };
+    timers.push(timer);
+    return timer;
+  });
+  const cleared = context.mock.method(globalThis, "clearInterval", () => {});
+  const saved = [];
+  const stops = Array.from({ length: MAX_GROUP_SIZE + 1 }, (_, room) => scheduleSaves(777, () => saved.push(room)));
+  stops.push(scheduleSaves(888, () => saved.push("slower")));
+  assert.deepEqual(timers.map(({ interval }) => interval), [777, 777, 888]);
+  stops[0]();
+  timers[0].fire();
+  assert.deepEqual(saved, Array.from({ length: MAX_GROUP_SIZE - 1 }, (_, index) => index + 1));
+  assert.equal(cleared.mock.callCount(), 0);
+  for (const stop of stops.slice(1)) stop();
+  assert.deepEqual(cleared.mock.calls.map((call) => call.arguments[0]), timers);
 });

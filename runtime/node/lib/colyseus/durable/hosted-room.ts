@@ -8,6 +8,7 @@ import type { Listing } from "../listing.js";
 import { warn } from "../warnings.js";
 import { type MatchMaker, type Room, RoomAdapter, type RoomListener, failRequest } from "./internals.js";
 import type { Term } from "./lease.js";
+import { scheduleSaves } from "./save-timers.js";
 import { Capture, ID_GAP, type Snapshot, applySnapshot } from "./snapshot.js";
 import { type Claim, type RoomStore, makeClaim } from "./store.js";
 import { encodeValue } from "./values.js";
@@ -63,7 +64,7 @@ export class HostedRoom implements RoomListener {
   #isFailing = false;
   #requestedSaveAt = -Infinity;
   #requestedSave: Promise<boolean> | undefined;
-  #saveTimer: NodeJS.Timeout | undefined;
+  #stopSaving: (() => void) | undefined;
   #unloadHook: Promise<unknown> | undefined;
 
   constructor(room: Room, matchMaker: MatchMaker, settings: RoomSettings, owner: RoomOwner, restoration: Restoration | undefined) {
@@ -119,7 +120,7 @@ export class HostedRoom implements RoomListener {
     if (this.#phase !== "starting") throw createError("ERR", `the room ${this.room.roomId} stopped while it was being created; try again`);
     this.#phase = "running";
     this.#restoration = undefined;
-    this.#saveTimer = setInterval(() => void this.trySave(false), this.#settings.saveInterval).unref();
+    this.#stopSaving = scheduleSaves(this.#settings.saveInterval, () => void this.trySave(false));
   }
 
   mayRun(): boolean {
@@ -176,7 +177,10 @@ export class HostedRoom implements RoomListener {
     this.#hasChanged = false;
     if (isSkippable && state === this.#saved?.state) return false;
     this.#saved = { details: capture.details, state, nextId: this.#adapter.nextId };
-    return store.save(claim, capture.encode(state, this.#options, isFinal), waits);
+    const snapshot = capture.encode(state, this.#options, isFinal);
+    // Let the other rooms of this timer encode theirs first, so that the writes leave together.
+    await Promise.resolve();
+    return store.save(claim, snapshot, waits);
   }
 
   async #warnOnFailure(saving: Promise<boolean>): Promise<boolean> {
@@ -244,7 +248,7 @@ export class HostedRoom implements RoomListener {
 
   #stop(phase: "ended" | "unloaded", settled: Promise<void>): void {
     this.#phase = phase;
-    clearInterval(this.#saveTimer);
+    this.#stopSaving?.();
     this.#owner.stopped(this, settled);
   }
 }
