@@ -25,6 +25,8 @@ export interface RouterOptions {
   node: Node;
   listings: ListingIndex;
   local: LocalRooms & { processId(): string | undefined };
+  /** Whether a durable room waits for a missing persistent node. */
+  isSuspended(roomId: string): boolean;
   timeout: number;
   maxWaiting: number;
   drainTimeout: number;
@@ -101,6 +103,8 @@ export class ForwardingRouter {
       refuse(connection.detach(), "the room's process is unavailable");
     } else if (processId === undefined) {
       connection.obstacle = "the room is no longer listed";
+    } else if (this.#options.isSuspended(connection.roomId)) {
+      connection.obstacle = "the room is waiting for a persistent node that has not restarted";
     } else if (processId === local.processId()) {
       connection.retarget(processId);
       connection.obstacle = "the room is listed for this process, but is not running here";

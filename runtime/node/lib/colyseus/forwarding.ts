@@ -93,7 +93,8 @@ export async function forwardWebSockets(server: Pick<Server, "options" | "transp
   const listener = new ForwardingListener(local);
   const port = await listener.listen(listen ?? node.me().address.replace(/\d+$/, "0"));
   listener.onError((error) => warn("could not accept a forwarded WebSocket", error));
-  const router = new ForwardingRouter({ node, listings, local, ...limits });
+  const isSuspended = (roomId: string): boolean => driver.durableRooms?.isSuspended(roomId) ?? false;
+  const router = new ForwardingRouter({ node, listings, local, isSuspended, ...limits });
 
   // An event listener could not keep the transport's own listener from completing the handshake.
   httpServer.emit = (event: string | symbol, ...args: unknown[]): boolean => {

@@ -1,9 +1,11 @@
 // The parts of durable rooms that need no cluster: options, versions, values, states and placement.
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
+import { once } from "node:events";
 import fs from "node:fs";
 import os from "node:os";
 import path from "node:path";
+import { PassThrough } from "node:stream";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 
@@ -18,6 +20,7 @@ import { parseSnapshot } from "../../dist/colyseus/durable/snapshot.js";
 import { restoreState, saveState } from "../../dist/colyseus/durable/state.js";
 import { nextEpoch } from "../../dist/colyseus/durable/store.js";
 import { decodeValue, encodeValue } from "../../dist/colyseus/durable/values.js";
+import { ForwardingRouter } from "../../dist/colyseus/forwarding-router.js";
 import { until } from "../processes.mjs";
 
 const { $refId, Decoder, Encoder, StateView, schema, t } = library;
@@ -225,4 +228,20 @@ test("rooms share a timer up to the size of a group, and it ends with its last r
   assert.equal(cleared.mock.callCount(), 0);
   for (const stop of stops.slice(1)) stop();
   assert.deepEqual(cleared.mock.calls.map((call) => call.arguments[0]), timers);
+});
+
+test("the warning about a client of a suspended room names the missing node as the cause", async (context) => {
+  const listings = { peek: () => ({ processId: "crashed" }) };
+  const local = { has: () => false, processId: () => "here" };
+  const router = new ForwardingRouter({ listings, local, isSuspended: () => true, timeout: 1, maxWaiting: 1 });
+  const socket = new PassThrough();
+  const warned = once(process, "warning");
+  // With the clock almost stopped, the router looks at the room once before the timeout.
+  let time = performance.now();
+  const clock = context.mock.method(performance, "now", () => (time += 0.001));
+  router.route({ socket }, "room");
+  clock.mock.restore();
+  await until(() => socket.writableEnded);
+  router.close();
+  assert.match((await warned)[0].message, /refused a client .*: the room is waiting for a persistent node/);
 });

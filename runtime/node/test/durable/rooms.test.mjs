@@ -182,7 +182,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
     await assert.rejects(cluster.client().joinById(roomId), /is waiting for a server that has not restarted; try again in \d+ s/);
     const newcomer = await cluster.adopt(await cluster.client().joinOrCreate("game"));
     assert.notEqual(newcomer.room.roomId, roomId);
-    assert.ok(await hasNote(restarted, /durable rooms wait up to 60 s for missing persistent nodes.*FORGET missing/));
+    assert.ok(await hasNote(restarted, /durable rooms wait up to 60 s for missing persistent nodes.*npx headcount ask .* FORGET missing/));
 
     // A room that was running when a process started has no newer snapshot elsewhere, so it fails over as usual.
     const next = await cluster.start({ publicAddress: "game.example" });

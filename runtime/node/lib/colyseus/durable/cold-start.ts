@@ -51,7 +51,7 @@ export class ColdStart {
   async #warn(): Promise<void> {
     const present = new Set(this.#node.members().flatMap(({ name, state }) => (state === "gone" ? [] : [name])));
     const missing = Object.keys(await this.#node.presence.hgetall(PERSISTENT_NODES_KEY)).filter((name) => !present.has(name) && !name.includes(" "));
-    const commands = missing.map((name) => `\`headcount ask ${this.#node.me().address} FORGET ${name}\``).join(" and ");
+    const commands = missing.map((name) => `\`npx headcount ask ${this.#node.me().address} FORGET ${name}\``).join(" and ");
     warn(`durable rooms wait up to ${String(TIMEOUT_MS / 1000)} s for missing persistent nodes, whose files may be newer; start ${missing.join(" and ")}, or, for a node that will not return, run ${commands}`);
   }
 }
