@@ -227,6 +227,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
     for (let count = 0; count < 1_000; count++) other.point();
     other.room.send("point");
     await cluster.countAll([other]);
+    assert.ok(await hasNote(server, /dropped 1 of the messages that a client sent while it was reconnecting/));
 
     // A change that is in the full state must not reach the client again in the next patch.
     other.room.send("cutAndRotateLog");

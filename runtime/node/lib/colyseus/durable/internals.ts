@@ -8,6 +8,7 @@ import { pathToFileURL } from "node:url";
 
 import { createError } from "../../errors.js";
 import type { Listing } from "../listing.js";
+import { warn } from "../warnings.js";
 
 const SUPPORTED = {
   "@colyseus/core": { pattern: /^0\.1[78]\./, text: "0.17 and 0.18" },
@@ -652,13 +653,18 @@ export class RoomAdapter {
   async #keepEarlyMessages(client: Client, reconnect: () => Promise<void>): Promise<void> {
     const { ref } = client;
     const messages: Uint8Array[] = [];
-    const keep = (message: Uint8Array): unknown => messages.length < MAX_EARLY_MESSAGES && messages.push(message);
+    let dropped = 0;
+    const keep = (message: Uint8Array): void => {
+      if (messages.length < MAX_EARLY_MESSAGES) messages.push(message);
+      else dropped++;
+    };
     ref?.on("message", keep);
     try {
       await reconnect();
     } finally {
       ref?.off("message", keep);
     }
+    if (dropped > 0) warn(`the room ${this.#room.roomId} dropped ${String(dropped)} of the messages that a client sent while it was reconnecting, because it keeps only ${String(MAX_EARLY_MESSAGES)}; send less until the client's onReconnect`);
     for (const message of messages) ref?.emit("message", message);
   }
 
