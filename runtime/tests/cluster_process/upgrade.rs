@@ -14,6 +14,13 @@ fn released_binary() -> PathBuf {
         .into()
 }
 
+/// Waits until a node is ready, and connects to its Redis port.
+#[cfg(feature = "resp")]
+fn connect_when_ready(node: &mut Node) -> crate::wire::Client {
+    let line = node.ready();
+    crate::wire::Client::connect(line.split_once(" resp=").unwrap().1.parse().unwrap())
+}
+
 /// Asserts that every node sees all members, has all entries and receives every node's messages.
 fn assert_healthy(nodes: &mut [Node], entries: &[String], ticket: &mut u64) {
     let names: Vec<String> = nodes.iter().map(|node| node.plan.name.clone()).collect();
@@ -118,8 +125,7 @@ fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
         .seeds([&plan])
         .flags(&["--resp-listen", "127.0.0.1:0"])
         .spawn();
-    let mut client =
-        crate::wire::Client::connect(new.ready().split_once(" resp=").unwrap().1.parse().unwrap());
+    let mut client = connect_when_ready(&mut new);
     let mut refused = 0;
     for key in 0..20 {
         assert_eq!(client.call(&format!("INCR n{key}")), ":1");
@@ -169,8 +175,7 @@ fn a_released_home_node_is_never_sent_a_fractional_increment() {
         .seeds([&plan])
         .flags(&["--resp-listen", "127.0.0.1:0"])
         .spawn();
-    let mut client =
-        crate::wire::Client::connect(new.ready().split_once(" resp=").unwrap().1.parse().unwrap());
+    let mut client = connect_when_ready(&mut new);
     let mut refused = 0;
     for key in 0..20 {
         assert_eq!(client.call(&format!("ZINCRBY z{key} 2 m")), r#""2""#);
@@ -193,8 +198,7 @@ fn primary_mode_waits_for_a_released_node_which_replicates_all_of_its_data() {
     let flags = ["--resp-listen", "127.0.0.1:0", "--resp-mode", "primary"];
     let new_plan = Plan::new("new").seeds([&plan]).flags(&flags);
     let mut new = new_plan.spawn();
-    let mut client =
-        crate::wire::Client::connect(new.ready().split_once(" resp=").unwrap().1.parse().unwrap());
+    let mut client = connect_when_ready(&mut new);
     let script = "EVAL redis.call('SET','x',1);return(redis.call('INCR','n')) 0";
     let refusal = client.call(script);
     assert!(refusal.contains("while old runs a release"), "{refusal}");
