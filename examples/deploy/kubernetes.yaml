@@ -1,12 +1,12 @@
 # Three nodes that find each other by the name of a service. Build the image from the Dockerfile at the top of the
 # repository, and load it into your cluster, or push it to your registry and change `image` below.
 #
-#   docker build --tag headcount:0.1.3 .
+#   docker build --tag headcount:0.1.4 .
 #   kubectl create secret generic headcount --from-literal=keys="$(headcount keygen)" \
 #     --from-literal=http-token="$(headcount keygen)" --from-literal=resp-password="$(headcount keygen)"
 #   kubectl apply -f examples/deploy/kubernetes.yaml
 #
-# Without a local CLI, `docker run --rm headcount:0.1.3 keygen` makes the secrets.
+# Without a local CLI, `docker run --rm headcount:0.1.4 keygen` makes the secrets.
 apiVersion: v1
 kind: Service
 metadata:
@@ -69,7 +69,7 @@ spec:
         fsGroup: 7946
       containers:
         - name: node
-          image: headcount:0.1.3
+          image: headcount:0.1.4
           command: ["/usr/local/bin/headcount", "node", "--no-console"]
           securityContext:
             allowPrivilegeEscalation: false
