@@ -11,6 +11,7 @@
 //! - `library`: every exported name, and a `Presence` of a program's own
 //! - `second`: users of the release `8e51a8f`
 //! - `third`: users of the release `813fd2a`, and a data file that it wrote
+//! - `fourth`: users of the release `28a0c01b`, and data files that it wrote
 
 #![cfg(unix)]
 // What is frozen changes neither for a new lint nor because a later release deprecates what it uses.
@@ -20,6 +21,7 @@
 extern crate self as headcount_examples;
 
 mod console;
+mod fourth;
 mod library;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;

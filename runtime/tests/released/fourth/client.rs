@@ -1,0 +1,68 @@
+//! A RESP2 client that sends inline commands, and writes each reply as one line.
+//!
+//! A status is `+OK`, an integer `:1`, a string its own text, a null `nil` and an array `[one two]`. An error is only its
+//! code, as in `-ERR`, because its text may change.
+
+use std::net::SocketAddr;
+
+use headcount::Node;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+
+use super::{TIMEOUT, until};
+
+pub(super) struct Client(BufReader<TcpStream>);
+
+impl Client {
+    pub(super) async fn of(node: &Node) -> Self {
+        Self::at(node.resp_address().unwrap()).await
+    }
+
+    pub(super) async fn at(address: SocketAddr) -> Self {
+        Self(BufReader::new(TcpStream::connect(address).await.unwrap()))
+    }
+
+    /// Runs lines of the form `COMMAND => REPLY`.
+    pub(super) async fn expect(&mut self, conversation: &str) {
+        for line in conversation.lines().map(str::trim).filter(|line| !line.is_empty()) {
+            let (command, reply) = line.split_once(" => ").unwrap();
+            assert_eq!(self.call(command).await, reply, "{command}");
+        }
+    }
+
+    /// Repeats a command until it has this reply.
+    pub(super) async fn eventually(&mut self, command: &str, reply: &str) {
+        until(&format!("{command} => {reply}"), async || self.call(command).await == reply).await;
+    }
+
+    pub(super) async fn call(&mut self, command: &str) -> String {
+        self.send(command).await;
+        self.reply().await
+    }
+
+    pub(super) async fn send(&mut self, command: &str) {
+        self.0.write_all(format!("{command}\r\n").as_bytes()).await.unwrap();
+    }
+
+    pub(super) async fn reply(&mut self) -> String {
+        let mut line = String::new();
+        tokio::time::timeout(TIMEOUT, self.0.read_line(&mut line)).await.unwrap().unwrap();
+        match line.trim_end().split_at(1) {
+            ("$" | "*", "-1") => "nil".to_owned(),
+            ("$", length) => {
+                let mut bytes = vec![0; length.parse::<usize>().unwrap() + 2];
+                self.0.read_exact(&mut bytes).await.unwrap();
+                String::from_utf8_lossy(&bytes[..bytes.len() - 2]).into_owned()
+            }
+            ("*", length) => {
+                let mut elements = Vec::new();
+                for _ in 0..length.parse().unwrap() {
+                    elements.push(Box::pin(self.reply()).await);
+                }
+                format!("[{}]", elements.join(" "))
+            }
+            ("-", _) => line.split_whitespace().next().unwrap().to_owned(),
+            _ => line.trim_end().to_owned(),
+        }
+    }
+}
