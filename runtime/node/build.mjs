@@ -59,6 +59,8 @@ function stageSources() {
   const parent = path.dirname(staging);
   remove(parent, fs.readdirSync(parent).filter((name) => name.endsWith(".tgz")));
   copy(source, sources, staging);
+  // The frozen programs of release 0.1.3 run with the package's own tests.
+  fs.cpSync(path.join(root, "runtime/tests/released/fourth/npm"), path.join(staging, "test/released-fourth"), { recursive: true });
   copy(root, ["LICENSE-APACHE", "LICENSE-MIT"], staging);
   const { scripts, devDependencies, overrides } = JSON.parse(fs.readFileSync(path.join(source, "package.json"), "utf8"));
   fs.writeFileSync(path.join(staging, "package.json"), JSON.stringify({ ...manifest, scripts, devDependencies, overrides }, null, 2));
