@@ -368,9 +368,11 @@ impl Membership {
     /// Advances time. A pause of this process does not count as silence of its peers (invariant 4).
     fn advance(&mut self, now: Duration) {
         if let Some(pause) = self.pause_before(now) {
+            // An input after the pause may already have set these, without advancing the time.
+            let latest_contact_until = now + self.detection_time.max(CONTACT_WINDOW);
             for entry in self.members.values_mut() {
-                entry.down_since = entry.down_since.map(|since| since + pause);
-                entry.contact_until += pause;
+                entry.down_since = entry.down_since.map(|since| (since + pause).min(now));
+                entry.contact_until = (entry.contact_until + pause).min(latest_contact_until);
             }
             self.no_suspicion_until = now + self.pause_threshold * PAUSE_RECOVERY_FACTOR;
         }
@@ -837,6 +839,17 @@ mod tests {
         assert_eq!(harness.run(seconds(2)), []);
         assert_eq!(harness.see(std::slice::from_ref(&b)), []);
         assert_eq!(harness.run(seconds(2)), [Down(c)]);
+    }
+
+    #[test]
+    fn data_that_is_read_right_after_a_pause_keeps_a_dead_member_up_no_longer_than_any_other() {
+        let mut harness = Harness::new();
+        let b = member("b", 1);
+        harness.see(std::slice::from_ref(&b));
+        harness.now += seconds(50);
+        harness.core.handle_received(harness.now, &b, harness.now);
+        assert_eq!(harness.see(&[]), []);
+        assert_eq!(harness.run(seconds(4)), [Down(b)]);
     }
 
     #[test]
