@@ -8,7 +8,7 @@ use headcount_cluster::WallMs;
 
 use crate::database::Database;
 use crate::error::{Error, Result};
-use crate::limits::{Limits, MAX_COUNTED_FIELD_BYTES};
+use crate::limits::{Limits, MAX_COUNTED_FIELD_BYTES, MAX_UNFRAGMENTED_BYTES};
 use crate::pubsub::direct::is_direct;
 
 #[doc(hidden)]
@@ -31,12 +31,20 @@ impl Limits {
     /// # Errors
     /// [`Error::TooLarge`].
     pub fn check_value(&self, value: &[u8]) -> Result<()> {
-        check_size(
-            "value",
-            value.len(),
-            self.max_value_bytes,
-            "max_value_bytes",
-        )
+        self.check_value_bytes(value.len())
+    }
+
+    pub(crate) fn check_value_bytes(&self, bytes: usize) -> Result<()> {
+        check_size("value", bytes, self.max_value_bytes, "max_value_bytes")?;
+        self.check_fits_older_peers("value", bytes)
+    }
+
+    fn check_fits_older_peers(&self, what: &'static str, bytes: usize) -> Result<()> {
+        if !self.has_peer_before_0_1_4 {
+            return Ok(());
+        }
+        let name = "until all nodes run 0.1.4 or later";
+        check_size(what, bytes, MAX_UNFRAGMENTED_BYTES, name)
     }
 
     /// Checks the field of a counter.
@@ -81,7 +89,8 @@ impl Limits {
             bytes,
             self.max_command_bytes,
             "max_command_bytes",
-        )
+        )?;
+        self.check_fits_older_peers("command", bytes)
     }
 
     /// Checks a topic or pattern of a user.
@@ -185,8 +194,8 @@ pub fn deadline(command: &'static str, seconds: i64, now: WallMs) -> Result<Wall
 /// # Errors
 /// [`Error::InvalidExpiry`] if it is beyond the clock's range.
 pub fn deadline_at(command: &'static str, at_ms: u64) -> Result<WallMs> {
-    // A timestamp holds 48 bits of milliseconds, about 8,900 years.
-    if at_ms < 1 << 48 {
+    // As in Redis.
+    if i64::try_from(at_ms).is_ok() {
         Ok(WallMs(at_ms))
     } else {
         Err(Error::InvalidExpiry { command })

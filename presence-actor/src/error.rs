@@ -181,6 +181,12 @@ pub enum Error {
     )]
     #[doc(alias = "AtomicOwned")]
     HomedOwned,
+    /// An increment was refused because the value is ephemeral, and the increment would outlive it.
+    #[error(
+        "ERR the value is an ephemeral entry, and an increment would outlive its owner; let the \
+         owner write the new value, or count in a shared key"
+    )]
+    EphemeralValue,
     /// The backend, for example Redis, failed or cannot execute the command. The message says so if
     /// the command may have been executed anyway.
     #[error("ERR {backend}: {message}")]

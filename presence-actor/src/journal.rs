@@ -58,6 +58,14 @@ pub struct Journal {
     has_gap: bool,
 }
 
+/// A position in a journal.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct JournalMark {
+    pages: usize,
+    bytes: usize,
+    next: Option<(Origin, u64)>,
+}
+
 #[derive(Debug)]
 enum Page {
     Records(Vec<u8>),
@@ -98,6 +106,23 @@ impl Journal {
         self.close_page();
         self.closed.extend(chunks.map(Page::Chunk));
         self.add(&JournalRecord::Snapshot(covered));
+    }
+
+    pub(crate) fn mark(&self) -> JournalMark {
+        JournalMark {
+            pages: self.closed.len(),
+            bytes: self.open.len(),
+            next: self.next,
+        }
+    }
+
+    /// Removes the records that were added after the mark.
+    pub(crate) fn truncate(&mut self, mark: JournalMark) {
+        if let Some(Page::Records(page)) = self.closed.drain(mark.pages..).next() {
+            self.open = page;
+        }
+        self.open.truncate(mark.bytes);
+        self.next = mark.next;
     }
 
     fn close_page(&mut self) {

@@ -105,6 +105,7 @@ pub mod internal {
     pub use crate::score::{ReplaceScore, Score, ScoreUpdate};
     pub use crate::session_numbers::SessionNumbers;
     pub use crate::store::index_memory::IndexMemory;
+    pub use crate::store::watches::Isolation;
     pub use crate::stream_format::{StreamEntry, StreamId, StreamTotals};
 }
 

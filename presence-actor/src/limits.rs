@@ -24,13 +24,24 @@ pub const MAX_OVERTAKING_BYTES: usize = 1024 * 1024;
 /// The longest message that a configuration may allow.
 pub const MAX_CONFIGURABLE_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 
-/// Maximum size of a reassembled message from a peer: the longest message, plus its topic and any
-/// request header.
+/// Maximum size of a reassembled message or frame from a peer: the longest message, plus its topic
+/// and any request header.
 pub const MAX_REASSEMBLED_BYTES: usize = MAX_CONFIGURABLE_MESSAGE_BYTES + 1024 * 1024;
 
 /// The longest message for a peer older than 0.1.2, which does not accept parts and limits frames
 /// to 8 MiB.
 pub const MAX_UNCHUNKED_BYTES: usize = 7 * 1024 * 1024;
+
+/// The highest [`Limits::max_value_bytes`]. An atomic command can hold three values, and must fit
+/// into [`MAX_REASSEMBLED_BYTES`].
+pub const MAX_CONFIGURABLE_VALUE_BYTES: usize = 20 * 1024 * 1024;
+
+/// The highest [`Limits::max_command_bytes`].
+pub const MAX_CONFIGURABLE_COMMAND_BYTES: usize = 32 * 1024 * 1024;
+
+/// The largest value or command while a member is older than 0.1.4, and so needs each operation in
+/// one frame.
+pub const MAX_UNFRAGMENTED_BYTES: usize = 4 * 1024 * 1024;
 
 /// Maximum bytes of events queued for one subscriber or watcher. Beyond it the oldest are dropped
 /// and counted.
@@ -117,8 +128,9 @@ pub const MAX_FORGOTTEN_ORIGINS: usize = 1024;
 /// may resurrect removed entries.
 pub const MAX_FORGOTTEN_WITH_PERSISTENCE: usize = 65_536;
 
-/// Maximum bytes queued for a disk that has made no progress for [`DISK_STALL_TIMEOUT`]. Beyond it
-/// they are dropped, and the data file is rewritten.
+/// Maximum bytes queued for a disk that has made no progress for [`DISK_STALL_TIMEOUT`]. Any other
+/// disk gets twice the size of the data in addition. Beyond it they are dropped, and the data file
+/// is rewritten.
 pub const MAX_UNSAVED_BYTES: usize = 256 * 1024 * 1024;
 
 /// See [`MAX_UNSAVED_BYTES`].
@@ -163,11 +175,11 @@ pub const MAX_VOTERS: usize = 31;
 pub struct Limits {
     /// Longest key. Default 4 KiB.
     pub max_key_bytes: usize,
-    /// Longest member, field name or value. Default 1 MiB.
+    /// Longest member, field name or value. Default 20 MiB, which is also the maximum.
     pub max_value_bytes: usize,
-    /// Most values in one command. Default 10,000.
+    /// Most values in one command. Default 1,000,000.
     pub max_arguments: usize,
-    /// Most bytes of all values of one command; an operation must fit into a frame. Default 2 MiB.
+    /// Most bytes of all values of one command. Default 32 MiB, which is also the maximum.
     pub max_command_bytes: usize,
     /// Longest topic or pattern. Default 64 KiB.
     pub max_topic_bytes: usize,
@@ -234,15 +246,19 @@ pub struct Limits {
     /// Whether this node may become the primary, which follows from the setting `resp.mode`.
     #[doc(hidden)]
     pub is_primary_candidate: bool,
+    /// Whether a member runs such a release, so that [`MAX_UNFRAGMENTED_BYTES`] applies. The node
+    /// maintains this.
+    #[doc(hidden)]
+    pub has_peer_before_0_1_4: bool,
 }
 
 impl Default for Limits {
     fn default() -> Self {
         Self {
             max_key_bytes: 4 * 1024,
-            max_value_bytes: 1024 * 1024,
-            max_arguments: 10_000,
-            max_command_bytes: 2 * 1024 * 1024,
+            max_value_bytes: MAX_CONFIGURABLE_VALUE_BYTES,
+            max_arguments: 1_000_000,
+            max_command_bytes: MAX_CONFIGURABLE_COMMAND_BYTES,
             max_topic_bytes: 64 * 1024,
             max_message_bytes: MAX_CONFIGURABLE_MESSAGE_BYTES,
             max_subscriptions: 1_000_000,
@@ -267,6 +283,7 @@ impl Default for Limits {
             client_grace: Duration::from_secs(5),
             gossip_interval: Duration::from_millis(200),
             is_primary_candidate: false,
+            has_peer_before_0_1_4: false,
         }
     }
 }

@@ -83,6 +83,11 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             "{peer} runs an older release that does not accept messages over {limit} bytes: its subscribers will miss \
              a message of {bytes} bytes, and others of that size. Upgrade {peer}"
         ),
+        StateEvent::ValueTooLong { peer } => error!(
+            %node, %peer,
+            "{peer} runs a release before 0.1.4 and cannot catch up, because the cluster has a write of more than 8 MiB. \
+             Upgrade {peer}"
+        ),
         StateEvent::ServingWithoutPeers { unresponsive } => warn!(
             %node,
             "this node is executing atomic commands without the agreement of nodes that are up but did not answer in \
@@ -107,6 +112,14 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
              continue without their data"
         ),
         StateEvent::PersistentNodesAbsent(nodes) => log_absent_persistent_nodes(node, nodes),
+        StateEvent::ExpirySuspended(absent) => warn!(
+            %node,
+            "expired keys are hidden but not removed, because most nodes are absent and may have renewed them: {}. \
+             Their memory is not freed, and no `expired` events are sent. Start these nodes, or use FORGET to remove \
+             one that will not return",
+            join_names(absent)
+        ),
+        StateEvent::ExpiryResumed => info!(%node, "expired keys are removed again"),
         StateEvent::Unlinked { peers } => warn!(
             %node,
             "joining: this node has no link yet with {}, though gossip (UDP) reports them as up, and will not be ready \

@@ -27,6 +27,27 @@ pub(crate) struct Op<'a> {
     pub(crate) action: Action<'a>,
 }
 
+impl<'a> Op<'a> {
+    /// The removal of a key whose deadline has passed. It is a `Del` without a timestamp, which all
+    /// releases apply. A removal adds no entry, so its timestamp orders nothing.
+    pub(crate) fn expiry(key: &'a [u8], observed: ObservedEntries<'a>) -> Self {
+        Self {
+            stamp: Hlc::default(),
+            result: None,
+            action: Action::Del {
+                key: Raw(key),
+                observed,
+            },
+        }
+    }
+
+    /// The key that it removes, if it is an [expiry](Self::expiry).
+    pub(crate) fn expired_key(&self) -> Option<&'a [u8]> {
+        let is_expiry = matches!(self.action, Action::Del { .. }) && self.stamp == Hlc::default();
+        self.action.key().filter(|_| is_expiry)
+    }
+}
+
 /// What an operation does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Action<'a> {
@@ -144,6 +165,32 @@ pub(crate) struct ObservedEntries<'a> {
 }
 
 impl ObservedEntries<'_> {
+    /// Restricts a removal to the entries of one of its author's owners. This is encoded as a
+    /// contribution of the author without steps, which no other operation lists. Releases before
+    /// 0.1.4 ignore it, and remove the entries of all the author's owners.
+    pub(crate) fn only_of(author: Origin, owner: Owner) -> Self {
+        let restriction = ObservedContribution {
+            field: None,
+            origin: author,
+            owner,
+            epoch: 0,
+            seq: 0,
+            total: 0,
+        };
+        Self {
+            dots: Vec::new(),
+            counts: vec![restriction],
+        }
+    }
+
+    /// The owner to which the removal is [restricted](Self::only_of).
+    pub(crate) fn only_owner(&self, author: Origin) -> Option<Owner> {
+        let first = self.counts.first();
+        first
+            .filter(|it| it.origin == author && it.epoch == 0)
+            .map(|it| it.owner)
+    }
+
     /// The operations that a node must have applied first. Only a fold lists contributions beyond
     /// its dots.
     pub(crate) fn dependencies(&self) -> impl Iterator<Item = (Origin, u64)> {
@@ -167,6 +214,28 @@ pub(crate) struct ObservedContribution<'a> {
 }
 
 impl<'a> Action<'a> {
+    /// The approximate size of an encoded operation without its names and values.
+    pub(crate) const OVERHEAD_BYTES: usize = 32;
+
+    /// The approximate size of the encoded operation.
+    pub(crate) fn approximate_bytes(&self) -> usize {
+        let content = match self {
+            Self::Sadd { members: list, .. }
+            | Self::Srem { members: list, .. }
+            | Self::Hset { pairs: list, .. }
+            | Self::Hdel { fields: list, .. }
+            | Self::Push { values: list, .. } => list.0.iter().map(|item| 1 + item.0.len()).sum(),
+            Self::Set { value, .. } => value.0.len(),
+            Self::Incr { field, .. } => field.map_or(0, |field| field.0.len()),
+            Self::Del { .. }
+            | Self::Expire { .. }
+            | Self::EndSession { .. }
+            | Self::ResultsAcked { .. }
+            | Self::Pop { .. } => 0,
+        };
+        Self::OVERHEAD_BYTES + self.key().map_or(0, <[u8]>::len) + content
+    }
+
     /// The approximate number of entries that it changes, as an estimate of its cost.
     pub(crate) fn weight(&self) -> usize {
         match self {

@@ -68,6 +68,10 @@ pub(crate) enum EnqueueOutcome {
 #[derive(Debug)]
 enum OutboxItem {
     Frame(Vec<u8>),
+    /// Later items wait until this local operation has been sent.
+    Barrier {
+        after: u64,
+    },
     /// Discards all interest sent earlier; this node's names follow. The last name, or this item if
     /// there are none, carries the version of the whole set. The others have version zero.
     InterestReset {
@@ -270,7 +274,7 @@ impl PeerOutbox {
     /// When the next item may be sent; `None` if the queue is empty.
     pub(crate) fn due(&self) -> Option<Due> {
         self.items.front().map(|item| match item {
-            OutboxItem::Message { after, .. } => Due::After(*after),
+            OutboxItem::Message { after, .. } | OutboxItem::Barrier { after } => Due::After(*after),
             OutboxItem::Frame(_)
             | OutboxItem::InterestReset { .. }
             | OutboxItem::Interest { .. }
@@ -281,7 +285,7 @@ impl PeerOutbox {
     /// Returns the next frame, batching items up to about `frame_bytes`. Includes only messages
     /// that were published before this node's operation `before`.
     pub(crate) fn take(&mut self, before: u64, frame_bytes: usize) -> Option<Vec<u8>> {
-        while self.move_to_chunk_queue(before) {}
+        while self.move_to_chunk_queue(before) || self.pass_barrier(before) {}
         let frame = match self.items.front()? {
             OutboxItem::Frame(_) | OutboxItem::Missed { .. } => match self.items.pop_front()? {
                 OutboxItem::Missed { topic, count } => {
@@ -291,6 +295,7 @@ impl PeerOutbox {
                 OutboxItem::Frame(frame) => frame,
                 OutboxItem::InterestReset { .. }
                 | OutboxItem::Interest { .. }
+                | OutboxItem::Barrier { .. }
                 | OutboxItem::Message { .. } => {
                     return None;
                 }
@@ -299,9 +304,21 @@ impl PeerOutbox {
                 self.take_interest(frame_bytes)
             }
             OutboxItem::Message { .. } => self.take_messages(before, frame_bytes)?,
+            OutboxItem::Barrier { .. } => return None,
         };
         self.record_overtake(frame.len());
         Some(frame)
+    }
+
+    /// Makes the items that are queued next follow a local operation.
+    pub(crate) fn wait_for_op(&mut self, after: u64) {
+        self.items.push_back(OutboxItem::Barrier { after });
+    }
+
+    fn pass_barrier(&mut self, before: u64) -> bool {
+        let is_passed =
+            |item: &mut _| matches!(item, OutboxItem::Barrier { after } if *after < before);
+        self.items.pop_front_if(is_passed).is_some()
     }
 
     /// Records that a frame overtook the chunk queue.

@@ -52,6 +52,12 @@ pub(crate) const LINK_PROTOCOL_WITH_DIGESTS: u16 = 6;
 /// The first link protocol version in which a primary can be the home node of every key.
 pub(crate) const LINK_PROTOCOL_WITH_PRIMARY: u16 = 6;
 
+/// The first link protocol version in which nodes check deadlines before they remove expired keys.
+pub(crate) const LINK_PROTOCOL_WITH_EXPIRY_CHECKS: u16 = 7;
+
+/// The first link protocol version that sends large frames in fragments.
+pub(crate) const LINK_PROTOCOL_WITH_FRAGMENTS: u16 = 7;
+
 /// A version vector on the wire.
 pub(crate) type WireVector = Vec<(Origin, u64)>;
 
@@ -238,6 +244,24 @@ pub(crate) enum Frame {
     /// What the sender offers to Redis clients, unless that is nothing. It goes only to nodes that
     /// speak [`LINK_PROTOCOL_WITH_PRIMARY`].
     RedisRole(RedisRole),
+    /// Asks for an `ExpiryReport`. It goes only to nodes that speak
+    /// [`LINK_PROTOCOL_WITH_EXPIRY_CHECKS`].
+    ExpiryCheck { number: u64 },
+    /// The reply to the `ExpiryCheck` with this number.
+    ExpiryReport { number: u64, report: ExpiryReport },
+    /// The next bytes of a large frame follow. Snapshots use a link's bulk queue, whose frames are
+    /// reassembled separately. It goes only to nodes that speak [`LINK_PROTOCOL_WITH_FRAGMENTS`].
+    Fragment { is_bulk: bool, is_last: bool },
+}
+
+/// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ExpiryReport {
+    pub(crate) time: WallMs,
+    pub(crate) vector: WireVector,
+    /// Whether the vector has covered the data files of all nodes at some time since the last full
+    /// cluster shutdown.
+    pub(crate) has_merged_all_files: bool,
 }
 
 /// What a node offers to Redis clients.
@@ -359,6 +383,10 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         Frame::Pull { vector, .. }
         | Frame::CompareRequest { vector, .. }
         | Frame::CompareReply { vector, .. }
+        | Frame::ExpiryReport {
+            report: ExpiryReport { vector, .. },
+            ..
+        }
         | Frame::LeaseReply {
             vector: Some(vector),
             ..
@@ -431,6 +459,8 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::Vote { .. }
         | Frame::Forget { .. }
         | Frame::RedisRole(_)
+        | Frame::ExpiryCheck { .. }
+        | Frame::Fragment { .. }
         | Frame::Missed { .. } => None,
     };
     known
@@ -769,6 +799,26 @@ mod tests {
                     missing: vec![],
                 },
                 34,
+            ),
+            (Frame::RedisRole(RedisRole::default()), 35),
+            (Frame::ExpiryCheck { number: 1 }, 36),
+            (
+                Frame::ExpiryReport {
+                    number: 1,
+                    report: ExpiryReport {
+                        time: WallMs(1),
+                        vector: vec![],
+                        has_merged_all_files: true,
+                    },
+                },
+                37,
+            ),
+            (
+                Frame::Fragment {
+                    is_bulk: true,
+                    is_last: true,
+                },
+                38,
             ),
         ];
         for (frame, number) in frames {

@@ -61,6 +61,11 @@ pub enum StateEvent {
         /// The maximum length that the peer accepts, in bytes.
         limit: usize,
     },
+    /// A peer older than 0.1.4 cannot receive a stored value, and so cannot catch up.
+    ValueTooLong {
+        /// The peer.
+        peer: NodeId,
+    },
     /// This node serves as a home node without some nodes of its view, which do not respond.
     ServingWithoutPeers {
         /// The unresponsive nodes.
@@ -75,6 +80,10 @@ pub enum StateEvent {
     AwaitingStartupQuorum(QuorumShortfall),
     /// These persistent nodes have been absent for some seconds. Empty when all have returned.
     PersistentNodesAbsent(Vec<NodeId>),
+    /// Expired keys are not removed, because these nodes are absent and fewer than half are Up.
+    ExpirySuspended(Vec<NodeId>),
+    /// Expired keys are removed again.
+    ExpiryResumed,
     /// This node is joining and has no link to some nodes that are Up.
     Unlinked {
         /// The nodes without a link.

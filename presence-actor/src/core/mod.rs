@@ -9,18 +9,22 @@
 //! - `topics/`: pub/sub, and direct messages to single nodes
 //! - `atomic/`: atomic commands, which run on a key's home node
 //! - `peer/`: replication, anti-entropy, snapshots and readiness
+//! - `expiry`: the removal of expired keys
+//! - `staging`: transactions that can be rolled back
 //! - `disk/`: writing and restoring the data file
 //! - [`State`]: the type that combines them
 
 pub(crate) mod atomic;
 mod disk;
 mod event;
+mod expiry;
 mod invariants;
 mod membership;
 pub(crate) mod notices;
 pub(crate) mod peer;
 pub(crate) mod replica;
 mod replication_progress;
+mod staging;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -39,6 +43,7 @@ use self::atomic::AtomicState;
 use self::disk::DiskState;
 pub use self::disk::{Checkpoint, Restore};
 pub use self::event::StateEvent;
+use self::expiry::ExpiryChecks;
 use self::notices::Notices;
 use self::peer::acks::DelayedAcks;
 use self::peer::comparison::Comparison;
@@ -51,6 +56,7 @@ use self::peer::snapshot_load::SnapshotLoader;
 pub use self::peer::startup_quorum::QuorumShortfall;
 use self::replica::inspect::{InspectLimits, KeyInfo};
 pub use self::replica::{PERSISTENT_NODES_KEY, Replica};
+use self::staging::HeldEffects;
 use self::timers::ClockCheck;
 use self::topics::causal_buffer::CausalBuffer;
 use self::topics::gaps::Gaps;
@@ -90,8 +96,10 @@ pub struct State {
     comparison: Comparison,
     readiness: Readiness,
     clock_check: ClockCheck,
+    expiry: ExpiryChecks,
     disk: DiskState,
     gaps: Gaps,
+    held: HeldEffects,
     events: VecDeque<StateEvent>,
     /// Whether something may be waiting to be sent.
     has_output: bool,
@@ -155,8 +163,10 @@ impl State {
             pulls: Pulls::default(),
             readiness: Readiness::default(),
             clock_check: ClockCheck::default(),
+            expiry: ExpiryChecks::default(),
             disk: DiskState::default(),
             gaps: Gaps::default(),
+            held: HeldEffects::default(),
             events: VecDeque::new(),
             has_output: false,
             sole_recipient: None,

@@ -1,4 +1,4 @@
-//! Timers: gossip rounds, key expiry and clock skew detection.
+//! Timers: gossip rounds and clock skew detection.
 //!
 //! Expiry removes keys on all nodes, so a starting node does not trust its clock until it has
 //! compared it with its peers' clocks. Until then it removes no key whose deadline another origin
@@ -10,10 +10,6 @@ use headcount_cluster::{Hlc, Origin, WallMs};
 
 use super::State;
 use super::event::StateEvent;
-use crate::blob::Blob;
-use crate::dot::OriginIx;
-use crate::store::authors::OriginStatus;
-use crate::store::key_state::KeyState;
 use crate::uptime::Uptime;
 
 /// How long a node that serves alone from its file waits for a peer, or for time synchronisation
@@ -93,71 +89,11 @@ impl State {
         self.prune_logs();
         self.forget_origins(now);
         self.expire_unknown_origins(now);
-        self.remove_orphans(now);
+        self.expiry_round(now);
         self.atomic_round(now);
         self.update_readiness();
         self.trust_clock_if_alone();
         self.report_changes();
-    }
-
-    /// Removes one slice of the expired keys that this node is responsible for.
-    pub fn handle_time(&mut self, now: WallMs) {
-        self.replica.notify_expired(now);
-        for _ in 0..self.batch_sizes.slice_entries {
-            let Some(key) = self.replica.keyspace.deadlines.pop_due(now) else {
-                break;
-            };
-            self.remove_or_wait(key, now);
-        }
-    }
-
-    /// Removes deadlines whose data is gone, where this node is the key's home.
-    pub(crate) fn remove_orphans(&mut self, now: WallMs) {
-        for key in std::mem::take(&mut self.replica.keyspace.orphans) {
-            if !self
-                .keyspace
-                .keys
-                .get(&key)
-                .is_some_and(KeyState::is_orphan)
-            {
-                continue;
-            }
-            if self.is_home(&key) && !self.disk.awaits_files {
-                self.replica.remove_orphan(&key, now);
-            } else {
-                self.replica.keyspace.orphans.insert(key);
-            }
-        }
-    }
-
-    /// Removes an expired key, or leaves it to the responsible node.
-    fn remove_or_wait(&mut self, key: Blob, now: WallMs) {
-        let Some(key_state) = self.keyspace.keys.get(&key) else {
-            return;
-        };
-        let Some(deadline) = key_state.deadline(&self.origins) else {
-            return;
-        };
-        if deadline.at > now {
-            self.replica.keyspace.deadlines.set(&key, Some(deadline.at));
-        } else if self.should_remove_expired(&key, deadline.set_by) {
-            self.replica.remove_observed(&key, now);
-        } else {
-            self.replica.keyspace.deadlines.mark_overdue(key);
-        }
-    }
-
-    /// Whether this node is responsible for removing an expired key. The origin that set the
-    /// deadline is responsible or, if it is Gone, the key's home node.
-    fn should_remove_expired(&self, key: &[u8], set_by: OriginIx) -> bool {
-        if set_by == self.me || self.origins.status(set_by) != OriginStatus::Gone {
-            return set_by == self.me;
-        }
-        if self.clock_check != ClockCheck::Done {
-            return false;
-        }
-        // A later file may have a later deadline.
-        self.is_home(key) && !self.disk.awaits_files
     }
 
     /// Advances the logical clock to a timestamp. A warning about clock skew names the timestamp's

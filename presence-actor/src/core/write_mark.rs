@@ -19,7 +19,10 @@ impl State {
     /// Marks the writes so far, and asks the peers to acknowledge them without delay.
     pub fn mark_writes(&mut self) -> WriteMark {
         if !self.closed {
-            self.replica.fence();
+            // Inside a transaction, a needless fence would write its first marker.
+            if !self.unfenced.is_empty() {
+                self.replica.fence();
+            }
         }
         self.request_acks();
         // Besides this node's origin, this leaves its former origins and departed home nodes, which

@@ -140,14 +140,14 @@ impl ClusterPresence {
         } else if let Ok(popped) = tokio::time::timeout(timeout, &mut wait.outcome).await {
             popped
         } else {
-            // A pop may be in flight. If so, wait for its element.
+            // The first attempt or a pop may be in flight. If so, wait for its result.
             let home_wait = shared.write(|state, _| {
                 state.time_out_blocking_pop(number);
                 state.limits().home_wait
             });
             tokio::time::timeout(home_wait, &mut wait.outcome)
                 .await
-                .unwrap_or(Ok(Ok(None)))
+                .unwrap_or(Ok(Err(Error::TryAgain(TryAgain::NoAnswer))))
         };
         let popped = popped.unwrap_or(Err(Error::Closed))?;
         Ok(popped.map(|(key, value)| (key.to_bytes(), value.to_bytes())))

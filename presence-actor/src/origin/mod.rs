@@ -244,6 +244,16 @@ impl Origins {
         state
     }
 
+    /// Withdraws this node's operations after `seq`, which no other node has seen.
+    pub(crate) fn rewind(&mut self, ix: OriginIx, seq: u64) {
+        let state = &mut self.list[ix.index()];
+        state.applied = seq;
+        state.log.truncate(seq);
+        if seq == 0 {
+            self.written.remove(&state.origin);
+        }
+    }
+
     /// The last applied sequence number of an origin, even a forgotten one. Zero if it is unknown.
     pub(crate) fn applied(&self, origin: Origin) -> u64 {
         match self.find(origin) {

@@ -158,6 +158,28 @@ impl Oplog {
         }
     }
 
+    /// Prunes the oldest segments until at most `max_bytes` or one segment is left.
+    pub(crate) fn prune_to(&mut self, max_bytes: usize) {
+        while self.bytes > max_bytes && self.segments.len() > 1 {
+            self.prune_oldest();
+        }
+    }
+
+    /// Removes the operations after `seq`.
+    pub(crate) fn truncate(&mut self, seq: u64) {
+        while let Some(segment) = self.segments.back_mut().filter(|it| it.last() > seq) {
+            let kept = (seq + 1).saturating_sub(segment.first) as usize;
+            let end = segment.start_of(kept);
+            self.bytes -= segment.bytes.len() - end;
+            segment.bytes.truncate(end);
+            segment.bytes.shrink_to(SEGMENT_BYTES);
+            segment.ends.truncate(kept);
+            if kept == 0 {
+                self.segments.pop_back();
+            }
+        }
+    }
+
     /// Prunes the oldest segment.
     pub(crate) fn prune_oldest(&mut self) {
         if let Some(segment) = self.segments.pop_front() {

@@ -134,6 +134,12 @@ impl Topics {
         }
     }
 
+    /// How many subscribers a message on this topic would reach.
+    pub(crate) fn count_matching(&self, topic: &[u8]) -> usize {
+        let groups = self.matching_groups(topic);
+        groups.map(|(_, group)| group.len() as usize).sum()
+    }
+
     /// The subscriber groups that a message is for, each with its pattern if it has one.
     fn matching_groups<'a>(
         &'a self,

@@ -39,6 +39,8 @@ pub(crate) struct CounterTombstones {
     own: Option<OriginIx>,
     generations: BTreeMap<GenerationId, Generation>,
     last_generation: u64,
+    /// While a transaction is staged, the tombstones that it has written and what they replaced.
+    undo: Option<Vec<(GenerationId, Blob, Option<ErasedContribution>)>>,
 }
 
 /// An origin, and a number that grows with each generation.
@@ -90,6 +92,7 @@ impl CounterTombstones {
             own: None,
             generations: BTreeMap::new(),
             last_generation: 0,
+            undo: None,
         }
     }
 
@@ -109,9 +112,39 @@ impl CounterTombstones {
         {
             return;
         }
-        let generation = self.open_generation(key.origin);
-        if generation.records.insert(&name, count).is_none() {
+        let (id, generation) = self.open_generation(key.origin);
+        let replaced = generation.records.insert(&name, count);
+        if replaced.is_none() {
             generation.bytes += memory_cost::of_tombstone(&name);
+        }
+        if let Some(undo) = &mut self.undo {
+            undo.push((id, name[..].into(), replaced));
+        }
+    }
+
+    pub(super) fn open_undo_log(&mut self) {
+        self.undo = Some(Vec::new());
+    }
+
+    pub(super) fn discard_undo_log(&mut self) {
+        self.undo = None;
+    }
+
+    /// Reverts what was recorded since the undo log was opened.
+    pub(super) fn roll_back(&mut self) {
+        for (id, name, replaced) in self.undo.take().into_iter().flatten().rev() {
+            let Some(generation) = self.generations.get_mut(&id) else {
+                continue;
+            };
+            if let Some(count) = replaced {
+                generation.records.insert(&name, count);
+                continue;
+            }
+            generation.records.remove(&name);
+            generation.bytes -= memory_cost::of_tombstone(&name);
+            if generation.records.is_empty() {
+                self.generations.remove(&id);
+            }
         }
     }
 
@@ -128,7 +161,7 @@ impl CounterTombstones {
             .copied()
     }
 
-    fn open_generation(&mut self, origin: OriginIx) -> &mut Generation {
+    fn open_generation(&mut self, origin: OriginIx) -> (GenerationId, &mut Generation) {
         let newest = self.generations.range(generation_range(origin)).next_back();
         let open = newest
             .filter(|(_, generation)| generation.barrier.is_none())
@@ -142,7 +175,7 @@ impl CounterTombstones {
             bytes: 0,
             barrier: None,
         };
-        self.generations.entry(id).or_insert_with(new)
+        (id, self.generations.entry(id).or_insert_with(new))
     }
 
     pub(crate) fn len(&self) -> usize {

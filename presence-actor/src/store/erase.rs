@@ -23,6 +23,8 @@ pub(crate) struct Erasure<'a> {
     pub(crate) author: OriginIx,
     /// The removing operation's sequence number.
     pub(crate) seq: u64,
+    /// If set, the author's other owners keep their entries.
+    pub(crate) only_owner: Option<Owner>,
     /// Sorted, because a long-lived key can have entries from thousands of origins.
     pub(crate) dots: SmallVec<[(OriginIx, u64); 1]>,
     pub(crate) counts: Vec<ErasedCount<'a>>,
@@ -32,7 +34,7 @@ impl Erasure<'_> {
     /// Whether the operation had observed the write of this entry.
     pub(crate) fn covers(&self, tag: &Tag) -> bool {
         if tag.origin == self.author {
-            return tag.seq < self.seq;
+            return tag.seq < self.seq && self.only_owner.is_none_or(|owner| owner == tag.owner);
         }
         let next = self
             .dots

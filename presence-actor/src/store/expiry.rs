@@ -1,8 +1,8 @@
 //! Key expiry: expiry entries and the deadline queue.
 //!
-//! Every node hides a key at its deadline by its own clock, but does not remove it locally. The
-//! origin that set the deadline removes the key with an ordinary operation, so a concurrent write
-//! or extension survives on every node alike. Deadlines are absolute. Among concurrent changes,
+//! Every node hides a key at its deadline by its own clock, but does not remove it locally. One node
+//! removes the key with an ordinary operation (`core/expiry.rs`), so a concurrent write survives on
+//! every node alike. Deadlines are absolute. Among concurrent changes,
 //! removing the expiry wins over setting a deadline, and a later deadline wins over an earlier one.
 
 use std::collections::BTreeSet;
@@ -55,7 +55,9 @@ pub(crate) struct DeadlineQueue {
     counts: KeyCounts,
     /// Keys past their deadline that another origin has to remove.
     overdue: BTreeSet<Blob>,
-    /// Overdue keys to check again, because the membership or the view has changed.
+    /// Keys past their deadline that this node removes once its peers have confirmed the deadline.
+    unconfirmed: BTreeSet<Blob>,
+    /// Keys past their deadline to check again.
     recheck: BTreeSet<Blob>,
 }
 
@@ -67,6 +69,7 @@ impl DeadlineQueue {
             by_key: SegmentedMap::new(seed),
             counts: KeyCounts::default(),
             overdue: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
             recheck: BTreeSet::new(),
         }
     }
@@ -79,6 +82,7 @@ impl DeadlineQueue {
         // This also covers a key recreated without a deadline, which would otherwise stay overdue
         // permanently.
         self.overdue.remove(key);
+        self.unconfirmed.remove(key);
         self.recheck.remove(key);
         if self.by_key.get(key).copied() == at {
             return;
@@ -137,6 +141,7 @@ impl DeadlineQueue {
     pub(crate) fn expired(&self, now: WallMs) -> impl Iterator<Item = &Blob> {
         self.between(WallMs(0), now)
             .chain(&self.overdue)
+            .chain(&self.unconfirmed)
             .chain(&self.recheck)
     }
 
@@ -151,6 +156,20 @@ impl DeadlineQueue {
         self.recheck.append(&mut self.overdue);
     }
 
+    /// Remembers a due key whose deadline may be stale.
+    pub(crate) fn mark_unconfirmed(&mut self, key: Blob) {
+        self.unconfirmed.insert(key);
+    }
+
+    pub(crate) fn has_unconfirmed(&self) -> bool {
+        !self.unconfirmed.is_empty()
+    }
+
+    /// Peers have confirmed more deadlines.
+    pub(crate) fn recheck_unconfirmed(&mut self) {
+        self.recheck.append(&mut self.unconfirmed);
+    }
+
     /// Whether [`pop_due`](Self::pop_due) has something at `now`.
     pub(crate) fn is_due(&self, now: WallMs) -> bool {
         !self.recheck.is_empty() || self.by_time.first().is_some_and(|(at, _)| *at <= now)
@@ -158,6 +177,9 @@ impl DeadlineQueue {
 
     /// Whether no key has a deadline, future or past.
     pub(crate) fn is_empty(&self) -> bool {
-        self.by_time.is_empty() && self.overdue.is_empty() && self.recheck.is_empty()
+        self.by_time.is_empty()
+            && self.overdue.is_empty()
+            && self.unconfirmed.is_empty()
+            && self.recheck.is_empty()
     }
 }

@@ -20,6 +20,7 @@ use super::list::Element;
 use super::memory_cost;
 use super::owner_index::OwnedSlot;
 use super::register::{Register, RegisterContext, ValueExpiry};
+use super::undo::UndoLog;
 use super::watches::Watches;
 use crate::blob::Blob;
 use crate::borrowed_bytes::RawList;
@@ -55,6 +56,7 @@ pub(crate) struct Keyspace {
     /// The awaited lists that have changed.
     pub(crate) awaited_changed: Vec<Blob>,
     pub(crate) watches: Watches,
+    pub(crate) undo: UndoLog,
     /// How often keys were changed, or might have been.
     pub(crate) change_count: u64,
 }
@@ -74,6 +76,7 @@ impl Keyspace {
             awaited: BTreeSet::new(),
             awaited_changed: Vec::new(),
             watches: Watches::new(seed),
+            undo: UndoLog::default(),
             change_count: 0,
         }
     }
@@ -113,6 +116,9 @@ impl Keyspace {
         if !self.watches.is_empty() {
             self.watches
                 .touch_action(&self.keys, &op.action, first_element, authors);
+        }
+        if self.undo.is_open() {
+            self.save_for(&op.action, first_element);
         }
         let can_add =
             |owner: Owner| mode == ApplyMode::Full && authors.can_add(erase.author, owner);
@@ -367,6 +373,9 @@ impl Keyspace {
         authors: &Authors,
     ) {
         self.watches.touch_location(&self.keys, location, authors);
+        if self.undo.is_open() {
+            self.save_location(location);
+        }
         let (key, slot) = location;
         let should_remove = |tag: &Tag| tag.origin == origin && tag.owner == owner;
         self.update(key, authors, |state, ledger, tombstones| match slot {
@@ -444,11 +453,14 @@ impl Keyspace {
         } else if !self.mixed.is_empty() {
             self.mixed.remove(key);
         }
+        if state.is_orphan() {
+            self.orphans.insert(key.into());
+        } else if !self.orphans.is_empty() {
+            self.orphans.remove(key);
+        }
         if state.is_empty() {
             self.keys.remove(key);
             self.ledger.key_removed(key);
-        } else if state.has_no_data() {
-            self.orphans.insert(key.into());
         }
     }
 

@@ -19,7 +19,7 @@ use crate::limits::MAX_POSITION;
 use crate::small_map::SmallMap;
 use crate::stream_format::LIST_POSITIONS;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Element {
     pub(crate) origin: OriginIx,
     pub(crate) owner: Owner,

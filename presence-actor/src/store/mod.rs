@@ -25,4 +25,5 @@ pub(crate) mod register;
 pub(crate) mod scan;
 pub(crate) mod set;
 mod summary;
+pub(crate) mod undo;
 pub(crate) mod watches;

@@ -60,6 +60,25 @@ impl Selector {
 struct Watcher {
     id: WatchId,
     mailbox: Arc<Mailbox<WatchEvent>>,
+    isolation: Isolation,
+}
+
+/// When a watcher learns of the changes of a staged transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Isolation {
+    /// When the transaction commits.
+    Committed,
+    /// At once, and after a rollback it also gets their reversal. This is for an index that the
+    /// transaction itself reads.
+    Staged,
+}
+
+/// What the watchers of a key are told.
+#[derive(Debug)]
+pub(crate) enum Notification {
+    Changes(Vec<Change>),
+    /// So many entries have changed that they are only counted.
+    Gap(usize),
 }
 
 /// Watchers by key and by prefix.
@@ -79,6 +98,8 @@ pub(crate) struct Watches {
     expired: BTreeSet<Blob>,
     /// Deadlines up to this time have been reported.
     expired_until: WallMs,
+    /// While a transaction is staged, the notifications that wait for its commit.
+    held: Option<Vec<(Blob, Notification)>>,
 }
 
 impl Watches {
@@ -95,6 +116,7 @@ impl Watches {
             muted: None,
             expired: BTreeSet::new(),
             expired_until: WallMs(0),
+            held: None,
         }
     }
 
@@ -111,6 +133,7 @@ impl Watches {
         &mut self,
         selector: &Selector,
         mailbox: Arc<Mailbox<WatchEvent>>,
+        isolation: Isolation,
     ) -> WatchId {
         self.last_id += 1;
         self.count += 1;
@@ -123,8 +146,11 @@ impl Watches {
         if map.get(name).is_none() && matches!(selector, Selector::Prefix(_)) {
             *self.lengths.entry(name.len()).or_default() += 1;
         }
-        map.get_or_insert_with(name, Vec::new)
-            .push(Watcher { id, mailbox });
+        map.get_or_insert_with(name, Vec::new).push(Watcher {
+            id,
+            mailbox,
+            isolation,
+        });
         id
     }
 
@@ -205,22 +231,55 @@ impl Watches {
         }
     }
 
-    /// Hands a gap to the watchers of a key. Returns how many changes they miss.
-    pub(crate) fn deliver_gap(&self, key: &[u8], items: usize) -> usize {
-        self.watchers(key)
-            .map(|watcher| watcher.mailbox.skip(items))
+    /// Hands a notification to the watchers of a key. Returns how many changes they miss.
+    pub(crate) fn deliver(&mut self, key: &Blob, notification: Notification) -> usize {
+        if self.held.is_none() {
+            return self.deliver_to(|_| true, key, &notification);
+        }
+        let missed = self.deliver_to(|it| it == Isolation::Staged, key, &notification);
+        let is_awaited = self
+            .watchers(key)
+            .any(|it| it.isolation == Isolation::Committed);
+        if let Some(held) = self.held.as_mut().filter(|_| is_awaited) {
+            held.push((key.clone(), notification));
+        }
+        missed
+    }
+
+    fn deliver_to(
+        &self,
+        is_selected: impl Fn(Isolation) -> bool,
+        key: &[u8],
+        notification: &Notification,
+    ) -> usize {
+        let deliver = |watcher: &Watcher| match notification {
+            Notification::Gap(items) => watcher.mailbox.skip(*items),
+            Notification::Changes(changes) => changes
+                .iter()
+                .map(|change| watcher.mailbox.push(WatchEvent::Change(change.clone())))
+                .sum(),
+        };
+        let watchers = self.watchers(key);
+        watchers
+            .filter(|it| is_selected(it.isolation))
+            .map(deliver)
             .sum()
     }
 
-    /// Hands changes of a key to its watchers. Returns how many older ones were dropped for them.
-    pub(crate) fn deliver(&self, key: &[u8], changes: &[Change]) -> usize {
-        let push = |watcher: &Watcher| {
-            changes
-                .iter()
-                .map(|change| watcher.mailbox.push(WatchEvent::Change((*change).clone())))
-                .sum::<usize>()
-        };
-        self.watchers(key).map(push).sum()
+    /// Holds back notifications for watchers of committed changes.
+    pub(crate) fn hold_changes(&mut self) {
+        self.held = Some(Vec::new());
+    }
+
+    /// Delivers the held notifications. Returns how many changes the watchers miss.
+    pub(crate) fn release_changes(&mut self) -> usize {
+        let held = self.held.take().into_iter().flatten();
+        held.map(|(key, held)| self.deliver_to(|it| it == Isolation::Committed, &key, &held))
+            .sum()
+    }
+
+    pub(crate) fn discard_changes(&mut self) {
+        self.held = None;
     }
 
     fn before_image(

@@ -11,7 +11,7 @@ use super::stream::Watch;
 use crate::args::Arg;
 use crate::error::Result;
 use crate::handle::{ClusterPresence, HasHandle};
-use crate::store::watches::Selector;
+use crate::store::watches::{Isolation, Selector};
 
 /// Watching keys, for handles of a node and of [`LocalPresence`](crate::LocalPresence).
 ///
@@ -55,17 +55,33 @@ impl<T: HasHandle> Watching for T {}
 #[doc(hidden)]
 impl ClusterPresence {
     pub fn watch_with_queue(&self, key: &[u8], queue: usize) -> Result<Watch> {
-        self.start_with_queue(Selector::Key(key.into()), queue)
+        self.watch_with_isolation(key, queue, Isolation::Committed)
+    }
+
+    pub fn watch_with_isolation(
+        &self,
+        key: &[u8],
+        queue: usize,
+        isolation: Isolation,
+    ) -> Result<Watch> {
+        self.start_with_queue(Selector::Key(key.into()), queue, isolation)
     }
 
     pub fn watch_prefix_with_queue(&self, prefix: &[u8], queue: usize) -> Result<Watch> {
-        self.start_with_queue(Selector::Prefix(prefix.into()), queue)
+        self.start_with_queue(Selector::Prefix(prefix.into()), queue, Isolation::Committed)
     }
 
-    fn start_with_queue(&self, selector: Selector, queue: usize) -> Result<Watch> {
-        let (id, mailbox) = self
-            .shared()
-            .write(|state, now| state.replica.watch_with_queue(&selector, queue, now))?;
+    fn start_with_queue(
+        &self,
+        selector: Selector,
+        queue: usize,
+        isolation: Isolation,
+    ) -> Result<Watch> {
+        let (id, mailbox) = self.shared().write(|state, now| {
+            state
+                .replica
+                .watch_with_queue(&selector, queue, isolation, now)
+        })?;
         Ok(Watch::new(
             selector,
             id,

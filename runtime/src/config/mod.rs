@@ -42,8 +42,7 @@ pub const DEFAULT_LISTEN: &str = "127.0.0.1:7946";
 const MIN_TOKEN_BYTES: usize = 16;
 
 /// The maximum size of a frame between nodes, in bytes. It is not configurable, because it must be
-/// the same on all nodes. It fits the largest command and the largest message that the settings
-/// allow.
+/// the same on all nodes. Larger operations and messages are sent in parts.
 const MAX_FRAME_BYTES: usize = 8 << 20;
 
 /// The settings of one node.

@@ -11,7 +11,9 @@ use std::time::Duration;
 use headcount_cluster::limits::MAX_INCARNATIONS;
 use headcount_cluster::{ClusterKey, KeyMode};
 use headcount_presence::HomeRequires;
-use headcount_presence::limits::MAX_CONFIGURABLE_MESSAGE_BYTES;
+use headcount_presence::limits::{
+    MAX_CONFIGURABLE_COMMAND_BYTES, MAX_CONFIGURABLE_MESSAGE_BYTES, MAX_CONFIGURABLE_VALUE_BYTES,
+};
 
 use super::error::ConfigError;
 use super::redis::{DESCRIBED, is_redis_url, redact_url};
@@ -232,7 +234,10 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
     Setting {
         key: "limits.max_value_bytes",
-        field: Field::Bytes(|c| &mut c.limits.max_value_bytes, (1, 4 * MIB)),
+        field: Field::Bytes(
+            |c| &mut c.limits.max_value_bytes,
+            (1, MAX_CONFIGURABLE_VALUE_BYTES),
+        ),
     },
     Setting {
         key: "limits.max_arguments",
@@ -240,7 +245,10 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
     Setting {
         key: "limits.max_command_bytes",
-        field: Field::Bytes(|c| &mut c.limits.max_command_bytes, (1, 4 * MIB)),
+        field: Field::Bytes(
+            |c| &mut c.limits.max_command_bytes,
+            (1, MAX_CONFIGURABLE_COMMAND_BYTES),
+        ),
     },
     Setting {
         key: "limits.max_topic_bytes",

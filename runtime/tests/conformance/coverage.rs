@@ -26,7 +26,11 @@ const CASES: [&str; 12] = [
 ];
 
 /// Errors that a command alone cannot trigger, and the files that test them instead.
-const TESTED_ELSEWHERE: [(&str, &str); 8] = [
+const TESTED_ELSEWHERE: [(&str, &str); 9] = [
+    (
+        "EphemeralValue",
+        include_str!("../../../presence-actor/src/core/tests/client_sessions.rs"),
+    ),
     (
         "NotAStream",
         include_str!("../../../presence-actor/src/core/tests/atomic/streams.rs"),

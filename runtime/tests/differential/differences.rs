@@ -30,7 +30,7 @@ struct Difference {
     cases: &'static [(&'static [&'static str], &'static str, &'static str)],
 }
 
-const DIFFERENCES: [Difference; 4] = [
+const DIFFERENCES: [Difference; 3] = [
     Difference {
         command: "one node's increments overflow 64 bits, although the total fits: `SET a -1`, \
                   `INCRBY a 9223372036854775807`, `INCRBY a 1`",
@@ -50,24 +50,6 @@ const DIFFERENCES: [Difference; 4] = [
                 ],
                 "ERR increment or decrement would overflow",
                 "-9223372036854775807",
-            ),
-        ],
-    },
-    Difference {
-        command: "an expiry time after the year 10,889",
-        headcount: "`ERR invalid expire time`",
-        redis: "accepted",
-        cases: &[
-            (
-                &["SET a v EX 999999999999"],
-                "ERR invalid expire time",
-                "OK",
-            ),
-            (&["SETEX a 999999999999 v"], "ERR invalid expire time", "OK"),
-            (
-                &["SET a v", "EXPIRE a 999999999999"],
-                "ERR invalid expire time",
-                "1",
             ),
         ],
     },

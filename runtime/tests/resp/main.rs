@@ -18,6 +18,7 @@ mod primary;
 mod primary_commands;
 mod redis_crate;
 mod refusals;
+mod rollback;
 #[cfg(feature = "lua")]
 mod scripting;
 mod statistics;

@@ -192,9 +192,9 @@ fn type_tells_a_sorted_set_from_a_hash_of_numbers() {
 
 #[test]
 fn pops_with_a_count_are_not_limited_by_max_arguments() {
-    let node = start_primary("a", |_| {});
+    let count = 10_000;
+    let node = start_primary("a", |config| config.limits.max_arguments = count);
     let mut client = connect(&node);
-    let count = headcount::Limits::default().max_arguments;
     client.call(&format!("SADD set {}", numbers(count)));
     client.call("SADD set one-more");
     client.call("ZUNIONSTORE sorted 1 set");

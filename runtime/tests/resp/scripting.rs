@@ -216,15 +216,15 @@ fn a_script_is_stopped_at_the_limits_of_size() {
     assert_scripts(
         &mut client,
         r#"return #("a"):rep(60 * 2^20) -> :62914560
-        return #("a"):rep(64 * 2^20) -> limit of 64 MiB
-        return #("a"):rep(2^60) -> limit of 64 MiB
-        local text = "a" while true do text = text .. text end -> limit of 64 MiB
-        local all, text = {}, ("a"):rep(2^20) for i = 1, 64 do all[i] = text .. i end -> limit of 64 MiB
-        return ("a"):rep(2^20):gsub("^.*", ("%0"):rep(65)) -> limit of 64 MiB
-        local all, text = {}, ("a"):rep(2^20) for i = 1, 65 do all[i] = text end return cmsgpack.pack(all) -> limit of 64 MiB
+        return #("a"):rep(128 * 2^20) -> limit of 128 MiB
+        return #("a"):rep(2^60) -> limit of 128 MiB
+        local text = "a" while true do text = text .. text end -> limit of 128 MiB
+        local all, text = {}, ("a"):rep(2^20) for i = 1, 128 do all[i] = text .. i end -> limit of 128 MiB
+        return ("a"):rep(2^20):gsub("^.*", ("%0"):rep(129)) -> limit of 128 MiB
+        local all, text = {}, ("a"):rep(2^20) for i = 1, 129 do all[i] = text end return cmsgpack.pack(all) -> limit of 128 MiB
         local all, text = {}, ("a"):rep(2^20) for i = 1, 100 do all[i] = text end return redis.call("MGET", unpack(all)) -> a command is limited to
-        local text = ("a"):rep(2^20 - 4) for i = 1, 16 do redis.call("SET", "a", text) end return 1 -> :1
-        local text = ("a"):rep(2^20 - 3) for i = 1, 16 do redis.call("SET", "a", text) end -> limited to 16 MiB
+        local text = ("a"):rep(2^20 - 33) for i = 1, 64 do redis.call("SET", "a", text) end return 1 -> :1
+        local text = ("a"):rep(2^20 - 32) for i = 1, 64 do redis.call("SET", "a", text) end -> limit of 64 MiB
         return redis.call("RPUSH", "list", unpack({("1"):rep(7900):byte(1, -1)})) -> :7900
         return redis.call("RPUSH", "copy", unpack(redis.call("LRANGE", "list", 0, -1))) -> :7900
         return cmsgpack.unpack(("\1"):rep(8001)) -> fewer than 8000 values
@@ -233,31 +233,58 @@ fn a_script_is_stopped_at_the_limits_of_size() {
         return unpack({("a"):rep(7000):byte(1, -1)}, 1, 8001) -> -ERR too many results
         table.insert({}, -2^31, 1) -> out of bounds"#,
     );
-    let longest = format!("return 1{}", " ".repeat((1 << 20) - 8));
+    let longest = format!("return 1{}", " ".repeat((20 << 20) - 8));
     assert_eq!(eval(&mut client, &longest), ":1");
     assert!(eval(&mut client, &format!("{longest} ")).contains("max_value_bytes"));
 }
 
 #[test]
-fn library_functions_fail_cleanly_when_the_heap_is_full() {
+fn a_script_cannot_continue_after_a_failed_allocation() {
     let (_node, mut client) = one_node();
-    let script = r#"
-        local words, packed, kept = {}, ("\161a"):rep(5000), {}
-        for i = 1, 5000 do words[i] = "word" .. i end
-        for i = 1, 1000 do kept[i] = false end
-        local count, size = 0, 2^24
-        local function fill() count = count + 1 kept[count] = string.rep("a", size - count) end
-        while size > 1000 do if not pcall(fill) then size = size / 2 end end
-        for i = 1, 20 do
-            pcall(cmsgpack.unpack, packed)
-            pcall(function() return redis.call("MGET", unpack(words)) end)
-            pcall(cjson.encode, words)
-            pcall(loadstring, "return " .. i)
-            pcall(coroutine.wrap(function() error("failed") end))
-        end
-        return string.rep("b", 2^24)"#;
-    assert!(eval(&mut client, script).contains("limit of 64 MiB"));
-    assert_eq!(eval(&mut client, "return 1"), ":1");
+    for allocation in [
+        "string.rep, 'a', 2^22",
+        "function() return {cmsgpack.unpack(packed)} end",
+        "redis.call, 'MGET', unpack(words)",
+        "cjson.encode, words",
+        "loadstring, 'return \"' .. #kept .. padding .. '\"'",
+        "coroutine.wrap(function() return padding .. #kept end)",
+    ] {
+        let script = format!(
+            r#"local words, packed, kept = {{}}, ("\161a"):rep(5000), {{}}
+            local padding = ("p"):rep(2^16)
+            for i = 1, 5000 do words[i] = "word" .. i end
+            for i = 1, 31 do kept[i] = string.rep("a", 2^22 - i) end
+            while true do words[1] = #kept kept[#kept + 1] = {{pcall({allocation})}} kept[#kept + 1] = padding .. #kept end"#
+        );
+        let reply = eval(&mut client, &script);
+        assert!(reply.contains("limit of 128 MiB"), "{allocation}: {reply}");
+        assert_eq!(eval(&mut client, "return 1"), ":1");
+    }
+}
+
+#[test]
+fn garbage_does_not_reach_the_memory_limit() {
+    let (_node, mut client) = one_node();
+    // Many small objects made a cycle of the incremental collector take many allocations.
+    let script = "local kept, text, piece = {}, '', ('x'):rep(600)
+        for i = 1, 50000 do kept[i] = {} end
+        for i = 1, 1000 do text = text .. piece end
+        return #text";
+    assert_eq!(eval(&mut client, script), ":600000");
+}
+
+#[test]
+fn the_timeout_covers_the_writing_of_the_result() {
+    let node = start_primary("a", |config| {
+        config.resp.script_timeout = Duration::from_millis(20);
+    });
+    // 400 MiB, which is within the limit of a reply and takes far longer than that to write.
+    let script = "local all, text = {}, ARGV[1] for i = 1, 400 do all[i] = text end return all";
+    let reply = call(
+        &mut connect(&node),
+        &["EVAL", script, "0", &"a".repeat(1 << 20)],
+    );
+    assert!(reply.starts_with("-ERR the script was stopped after 20ms"));
 }
 
 #[test]
@@ -331,16 +358,13 @@ fn the_scripts_of_a_transaction_share_a_time_limit() {
     });
     let mut client = connect(&node);
     client.call("MULTI");
-    for _ in 0..12 {
-        eval(&mut client, "while true do end");
+    let five_ms = "local function us() local t = redis.call('TIME') return t[1] * 1e6 + t[2] end
+        local from = us() while us() < from + 5000 do end";
+    for _ in 0..100 {
+        eval(&mut client, five_ms);
     }
-    eval(&mut client, "for i = 1, 1000 do end return 1");
-    let replies = client.send_command("EXEC").read_frame().unwrap().items();
-    assert!(
-        replies
-            .iter()
-            .all(|reply| reply.to_string().starts_with('-'))
-    );
+    let reply = client.call("EXEC");
+    assert!(reply.starts_with("-EXECABORT") && reply.contains("script_timeout"));
 }
 
 #[test]

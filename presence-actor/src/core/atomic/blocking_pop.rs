@@ -6,6 +6,9 @@
 //! several home nodes accepts the offer for the first of its keys and withdraws from the others.
 //! When home nodes change, the caller registers with the new ones. It keeps its position, because
 //! the queue is ordered by the time the wait began.
+//!
+//! However short its timeout, a blocking pop first learns whether its lists are empty. It returns
+//! no element only if it has removed none.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +21,7 @@ use crate::atomic::{AtomicCommand, AtomicReply};
 use crate::blob::Blob;
 use crate::core::State;
 use crate::element::End;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, TryAgain};
 use crate::limits::MAX_WAITERS_PER_CALLER;
 use crate::wire::Frame;
 
@@ -52,6 +55,10 @@ struct BlockingPop {
     claim: Option<Blob>,
     /// Whether the wait has timed out. The result of a claim in progress is still delivered.
     timed_out: bool,
+    /// Whether the home nodes have had no element for it at some time.
+    has_found_nothing: bool,
+    /// Whether a claim has failed, and so may have removed an element that is yet to be requeued.
+    has_failed_claim: bool,
     reply_to: oneshot::Sender<Result<BlockingPopReply>>,
 }
 
@@ -98,6 +105,8 @@ impl State {
                 homes: BTreeMap::new(),
                 claim: None,
                 timed_out: false,
+                has_found_nothing: false,
+                has_failed_claim: false,
                 reply_to,
             },
         );
@@ -121,7 +130,19 @@ impl State {
             return;
         };
         wait.timed_out = true;
-        if wait.claim.is_none() {
+        self.finish_if_timed_out(number);
+    }
+
+    /// Ends a blocking pop after its timeout, unless its first attempt or a claim is in progress.
+    fn finish_if_timed_out(&mut self, number: u64) {
+        let wait = self.atomic.blocking_pops.by_number.get(&number);
+        let Some(wait) = wait.filter(|wait| wait.timed_out && wait.claim.is_none()) else {
+            return;
+        };
+        let may_requeue = self.atomic.requeue.len() > 0 || self.atomic.calls.has_unreported_pops();
+        if wait.has_failed_claim && (may_requeue || !wait.has_found_nothing) {
+            self.finish_blocking_pop(number, Err(Error::TryAgain(TryAgain::NoAnswer)));
+        } else if wait.has_found_nothing {
             self.finish_blocking_pop(number, Ok(None));
         }
     }
@@ -205,6 +226,13 @@ impl State {
             }
         }
         for (home, keys) in keys_of {
+            // The home node must not report an empty list to the caller that has just filled it.
+            let head = self.last_seq();
+            if let Some(peer) = self.peers.get_mut(home).filter(|peer| {
+                peer.is_established() && peer.link.cursor.is_some_and(|next| next <= head)
+            }) {
+                peer.outbox.wait_for_op(head);
+            }
             let sent = self.send_atomic(
                 home,
                 Frame::Wait {
@@ -242,6 +270,7 @@ impl State {
         if let Some(registration) = wait.homes.get_mut(&from) {
             registration.offer = key.map_or(OfferState::Empty, OfferState::Offered);
             self.claim_offer(number);
+            self.finish_if_timed_out(number);
         }
     }
 
@@ -258,6 +287,7 @@ impl State {
             return;
         };
         let mut claimed = None;
+        let mut is_registered = true;
         for key in &wait.keys {
             match wait
                 .homes
@@ -269,13 +299,18 @@ impl State {
                     claimed = Some((wait.end, key.clone()));
                     break;
                 }
-                Some(OfferState::Offered(_) | OfferState::Empty) | None => {}
+                Some(OfferState::Offered(_) | OfferState::Empty) => {}
+                None => is_registered = false,
             }
         }
-        let Some((end, key)) = claimed else { return };
-        if let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number) {
-            wait.claim = Some(key.clone());
-        }
+        let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number) else {
+            return;
+        };
+        let Some((end, key)) = claimed else {
+            wait.has_found_nothing |= is_registered;
+            return;
+        };
+        wait.claim = Some(key.clone());
         self.begin_call(
             AtomicCommand::Pop {
                 end,
@@ -299,7 +334,7 @@ impl State {
         let Some(key) = wait.claim.take() else {
             return Some(outcome);
         };
-        let (timed_out, home) = (wait.timed_out, self.home_of(&key));
+        let home = self.home_of(&key);
         let wait = self.atomic.blocking_pops.by_number.get_mut(&number)?;
         match outcome {
             Ok(Executed {
@@ -317,7 +352,6 @@ impl State {
             Err(error) if !matches!(error, Error::TryAgain(_)) => {
                 drop(self.finish_blocking_pop(number, Err(error)));
             }
-            Ok(_) | Err(_) if timed_out => drop(self.finish_blocking_pop(number, Ok(None))),
             // A non-blocking pop took the element, or another home node executed the claim.
             // Register again.
             Ok(_) => {
@@ -327,10 +361,12 @@ impl State {
             // Do not retry immediately, because an overloaded home node still is. Also withdraw
             // from its queue, because it may no longer be the home node at the next attempt.
             Err(_) => {
+                wait.has_failed_claim = true;
                 wait.homes.remove(&home);
                 self.send_atomic(home, Frame::CancelWait { number });
             }
         }
+        self.finish_if_timed_out(number);
         None
     }
 }

@@ -171,6 +171,11 @@ impl PendingCalls {
         self.open.is_empty() && self.unreported_pops.is_empty()
     }
 
+    /// Whether a home node may have popped an element of which this node does not know yet.
+    pub(super) fn has_unreported_pops(&self) -> bool {
+        !self.unreported_pops.is_empty()
+    }
+
     /// Whether a caller waits for this home's reply to a call, and has none yet.
     pub(super) fn can_hold_reply(&self, number: u64, home: Origin) -> bool {
         self.open.get(&number).is_some_and(|call| {
@@ -677,6 +682,9 @@ impl State {
     /// Processes an applied operation that may carry a reply, either to a local call or to another
     /// node's call, for which it is stored.
     pub(crate) fn process_atomic_write(&mut self) {
+        if self.is_staging() {
+            return self.held.pops.extend(self.replica.atomic_write.take());
+        }
         let Some(AtomicWrite {
             dot,
             popped,

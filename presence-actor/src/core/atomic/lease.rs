@@ -227,6 +227,7 @@ impl State {
         if serving && !served {
             self.atomic.has_peer_progress = true;
             self.reset_history();
+            self.reset_pop_reports();
             self.report_unresponsive(now);
         }
         serving
@@ -494,6 +495,7 @@ impl State {
             || self.is_primary()
             || self.is_confirming()
             || !self.atomic.queue.is_empty()
+            || self.atomic.requeue.has_uncertain_pops()
     }
 
     /// Handles a node's request for a lease to write under `view`, with timestamps up to `until`.

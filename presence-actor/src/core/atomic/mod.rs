@@ -102,8 +102,8 @@ impl State {
         self.atomic.view.take();
         self.atomic.is_view_dirty = true;
         self.atomic.has_peer_progress = true;
-        // The home node removes an expired key if the node that set the deadline is Gone. The home
-        // node may have changed, possibly to this node because it has just become ready.
+        // The home node removes an expired key if the node that set the deadline is not in the
+        // view, so that task may have passed to this node.
         self.replica.keyspace.deadlines.recheck_overdue();
         self.wake_atomic();
     }

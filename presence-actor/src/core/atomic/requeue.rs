@@ -5,6 +5,10 @@
 //! nodes once they return. A node replies only after it has applied the pop that was made for the
 //! local call, because from then on it cannot pop the element itself.
 //!
+//! Down nodes are not awaited while this node holds a lease, which it requests for the purpose. The
+//! quorum that has granted it confirms no earlier pop of a node outside the view, and its replies
+//! since then list all that it has confirmed.
+//!
 //! If the element was popped for several callers, the one with the lowest call identifier requeues
 //! it once all others have reported that they declined it. A caller that is Gone cannot report, and
 //! may have received the element. [`atomic`](crate::atomic) records the pops.
@@ -86,6 +90,10 @@ pub(crate) struct Requeue {
 impl Requeue {
     pub(super) fn len(&self) -> usize {
         self.elements.len()
+    }
+
+    pub(super) fn has_uncertain_pops(&self) -> bool {
+        self.uncertain_pops().next().is_some()
     }
 
     fn uncertain_pops(&self) -> impl Iterator<Item = &UncertainPop> {
@@ -261,7 +269,7 @@ impl State {
         }
         let requeuer: Vec<Requeuer> = elements
             .iter()
-            .map(|it| self.choose_requeuer(it.uncertain.as_ref()))
+            .map(|it| self.choose_requeuer(it.uncertain.as_ref(), now))
             .collect();
         let decided = std::mem::take(&mut self.atomic.requeue.elements)
             .into_iter()
@@ -340,7 +348,7 @@ impl State {
             .partition(|pop| self.is_same_call(pop.call, call))
     }
 
-    fn choose_requeuer(&self, uncertain: Option<&UncertainPop>) -> Requeuer {
+    fn choose_requeuer(&self, uncertain: Option<&UncertainPop>, now: WallMs) -> Requeuer {
         let Some(UncertainPop {
             element,
             number,
@@ -368,7 +376,7 @@ impl State {
         };
         if outcomes.iter().any(is_theirs) || homes.len() >= MAX_POPS_PER_ELEMENT {
             Requeuer::Others
-        } else if self.has_all_pop_reports(reported_by, &homes)
+        } else if self.has_all_pop_reports(reported_by, &homes, now)
             && outcomes.iter().all(|(_, outcome)| outcome.is_some())
         {
             Requeuer::Me
@@ -380,17 +388,23 @@ impl State {
     /// Whether all Up and Down nodes have reported their pops and, with this node, form a majority.
     /// A Down home node that popped the element itself is not awaited: it knew of no other pop,
     /// cannot pop it again, and its failure is the most common reason for requeueing.
-    fn has_all_pop_reports(&self, reported_by: &BTreeSet<Origin>, homes: &[Origin]) -> bool {
+    fn has_all_pop_reports(
+        &self,
+        reported_by: &BTreeSet<Origin>,
+        homes: &[Origin],
+        now: WallMs,
+    ) -> bool {
+        let has_lease = self.is_serving(now);
         let has_reported = |(origin, peer): (&Origin, &Peer)| {
-            reported_by.contains(origin) || !peer.up && homes.contains(origin)
+            reported_by.contains(origin) || !peer.up && (has_lease || homes.contains(origin))
         };
         self.quorum(|origin, _| reported_by.contains(&origin))
             .is_met()
             && self.peers.iter().all(has_reported)
     }
 
-    /// Asks all nodes again after one is Gone, because others may have received what only that node
-    /// would have reported.
+    /// Asks all nodes again once some are no longer awaited, because others may have received what
+    /// only those would have reported.
     pub(crate) fn reset_pop_reports(&mut self) {
         self.atomic
             .requeue

@@ -73,6 +73,14 @@ impl State {
         peer.up && peer.ready && !self.atomic.excluded.contains(&origin)
     }
 
+    /// Whether an origin, which may be this node's, is in the view.
+    pub(crate) fn is_origin_in_view(&self, origin: Origin) -> bool {
+        match self.peers.get(&origin) {
+            Some(peer) => self.is_peer_in_view(origin, peer),
+            None => origin == self.origin() && self.is_in_view(),
+        }
+    }
+
     pub(super) fn view_id(&self) -> u64 {
         self.view().id
     }

@@ -38,6 +38,9 @@ pub(super) struct DiskState {
     /// Whether a file or node that has not been merged yet may have later deadlines or more counter
     /// increments.
     pub(super) awaits_files: bool,
+    /// Whether this node, or a peer that it has caught up with, has had the data of all files at
+    /// some time. A node that is absent now has then not continued alone.
+    pub(super) has_merged_all_files: bool,
     /// Whether the node that last wrote the file had no peers when it stopped.
     was_alone: bool,
 }
@@ -71,12 +74,13 @@ impl State {
             .saturating_sub(self.limits.gossip_interval)
     }
 
-    /// Caps the journal so that a stalled disk cannot exhaust memory.
+    /// Caps the journal so that a stalled or slow disk cannot exhaust memory. Once the journal is
+    /// larger than the data, rewriting the file is also less work.
     pub(super) fn cap_journal(&mut self) {
-        if self.uptime.uptime().since(self.disk.taken_at) > DISK_STALL_TIMEOUT
-            && let Some(journal) = &mut self.replica.journal
-        {
-            journal.enforce_limit(MAX_UNSAVED_BYTES);
+        let is_stalled = self.uptime.uptime().since(self.disk.taken_at) > DISK_STALL_TIMEOUT;
+        let allowance = if is_stalled { 0 } else { 2 * self.data_bytes() };
+        if let Some(journal) = &mut self.replica.journal {
+            journal.enforce_limit(MAX_UNSAVED_BYTES + allowance);
         }
     }
 
@@ -125,6 +129,15 @@ impl State {
                 && self.persistent_absence()
                     < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION);
         if std::mem::replace(&mut self.disk.awaits_files, awaits) && !awaits {
+            self.replica.keyspace.deadlines.recheck_overdue();
+        }
+        if !awaits && self.readiness.is_ready() && self.has_persistence() {
+            self.record_all_files_merged();
+        }
+    }
+
+    pub(super) fn record_all_files_merged(&mut self) {
+        if !std::mem::replace(&mut self.disk.has_merged_all_files, true) {
             self.replica.keyspace.deadlines.recheck_overdue();
         }
     }

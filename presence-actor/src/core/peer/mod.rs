@@ -9,6 +9,7 @@
 pub(crate) mod acks;
 pub(crate) mod anti_entropy;
 pub(crate) mod comparison;
+mod fragments;
 pub(crate) mod origin_gc;
 pub(crate) mod peer_table;
 pub(crate) mod pulls;
@@ -28,6 +29,7 @@ use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
 use self::acks::LinkAcks;
 use self::anti_entropy::Repair;
 use self::comparison::CompareRequest;
+use self::fragments::Fragments;
 use self::snapshot_send::OutgoingSnapshot;
 use crate::atomic::{AtomicCommand, Dot, Edit};
 use crate::core::State;
@@ -119,6 +121,8 @@ pub(crate) struct PeerLink {
     pub(crate) reported_too_long: bool,
     /// The parts of a large message received so far.
     pub(crate) partial_message: Vec<u8>,
+    /// For the ordered stream, and for the bulk queue.
+    fragments: [Fragments; 2],
 }
 
 impl PeerLink {
@@ -175,6 +179,7 @@ impl Peer {
             && (!self.outbox.is_empty()
                 || self.link.cursor.is_some_and(|cursor| cursor <= head)
                 || self.link.acks.is_due()
+                || self.link.fragments.iter().any(Fragments::has_unsent)
                 || !self.link.repairs.is_empty()
                 || self.link.outgoing_snapshot.is_some())
     }
@@ -319,6 +324,7 @@ impl State {
         if version >= LINK_PROTOCOL_WITH_PARTS {
             peer.outbox.enable_chunking(self.batch_sizes.part_bytes);
         }
+        self.update_size_limits();
         self.send_redis_role(member.origin());
         self.has_output = true;
         self.update_readiness();
@@ -359,6 +365,7 @@ impl State {
     /// Forgets a peer that is Gone.
     pub(crate) fn forget_peer(&mut self, peer: Origin) {
         self.peers.remove(peer);
+        self.update_size_limits();
         self.replica.others.remove(&peer);
         self.readiness.set_peer_ready(peer, false);
         self.direct.record_loss(peer);

@@ -26,6 +26,8 @@ use crate::transaction_marker::TransactionMarker;
 use crate::wire;
 use crate::wire::{Frame, KnownVersions, SubscriberCount};
 
+type MemberLists = (Vec<(Origin, NodeId)>, Vec<NodeId>);
+
 /// Operations that were received but not applied yet.
 #[derive(Debug, Default)]
 pub(crate) struct IncomingOps {
@@ -120,6 +122,11 @@ impl State {
             Frame::Snapshot { id, last, .. } => {
                 self.handle_snapshot(from, id, last, payload.slice(start(tail)..));
             }
+            Frame::Fragment { is_bulk, is_last } => {
+                if let Some(frame) = self.reassemble(from, is_bulk, is_last, tail)? {
+                    self.decode_and_dispatch(from, &frame, now)?;
+                }
+            }
             frame => self.dispatch_frame(from, frame, now),
         }
         Ok(())
@@ -137,30 +144,7 @@ impl State {
                 absent,
             } => {
                 self.handle_gone_list(gone, now);
-                let Some(peer) = self.peers.get_mut(from) else {
-                    return;
-                };
-                peer.link.handshake = Handshake::Complete;
-                if ready {
-                    self.handle_restarts(&absent);
-                    // A node that is Up counts as absent here until this node has contacted it.
-                    let uncontacted = up
-                        .iter()
-                        .filter(|(origin, _)| !self.peers.contains_key(origin));
-                    let uncontacted: Vec<NodeId> = uncontacted
-                        .map(|(_, node)| node.clone())
-                        .chain(absent)
-                        .collect();
-                    self.add_absent_nodes(uncontacted);
-                    self.expect_nodes(up);
-                }
-                self.handle_vector(from, &known, ready, true);
-                if self.forgotten_of(from).next().is_some() {
-                    // This node's `Hello` omitted them, because the peer had not mentioned them
-                    // yet.
-                    self.send_vector(from, false);
-                }
-                self.atomic_link_changed(from, now);
+                self.handle_hello(from, &known, ready.then_some((up, absent)), now);
             }
             // These are frequent, and no call waits for them.
             Frame::Vector {
@@ -179,6 +163,10 @@ impl State {
                 vector,
                 missing,
             } => return self.handle_compared(from, id, vector, missing),
+            Frame::ExpiryCheck { number } => return self.handle_expiry_check(from, number, now),
+            Frame::ExpiryReport { number, report } => {
+                return self.handle_expiry_report(from, number, report);
+            }
             Frame::Pull { number, vector } => self.handle_pull(from, number, vector),
             Frame::LogTruncated { number } => self.handle_beyond_log(from, number),
             Frame::Missed { topic, count } => self.topics.notify_missed(topic.as_deref(), count),
@@ -277,10 +265,47 @@ impl State {
             | Frame::Interest { .. }
             | Frame::Messages { .. }
             | Frame::MessagePart { .. }
+            | Frame::Fragment { .. }
             | Frame::Snapshot { .. } => {}
         }
         // Any other frame may unblock a call or a home node.
         self.wake_atomic();
+    }
+
+    /// Handles the first frame on a link. A peer that is ready lists its members: those that are Up,
+    /// and the absent ones.
+    fn handle_hello(
+        &mut self,
+        from: Origin,
+        known: &KnownVersions,
+        members: Option<MemberLists>,
+        now: WallMs,
+    ) {
+        let Some(peer) = self.peers.get_mut(from) else {
+            return;
+        };
+        peer.link.handshake = Handshake::Complete;
+        let ready = members.is_some();
+        if let Some((up, absent)) = members {
+            self.handle_restarts(&absent);
+            // A node that is Up counts as absent here until this node has contacted it.
+            let uncontacted = up
+                .iter()
+                .filter(|(origin, _)| !self.peers.contains_key(origin));
+            let uncontacted: Vec<NodeId> = uncontacted
+                .map(|(_, node)| node.clone())
+                .chain(absent)
+                .collect();
+            self.add_absent_nodes(uncontacted);
+            self.expect_nodes(up);
+        }
+        self.handle_vector(from, known, ready, true);
+        if self.forgotten_of(from).next().is_some() {
+            // This node's `Hello` omitted them, because the peer had not mentioned them
+            // yet.
+            self.send_vector(from, false);
+        }
+        self.atomic_link_changed(from, now);
     }
 
     /// Handles a peer's list of Gone origins, each with the milliseconds during which it may still
@@ -590,6 +615,9 @@ impl State {
     }
 
     fn apply_remote(&mut self, author: OriginIx, seq: u64, op: &Op<'_>, raw: &[u8], now: WallMs) {
+        if let Some(key) = op.expired_key() {
+            self.restore_if_renewed(key, &self.resolve(author, seq, &op.action), now);
+        }
         self.replica.apply(author, seq, op, raw, now);
         self.stats.remote_ops += 1;
         self.record_for_resweep(author, seq, op);

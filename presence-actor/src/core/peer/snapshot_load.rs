@@ -137,6 +137,14 @@ impl State {
         }
     }
 
+    /// Notes that a part of a large chunk has arrived, so that a slow link does not look stalled.
+    pub(super) fn record_snapshot_progress(&mut self, from: Origin) {
+        let current = self.snapshot_loader.current.as_mut();
+        if let Some(load) = current.filter(|load| load.from == from) {
+            load.last_chunk_round = self.replica.uptime.round();
+        }
+    }
+
     /// Handles a peer's abort of its snapshot. A later gossip round requests one again, possibly
     /// from another peer.
     pub(crate) fn handle_snapshot_refused(&mut self, from: Origin, id: u64) {

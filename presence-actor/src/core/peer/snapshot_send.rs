@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use headcount_cluster::{Origin, codec};
+use headcount_cluster::{Class, Origin, codec};
 
 use crate::atomic::ReplyKey;
 use crate::batch_sizes::BatchSizes;
@@ -164,6 +164,10 @@ impl State {
 
     /// The next bulk frame to a peer; `None` when there is nothing.
     pub fn poll_bulk(&mut self, to: Origin) -> Option<Bytes> {
+        self.poll_fragmented(to, Class::Bulk, Self::next_bulk_frame)
+    }
+
+    fn next_bulk_frame(&mut self, to: Origin) -> Option<Bytes> {
         let mut outgoing = self
             .peers
             .get_mut(to)

@@ -1,8 +1,8 @@
 //! Frame scheduling: chooses what to send to a peer when its link has room.
 
 use bytes::Bytes;
-use headcount_cluster::Origin;
 use headcount_cluster::knobs::Knob;
+use headcount_cluster::{Class, Origin};
 
 use super::SendTurn;
 use crate::core::State;
@@ -36,6 +36,10 @@ impl State {
 
     /// The next frame of the ordered stream to a peer; `None` when nothing is due.
     pub fn poll_stream(&mut self, to: Origin) -> Option<Bytes> {
+        self.poll_fragmented(to, Class::Stream, Self::next_stream_frame)
+    }
+
+    fn next_stream_frame(&mut self, to: Origin) -> Option<Bytes> {
         let head = self.last_seq();
         let peer = self.peers.get_mut(to).filter(|peer| peer.is_linked())?;
         if peer.outbox.is_part_due() {
@@ -75,7 +79,7 @@ impl State {
             .get(&to)
             .is_some_and(|peer| peer.outbox.len() < waiting);
         if frame.is_none() && is_shorter {
-            self.poll_stream(to)
+            self.next_stream_frame(to)
         } else {
             frame.map(Bytes::from)
         }

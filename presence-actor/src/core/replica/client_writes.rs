@@ -9,8 +9,8 @@ use super::Replica;
 use super::observe::Observed;
 use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::{Owner, Tag};
-use crate::error::Result;
-use crate::op::{Action, ObservedEntries, Op};
+use crate::error::{Error, Result};
+use crate::op::{Action, ObservedEntries};
 use crate::reply::Type;
 use crate::store::register::Register;
 
@@ -63,7 +63,7 @@ impl Replica {
         value: &[u8],
         now: WallMs,
     ) -> Result<bool> {
-        self.check_key_and_memory(key)?;
+        self.check_key(key)?;
         self.limits.check_value(field.unwrap_or_default())?;
         self.limits.check_value(value)?;
         self.purge_expired(key, now)?;
@@ -81,6 +81,9 @@ impl Replica {
             }
             stamp = latest.map_or(stamp, |(tag, ..)| tag.stamp);
             observed.add_register(field, register, &self.origins);
+        } else {
+            // Only a new entry needs memory.
+            self.check_memory()?;
         }
         let observed = observed.seen(&self.origins);
         let action = match field {
@@ -98,15 +101,7 @@ impl Replica {
                 observed,
             },
         };
-        self.fence();
-        self.notify_expired(now);
-        self.hot_keys.record(key);
-        let op = Op {
-            stamp,
-            result: None,
-            action,
-        };
-        self.commit_op(&op, now);
+        self.commit_with_stamp(stamp, action, now);
         Ok(true)
     }
 
@@ -123,7 +118,7 @@ impl Replica {
             return Ok(false);
         }
         let field = match slot {
-            ClientSlot::Member(member) => return Ok(self.srem(key, &[member], now)? > 0),
+            ClientSlot::Member(member) => return self.remove_owned_member(owner, key, member, now),
             ClientSlot::Field(field) => Some(field),
             ClientSlot::String => None,
         };
@@ -154,7 +149,74 @@ impl Replica {
         Ok(is_latest)
     }
 
+    fn remove_owned_member(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        member: &[u8],
+        now: WallMs,
+    ) -> Result<bool> {
+        if !self.sismember(key, member, now)? {
+            return Ok(false);
+        }
+        // All nodes must remove the same entries. Observing nothing spares those of other nodes.
+        let observed = if self.limits.has_peer_before_0_1_4 {
+            ObservedEntries::default()
+        } else {
+            ObservedEntries::only_of(self.origin(), owner)
+        };
+        let action = Action::Srem {
+            key: Raw(key),
+            members: RawList([Raw(member)].as_slice().into()),
+            observed,
+        };
+        self.commit(now, action);
+        self.clear_expiry_if_empty(key, now);
+        Ok(true)
+    }
+
+    /// Adds members as [`sadd`](Self::sadd) does. If all are stored already, that also works at the
+    /// memory limit, because the entries of the previous connection are about to be removed.
+    pub fn reclaim_members(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        members: &[&[u8]],
+        now: WallMs,
+    ) -> Result<()> {
+        self.check_key(key)?;
+        self.limits.check_values("sadd", members)?;
+        let set = self.keyspace.keys.get(key).and_then(|state| state.set());
+        if !set.is_some_and(|set| members.iter().all(|it| set.entries.get(it).is_some())) {
+            self.check_memory()?;
+        }
+        self.write_members(owner, key, members, now).map(drop)
+    }
+
+    /// Fails if a string, or with `field` a hash field, has an ephemeral value.
+    pub fn check_value_is_shared(
+        &self,
+        key: &[u8],
+        field: Option<&[u8]>,
+        now: WallMs,
+    ) -> Result<()> {
+        let register = self
+            .lookup(key, now)
+            .and_then(|(state, _)| state.register(field));
+        match register.and_then(|register| self.ephemeral_value(register)) {
+            Some(_) => Err(Error::EphemeralValue),
+            None => Ok(()),
+        }
+    }
+
+    /// The tag of a register's visible value, if that has an owner.
+    pub(super) fn ephemeral_value(&self, register: &Register) -> Option<Tag> {
+        let (tag, ..) = register.winner(&self.origins, |tag| self.origins.is_visible(tag))?;
+        (!tag.owner.is_shared()).then_some(*tag)
+    }
+
     fn stored_register(&self, key: &[u8], field: Option<&[u8]>) -> Option<&Register> {
-        self.keyspace.keys.get(key)?.register(field)
+        let register = self.keyspace.keys.get(key)?.register(field);
+        register.filter(|register| !register.is_empty())
     }
 }

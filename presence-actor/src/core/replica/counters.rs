@@ -60,6 +60,16 @@ impl Replica {
                 )
             }
         };
+        let owner = match register.and_then(|register| self.ephemeral_value(register)) {
+            Some(value) if owner.is_shared() => {
+                // Only the owner's own process can make the increment end with the value.
+                if value.origin != self.me || value.owner.is_client() || call.is_some() {
+                    return Err(Error::EphemeralValue);
+                }
+                value.owner
+            }
+            Some(_) | None => owner,
+        };
         let (sum, mut increment) = self.next_increment(register, owner, by, not_a_number)?;
         if increment.epoch > self.last_seq() {
             // A new epoch is the sequence number of its first increment, so write any preceding

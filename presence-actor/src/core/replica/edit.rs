@@ -11,7 +11,7 @@ use crate::atomic::{AtomicReply, Edit, SetExpiry, WriteCondition};
 use crate::blob::Blob;
 use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::op::Action;
 use crate::score::{Score, ScoreUpdate};
 
@@ -42,6 +42,7 @@ impl Replica {
                         call.zip(Some(&reply)),
                         now,
                     );
+                    self.keep_renewable(key, *expiry, deadline, now);
                 }
                 Ok(reply)
             }
@@ -113,18 +114,8 @@ impl Replica {
         let from = offset.map_or(value.len(), |offset| {
             usize::try_from(offset).unwrap_or(usize::MAX)
         });
-        let (end, limit) = (
-            from.saturating_add(bytes.len()),
-            self.limits.max_value_bytes,
-        );
-        if end > limit {
-            return Err(Error::TooLarge {
-                what: "value",
-                bytes: end,
-                limit,
-                name: "max_value_bytes",
-            });
-        }
+        let end = from.saturating_add(bytes.len());
+        self.limits.check_value_bytes(end)?;
         value.resize(end.max(value.len()), 0);
         value[from..end].copy_from_slice(bytes);
         let (reply, deadline) = (
@@ -139,6 +130,7 @@ impl Replica {
             call.zip(Some(&reply)),
             now,
         );
+        self.keep_renewable(key, SetExpiry::Keep, deadline, now);
         Ok(reply)
     }
 
@@ -199,6 +191,9 @@ impl Replica {
         now: WallMs,
     ) -> Result<AtomicReply> {
         let previous = self.hash(key, now)?.get(field);
+        if update.is_increment {
+            self.check_value_is_shared(key, Some(field), now)?;
+        }
         let score = previous.as_deref().map(Score::parse).transpose();
         // The caller repeats this calculation on the reply, and reports any error.
         let Ok(Some(new)) = score.and_then(|score| update.apply(score)) else {

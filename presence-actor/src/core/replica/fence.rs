@@ -15,6 +15,7 @@ use super::Replica;
 use crate::atomic::Dot;
 use crate::borrowed_bytes::{Raw, RawList};
 use crate::op::{Action, ObservedEntries, Op};
+use crate::store::authors::OriginStatus;
 use crate::wire::WireVector;
 
 impl Replica {
@@ -34,6 +35,16 @@ impl Replica {
         if !self.unfenced.is_empty() {
             let dots = std::mem::take(&mut self.unfenced);
             self.write_fence(dots);
+        }
+    }
+
+    /// Orders this node's next write after all that it has applied from origins that are not Gone.
+    pub(super) fn fence_on_applied(&mut self) {
+        for (ix, state) in self.origins.written() {
+            if ix != self.me && self.origins.status(ix) != OriginStatus::Gone {
+                let (origin, seq) = (state.origin, state.applied);
+                advance_vector(&mut self.unfenced, Dot { origin, seq });
+            }
         }
     }
 

@@ -157,6 +157,8 @@ impl Replica {
                 ObservedEntries::default()
             };
         }
+        self.staged_bytes += names.len() * (Action::OVERHEAD_BYTES + key.len());
+        self.keyspace.save_elements(key, names);
         self.keyspace.watches.skip(key, names.len());
         self.keyspace
             .update(key, &self.origins, |key_state, ledger, _| {

@@ -29,11 +29,16 @@ impl Replica {
         if key.starts_with(b"headcount:lease") {
             return Ok(());
         }
+        self.check_memory()
+    }
+
+    /// Fails if writes that add data are refused.
+    pub fn check_memory(&self) -> Result<()> {
         let (used, limit) = (
             self.keyspace.ledger.bytes_with_indexes(),
             self.limits.max_memory_bytes,
         );
-        if used > limit {
+        if used > limit && !self.ignores_memory_limit {
             Err(Error::OutOfMemory { used, limit })
         } else {
             Ok(())
@@ -126,16 +131,19 @@ impl Replica {
     /// write, so that the new data does not expire with the old. Also prepares the key's lookup for
     /// that write.
     pub(super) fn purge_expired(&mut self, key: &[u8], now: WallMs) -> Result<()> {
-        if self.needs_time() || !self.keyspace.orphans.is_empty() {
-            let is_stale =
-                |key_state: &KeyState| self.is_expired(key_state, now) || key_state.is_orphan();
-            if self.keyspace.keys.get(key).is_some_and(is_stale) {
-                // The cluster may have extended the key's deadline, and purging would then delete a
-                // live key.
-                if self.freshness == Freshness::Restored {
-                    return Err(Error::TryAgain(TryAgain::NotReady));
-                }
+        if (self.needs_time() || !self.keyspace.orphans.is_empty())
+            && let Some(key_state) = self.keyspace.keys.get(key)
+            && (self.is_expired(key_state, now) || key_state.is_orphan())
+        {
+            // The cluster may have extended the key's deadline, and purging would then delete a
+            // live key.
+            if self.freshness == Freshness::Restored {
+                return Err(Error::TryAgain(TryAgain::NotReady));
+            }
+            if key_state.is_orphan() {
                 self.remove_observed(key, now);
+            } else {
+                self.remove_expired(key, now);
             }
         }
         self.keyspace.keys.lookup_for_write(key);

@@ -29,6 +29,7 @@ mod notifications;
 mod observe;
 mod overwrite;
 mod persistent_nodes;
+mod renewed_keys;
 pub(crate) mod rewrite;
 mod sets;
 pub(crate) mod streams;
@@ -106,6 +107,8 @@ pub struct Replica {
     /// lease allows.
     pub(super) latest_primary_stamp: Option<Hlc>,
     transaction: TransactionStage,
+    pub(super) staged_bytes: usize,
+    ignores_memory_limit: bool,
     /// The lower bound of the last id that was generated for a history or a stream.
     id_floor: MessageId,
     /// What home nodes have written for this node since its last [`fence`].
@@ -150,6 +153,8 @@ impl Replica {
             earliest_stamp: Hlc::default(),
             latest_primary_stamp: None,
             transaction: TransactionStage::None,
+            staged_bytes: 0,
+            ignores_memory_limit: false,
             id_floor: MessageId::ZERO,
             unfenced: WireVector::new(),
             removed_expired: Vec::new(),
@@ -213,6 +218,11 @@ impl Replica {
     /// Whether the node has closed or is closing.
     pub fn is_closed(&self) -> bool {
         self.closed
+    }
+
+    /// How long this node has been running, without its pauses. It advances with each gossip round.
+    pub fn uptime(&self) -> std::time::Duration {
+        self.uptime.uptime().since(crate::uptime::Uptime::default())
     }
 
     /// The configured limits.

@@ -106,7 +106,10 @@ impl Replica {
         action: impl FnOnce() -> Action<'a>,
     ) -> bool {
         let stamp = self.clock.peek(now);
-        if !self.unfenced.is_empty() || self.clamp_primary_stamp(stamp) != stamp {
+        if self.is_staging()
+            || !self.unfenced.is_empty()
+            || self.clamp_primary_stamp(stamp) != stamp
+        {
             return false;
         }
         self.start_writing();

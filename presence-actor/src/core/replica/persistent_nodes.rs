@@ -26,6 +26,11 @@ impl Replica {
         self.origins.has_dormant() || self.keyspace.keys.get(PERSISTENT_NODES_KEY).is_some()
     }
 
+    pub(crate) fn is_registered_as_persistent(&self, node: &NodeId) -> bool {
+        let registry = self.keyspace.keys.get(PERSISTENT_NODES_KEY);
+        registry.is_some_and(|state| state.register(Some(node.whole().as_bytes())).is_some())
+    }
+
     /// The persistent nodes that are not currently members, sorted by name.
     pub fn absent_persistent_nodes(&self) -> Vec<NodeId> {
         let Some(hash) = self

@@ -39,13 +39,9 @@ impl Replica {
         now: WallMs,
     ) -> Result<()> {
         self.check_set("set", key, value, None, now)?;
-        self.replace_value(
-            Owner::SHARED,
-            key,
-            value,
-            self.deadline_of(key, expiry, now)?,
-            now,
-        );
+        let deadline = self.deadline_of(key, expiry, now)?;
+        self.replace_value(Owner::SHARED, key, value, deadline, now);
+        self.keep_renewable(key, expiry, deadline, now);
         Ok(())
     }
 
@@ -88,6 +84,20 @@ impl Replica {
                 deadline_at("set", now.0.saturating_add(span_ms)).map(Some)
             }
             SetExpiry::At(at) => deadline_at("set", at.0).map(Some),
+        }
+    }
+
+    /// Follows a write that has kept a key's deadline. A value's own deadline would win over a
+    /// concurrent renewal, whereas an expiry entry loses to a later one.
+    pub(super) fn keep_renewable(
+        &mut self,
+        key: &[u8],
+        expiry: SetExpiry,
+        deadline: Option<WallMs>,
+        now: WallMs,
+    ) {
+        if expiry == SetExpiry::Keep && deadline.is_some() {
+            self.write_expiry(key, deadline, now);
         }
     }
 

@@ -1,7 +1,15 @@
 //! Transactions: writes that other replicas and the data file apply either all or not at all.
+//!
+//! A transaction can also be *staged*, so that it can be rolled back. Its writes change the store,
+//! the log and the journal as usual, but nothing else reads those while the state lock is held.
+//! A rollback restores the store from the [undo log](crate::store::undo) and truncates the others.
+
+use headcount_cluster::WallMs;
 
 use super::Replica;
+use crate::journal::{Journal, JournalMark};
 use crate::transaction_marker::TransactionMarker;
+use crate::wire::WireVector;
 
 /// The progress of the local transaction. It exists only while the state lock is held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -10,6 +18,17 @@ pub(super) enum TransactionStage {
     /// Nothing was written yet, so a transaction that only reads costs no operation.
     Open,
     Writing,
+}
+
+/// What a rollback restores besides the keyspace.
+#[derive(Debug)]
+pub(crate) struct Savepoint {
+    last_seq: u64,
+    local_ops: u64,
+    early_erasures: usize,
+    removed_expired: usize,
+    unfenced: WireVector,
+    journal: Option<JournalMark>,
 }
 
 impl Replica {
@@ -30,6 +49,78 @@ impl Replica {
         if stage == TransactionStage::Writing {
             self.append_marker(TransactionMarker::Commit);
         }
+    }
+
+    /// Begins a transaction that can be rolled back. An open one is committed first.
+    pub(crate) fn begin_staging(&mut self, now: WallMs) -> Savepoint {
+        self.commit_transaction();
+        // Watchers must learn of these even after a rollback.
+        self.notify_expired(now);
+        self.keyspace.watches.hold_changes();
+        self.keyspace.open_undo_log(self.me, self.last_seq() + 1);
+        self.staged_bytes = 0;
+        self.ignores_memory_limit = self.check_memory().is_ok();
+        self.begin_transaction();
+        Savepoint {
+            last_seq: self.last_seq(),
+            local_ops: self.local_ops,
+            early_erasures: self.early_erasures.len(),
+            removed_expired: self.removed_expired.len(),
+            unfenced: self.unfenced.clone(),
+            journal: self.journal.as_ref().map(Journal::mark),
+        }
+    }
+
+    pub(crate) fn commit_staged(&mut self) {
+        self.commit_transaction();
+        self.ignores_memory_limit = false;
+        self.keyspace.discard_undo_log();
+        self.changes_missed += self.keyspace.watches.release_changes() as u64;
+    }
+
+    pub(crate) fn roll_back(&mut self, savepoint: Savepoint, now: WallMs) {
+        self.transaction = TransactionStage::None;
+        self.ignores_memory_limit = false;
+        // A panic may have interrupted a command.
+        self.keyspace.watches.unmute(1);
+        self.notify_watchers(None, now);
+        self.keyspace.roll_back(&self.origins);
+        self.notify_watchers(None, now);
+        self.keyspace.watches.discard_changes();
+        self.origins.rewind(self.me, savepoint.last_seq);
+        if let Some((journal, mark)) = self.journal.as_mut().zip(savepoint.journal) {
+            journal.truncate(mark);
+        }
+        self.local_ops = savepoint.local_ops;
+        self.early_erasures.truncate(savepoint.early_erasures);
+        self.removed_expired.truncate(savepoint.removed_expired);
+        self.unfenced = savepoint.unfenced;
+        self.atomic_write = None;
+    }
+
+    /// Whether the current writes can still be rolled back.
+    #[inline]
+    pub fn is_staging(&self) -> bool {
+        self.keyspace.undo.is_open()
+    }
+
+    /// The approximate size of the operations and messages of the staged transaction.
+    pub fn staged_bytes(&self) -> usize {
+        self.staged_bytes
+    }
+
+    /// Sets whether writes may exceed `max_memory_bytes`, and returns the previous setting. A staged
+    /// transaction may do so if it began below the limit, and its end resets the setting.
+    pub fn ignore_memory_limit(&mut self, ignores: bool) -> bool {
+        std::mem::replace(&mut self.ignores_memory_limit, ignores)
+    }
+
+    /// Runs a write that moves or replaces data, and so is allowed at the memory limit.
+    pub fn beyond_memory_limit<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
+        let ignored = self.ignore_memory_limit(true);
+        let result = write(self);
+        self.ignore_memory_limit(ignored);
+        result
     }
 
     /// Marks the start of an open transaction, because a write follows.

@@ -14,7 +14,7 @@ use crate::pubsub::Mailbox;
 use crate::store::authors::OriginStatus;
 use crate::store::before_image::BeforeImage;
 use crate::store::change::{Author, Change, WatchEvent};
-use crate::store::watches::{Selector, WatchId};
+use crate::store::watches::{Isolation, Notification, Selector, WatchId};
 
 impl Replica {
     /// Adds a watcher. Returns its id and its queue.
@@ -23,13 +23,19 @@ impl Replica {
         selector: &Selector,
         now: WallMs,
     ) -> Result<(WatchId, Arc<Mailbox<WatchEvent>>)> {
-        self.watch_with_queue(selector, self.limits.watcher_queue, now)
+        self.watch_with_queue(
+            selector,
+            self.limits.watcher_queue,
+            Isolation::Committed,
+            now,
+        )
     }
 
     pub(crate) fn watch_with_queue(
         &mut self,
         selector: &Selector,
         queue: usize,
+        isolation: Isolation,
         now: WallMs,
     ) -> Result<(WatchId, Arc<Mailbox<WatchEvent>>)> {
         self.check_open()?;
@@ -45,7 +51,10 @@ impl Replica {
         }
         self.notify_expired(now);
         let mailbox = Arc::new(Mailbox::new(queue));
-        let id = self.keyspace.watches.add(selector, Arc::clone(&mailbox));
+        let id = self
+            .keyspace
+            .watches
+            .add(selector, Arc::clone(&mailbox), isolation);
         // The new watcher gets no events for keys that have already expired.
         self.keyspace.watches.advance_expired(now);
         let past = self
@@ -118,8 +127,8 @@ impl Replica {
         for (key, mut before) in self.keyspace.watches.take_touched() {
             let key_state = self.keyspace.keys.get(&key);
             let expired = key_state.is_some_and(|key_state| self.is_expired(key_state, now));
-            let missed = if let Some(entries) = before.skipped() {
-                self.keyspace.watches.deliver_gap(&key, entries)
+            let notification = if let Some(entries) = before.skipped() {
+                Notification::Gap(entries)
             } else {
                 if expired {
                     before.record_all(key_state, &self.origins);
@@ -132,9 +141,9 @@ impl Replica {
                     author.as_ref().filter(|_| !expired),
                     &self.origins,
                 );
-                self.keyspace.watches.deliver(&key, &changes)
+                Notification::Changes(changes)
             };
-            self.changes_missed += missed as u64;
+            self.changes_missed += self.keyspace.watches.deliver(&key, notification) as u64;
             self.keyspace.watches.set_expired(&key, expired);
         }
     }

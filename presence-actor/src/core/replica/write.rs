@@ -6,6 +6,7 @@ use headcount_cluster::{Hlc, Origin, WallMs, codec};
 use smallvec::SmallVec;
 
 use super::Replica;
+use super::transaction::TransactionStage;
 use crate::atomic::{AtomicReply, CallReply, Dot, PoppedElement};
 use crate::dot::OriginIx;
 use crate::limits::MAX_OP_BATCH_BYTES;
@@ -104,10 +105,28 @@ impl Replica {
         self.commit_op(&op, now);
     }
 
+    /// Writes an operation with an earlier timestamp than the clock's.
+    pub(super) fn commit_with_stamp(&mut self, stamp: Hlc, action: Action<'_>, now: WallMs) {
+        self.fence();
+        self.notify_expired(now);
+        if let Some(key) = action.key() {
+            self.hot_keys.record(key);
+        }
+        let op = Op {
+            stamp,
+            result: None,
+            action,
+        };
+        self.commit_op(&op, now);
+    }
+
     /// Numbers, logs and applies a local operation that has its timestamp.
     #[inline]
-    pub(super) fn commit_op(&mut self, op: &Op<'_>, now: WallMs) {
+    fn commit_op(&mut self, op: &Op<'_>, now: WallMs) {
         let seq = self.append_op(|bytes| codec::append(op, bytes));
+        if self.is_staging() {
+            self.staged_bytes += op.action.approximate_bytes();
+        }
         let erase = self.resolve(self.me, seq, &op.action);
         self.keyspace
             .apply(op, &erase, ApplyMode::Full, &self.origins);
@@ -228,6 +247,12 @@ impl Replica {
         if !has_peers && me.log.bytes() > 0 {
             me.log.clear();
         }
+        // The log is pruned once in each gossip round, and large writes can fill memory sooner.
+        if me.log.bytes() / 2 > self.limits.oplog_bytes
+            && self.transaction == TransactionStage::None
+        {
+            me.log.prune_to(self.limits.oplog_bytes);
+        }
         self.local_ops += 1;
         seq
     }
@@ -251,14 +276,21 @@ impl Replica {
 
     /// Resolves an operation's observation to this node's indices. An origin that is not known here
     /// has nothing to erase.
-    fn resolve<'a>(&self, author: OriginIx, seq: u64, action: &Action<'a>) -> Erasure<'a> {
+    pub(crate) fn resolve<'a>(
+        &self,
+        author: OriginIx,
+        seq: u64,
+        action: &Action<'a>,
+    ) -> Erasure<'a> {
         let mut erase = Erasure {
             author,
             seq,
+            only_owner: None,
             dots: SmallVec::new(),
             counts: Vec::new(),
         };
-        if let Some(ObservedEntries { dots, counts }) = action.observed() {
+        if let Some(observed @ ObservedEntries { dots, counts }) = action.observed() {
+            erase.only_owner = observed.only_owner(self.origins.name(author));
             for (origin, seq) in dots {
                 erase
                     .dots

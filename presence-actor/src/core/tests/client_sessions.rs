@@ -11,6 +11,7 @@ use crate::core::replica::client_sessions::{
 };
 use crate::core::replica::client_writes::ClientSlot;
 use crate::dot::Owner;
+use crate::error::Error;
 use crate::limits::Limits;
 use crate::presences::keys::{client_presence_location, topic_key};
 use crate::pubsub::Mailbox;
@@ -343,4 +344,78 @@ fn the_entries_of_many_expired_sessions_are_removed_at_a_limited_rate() {
         assert_eq!(world.smembers(0, "players").len(), remaining);
         world.now = world.now.plus_ms(REMOVAL_WINDOW_MS);
     }
+}
+
+#[test]
+fn a_client_removes_only_its_own_entry_of_a_member() {
+    let mut world = World::new(2);
+    let [first, second, elsewhere] = [0, 0, 1].map(|node| connect(&mut world, node));
+    let now = world.now;
+    for (node, session, remains) in [(0, first, true), (1, elsewhere, true), (0, second, false)] {
+        let replica = &mut world.nodes[node].replica;
+        let mut remove =
+            || replica.remove_owned(session.owner(), b"free", ClientSlot::Member(b"s1"), now);
+        assert_eq!([remove(), remove()], [Ok(true), Ok(false)]);
+        world.flush();
+        world.assert_converged();
+        assert_eq!(world.nodes[1].sismember(b"free", b"s1", now), Ok(remains));
+    }
+    world.check_invariants();
+}
+
+#[test]
+fn unchanged_entries_are_reclaimed_at_the_memory_limit() {
+    let mut world = World::new(2);
+    connect(&mut world, 0);
+    world.nodes[1].replica.limits.max_memory_bytes = 1;
+    let (now, replica) = (world.now, &mut world.nodes[1].replica);
+    let owner = replica.open_client_session().owner();
+    assert_eq!(
+        replica.reclaim(owner, b"players", ALICE, b"s1", now),
+        Ok(true)
+    );
+    assert_eq!(
+        replica.reclaim(owner, b"address", None, b"s1", now),
+        Ok(true)
+    );
+    assert_eq!(
+        replica.reclaim(owner, b"address", None, b"s2", now),
+        Ok(false)
+    );
+    assert_eq!(
+        replica.reclaim_members(owner, b"free", &[b"s1", b"s2"], now),
+        Ok(())
+    );
+    for new in [
+        replica
+            .reclaim(owner, b"players", Some(b"bob"), b"s1", now)
+            .map(drop),
+        replica.reclaim(owner, b"free2", None, b"s1", now).map(drop),
+        replica.reclaim_members(owner, b"free", &[b"s1", b"s3"], now),
+    ] {
+        assert!(matches!(new, Err(Error::OutOfMemory { .. })));
+    }
+}
+
+#[test]
+fn an_increment_of_an_ephemeral_value_is_refused_or_ends_with_its_owner() {
+    let mut world = World::new(2);
+    let (now, replica) = (world.now, &mut world.nodes[0].replica);
+    let (client, session) = (
+        replica.open_client_session().owner(),
+        replica.open_session(),
+    );
+    replica.hset(client, b"h", &[b"n", b"5"], now).unwrap();
+    replica.set(session, b"n", b"5", None, now).unwrap();
+    world.flush();
+    for node in &mut world.nodes {
+        let refusal = node.replica.hincrby(Owner::SHARED, b"h", b"n", 1, now);
+        assert_eq!(refusal, Err(Error::EphemeralValue));
+    }
+    let refusal = world.nodes[1].replica.incrby(Owner::SHARED, b"n", 1, now);
+    assert_eq!(refusal, Err(Error::EphemeralValue));
+    assert_eq!(world.incrby(0, "n", 1), 6);
+    world.nodes[0].end_session(session, now);
+    world.flush();
+    assert_eq!(world.get_on_all("n"), None);
 }

@@ -50,6 +50,7 @@ fn reports(world: &mut World, node: usize) -> Vec<StateEvent> {
 fn corrupt(world: &mut World, node: usize, key: &str) {
     let replica = &mut world.nodes[node].replica;
     let erase = Erasure {
+        only_owner: None,
         author: replica.me,
         seq: u64::MAX,
         dots: [].into_iter().collect(),

@@ -24,7 +24,12 @@ fn watch(world: &mut World, node: usize) -> Arc<Mailbox<WatchEvent>> {
     let selector = Selector::Key(b"k"[..].into());
     world.nodes[node]
         .replica
-        .watch_with_queue(&selector, usize::MAX, world.now)
+        .watch_with_queue(
+            &selector,
+            usize::MAX,
+            crate::internal::Isolation::Committed,
+            world.now,
+        )
         .unwrap()
         .1
 }

@@ -154,6 +154,19 @@ fn rare_frames() -> Vec<Frame> {
             is_candidate: true,
             address: Some(member(7, 1).addr),
         }),
+        Frame::ExpiryCheck { number: 1 },
+        Frame::ExpiryReport {
+            number: 1,
+            report: wire::ExpiryReport {
+                time: WallMs(1),
+                vector: vec![(member(7, 1).origin(), 2)],
+                has_merged_all_files: true,
+            },
+        },
+        Frame::Fragment {
+            is_bulk: false,
+            is_last: false,
+        },
     ]
 }
 
@@ -196,6 +209,9 @@ fn kind(frame: &Frame) -> usize {
         Frame::CompareRequest { .. } => 33,
         Frame::CompareReply { .. } => 34,
         Frame::RedisRole(_) => 35,
+        Frame::ExpiryCheck { .. } => 36,
+        Frame::ExpiryReport { .. } => 37,
+        Frame::Fragment { .. } => 38,
     }
 }
 
@@ -207,7 +223,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=35).collect());
+    assert_eq!(kinds, (0..=38).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.

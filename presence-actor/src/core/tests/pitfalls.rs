@@ -133,29 +133,6 @@ fn a_set_and_an_unseen_increment_add_up() {
     world.assert_converged();
 }
 
-/// If each node expired the key independently, the replicas would diverge.
-#[test]
-fn an_extension_concurrent_with_the_expiry_does_not_save_the_value() {
-    let mut world = World::new(2);
-    world.nodes[0]
-        .replica
-        .set(Owner::SHARED, b"k", b"v", Some(1), world.now)
-        .unwrap();
-    world.flush();
-    world.cut(0, 1);
-    assert!(world.nodes[1].replica.expire(b"k", 100, world.now).unwrap());
-    world.advance(1_000);
-    assert_eq!(world.get(0, "k"), None, "hidden at the deadline");
-    world.link(0, 1);
-    world.settle();
-    assert_eq!(
-        world.get_on_all("k").as_deref(),
-        None,
-        "the removal saw the value, the extension did not save it"
-    );
-    world.assert_converged();
-}
-
 #[test]
 fn a_write_that_had_not_seen_the_expiry_survives() {
     let mut world = World::new(2);
@@ -165,15 +142,16 @@ fn a_write_that_had_not_seen_the_expiry_survives() {
         .expire(b"lobby", 1, world.now)
         .unwrap();
     world.flush();
-    world.cut(0, 1);
+    world.mark_down(1);
     world.sadd(1, "lobby", "bob");
     world.advance(1_500);
+    world.work();
     assert!(world.smembers(0, "lobby").is_empty());
     assert!(
         world.smembers(1, "lobby").is_empty(),
         "hidden by its own clock"
     );
-    world.link(0, 1);
+    world.introduce(0, 1);
     world.settle();
     assert_eq!(world.smembers_on_all("lobby"), ["bob"]);
 }

@@ -133,7 +133,15 @@ impl State {
         ))
     }
 
-    fn fan_out(&mut self, topic: &[u8], payload: &[u8], encoded: Option<&Bytes>) -> usize {
+    pub(super) fn fan_out(
+        &mut self,
+        topic: &[u8],
+        payload: &[u8],
+        encoded: Option<&Bytes>,
+    ) -> usize {
+        if self.is_staging() {
+            return self.hold_message(topic, payload);
+        }
         self.stats.messages_published += 1;
         self.hot_topics.record(topic);
         let mut recipients = self.deliver(topic, payload, |payload| match encoded {

@@ -22,7 +22,8 @@ const FAILED_KEY: &str = "headcount:failed:1";
 /// How long the snapshot of a failed actor is kept, in seconds.
 const SNAPSHOT_TTL_SECONDS: i64 = 7 * 24 * 60 * 60;
 
-/// An actor that was stopped because it kept panicking; see
+/// An actor that was stopped because it kept panicking, or because it could only have resumed from
+/// an outdated snapshot; see
 /// [`Actors::failed`](super::Actors::failed).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
@@ -33,7 +34,7 @@ pub struct FailedActor {
     pub id: String,
     /// The host on which it failed.
     pub node: NodeId,
-    /// The last panic.
+    /// The last panic, or why its state could not be saved.
     pub reason: String,
 }
 
@@ -185,6 +186,9 @@ pub(crate) async fn restart(
         is_minority: presence.shared().read(|state, _| !state.sees_majority()),
     };
     expect_ready(presence.persist(&key))?;
+    // The operator accepts the older state.
+    let latest = kind.latest_snapshot(&claim).unwrap_or_default();
+    kind.write_snapshot(&claim, &latest)?;
     presence.shared().wait_for_replication().await;
     if !kind.swap_claim(id, None, Some(&claim)).await? {
         return Err(ActorError::invalid(format!(

@@ -7,7 +7,8 @@ use std::sync::{Arc, Once, OnceLock};
 
 use bytes::Bytes;
 use headcount_cluster::NodeId;
-use headcount_presence::{Error, Presence as _};
+use headcount_presence::core::Replica;
+use headcount_presence::{Error, Owner, Presence as _};
 
 use super::placement_record::PlacementClaim;
 use super::seat_assignment::Seating;
@@ -20,6 +21,12 @@ use crate::rpc::{Requests, Responder};
 /// The tombstone snapshot of an actor that has ended. It prevents the next host from restoring the
 /// actor.
 pub(super) const ENDED_TOMBSTONE: &[u8] = b"ended";
+
+/// A field beside an actor's snapshots that exists while saving fails, and holds the reason.
+/// Releases before 0.1.4 ignore it.
+const OUTDATED_FIELD: &str = "outdated";
+
+const MAX_OUTDATED_REASON_BYTES: usize = 500;
 
 pub(super) struct ActorKind {
     pub(super) services: Arc<NodeServices>,
@@ -139,11 +146,41 @@ impl ActorKind {
         claim: &PlacementClaim,
         snapshot: &[u8],
     ) -> Result<(), Error> {
+        self.store_snapshot(claim, snapshot, false)
+    }
+
+    /// Writes the snapshot before a move. That also works at the memory limit, whose remedy is a
+    /// rolling restart.
+    pub(super) fn write_final_snapshot(
+        &self,
+        claim: &PlacementClaim,
+        snapshot: &[u8],
+    ) -> Result<(), Error> {
+        self.store_snapshot(claim, snapshot, true)
+    }
+
+    fn store_snapshot(
+        &self,
+        claim: &PlacementClaim,
+        snapshot: &[u8],
+        is_final: bool,
+    ) -> Result<(), Error> {
         let (presence, key) = (
             &self.services.presence,
             self.key("saved", &claim.creation_id),
         );
-        if expect_ready(presence.hset(&key, claim.epoch, snapshot))? {
+        let epoch = claim.epoch.to_string();
+        let added = presence.shared().write(|state, now| {
+            let pair = [epoch.as_bytes(), snapshot];
+            let write = |it: &mut Replica| it.hset(Owner::SHARED, key.as_bytes(), &pair, now);
+            let previous = state.hash(key.as_bytes(), now)?.get(epoch.as_bytes());
+            if is_final || previous.is_some_and(|previous| snapshot.len() <= previous.len()) {
+                state.replica.beyond_memory_limit(write)
+            } else {
+                write(&mut state.replica)
+            }
+        })?;
+        if added > 0 {
             for (epoch, _) in self
                 .snapshots(claim)
                 .filter(|(epoch, _)| *epoch != claim.epoch)
@@ -151,7 +188,29 @@ impl ActorKind {
                 expect_ready(presence.hdel(&key, epoch))?;
             }
         }
-        Ok(())
+        expect_ready(presence.hdel(&key, OUTDATED_FIELD)).map(drop)
+    }
+
+    /// Records that an actor's state has changed since its snapshot, and why it cannot be saved.
+    pub(super) fn mark_outdated(&self, claim: &PlacementClaim, reason: &str) -> Result<(), Error> {
+        let key = self.key("saved", &claim.creation_id);
+        let reason = &reason[..reason.floor_char_boundary(MAX_OUTDATED_REASON_BYTES)];
+        self.services.presence.shared().write(|state, now| {
+            let limit = state.limits().max_value_bytes;
+            let pair = [OUTDATED_FIELD, &reason[..reason.floor_char_boundary(limit)]];
+            let pair = pair.map(str::as_bytes);
+            // Full memory may be the reason.
+            let replica = &mut state.replica;
+            replica.beyond_memory_limit(|it| it.hset(Owner::SHARED, key.as_bytes(), &pair, now))?;
+            Ok(())
+        })
+    }
+
+    /// Why an actor's snapshot is older than its last state, if it is.
+    pub(super) fn outdated_reason(&self, claim: &PlacementClaim) -> Option<String> {
+        let key = self.key("saved", &claim.creation_id);
+        let reason = expect_ready(self.services.presence.hget(key, OUTDATED_FIELD)).ok()??;
+        Some(String::from_utf8_lossy(&reason).into_owned())
     }
 
     fn snapshots(&self, claim: &PlacementClaim) -> impl Iterator<Item = (u64, Bytes)> + use<> {

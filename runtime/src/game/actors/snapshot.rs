@@ -130,7 +130,17 @@ impl<A: Hosted> Here<A> {
         snapshot.push(b'\n');
         let written = append_checked(&mut snapshot, &saved)
             .map_err(ActorError::invalid)
-            .and_then(|()| Ok(cell.kind.write_snapshot(&cell.claim(), &snapshot)?));
+            .and_then(|()| {
+                Ok(if inner.has_moved.get() {
+                    cell.kind.write_final_snapshot(&cell.claim(), &snapshot)
+                } else {
+                    cell.kind.write_snapshot(&cell.claim(), &snapshot)
+                }?)
+            });
+        if let Err(error) = &written {
+            // This fails only if the node has closed.
+            drop(cell.kind.mark_outdated(&cell.claim(), &error.to_string()));
+        }
         // Retry a failed snapshot.
         inner.wants_snapshot.set(written.is_err());
         inner.last_snapshot_at.set(Some(Instant::now()));

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::Hosted;
 
 /// The number of consecutive failures after which an actor is stopped.
-pub(super) const MAX_FAILURES: u8 = 3;
+const MAX_FAILURES: u8 = 3;
 
 /// The delay before a restart, by the number of consecutive failures.
 const RESTART_DELAYS: [Duration; 4] = [
@@ -41,6 +41,20 @@ pub(super) struct Failure {
     pub(super) counts: PanicCounts,
     /// `None` if the actor is to be stopped.
     pub(super) restart_at: Option<Instant>,
+}
+
+impl Failure {
+    /// The failure of an actor that would resume from an older state than the one it last tried to
+    /// save.
+    pub(super) fn outdated(reason: &str) -> Self {
+        Self {
+            reason: format!(
+                "its latest state could not be saved, and its snapshot is older: {reason}"
+            ),
+            counts: PanicCounts::default(),
+            restart_at: None,
+        }
+    }
 }
 
 /// An actor's consecutive panics on this host.

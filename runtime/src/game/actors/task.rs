@@ -109,6 +109,9 @@ impl<A: Hosted> ActorTask<A> {
         };
         let running = match running {
             Some(running) => running,
+            None if let Some(reason) = self.cell.kind.outdated_reason(&self.cell.claim()) => {
+                return Poll::Ready(ExitReason::Failed(Box::new(Failure::outdated(&reason))));
+            }
             None => match self.restore(epoch) {
                 Ok(restored) => running.insert(restored),
                 Err(error) => return Poll::Ready(ExitReason::Unreadable(error.to_string().into())),

@@ -19,7 +19,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use headcount_presence::internal::{Blob, IndexMemory, Score, Table};
+use headcount_presence::internal::{Blob, IndexMemory, Isolation, Score, Table};
 use headcount_presence::{Change, ClusterPresence, Error, Watch, WatchEvent};
 use parking_lot::Mutex;
 use tokio::task::yield_now;
@@ -92,9 +92,13 @@ struct Runs {
 
 impl LiveIndex {
     /// Starts building an index in the background.
-    pub(crate) fn start(presence: &ClusterPresence, key: &[u8]) -> Result<Self, Error> {
+    pub(crate) fn start(
+        presence: &ClusterPresence,
+        key: &[u8],
+        isolation: Isolation,
+    ) -> Result<Self, Error> {
         let state = IndexState {
-            watch: presence.watch_with_queue(key, MAX_QUEUED_CHANGES)?,
+            watch: presence.watch_with_isolation(key, MAX_QUEUED_CHANGES, isolation)?,
             phase: Phase::Outdated,
             entries_per_step: ENTRIES_PER_STEP,
             scores: SortedScores::default(),
@@ -354,7 +358,7 @@ mod tests {
         for player in 0..2000 {
             presence.hset("wins", player, player % 7).await.unwrap();
         }
-        let index = LiveIndex::start(presence.handle(), b"wins").unwrap();
+        let index = LiveIndex::start(presence.handle(), b"wins", Isolation::Committed).unwrap();
         index.index.state.lock().entries_per_step = 64;
         let mut steps = 0;
         while !index.advance() {

@@ -16,7 +16,7 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use headcount_presence::internal::Score;
+use headcount_presence::internal::{Isolation, Score};
 use headcount_presence::{Error, Presence as _};
 use tokio::sync::OnceCell;
 
@@ -100,7 +100,9 @@ impl Leaderboard {
         expect_ready(services.presence.hlen(key))?;
         let index = services.shared_instance(key, OnceCell::new);
         index
-            .get_or_try_init(async || LiveIndex::start(&services.presence, key.as_bytes()))
+            .get_or_try_init(async || {
+                LiveIndex::start(&services.presence, key.as_bytes(), Isolation::Committed)
+            })
             .await?
             .wait_until_built()
             .await;

@@ -24,7 +24,6 @@ use tokio_util::io::poll_read_buf;
 use super::CLIENT_TIMEOUT;
 use super::clients::{ClientGuard, DisconnectReason};
 use super::output::LARGE_BYTES;
-use super::ownership::SILENT;
 use super::parser::RequestParser;
 use super::session::Session;
 use super::stream::Stream;
@@ -274,15 +273,13 @@ impl Connection<'_> {
         (!can_idle).then(|| (self.last_active + idle, AbortReason::Silent))
     }
 
-    /// The liveness timeout of a connection that owns ephemeral entries.
-    fn liveness_deadline(&self) -> Option<(Instant, AbortReason)> {
-        let deadline = self.session.ownership.deadline()?;
-        (!self.is_waiting_for_cluster()).then_some((deadline, AbortReason::Logged(SILENT)))
-    }
-
-    /// Polls the timeout. The timer is reset when it fires too early, rather than on every command.
+    /// Polls the timeouts. The timer is reset when it fires too early, rather than on every command.
     fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<Result<(), AbortReason>> {
-        let deadlines = self.deadline().into_iter().chain(self.liveness_deadline());
+        // The next poll decides whether the liveness timeout has really expired.
+        let liveness = self.session.ownership.deadline();
+        let liveness = liveness.filter(|_| !self.is_waiting_for_cluster());
+        let timeouts = self.deadline().map(|(at, reason)| (at, Some(reason)));
+        let deadlines = timeouts.into_iter().chain(liveness.map(|at| (at, None)));
         let Some((deadline, reason)) = deadlines.min_by_key(|(deadline, _)| *deadline) else {
             return Poll::Pending;
         };
@@ -293,10 +290,10 @@ impl Connection<'_> {
             timer.as_mut().reset(deadline);
         }
         ready!(timer.as_mut().poll(context));
-        if timer.deadline() < deadline {
-            context.waker().wake_by_ref();
-            return Poll::Pending;
+        if let Some(reason) = reason.filter(|_| timer.deadline() >= deadline) {
+            return Poll::Ready(Err(reason));
         }
-        Poll::Ready(Err(reason))
+        context.waker().wake_by_ref();
+        Poll::Pending
     }
 }

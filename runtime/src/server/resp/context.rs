@@ -34,6 +34,8 @@ pub(super) struct CommandContext<'a, S> {
     /// Whether the primary executes the command. It must then finish without deferring anything,
     /// because it may be part of a script or transaction.
     pub(super) is_primary: bool,
+    /// The size beyond which the replies of the current batch would not reach the client.
+    pub(super) max_reply_bytes: usize,
     pub(super) deferred: &'a mut Option<Deferred>,
     /// `None` where a command cannot block.
     pub(super) blocked: Option<&'a mut Option<Blocked>>,

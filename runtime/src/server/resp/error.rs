@@ -10,13 +10,33 @@ use headcount_presence::internal::Database;
 pub(super) type RespResult<T = ()> = Result<T, ErrorReply>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct ErrorReply(pub(super) Cow<'static, str>);
+pub(super) struct ErrorReply(pub(super) Cow<'static, str>, pub(super) Cause);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    Other,
+    /// A limit that Redis does not have, so that no client expects the error.
+    Limit,
+}
 
 impl ErrorReply {
     pub(super) const SYNTAX: Self = Self::new("ERR syntax error");
 
     pub(super) const fn new(message: &'static str) -> Self {
-        Self(Cow::Borrowed(message))
+        Self(Cow::Borrowed(message), Cause::Other)
+    }
+
+    /// The error for a limit of headcount's own. It rolls back a script or transaction.
+    pub(super) fn limit(message: impl Into<Cow<'static, str>>) -> Self {
+        Self(message.into(), Cause::Limit)
+    }
+
+    pub(super) fn is_limit(&self) -> bool {
+        self.1 == Cause::Limit
+    }
+
+    pub(super) fn is_out_of_memory(&self) -> bool {
+        self.0.starts_with("OOM ")
     }
 
     pub(super) fn needs_primary_mode(command: &str) -> Self {
@@ -53,19 +73,22 @@ impl From<Error> for ErrorReply {
         {
             *key = key.slice(key.len() - Database::name_of(key).len()..);
         }
+        if matches!(error, Error::TooLarge { .. } | Error::TooMany { .. }) {
+            return Self::limit(error.to_string());
+        }
         error.to_string().into()
     }
 }
 
 impl From<String> for ErrorReply {
     fn from(message: String) -> Self {
-        Self(message.into())
+        Self(message.into(), Cause::Other)
     }
 }
 
 impl From<&'static str> for ErrorReply {
     fn from(message: &'static str) -> Self {
-        Self(message.into())
+        Self(message.into(), Cause::Other)
     }
 }
 

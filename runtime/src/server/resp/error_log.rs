@@ -34,7 +34,12 @@ impl ErrorLog {
     }
 
     /// Logs an error reply if it is the first of its kind.
-    pub(super) fn record(&self, client: &Client, command: &[u8], ErrorReply(error): &ErrorReply) {
+    pub(super) fn record(
+        &self,
+        client: &Client,
+        command: &[u8],
+        ErrorReply(error, _): &ErrorReply,
+    ) {
         let error = error.split(ARGS_SEPARATOR).next().unwrap_or_default();
         let Some(kinds) = self.insert(error) else {
             return;

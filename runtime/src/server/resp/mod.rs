@@ -39,6 +39,7 @@ mod parser;
 mod presence_channels;
 mod primary;
 mod replies;
+mod rollback;
 #[cfg(feature = "lua")]
 mod scripting;
 mod session;

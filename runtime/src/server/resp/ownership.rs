@@ -20,7 +20,10 @@ use super::error::RespResult;
 use super::stream::WeakStream;
 
 /// Why a silent client is disconnected, for the log.
-pub(super) const SILENT: &str = "owns ephemeral entries and sent nothing (resp.liveness_timeout)";
+const SILENT: &str = "owns ephemeral entries and sent nothing (resp.liveness_timeout)";
+
+/// The shortest wait for the node's uptime to catch up with the clock.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 const LOST: &str = "must write its ephemeral entries again, because this node was declared Gone";
 
@@ -28,9 +31,11 @@ const LOST: &str = "must write its ephemeral entries again, because this node wa
 pub(super) struct Ownership {
     shared: Arc<Shared>,
     liveness_timeout: Duration,
-    client_grace: Duration,
     /// Opened by the first ephemeral write, with the last time at which the client was active.
     session: Option<(ClientSession, Instant)>,
+    /// The node's uptime at the last check before the client was active, and at the last check.
+    active_uptime: Duration,
+    checked_uptime: Duration,
     pub(super) stream: WeakStream,
 }
 
@@ -39,8 +44,9 @@ impl Ownership {
         Self {
             shared: Arc::clone(&server.node.shared),
             liveness_timeout: server.settings.liveness_timeout,
-            client_grace: server.limits.client_grace,
             session: None,
+            active_uptime: Duration::ZERO,
+            checked_uptime: Duration::ZERO,
             stream: WeakStream::new(),
         }
     }
@@ -63,6 +69,7 @@ impl Ownership {
             let (session, _) = *self
                 .session
                 .get_or_insert_with(|| (state.replica.open_client_session(), Instant::now()));
+            self.checked_uptime = state.uptime();
             if state.is_session_lost(session) {
                 return Err(format!("ERR this client {LOST}; reconnect first").into());
             }
@@ -83,6 +90,7 @@ impl Ownership {
     pub(super) fn record_activity(&mut self) {
         if let Some((_, active_at)) = &mut self.session {
             *active_at = Instant::now();
+            self.active_uptime = self.checked_uptime;
         }
     }
 
@@ -99,6 +107,7 @@ impl Ownership {
             return Ok(());
         };
         let (is_lost, entries) = self.shared.read(|state, _| {
+            self.checked_uptime = state.uptime();
             (
                 state.is_session_lost(session),
                 state.count_owned(session.owner()),
@@ -107,14 +116,21 @@ impl Ownership {
         if is_lost {
             return Err(LOST);
         }
-        if active_at.elapsed() >= self.liveness_timeout {
-            // After a pause of this node, the grace period may already be over.
-            if entries == 0 || active_at.elapsed() >= self.liveness_timeout + self.client_grace {
-                self.end();
-            }
-            if entries > 0 {
-                return Err(SILENT);
-            }
+        if active_at.elapsed() < self.liveness_timeout {
+            return Ok(());
+        }
+        // Uptime leaves out this node's pauses, during which the client could not be heard.
+        let silence = self.checked_uptime.saturating_sub(self.active_uptime);
+        if silence < self.liveness_timeout {
+            let counted = silence.min(self.liveness_timeout.saturating_sub(RECHECK_INTERVAL));
+            self.session = Some((
+                session,
+                Instant::now().checked_sub(counted).unwrap_or(active_at),
+            ));
+        } else if entries == 0 {
+            self.end();
+        } else {
+            return Err(SILENT);
         }
         Ok(())
     }

@@ -119,7 +119,7 @@ impl ReplyWriter {
 
     /// Writes an error. The message may quote client input, so line breaks are replaced with
     /// spaces.
-    pub(super) fn error(&mut self, ErrorReply(message): &ErrorReply) {
+    pub(super) fn error(&mut self, ErrorReply(message, _): &ErrorReply) {
         self.output.tail.push(b'-');
         self.output.tail.extend(message.bytes().map(|byte| {
             if matches!(byte, b'\r' | b'\n') {
@@ -134,9 +134,9 @@ impl ReplyWriter {
     #[inline]
     pub(super) fn check_size(&self, bytes: usize) -> RespResult {
         if self.output.len() + bytes > MAX_REPLY_BYTES {
-            return Err(
-                "ERR the reply is over the limit of 512 MiB; request less at a time".into(),
-            );
+            return Err(ErrorReply::limit(
+                "ERR the reply is over the limit of 512 MiB; request less at a time",
+            ));
         }
         Ok(())
     }

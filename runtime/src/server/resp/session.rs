@@ -31,6 +31,7 @@ use super::ownership::Ownership;
 use super::parser::{ParseLimits, RequestParser};
 use super::primary::Routing;
 use super::replies::{NullArray, ReplyWriter};
+use super::rollback::Rollback;
 use super::subscriptions::Subscriptions;
 use super::transaction::{self, Transaction};
 use super::watch::WatchGuard;
@@ -77,6 +78,7 @@ pub(super) struct Session {
     /// When the primary began the `EXEC` that it is executing.
     #[cfg_attr(not(feature = "lua"), allow(dead_code))]
     pub(super) transaction_started_at: Option<Instant>,
+    pub(super) rollback: Rollback,
     pub(super) watch: Option<WatchGuard>,
     pub(super) database: Database,
     pub(super) routing: Routing,
@@ -94,6 +96,8 @@ pub(super) struct Session {
     finished_step: Option<Step>,
     /// The size of the output at which no more commands run.
     max_output_bytes: usize,
+    /// The size beyond which the replies of one batch would not reach the client.
+    pub(super) max_reply_bytes: usize,
     /// Holds back the output until all nodes know of the client's subscriptions.
     pub(super) pending_subscribe: Option<LocalBoxFuture<'static, ()>>,
     /// The name of the most recently started command.
@@ -189,6 +193,7 @@ impl Session {
             is_watch_refused: false,
             transaction: None,
             transaction_started_at: None,
+            rollback: Rollback::default(),
             watch: None,
             database: Database::default(),
             routing: Routing::default(),
@@ -202,6 +207,7 @@ impl Session {
             pending_step: None,
             finished_step: None,
             max_output_bytes: server.settings.max_unread_bytes,
+            max_reply_bytes: usize::MAX,
             pending_subscribe: None,
             command: "",
             is_node_ready: false,
@@ -883,6 +889,7 @@ impl Session {
         if let Err(error) = &result {
             self.record_error(command.name.as_bytes(), error);
             self.meter.add(command, Counter::Failed, 1);
+            self.rollback.record(error);
         }
         self.out.finish(mark, result);
     }
@@ -936,6 +943,7 @@ impl Session {
             server,
             database: self.database,
             is_primary: self.is_primary,
+            max_reply_bytes: self.max_reply_bytes,
             deferred,
             blocked: self.can_block.then_some(blocked),
         }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::ClusterPresence;
 use headcount_presence::core::State;
-use headcount_presence::internal::Score;
+use headcount_presence::internal::{Isolation, Score};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -64,7 +64,7 @@ impl SortedIndexes {
         members
             .ok()
             .filter(|members| *members > MAX_UNINDEXED_MEMBERS)?;
-        let new = Arc::new(LiveIndex::start(presence, key).ok()?);
+        let new = Arc::new(LiveIndex::start(presence, key, Isolation::Staged).ok()?);
         let mut indexes = self.table.lock();
         // Another thread may have started an index too. This one is then dropped after the lock.
         let (index, _) = indexes

@@ -4,6 +4,9 @@
 //! of commands that way. In local mode an atomic command may have to wait for its home node, so it
 //! must be alone in the transaction, or be an increment followed by `EXPIRE` of the same key. `EXEC`
 //! rejects any other combination before anything runs.
+//!
+//! A command's own error leaves the others in effect, as in Redis. A limit or full memory rolls the
+//! whole transaction back.
 
 use std::sync::Arc;
 
@@ -21,6 +24,7 @@ use super::error::{ErrorReply, RespResult};
 use super::notifications::EventPlan;
 use super::parser::Argv;
 use super::replies::{NullArray, SimpleString};
+use super::rollback::Scope;
 use super::session::Session;
 
 /// The maximum number of commands in a transaction. They block the node while they run.
@@ -87,9 +91,11 @@ pub(super) fn queue(
 ) -> RespResult {
     // Check now. At `EXEC` it would be too late, and the following commands would run in the wrong
     // database.
-    if command.name == "select"
-        && let Err(rejection) = check_database(session, args[0])
-    {
+    let checked = match command.name {
+        "select" => check_database(session, args[0]).map(drop),
+        _ => command.check_subcommand_arity(args),
+    };
+    if let Err(rejection) = checked {
         session.transaction.iter_mut().for_each(Transaction::abort);
         return Err(rejection);
     }
@@ -151,7 +157,11 @@ pub(super) fn exec(session: &mut Session, _: Args<'_>) -> RespResult {
         .iter()
         .find(|queued| queued.command.is_atomic(&queued.args()));
     match (atomic, &queued[..]) {
-        (None, _) | (Some(_), [_]) => run_queued(session, &queued),
+        (None, all) => {
+            let shared = Arc::clone(&session.server.node.shared);
+            shared.write_and_send(|state, now| run_all_or_none(session, all, state, now));
+        }
+        (Some(_), alone @ [_]) => run_alone(session, alone),
         (Some(atomic), all) => {
             let increment = increment_with_expiry(all, session.database)
                 .ok_or_else(|| mixed_atomic_error(atomic.command))?;
@@ -184,9 +194,7 @@ pub(super) fn exec_on_primary(
         }
         session.is_primary = true;
         session.transaction_started_at = Some(Instant::now());
-        state.replica.begin_transaction();
-        run_all(session, &queued, state, now);
-        state.replica.commit_transaction();
+        run_all_or_none(session, &queued, state, now);
         session.transaction_started_at = None;
         session.is_primary = false;
     });
@@ -194,16 +202,33 @@ pub(super) fn exec_on_primary(
     attempt
 }
 
+fn run_all_or_none(session: &mut Session, all: &[QueuedCommand], state: &mut State, now: WallMs) {
+    let mark = session.out.mark();
+    let database = session.database;
+    let outcome = session.run_staged(Scope::Transaction, state, now, |session, state| {
+        run_all(session, all, state, now);
+    });
+    let result = outcome.map_err(|cause| {
+        session.set_database(database);
+        format!("EXECABORT Transaction discarded because of: {}", cause.0).into()
+    });
+    session.out.finish(mark, result);
+}
+
 fn run_all(session: &mut Session, all: &[QueuedCommand], state: &mut State, now: WallMs) {
     session.out.array(all.len());
     session.can_block = false;
     for queued in all {
         session.run(queued.command, &queued.args(), state, now);
+        if session.must_roll_back(state) {
+            break;
+        }
     }
     session.can_block = true;
 }
 
-fn run_queued(session: &mut Session, all: &[QueuedCommand]) {
+/// Runs an atomic command that is alone in its transaction.
+fn run_alone(session: &mut Session, all: &[QueuedCommand]) {
     let mark = session.out.mark();
     let shared = Arc::clone(&session.server.node.shared);
     shared.write_and_send(|state, now| run_all(session, all, state, now));

@@ -7,6 +7,7 @@
 //! - `deploys`: rebalancing, capacity, draining, and hosts of an incompatible version
 //! - `pools`, `queues`, `tickets`: matchmaking; `locks`, `leaderboards`
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
+//! - `large_state`: large snapshots, and those that cannot be saved
 //! - `storm`: all of it under random faults
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
@@ -15,6 +16,7 @@ mod calls;
 mod deploys;
 mod events;
 mod failover;
+mod large_state;
 mod leaderboards;
 mod leases;
 mod locks;

@@ -214,3 +214,42 @@ fn a_stale_claim_does_not_end_a_wait_that_has_no_offer() {
         world.elements(0, &name)
     );
 }
+
+#[test]
+fn a_blocked_pop_tries_once_however_short_its_timeout() {
+    for (pusher, expected) in [(Some(0), Some("a")), (Some(1), Some("a")), (None, None)] {
+        let mut world = World::new(2);
+        let name = world.key_with_home(0);
+        pusher.inspect(|node| world.push(*node, &name, &["a"]));
+        let (number, mut wait) = world.blpop(1, &[&name]);
+        world.nodes[1].time_out_blocking_pop(number);
+        assert_eq!(wait.try_recv(), Ok(None));
+        world.flush();
+        let expected = expected.map(|value| (key(&name), key(value)));
+        assert_eq!(wait.try_recv(), Ok(Some(Ok(expected))));
+        world.settle();
+        world.assert_no_open_calls();
+    }
+}
+
+#[test]
+fn a_blocked_pop_whose_claim_lapsed_fails_and_the_element_returns_although_a_node_is_down() {
+    let mut world = with_majority(3);
+    world.mark_down(2);
+    let name = world.key_with_home(0);
+    world.run_until_serving(0, &[0, 1]);
+    world.push(0, &name, &["job"]);
+    world.flush();
+    // Node 1 pauses while the pop waits for its acknowledgement.
+    let (number, mut wait) = world.blpop(0, &[&name]);
+    for _ in 0..10 {
+        world.now = world.now.plus_ms(200);
+        world.gossip(0);
+        while world.nodes[0].work(world.now) {}
+    }
+    assert!(world.elements(0, &name).is_empty());
+    world.nodes[0].time_out_blocking_pop(number);
+    assert!(matches!(wait.try_recv(), Ok(Some(Err(Error::TryAgain(_))))));
+    world.run_rounds(10);
+    assert_eq!(world.elements(1, &name), ["job"]);
+}

@@ -542,7 +542,7 @@ fn an_element_popped_three_times_for_two_calls_is_requeued() {
     world.abandon_call(c1, call1);
     world.set_status(h5, c2, true);
     world.run_rounds_on(&third, 10);
-    assert!(world.elements(c2, &name).is_empty());
+    assert_eq!(world.elements(c2, &name), ["a"], "requeued under a lease");
     // The first home reconnects to one caller, then the second home to both.
     world.introduce(h1, c2);
     world.flush();

@@ -24,7 +24,7 @@ use crate::game::actors::cell::{
 use crate::game::actors::failed::FailureRecord;
 use crate::game::actors::placement_record::{PlacementClaim, RELEASED_TERM};
 use crate::game::actors::seat_assignment::Seating;
-use crate::game::actors::supervision::{Failure, MAX_FAILURES, PanicCounts};
+use crate::game::actors::supervision::{Failure, PanicCounts};
 use crate::game::actors::task::{ActorTask, Startup};
 use crate::game::actors::wire::{CallStatus, EventHeader};
 use crate::game::actors::{ActorError, Hosted};
@@ -484,6 +484,11 @@ impl<A: Hosted> ActorHost<A> {
             // It has no state, and the next player creates another.
             return self.end_actor(id, claim).await;
         }
+        if kind.outdated_reason(claim).is_some() {
+            // No other host would do better, and this one is not at fault.
+            return Ok(FailureRecord::replace_claim(kind, id, claim, reason).await?
+                && self.report_failed(id, claim, reason)?);
+        }
         self.failed_at.set(Some(Instant::now()));
         let hosts = self.hosts();
         let next = hosts.for_existing(&kind.key("actor", id), Some(&claim.node));
@@ -506,7 +511,7 @@ impl<A: Hosted> ActorHost<A> {
     /// Completes the stop of a failed actor whose claim has been removed.
     fn report_failed(&self, id: &str, claim: &PlacementClaim, reason: &str) -> ReconcileResult {
         let kind = &self.kind;
-        tracing::error!(node = %claim.node, "the actor {id:?} of kind {:?} failed {MAX_FAILURES} times in a row and was \
+        tracing::error!(node = %claim.node, "the actor {id:?} of kind {:?} has failed and was \
             stopped, because {}. Its last snapshot is kept for a week, and ACTORS RESTART starts it again",
             kind.name, reason.escape_debug());
         self.remove(id);

@@ -279,7 +279,7 @@ impl<'a> Entries<'a> {
                 .map(usize::from),
             // A member has no value that could differ.
             Self::Members(members) => {
-                replica.sadd(owner, key, members, now)?;
+                replica.reclaim_members(owner, key, members, now)?;
                 Ok(self.slots().len())
             }
             Self::Fields(pairs) => {

@@ -16,6 +16,7 @@ const NOT_A_FLOAT: &str = "ERR value is not a valid float";
 
 pub(super) fn incrbyfloat(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let stored = call.state.value(args[0], call.now)?;
+    call.state.check_value_is_shared(args[0], None, call.now)?;
     let value = Number::parse(stored.as_deref().unwrap_or(b"0")).ok_or(NOT_A_FLOAT)?;
     let sum = value.plus(Number::parse(args[1]).ok_or(NOT_A_FLOAT)?)?;
     call.state
@@ -30,6 +31,8 @@ pub(super) fn hincrbyfloat(call: WriteContext<'_>, args: Args<'_>) -> RespResult
         return Err("ERR value is NaN or Infinity".into());
     }
     let stored = call.state.hash(args[0], call.now)?.get(args[1]);
+    call.state
+        .check_value_is_shared(args[0], Some(args[1]), call.now)?;
     let value = Number::parse(stored.as_deref().unwrap_or(b"0"));
     let sum = value
         .ok_or("ERR hash value is not a float")?

@@ -56,7 +56,7 @@ use self::key_positions::MovableKeys;
 pub(super) use self::table::COMMANDS;
 pub(super) use self::unsupported::{advice_for, unknown_command};
 use super::context::{Args, ReadContext, WriteContext};
-use super::error::RespResult;
+use super::error::{ErrorReply, RespResult};
 use super::session::Session;
 
 pub(super) struct CommandSpec {
@@ -129,6 +129,29 @@ impl CommandSpec {
     pub(super) fn accepts_arity(&self, args: Args<'_>) -> bool {
         let (count, arity) = (args.len() + 1, usize::from(self.arity.unsigned_abs()));
         count == arity || self.arity < 0 && count > arity
+    }
+
+    /// Checks the arity of a subcommand. As in Redis, a wrong one aborts a transaction.
+    pub(super) fn check_subcommand_arity(&self, args: Args<'_>) -> RespResult {
+        /// The subcommands that can be queued and need arguments, with the minimum number of those.
+        const ARITIES: [(&str, &str, usize); 6] = [
+            ("config", "get", 1),
+            ("config", "set", 2),
+            ("object", "encoding", 1),
+            ("script", "exists", 1),
+            ("script", "load", 1),
+            ("xinfo", "stream", 1),
+        ];
+        let violated = ARITIES.iter().find(|(name, subcommand, minimum)| {
+            *name == self.name
+                && args.len() <= *minimum
+                && args
+                    .first()
+                    .is_some_and(|it| it.eq_ignore_ascii_case(subcommand.as_bytes()))
+        });
+        violated.map_or(Ok(()), |(name, subcommand, _)| {
+            Err(ErrorReply::wrong_arity(&format!("{name}|{subcommand}")))
+        })
     }
 
     #[inline]

@@ -54,9 +54,8 @@ fn move_element(
             None => call.out.put(None::<()>),
         };
     };
-    call.state
-        .replica
-        .push(Owner::SHARED, to, args[1], &[&value], call.now)?;
+    let replica = &mut call.state.replica;
+    replica.beyond_memory_limit(|it| it.push(Owner::SHARED, to, args[1], &[&value], call.now))?;
     call.state.remove_elements(args[0], &[name], call.now);
     call.out.put(value)
 }
@@ -70,7 +69,7 @@ pub(super) fn smove(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let is_member = call.state.sismember(source, member, call.now)?;
     if is_member && source != target {
         let replica = &mut call.state.replica;
-        replica.sadd(Owner::SHARED, target, &[member], call.now)?;
+        replica.beyond_memory_limit(|it| it.sadd(Owner::SHARED, target, &[member], call.now))?;
         replica.srem(source, &[member], call.now)?;
     }
     call.out.put(is_member)

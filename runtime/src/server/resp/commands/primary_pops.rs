@@ -70,7 +70,7 @@ fn pop_elements(
     end: End,
     count: usize,
 ) -> RespResult<Vec<Blob>> {
-    let mut fits = reply_budget();
+    let mut fits = reply_budget(call.max_reply_bytes);
     let (names, values): (Vec<ElementKey>, Vec<Blob>) =
         directed(call.state.elements(key, call.now)?, end == End::Right)
             .take(count)
@@ -84,7 +84,7 @@ fn pop_elements(
 /// `SPOP` with a count.
 pub(super) fn spop_count(call: WriteContext<'_>, key: &[u8], count: usize) -> RespResult {
     let set = call.state.members_of(key, call.now)?;
-    let mut fits = reply_budget();
+    let mut fits = reply_budget(call.max_reply_bytes);
     let popped: Vec<Blob> = sample(set, i64::try_from(count).unwrap_or(i64::MAX), call.rng)
         .into_iter()
         .take_while(|(member, _)| fits(member))
@@ -164,7 +164,7 @@ fn pop_scored(
     count: usize,
 ) -> RespResult<Vec<(Blob, Score)>> {
     let select = |index: &SortedScores| {
-        let mut fits = reply_budget();
+        let mut fits = reply_budget(call.max_reply_bytes);
         directed(index.range(0..index.len()), is_highest)
             .take(count)
             .take_while(|(_, member)| fits(member))
@@ -180,11 +180,16 @@ fn pop_scored(
     Ok(popped)
 }
 
-/// Returns a predicate that accepts values until they have reached [`MAX_POPPED_BYTES`].
-fn reply_budget() -> impl FnMut(&[u8]) -> bool {
+/// Returns a predicate that accepts values for as long as the reply is sure to be delivered.
+fn reply_budget(max_reply_bytes: usize) -> impl FnMut(&[u8]) -> bool {
+    /// Covers the RESP header of a value, and a score.
+    const OVERHEAD_BYTES: usize = 64;
+    // The rest is left for the earlier replies of the batch.
+    let max_bytes = MAX_POPPED_BYTES.min(max_reply_bytes / 2);
     let mut bytes = 0;
     move |value| {
-        let fits = bytes < MAX_POPPED_BYTES;
+        let fits = bytes == 0 || bytes + value.len() <= max_bytes;
+        bytes += OVERHEAD_BYTES;
         bytes += value.len();
         fits
     }

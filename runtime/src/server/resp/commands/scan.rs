@@ -113,11 +113,10 @@ pub(super) fn glob_matches(pattern: &[u8], name: &[u8]) -> bool {
 pub(super) fn parse_sample_args(args: Args<'_>, with_option: &str) -> RespResult<(i64, bool)> {
     let count = parse_integer(args[0])?;
     if count < 0 && count.unsigned_abs() > MAX_SAMPLE_COUNT {
-        return Err(format!(
+        return Err(ErrorReply::limit(format!(
             "ERR value is out of range: a negative count can return at most {MAX_SAMPLE_COUNT} \
              elements"
-        )
-        .into());
+        )));
     }
     match args {
         [_] => Ok((count, false)),

@@ -107,7 +107,9 @@ impl<'a> MemberRange<'a> {
 impl Bound {
     fn parse(arg: &[u8]) -> RespResult<Self> {
         let exclusive = arg.strip_prefix(b"(");
-        let score = Score::parse_bound(exclusive.unwrap_or(arg));
+        // Redis reads an empty number as zero.
+        let number = Some(exclusive.unwrap_or(arg)).filter(|number| !number.is_empty());
+        let score = Score::parse_bound(number.unwrap_or(b"0"));
         Ok(Self {
             score: score.or(Err("ERR min or max is not a float"))?,
             is_exclusive: exclusive.is_some(),

@@ -52,11 +52,10 @@ fn check_storable(id: StreamId) -> RespResult {
         return Ok(());
     }
     let StreamId { ms, sequence } = StreamId::MAX_STORABLE;
-    Err(format!(
+    Err(ErrorReply::limit(format!(
         "ERR The ID specified in XADD is out of range: headcount stores IDs with up to {ms} \
          milliseconds and a sequence number of up to {sequence}. Use a smaller ID, or *"
-    )
-    .into())
+    )))
 }
 
 /// Parses the bounds of `XRANGE`: `-`, `+`, an id, or `(` and an id to exclude it.

@@ -109,13 +109,13 @@ impl Executor {
     fn take(server: &Arc<ServerState>, idle: &mut Vec<Self>, from: &NodeId) -> Self {
         let is_for_node =
             |executor: &Self| executor.session.routing.forwarded_by.as_ref() == Some(from);
-        match idle.iter().rposition(is_for_node) {
-            Some(index) => idle.swap_remove(index),
-            None => Self {
-                session: Session::for_peer(server, from, batch_bytes(server)),
-                parser: RequestParser::default(),
-            },
+        if let Some(index) = idle.iter().rposition(is_for_node) {
+            return idle.swap_remove(index);
         }
+        let mut session = Session::for_peer(server, from, batch_bytes(server));
+        session.max_reply_bytes = server.limits.max_message_bytes.saturating_sub(HEADER_BYTES);
+        let parser = RequestParser::default();
+        Self { session, parser }
     }
 
     /// Queues the commands of a transaction. The client's node has already acknowledged them.
@@ -155,11 +155,7 @@ impl Executor {
             database: session.database,
         });
         let replies = std::mem::take(&mut session.out.output).into_bytes();
-        let limit = session
-            .server
-            .limits
-            .max_message_bytes
-            .saturating_sub(HEADER_BYTES);
+        let limit = session.max_reply_bytes;
         if replies.len() <= limit {
             reply.extend_from_slice(&replies);
         } else {

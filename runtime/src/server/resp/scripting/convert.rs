@@ -3,10 +3,12 @@
 use headcount_presence::internal::Score;
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
-use super::failure::CommandFailed;
-use super::limits::{MAX_DEPTH, Meter};
+use super::limits::{MAX_DEPTH, Meter, exceeded};
 use crate::server::resp::error::RespResult;
 use crate::server::resp::replies::{Protocol, ReplyWriter};
+
+/// Copying this many bytes takes about as long as converting one value.
+const BYTES_PER_STEP: usize = 64;
 
 /// Converts the reply of a command, which this node has encoded, into a Lua value.
 pub(super) fn reply_to_lua(lua: &Lua, reply: &[u8]) -> Result<Value> {
@@ -131,7 +133,7 @@ impl ResultWriter<'_> {
         let written = match value {
             Value::Integer(number) => self.out.put(*number),
             Value::Number(number) => self.out.put(*number as i64),
-            Value::String(text) => self.out.put(&*text.as_bytes()),
+            Value::String(text) => return self.bulk(&text.as_bytes()),
             Value::Boolean(flag) if has_booleans && self.out.is_resp3() => {
                 return self.line(b'#', if *flag { b"t" } else { b"f" });
             }
@@ -144,7 +146,7 @@ impl ResultWriter<'_> {
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         if depth > MAX_DEPTH {
-            return Err(Error::runtime(format!(
+            return Err(exceeded(format!(
                 "reached lua stack limit: the script's result is cyclic, or has more than \
                  {MAX_DEPTH} nested tables. Return a flatter table."
             )));
@@ -190,14 +192,16 @@ impl ResultWriter<'_> {
                     }
                 }
                 ("map", Value::Table(map)) => {
-                    self.out.map(count_entries(&map)?);
+                    let len = self.count_entries(&map)?;
+                    self.out.map(len);
                     map.for_each(|key: Value, value: Value| {
                         self.value(&key, depth)?;
                         self.value(&value, depth)
                     })?;
                 }
                 ("set", Value::Table(set)) => {
-                    self.out.set(count_entries(&set)?);
+                    let len = self.count_entries(&set)?;
+                    self.out.set(len);
                     set.for_each(|key: Value, _: Value| self.value(&key, depth))?;
                 }
                 _ => continue,
@@ -205,6 +209,16 @@ impl ResultWriter<'_> {
             return Ok(true);
         }
         Ok(false)
+    }
+
+    fn count_entries(&mut self, table: &Table) -> Result<usize> {
+        let count = count_entries(table)?;
+        self.meter.charge(count).map(|()| count)
+    }
+
+    fn bulk(&mut self, bytes: &[u8]) -> Result<()> {
+        self.meter.charge(bytes.len() / BYTES_PER_STEP)?;
+        raise(self.out.put(bytes))
     }
 
     /// Writes a RESP3 number, which is a bulk string in RESP2.
@@ -219,14 +233,14 @@ impl ResultWriter<'_> {
 
     fn verbatim(&mut self, format: &[u8], text: &[u8]) -> Result<()> {
         if !self.out.is_resp3() {
-            return raise(self.out.put(text));
+            return self.bulk(text);
         }
         let mut content = b"   :".to_vec();
         let len = format.len().min(3);
         content[..len].copy_from_slice(&format[..len]);
         content.extend_from_slice(text);
         let mark = self.out.mark();
-        raise(self.out.put(&content[..]))?;
+        self.bulk(&content)?;
         self.out.output.tail[mark] = b'=';
         Ok(())
     }
@@ -246,8 +260,9 @@ impl ResultWriter<'_> {
     }
 }
 
+/// Writing a reply fails only at its size limit.
 fn raise(result: RespResult) -> Result<()> {
-    result.map_err(|error| Error::external(CommandFailed(error)))
+    result.map_err(|error| exceeded(error.0.trim_start_matches("ERR ").to_owned()))
 }
 
 pub(super) fn count_entries(table: &Table) -> Result<usize> {

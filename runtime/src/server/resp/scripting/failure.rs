@@ -2,7 +2,7 @@
 
 use mlua::{Error, Lua, Result, Value};
 
-use super::limits::{MAX_MEMORY_BYTES, MAX_RESULTS, TimedOut, check_deadline};
+use super::limits::{self, LimitExceeded, MAX_MEMORY_BYTES, MAX_RESULTS, TimedOut, check_deadline};
 use crate::server::resp::error::ErrorReply;
 
 /// The chunk name of every script, as in Redis.
@@ -24,6 +24,8 @@ pub(super) struct CommandFailed(pub(super) ErrorReply);
 pub(super) enum Failure {
     TimedOut,
     OutOfMemory,
+    /// Another limit that Redis does not have. It has no error code.
+    Limit(String),
     /// The error reply of a command, or a table with the field `err`. It has an error code.
     Reply(String),
     /// Any other error. It has no error code.
@@ -56,21 +58,21 @@ impl Failure {
     }
 
     /// The error reply. `timeout` is the value of `resp.script_timeout`.
-    pub(super) fn into_message(self, timeout: std::time::Duration) -> String {
-        const NO_ROLLBACK: &str = "Its writes so far were not undone";
+    pub(super) fn into_reply(self, timeout: std::time::Duration) -> ErrorReply {
         match self {
-            Self::TimedOut => format!(
+            Self::TimedOut => ErrorReply::limit(format!(
                 "ERR the script was stopped after {}, the limit of `resp.script_timeout`. \
-                 {NO_ROLLBACK}. Do less in one script, or raise the limit.",
+                 Do less in one script, or raise the limit",
                 humantime::format_duration(timeout)
-            ),
-            Self::OutOfMemory => format!(
-                "ERR the script was stopped at the limit of {} MiB of Lua memory. {NO_ROLLBACK}. \
-                 Process less data in one script.",
+            )),
+            Self::OutOfMemory => ErrorReply::limit(format!(
+                "ERR the script was stopped at the limit of {} MiB of Lua memory. \
+                 Process less data in one script",
                 MAX_MEMORY_BYTES >> 20
-            ),
-            Self::Reply(message) => message,
-            Self::Message(message) => format!("ERR {message}"),
+            )),
+            Self::Limit(message) => ErrorReply::limit(format!("ERR {message}")),
+            Self::Reply(message) => message.into(),
+            Self::Message(message) => format!("ERR {message}").into(),
         }
     }
 }
@@ -82,7 +84,14 @@ impl From<Error> for Failure {
             cause = inner;
         }
         if cause.downcast_ref::<TimedOut>().is_some() {
-            return Self::TimedOut;
+            return if limits::is_stopped_for_memory() {
+                Self::OutOfMemory
+            } else {
+                Self::TimedOut
+            };
+        }
+        if let Some(limit) = cause.downcast_ref::<LimitExceeded>() {
+            return Self::Limit(limit.to_string());
         }
         if let Some(failed) = cause.downcast_ref::<CommandFailed>() {
             return Self::Reply(failed.to_string());
@@ -90,7 +99,7 @@ impl From<Error> for Failure {
         match cause {
             Error::MemoryError(_) => Self::OutOfMemory,
             Error::RuntimeError(message) => Self::Message(message.clone()),
-            Error::StackError => Self::Message(format!(
+            Error::StackError => Self::Limit(format!(
                 "a function takes and returns fewer than {MAX_RESULTS} values; pass them in batches"
             )),
             other => Self::Message(other.to_string()),
@@ -107,17 +116,20 @@ fn without_sandbox_line(message: &str) -> &str {
 }
 
 /// Converts an error that a script has caught into what it would catch in Redis. After the deadline
-/// it fails instead, so no error can be caught any more.
+/// or a failed allocation it fails instead, so no error can be caught any more.
 pub(super) fn caught(lua: &Lua, error: Value) -> Result<Value> {
     check_deadline()?;
+    if error.as_string().is_some_and(|text| *text == OUT_OF_MEMORY) {
+        return Err(limits::stop_for_memory());
+    }
     let Value::Error(error) = error else {
         return Ok(error);
     };
     match Failure::from(*error) {
         Failure::TimedOut => Err(Error::external(TimedOut)),
-        Failure::OutOfMemory => lua.pack(OUT_OF_MEMORY),
+        Failure::OutOfMemory => Err(limits::stop_for_memory()),
         Failure::Reply(message) => lua.create_table_from([("err", message)]).map(Value::Table),
-        Failure::Message(message) => lua.pack(message),
+        Failure::Limit(message) | Failure::Message(message) => lua.pack(message),
     }
 }
 

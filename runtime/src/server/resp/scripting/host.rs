@@ -6,16 +6,12 @@ use mlua::{Lua, MultiValue, Value};
 use smallvec::SmallVec;
 
 use super::convert::{format_double, reply_to_lua};
-use super::limits::check_deadline;
+use super::limits::{check_deadline, stop};
 use crate::server::resp::commands::{self, CommandFlags, CommandHandler, CommandSpec};
 use crate::server::resp::context::Args;
 use crate::server::resp::error::{ErrorReply, RespResult, excerpt};
 use crate::server::resp::parser::Argv;
 use crate::server::resp::session::Session;
-
-/// The maximum total size of the arguments of a script's write commands. Other nodes buffer all of
-/// a script's writes before they apply any.
-const MAX_WRITTEN_BYTES: usize = 16 * 1024 * 1024;
 
 /// The commands that change no data and take no lock, and that a script may call.
 const ALLOWED_UNLOCKED: [&str; 4] = ["echo", "ping", "select", "time"];
@@ -27,7 +23,6 @@ pub(super) struct Host<'a> {
     /// Keys do not expire while a script runs.
     now: WallMs,
     is_read_only: bool,
-    written_bytes: usize,
 }
 
 /// A command's name and arguments, copied out of the Lua heap.
@@ -49,7 +44,6 @@ impl<'a> Host<'a> {
             state,
             now,
             is_read_only,
-            written_bytes: 0,
         }
     }
 
@@ -57,7 +51,14 @@ impl<'a> Host<'a> {
     pub(super) fn call(&mut self, lua: &Lua, argv: &MultiValue) -> mlua::Result<RespResult<Value>> {
         check_deadline()?;
         let mark = self.session.out.mark();
-        if let Err(refusal) = self.execute(argv) {
+        let executed = self.execute(argv);
+        if let Err(refusal) = &executed {
+            self.session.rollback.record(refusal);
+        }
+        if self.session.must_roll_back(self.state) {
+            return Err(stop());
+        }
+        if let Err(refusal) = executed {
             return Ok(Err(refusal));
         }
         let output = &mut self.session.out.output.tail;
@@ -78,13 +79,18 @@ impl<'a> Host<'a> {
             .split_first()
             .ok_or("ERR Please specify at least one argument for this redis lib call")?;
         let command = resolve(name, args)?;
-        if matches!(command.handler, CommandHandler::Write(_))
+        let is_write = matches!(command.handler, CommandHandler::Write(_))
             && !command.is_read_only()
-            && !command.name.starts_with("wait")
-        {
-            self.admit_write(line.bytes.len())?;
+            && !command.name.starts_with("wait");
+        if is_write && self.is_read_only {
+            return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
+        let mark = self.session.out.mark();
         self.session.run(command, args, self.state, self.now);
+        // As in Redis, a script that has executed a write command finishes at the memory limit.
+        if is_write && !self.session.out.output.tail[mark..].starts_with(b"-OOM ") {
+            self.state.replica.ignore_memory_limit(true);
+        }
         // The deferred part has not started. Left in place, it would send a reply of its own.
         if self.session.deferred.take().is_some() {
             let name = command.name;
@@ -92,22 +98,6 @@ impl<'a> Host<'a> {
                 format!("ERR this '{name}' would have to wait, which a script cannot do").into(),
             );
         }
-        Ok(())
-    }
-
-    fn admit_write(&mut self, bytes: usize) -> RespResult {
-        if self.is_read_only {
-            return Err("ERR Write commands are not allowed from read-only scripts.".into());
-        }
-        if self.written_bytes + bytes > MAX_WRITTEN_BYTES {
-            return Err(format!(
-                "ERR the write commands of a script are limited to {} MiB in total. Its writes so \
-                 far were not undone. Write less in one script.",
-                MAX_WRITTEN_BYTES >> 20
-            )
-            .into());
-        }
-        self.written_bytes += bytes;
         Ok(())
     }
 }
@@ -152,10 +142,9 @@ impl CommandLine {
                 }
             }
             if self.bytes.len() > max_bytes {
-                return Err(format!(
+                return Err(ErrorReply::limit(format!(
                     "ERR a command is limited to {max_bytes} bytes; send less at a time"
-                )
-                .into());
+                )));
             }
         }
         Ok(())

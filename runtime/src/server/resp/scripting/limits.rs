@@ -6,11 +6,13 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use mlua::state::{GcIncParams, GcMode};
 use mlua::{Error, HookTriggers, Lua, Result, VmState};
 use tokio::time::Instant;
 
-/// The maximum size of a thread's Lua heap, and of a string that a library function builds.
-pub(super) const MAX_MEMORY_BYTES: usize = 64 * 1024 * 1024;
+/// The maximum size of a thread's Lua heap, and of a string that a library function builds. At most
+/// half of the heap is garbage.
+pub(super) const MAX_MEMORY_BYTES: usize = 128 * 1024 * 1024;
 
 /// The maximum nesting of tables in a reply, in JSON and in `MessagePack`. It bounds the recursion
 /// of their encoders and decoders.
@@ -31,13 +33,13 @@ const STEPS_PER_CHECK: usize = 4096;
 
 thread_local! {
     static DEADLINE: Cell<Option<Deadline>> = const { Cell::new(None) };
+    static IS_OUT_OF_MEMORY: Cell<bool> = const { Cell::new(false) };
     /// Whether any coroutine may have a hook interval below the maximum.
     static IS_HOOK_SHORTENED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The last tenth of the timeout begins only when the script is seen to have used up the rest. A
-/// short script therefore survives a pause of the process, which would otherwise stop it between
-/// two writes.
+/// short script therefore survives a pause of the process.
 #[derive(Clone, Copy)]
 struct Deadline {
     at: Instant,
@@ -48,8 +50,38 @@ struct Deadline {
 #[error("the script timed out")]
 pub(super) struct TimedOut;
 
+/// A library function has reached a limit that Redis does not have.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct LimitExceeded(String);
+
+pub(super) fn exceeded(message: String) -> Error {
+    Error::external(LimitExceeded(message))
+}
+
+/// Ends the running script as its timeout would, so that `pcall` cannot keep it running.
+pub(super) fn stop() -> Error {
+    DEADLINE.set(Some(Deadline {
+        at: Instant::now(),
+        last_tenth: None,
+    }));
+    Error::external(TimedOut)
+}
+
+/// Ends the running script because an allocation has failed, even if the script caught that.
+pub(super) fn stop_for_memory() -> Error {
+    IS_OUT_OF_MEMORY.set(true);
+    stop()
+}
+
+/// Whether the script was ended by [`stop_for_memory`].
+pub(super) fn is_stopped_for_memory() -> bool {
+    IS_OUT_OF_MEMORY.get()
+}
+
 /// Starts the timeout of this thread's next script.
 pub(super) fn start_timeout(timeout: Duration) {
+    IS_OUT_OF_MEMORY.set(false);
     DEADLINE.set(Some(Deadline {
         at: Instant::now() + timeout * 9 / 10,
         last_tenth: Some(timeout / 10),
@@ -77,6 +109,12 @@ pub(super) fn check_deadline() -> Result<()> {
 pub(super) fn install(lua: &Lua) -> Result<()> {
     DEADLINE.set(None);
     lua.set_memory_limit(MAX_MEMORY_BYTES)?;
+    // Lua 5.1 does not collect when an allocation fails, and its incremental collector advances by
+    // the number of allocations, not by their size. With a multiplier of zero, it runs a whole
+    // cycle whenever the heap has doubled.
+    lua.gc_set_mode(GcMode::Incremental(
+        GcIncParams::default().step_multiplier(0),
+    ));
     set_hook(lua, MAX_HOOK_INTERVAL)
 }
 

@@ -1,7 +1,7 @@
 //! Lua scripting: `EVAL`, `EVALSHA` and `SCRIPT`.
 //!
 //! A script runs on the primary while the state lock is held, so it is atomic, and it must be
-//! stopped if it runs too long. Each thread has one Lua state. Scripts share it, but can change
+//! stopped, and rolled back, if it runs too long. Each thread has one Lua state. Scripts share it, but can change
 //! nothing in it that another script sees.
 //!
 //! - `store`: the replicated script bodies; `shebang`: a script's flags
@@ -29,12 +29,13 @@ use headcount_presence::integer::parse_integer;
 
 use self::failure::{CHUNK_NAME, Failure};
 use self::host::Host;
-use self::interpreter::Interpreter;
+use self::interpreter::{Interpreter, Script};
 use self::shebang::Declared;
 use self::store::{Digest, StoredBy};
 use super::context::Args;
 use super::error::{ErrorReply, RespResult};
 use super::replies::Protocol;
+use super::rollback::Scope;
 use super::session::Session;
 
 /// Clients recognise this error, and then send the script's body.
@@ -116,7 +117,7 @@ fn run_body(
     let invocation = Invocation::parse(digest, access, &args[1..])?;
     with_interpreter(session, |session, interpreter| {
         compile(session, interpreter, digest, body)?;
-        // At `max_memory_bytes` the script cannot be stored, but it may be one that frees memory.
+        // At `max_memory_bytes` a large script cannot be stored, but it may be one that frees memory.
         // `EVALSHA` then reports that it is missing.
         let _ = store::insert(state, (digest, body), StoredBy::Eval, &mut session.rng, now);
         invocation.run(session, interpreter, state, now)
@@ -243,12 +244,13 @@ fn compile(
         return Ok(());
     };
     Err(match failure {
-        Failure::Message(reason) => format!("ERR Error compiling script (new function): {reason}"),
-        Failure::TimedOut | Failure::OutOfMemory | Failure::Reply(_) => {
-            failure.into_message(session.server.settings.script_timeout)
+        Failure::Message(reason) => {
+            format!("ERR Error compiling script (new function): {reason}").into()
         }
-    }
-    .into())
+        Failure::TimedOut | Failure::OutOfMemory | Failure::Limit(_) | Failure::Reply(_) => {
+            failure.into_reply(session.server.settings.script_timeout)
+        }
+    })
 }
 
 impl<'a> Invocation<'a> {
@@ -277,14 +279,46 @@ impl<'a> Invocation<'a> {
     ) -> RespResult {
         let script = interpreter.script(self.digest).ok_or(NO_SCRIPT)?;
         let is_read_only = match (script.declared, self.access) {
-            (Declared::Writes, Access::ReadOnly) => {
+            (Declared::Writes | Declared::AllowsOom, Access::ReadOnly) => {
                 return Err(
                     "ERR Can not execute a script with write flag using *_ro command.".into(),
                 );
             }
             (Declared::NoWrites, _) | (Declared::Nothing, Access::ReadOnly) => true,
-            (Declared::Writes | Declared::Nothing, Access::ReadWrite) => false,
+            (Declared::Writes | Declared::AllowsOom | Declared::Nothing, Access::ReadWrite) => {
+                false
+            }
         };
+        if script.declared == Declared::Writes {
+            state.check_memory()?;
+        }
+        let outcome = session.run_staged(Scope::Script, state, now, |session, state| {
+            let ignored = state.replica.ignore_memory_limit(true);
+            state
+                .replica
+                .ignore_memory_limit(ignored || script.declared == Declared::AllowsOom);
+            let result = self.execute(session, interpreter, script, is_read_only, state, now);
+            state.replica.ignore_memory_limit(ignored);
+            if let Err(error) = &result {
+                session.rollback.record(error);
+            }
+            result
+        });
+        outcome.map_err(|cause| {
+            let cause = cause.0.trim_end_matches('.');
+            ErrorReply::limit(format!("{cause}. The script's writes were rolled back."))
+        })?
+    }
+
+    fn execute(
+        &self,
+        session: &mut Session,
+        interpreter: &Interpreter,
+        script: &Script,
+        is_read_only: bool,
+        state: &mut State,
+        now: WallMs,
+    ) -> RespResult {
         // `SELECT` and `redis.setresp` apply only to the script.
         let database = session.database;
         let is_select_refused = session.is_select_refused;
@@ -300,13 +334,14 @@ impl<'a> Invocation<'a> {
             convert::lua_to_reply(&value, script_protocol, &mut session.out).map_err(Failure::from)
         });
         written.map_err(|failure| {
-            let mut message = failure.into_message(session.server.settings.script_timeout);
+            let mut reply = failure.into_reply(session.server.settings.script_timeout);
+            let message = reply.0.to_mut();
             message.truncate(message.floor_char_boundary(MAX_ERROR_BYTES));
-            let Some(line) = interpreter.take_error_line() else {
-                return message.into();
-            };
-            let digest = String::from_utf8_lossy(self.digest.as_bytes());
-            format!("{message} script: {digest}, on {CHUNK_NAME}:{line}.").into()
+            if let Some(line) = interpreter.take_error_line() {
+                let digest = String::from_utf8_lossy(self.digest.as_bytes());
+                *message = format!("{message} script: {digest}, on {CHUNK_NAME}:{line}.");
+            }
+            reply
         })
     }
 }

@@ -8,6 +8,8 @@ pub(super) enum Declared {
     /// It has no shebang.
     Nothing,
     Writes,
+    /// It writes, also at the memory limit.
+    AllowsOom,
     NoWrites,
 }
 
@@ -34,6 +36,7 @@ pub(super) fn split(body: &[u8]) -> RespResult<(Declared, &[u8])> {
         for flag in flags.split(|byte| *byte == b',') {
             match flag {
                 b"no-writes" => declared = Declared::NoWrites,
+                b"allow-oom" if declared == Declared::Writes => declared = Declared::AllowsOom,
                 b"" | b"allow-oom" | b"allow-stale" | b"no-cluster" | b"allow-cross-slot-keys" => {}
                 _ => {
                     let flag = excerpt(flag);

@@ -20,6 +20,10 @@ const EVICTABLE: &[u8] = b"headcount:scripts:1:evictable";
 /// The maximum number of stored scripts.
 pub(super) const MAX_SCRIPTS: usize = 1000;
 
+/// Scripts up to this size are also stored at the memory limit. Workers that load theirs could not
+/// drain a full node otherwise.
+const MAX_EXEMPT_BYTES: usize = 128 * 1024;
+
 /// A SHA-1 digest in lowercase hexadecimal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Digest([u8; 40]);
@@ -72,14 +76,17 @@ pub(super) fn insert(
     let field = digest.as_bytes();
     let stored = state.hash(BODIES, now)?.get(field);
     if stored.is_none_or(|stored| *stored != *body) {
-        state
-            .replica
-            .hset(Owner::SHARED, BODIES, &[field, body], now)?;
+        if body.len() > MAX_EXEMPT_BYTES {
+            state.check_memory()?;
+        }
+        let add = |state: &mut State, key, value| {
+            let replica = &mut state.replica;
+            replica.beyond_memory_limit(|it| it.hset(Owner::SHARED, key, &[field, value], now))
+        };
+        add(state, BODIES, body)?;
         evict(state, digest, rng, now)?;
         if by == StoredBy::Eval {
-            state
-                .replica
-                .hset(Owner::SHARED, EVICTABLE, &[field, b""], now)?;
+            add(state, EVICTABLE, b"")?;
         }
     }
     if by == StoredBy::Load {

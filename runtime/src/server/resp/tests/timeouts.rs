@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{advance, pause, sleep, timeout};
 
 use super::run;
-use crate::server::resp::ownership::{Ownership, SILENT};
+use crate::server::resp::ownership::Ownership;
 use crate::server::resp::session::Session;
 use crate::server::resp::{ServerState, watch};
 use crate::{Config, Node, NodeBuilder, Presence as _, RespMode};
@@ -26,23 +26,22 @@ async fn start(name: &str, seed: Option<&Node>) -> Arc<ServerState> {
 }
 
 #[test]
-fn a_client_that_timed_out_during_a_pause_of_its_node_gets_no_second_grace_period() {
+fn a_pause_of_its_node_does_not_count_as_a_clients_silence() {
     run(async {
         let server = start("a", None).await;
         let liveness_timeout = server.settings.liveness_timeout;
-        let long_pause = liveness_timeout + server.limits.client_grace;
-        for (silence, is_kept) in [(long_pause, false), (liveness_timeout, true)] {
-            pause();
-            let mut ownership = Ownership::new(&server);
-            let added = ownership
-                .write(|replica, owner, now| Ok(replica.sadd(owner, b"free", &[b"s1"], now)?));
-            assert_eq!(added.ok(), Some(1));
-            advance(silence).await;
-            assert_eq!(ownership.check(), Err(SILENT));
-            tokio::time::resume();
-            let is_member = server.presence.sismember("free", "s1").await;
-            assert_eq!(is_member, Ok(is_kept));
-        }
+        pause();
+        let mut ownership = Ownership::new(&server);
+        let added = ownership
+            .write(|replica, owner, now| Ok(replica.sadd(owner, b"free", &[b"s1"], now)?));
+        assert_eq!(added.ok(), Some(1));
+        ownership.record_activity();
+        // Only this thread's clock advances, and the node runs no gossip rounds meanwhile.
+        advance(liveness_timeout + server.limits.client_grace).await;
+        assert_eq!(ownership.check(), Ok(()));
+        assert!(ownership.deadline() > Some(tokio::time::Instant::now()));
+        tokio::time::resume();
+        assert_eq!(server.presence.sismember("free", "s1").await, Ok(true));
     });
 }
 

@@ -9,7 +9,7 @@ use std::io::Write as _;
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
 use super::super::convert::array_shape;
-use super::super::limits::{MAX_DEPTH, Meter, check_size};
+use super::super::limits::{MAX_DEPTH, Meter, check_size, exceeded};
 use super::{Library, bad_argument};
 
 thread_local! {
@@ -175,7 +175,7 @@ impl Encoder {
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         if depth > self.settings.encode_max_depth {
-            return Err(Error::runtime(format!(
+            return Err(exceeded(format!(
                 "Cannot serialise, excessive nesting ({depth})"
             )));
         }
@@ -321,13 +321,11 @@ impl Decoder<'_> {
         self.meter.charge(1)?;
         match self.peek() {
             Some(b'"') => self.string().map(Value::String),
-            Some(b'[' | b'{') if depth == self.settings.decode_max_depth => {
-                Err(Error::runtime(format!(
-                    "Found too many nested data structures ({}) at character {}",
-                    depth + 1,
-                    self.at + 1
-                )))
-            }
+            Some(b'[' | b'{') if depth == self.settings.decode_max_depth => Err(exceeded(format!(
+                "Found too many nested data structures ({}) at character {}",
+                depth + 1,
+                self.at + 1
+            ))),
             Some(b'[') => self.array(depth + 1).map(Value::Table),
             Some(b'{') => self.object(depth + 1).map(Value::Table),
             _ => self.scalar().ok_or_else(|| self.expected("value")),

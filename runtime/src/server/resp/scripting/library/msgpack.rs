@@ -3,7 +3,7 @@
 use mlua::{Error, Lua, LuaString, MultiValue, Result, Table, Value};
 
 use super::super::convert::{array_shape, count_entries};
-use super::super::limits::{MAX_DEPTH, MAX_RESULTS, Meter, check_size};
+use super::super::limits::{MAX_DEPTH, MAX_RESULTS, Meter, check_size, exceeded};
 use super::{Library, bad_argument};
 
 pub(super) fn library(lua: &Lua) -> Result<Table> {
@@ -125,7 +125,7 @@ impl Encoder {
 
 fn check_depth(depth: usize) -> Result<()> {
     if depth > MAX_DEPTH {
-        return Err(Error::runtime(format!(
+        return Err(exceeded(format!(
             "cmsgpack: the value is cyclic, or has more than {MAX_DEPTH} nested tables"
         )));
     }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use mlua::{Error, Result};
 use smallvec::SmallVec;
 
-use super::super::limits::Meter;
+use super::super::limits::{Meter, exceeded};
 
 /// The maximum number of captures, as in Lua.
 const MAX_CAPTURES: usize = 32;
@@ -68,7 +68,7 @@ impl<'a> Matcher<'a> {
 
     fn descend(&mut self, at: usize, pattern: &[u8]) -> Result<Option<usize>> {
         if self.depth == MAX_RECURSION {
-            return Err(Error::runtime(format!(
+            return Err(exceeded(format!(
                 "pattern too complex: it has about {MAX_RECURSION} repetitions and captures or more"
             )));
         }

@@ -1,0 +1,282 @@
+//! Removal of expired keys.
+//!
+//! Every node hides a key at its deadline, so the removal can wait until it is safe. It is
+//! replicated and cannot be withdrawn, and the deadline that this node knows may be stale: the node
+//! may have been paused, cut off or started from an old file while the key was renewed.
+//!
+//! So a node first runs an *expiry check*. It asks its peers for their time and version vector. A
+//! peer hides a key whose deadline is before that time and can no longer renew it, and the vector
+//! covers all renewals that it has accepted. The check completes when this node has applied the
+//! vectors of all peers that are Up, provided that they and this node are at least half of the
+//! cluster. One check confirms all deadlines up to its time.
+//!
+//! A node that is Down may still accept a renewal. It then restores the key when it receives the
+//! removal (`replica/renewed_keys.rs`).
+
+use std::collections::BTreeMap;
+
+use headcount_cluster::{NodeId, Origin, WallMs};
+
+use super::State;
+use super::event::StateEvent;
+use super::peer::Peer;
+use super::timers::ClockCheck;
+use crate::blob::Blob;
+use crate::store::erase::Erasure;
+use crate::store::expiry::Deadline;
+use crate::uptime::Uptime;
+use crate::wire::{ExpiryReport, Frame, LINK_PROTOCOL_WITH_EXPIRY_CHECKS};
+
+/// The time between two checks for each peer, so that a node sends at most 100 requests a second.
+const CHECK_INTERVAL_PER_PEER_MS: u64 = 10;
+
+/// Gossip rounds after which a check that lacks half of the cluster is reported. Five seconds at
+/// the default interval.
+const SUSPENSION_WARNING_ROUNDS: u64 = 25;
+
+#[derive(Debug, Default)]
+pub(super) struct ExpiryChecks {
+    /// Deadlines up to this time are known not to be stale.
+    confirmed_until: WallMs,
+    pending: Option<PendingCheck>,
+    last_number: u64,
+    last_started_at: WallMs,
+    /// Since when fewer than half of the nodes are Up.
+    minority_since: Option<Uptime>,
+    is_suspension_reported: bool,
+}
+
+#[derive(Debug)]
+struct PendingCheck {
+    started_in: u64,
+    reports: BTreeMap<Origin, ExpiryReport>,
+}
+
+impl State {
+    /// Removes one slice of the expired keys that this node is responsible for.
+    pub fn handle_time(&mut self, now: WallMs) {
+        self.replica.notify_expired(now);
+        // The clock may have been set back.
+        self.expiry.confirmed_until = self.expiry.confirmed_until.min(now);
+        self.finish_expiry_check(now);
+        for _ in 0..self.batch_sizes.slice_entries {
+            let Some(key) = self.replica.keyspace.deadlines.pop_due(now) else {
+                break;
+            };
+            self.remove_or_wait(key, now);
+        }
+        if self.keyspace.deadlines.has_unconfirmed() {
+            self.start_expiry_check(now);
+        }
+    }
+
+    /// Removes an expired key, or leaves it to a check or to the responsible node.
+    fn remove_or_wait(&mut self, key: Blob, now: WallMs) {
+        let key_state = self.keyspace.keys.get(&key);
+        let Some(deadline) = key_state.and_then(|state| state.deadline(&self.origins)) else {
+            return;
+        };
+        if deadline.at > now {
+            self.replica.keyspace.deadlines.set(&key, Some(deadline.at));
+        } else if !self.is_responsible_for(&key, self.origins.name(deadline.set_by)) {
+            self.replica.keyspace.deadlines.mark_overdue(key);
+        } else if deadline.at > self.expiry.confirmed_until && !self.is_only_node() {
+            self.replica.keyspace.deadlines.mark_unconfirmed(key);
+        } else if self.may_lack_renewal(deadline) {
+            self.replica.keyspace.deadlines.mark_overdue(key);
+        } else {
+            self.replica.remove_expired(&key, now);
+        }
+    }
+
+    /// Prepares for another node's removal of a key that has expired there.
+    pub(super) fn restore_if_renewed(&mut self, key: &[u8], removal: &Erasure<'_>, now: WallMs) {
+        // The home node acts only for an author that cannot, so that a list is not restored twice.
+        let is_task_of_this_node = |author| {
+            author == self.origin()
+                || self.peers.get(&author).is_none_or(|peer| !peer.up) && self.is_home(key)
+        };
+        let author = self.unobserved_renewal(key, removal, now);
+        if author.is_some_and(is_task_of_this_node) {
+            self.replica.restore_key(key, removal, now);
+        }
+    }
+
+    /// Whether this node acts on a key's deadline. That is the task of the node that set it, or of
+    /// the key's home node while that one is not in the view.
+    fn is_responsible_for(&self, key: &[u8], set_by: Origin) -> bool {
+        if self.peers.is_empty() {
+            true
+        } else if self.is_origin_in_view(set_by) {
+            set_by == self.origin()
+        } else {
+            self.is_origin_in_view(self.origin()) && self.is_home(key)
+        }
+    }
+
+    /// Whether no other node has to be asked.
+    fn is_only_node(&self) -> bool {
+        self.node.is_none() || self.peers.is_empty() && self.is_half_of_cluster(|_, _| false)
+    }
+
+    /// Whether another origin's deadline cannot be trusted yet, because this node's clock is
+    /// unchecked or because an absent node's file may have a later one.
+    fn may_lack_renewal(&self, deadline: Deadline) -> bool {
+        deadline.set_by != self.me
+            && (self.clock_check != ClockCheck::Done
+                || self.disk.awaits_files && !self.disk.has_merged_all_files)
+    }
+
+    fn start_expiry_check(&mut self, now: WallMs) {
+        let checks = &mut self.expiry;
+        let interval_ms = CHECK_INTERVAL_PER_PEER_MS * self.peers.len() as u64;
+        let is_too_soon =
+            now >= checks.last_started_at && now.since_ms(checks.last_started_at) < interval_ms;
+        if checks.pending.is_some() || is_too_soon {
+            return;
+        }
+        checks.last_number += 1;
+        checks.last_started_at = now;
+        checks.pending = Some(PendingCheck {
+            started_in: self.replica.uptime.round(),
+            reports: BTreeMap::new(),
+        });
+        self.request_expiry_reports();
+    }
+
+    /// Asks the peers that have not answered the pending check.
+    fn request_expiry_reports(&mut self) {
+        let Some(check) = &self.expiry.pending else {
+            return;
+        };
+        let number = self.expiry.last_number;
+        for peer in self.peers.values_mut().filter(|peer| {
+            peer.is_established()
+                && peer.link.version >= LINK_PROTOCOL_WITH_EXPIRY_CHECKS
+                && !check.reports.contains_key(&peer.member.origin())
+        }) {
+            peer.outbox.send(&Frame::ExpiryCheck { number });
+            self.has_output = true;
+        }
+    }
+
+    pub(super) fn handle_expiry_check(&mut self, from: Origin, number: u64, now: WallMs) {
+        let report = ExpiryReport {
+            time: now,
+            vector: self.wire_vector(),
+            has_merged_all_files: self.disk.has_merged_all_files,
+        };
+        if let Some(peer) = self.peers.get_mut(from) {
+            peer.outbox.send(&Frame::ExpiryReport { number, report });
+        }
+    }
+
+    pub(super) fn handle_expiry_report(&mut self, from: Origin, number: u64, report: ExpiryReport) {
+        if let Some(check) = &mut self.expiry.pending
+            && number == self.expiry.last_number
+        {
+            check.reports.entry(from).or_insert(report);
+        }
+    }
+
+    fn finish_expiry_check(&mut self, now: WallMs) {
+        let Some(check) = &self.expiry.pending else {
+            return;
+        };
+        // A node before 0.1.4 cannot be asked.
+        let has_answered = |origin: Origin, peer: &Peer| {
+            peer.is_established() && peer.link.version < LINK_PROTOCOL_WITH_EXPIRY_CHECKS
+                || check.reports.contains_key(&origin)
+        };
+        // After a pause, the peers are still in the view although their links have ended.
+        let is_awaited = |origin: Origin, peer: &Peer| {
+            self.is_origin_in_view(origin) || peer.up && peer.is_established()
+        };
+        let mut peers = self.peers.iter();
+        if peers.any(|(origin, peer)| is_awaited(*origin, peer) && !has_answered(*origin, peer)) {
+            return;
+        }
+        let reports = || {
+            let is_up = |origin| self.peers.get(origin).is_some_and(|peer| peer.up);
+            let reports = check.reports.iter();
+            reports.filter_map(move |(origin, report)| is_up(origin).then_some(report))
+        };
+        if !self.is_half_of_cluster(|origin, peer| peer.up && has_answered(origin, peer))
+            || !reports().all(|report| self.has_applied(&report.vector))
+        {
+            return;
+        }
+        let started_at = self.expiry.last_started_at.min(now);
+        let until = reports()
+            .map(|report| report.time)
+            .fold(started_at, WallMs::min);
+        if reports().any(|report| report.has_merged_all_files) {
+            self.record_all_files_merged();
+        }
+        self.expiry.confirmed_until = self.expiry.confirmed_until.max(until);
+        self.expiry.pending = None;
+        self.replica.keyspace.deadlines.recheck_unconfirmed();
+    }
+
+    /// Whether this node and the selected peers are at least half of the cluster, so that they
+    /// overlap with every majority.
+    fn is_half_of_cluster(&self, is_selected: impl Fn(Origin, &Peer) -> bool) -> bool {
+        if self.requires_majority() {
+            let quorum = self.quorum(is_selected);
+            return 2 * quorum.votes >= quorum.total;
+        }
+        let peers = self.peers.iter();
+        let selected = peers.filter(|(origin, peer)| is_selected(**origin, peer));
+        let others = self.peers.iter().filter(|(origin, peer)| {
+            !is_selected(**origin, peer) && !self.has_lost_its_data(**origin, peer)
+        });
+        1 + selected.count() >= others.count() + self.timed_out_in_minority().count()
+    }
+
+    fn has_lost_its_data(&self, origin: Origin, peer: &Peer) -> bool {
+        self.has_crashed(origin) && !self.is_registered_as_persistent(&peer.member.node)
+    }
+
+    /// The nodes that have timed out while this one was in a minority. They are probably running
+    /// together, unlike those that a majority has lost one by one.
+    fn timed_out_in_minority(&self) -> impl Iterator<Item = &NodeId> {
+        let since = self.expiry.minority_since;
+        let timed_out = self.atomic.timed_out.iter();
+        timed_out.filter_map(move |(node, at)| (since? <= *at).then_some(node))
+    }
+
+    /// Periodic work of a gossip round.
+    pub(super) fn expiry_round(&mut self, now: WallMs) {
+        let is_minority = !self.is_half_of_cluster(|_, peer| peer.up);
+        let uptime = self.uptime.uptime();
+        let checks = &mut self.expiry;
+        checks.minority_since = is_minority.then(|| checks.minority_since.unwrap_or(uptime));
+        let round = self.replica.uptime.round();
+        let age = checks.pending.as_ref().map(|it| round - it.started_in);
+        let is_suspended = is_minority && age >= Some(SUSPENSION_WARNING_ROUNDS);
+        if std::mem::replace(&mut checks.is_suspension_reported, is_suspended) != is_suspended {
+            self.events.push_back(if is_suspended {
+                StateEvent::ExpirySuspended(self.absent_nodes())
+            } else {
+                StateEvent::ExpiryResumed
+            });
+        }
+        // A request may have been lost with its link, or a peer may be new.
+        if age > Some(1) {
+            self.request_expiry_reports();
+        }
+        self.remove_orphans(now);
+    }
+
+    /// Removes deadlines whose data is gone, where this node is the key's home.
+    fn remove_orphans(&mut self, now: WallMs) {
+        if self.disk.awaits_files {
+            return;
+        }
+        let orphans = self.keyspace.orphans.iter();
+        let own: Vec<Blob> = orphans.filter(|key| self.is_home(key)).cloned().collect();
+        for key in own {
+            self.replica.remove_orphan(&key, now);
+        }
+    }
+}

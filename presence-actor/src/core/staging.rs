@@ -1,0 +1,59 @@
+//! Staged transactions, which can be rolled back as if they had never run.
+//!
+//! The replica can undo its own changes (`replica/transaction.rs`). Effects that cannot be undone
+//! are held here until the commit: messages, and the record of popped elements.
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+use bytes::Bytes;
+use headcount_cluster::WallMs;
+
+use super::State;
+use super::replica::AtomicWrite;
+
+#[derive(Debug, Default)]
+pub(super) struct HeldEffects {
+    /// Topics and payloads.
+    messages: Vec<(Bytes, Bytes)>,
+    pub(super) pops: Vec<AtomicWrite>,
+}
+
+impl State {
+    /// Runs `write` as one transaction, which reads its own writes. If it fails or panics, nothing
+    /// of it is stored, replicated, saved, published or reported to watchers.
+    ///
+    /// It must not process frames or time, start another transaction, or execute other nodes' calls.
+    pub fn transaction<T, E>(
+        &mut self,
+        now: WallMs,
+        write: impl FnOnce(&mut Self) -> Result<T, E>,
+    ) -> Result<T, E> {
+        assert!(!self.is_staging(), "transactions cannot be nested");
+        self.notify_removed_expired();
+        let savepoint = self.replica.begin_staging(now);
+        let outcome = catch_unwind(AssertUnwindSafe(|| write(self)));
+        let held = std::mem::take(&mut self.held);
+        if let Ok(Ok(_)) = outcome {
+            self.replica.commit_staged();
+            for pop in held.pops {
+                self.replica.atomic_write = Some(pop);
+                self.process_atomic_write();
+            }
+            for (topic, payload) in held.messages {
+                self.fan_out(&topic, &payload, None);
+            }
+        } else {
+            self.replica.roll_back(savepoint, now);
+        }
+        outcome.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
+    /// Holds a message until the commit. Returns the number of its subscribers.
+    pub(super) fn hold_message(&mut self, topic: &[u8], payload: &[u8]) -> usize {
+        self.replica.staged_bytes += size_of::<(Bytes, Bytes)>() + topic.len() + payload.len();
+        let message = [topic, payload].map(Bytes::copy_from_slice);
+        self.held.messages.push(message.into());
+        let on_peers: u32 = self.interest.subscribed_peers(topic).values().sum();
+        self.topics.count_matching(topic) + on_peers as usize
+    }
+}

@@ -1,0 +1,107 @@
+//! Rollback of scripts and transactions.
+//!
+//! Redis has no rollback, and applications rely on a script or transaction to finish once it has
+//! begun. headcount has limits that Redis lacks, so whatever reaches one of them is undone as a
+//! whole. Any other error keeps the earlier writes, as in Redis.
+
+use headcount_cluster::WallMs;
+use headcount_presence::core::State;
+
+use super::error::{ErrorReply, RespResult};
+use super::session::Session;
+
+/// What is rolled back as a whole. A script inside `MULTI` is a part of its transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    #[cfg_attr(not(feature = "lua"), allow(dead_code))]
+    Script,
+    Transaction,
+}
+
+/// The state of a session's running script or transaction.
+#[derive(Debug, Default)]
+pub(super) struct Rollback {
+    outermost: Option<Scope>,
+    innermost: Option<Scope>,
+    /// The first error that requires a rollback.
+    cause: Option<ErrorReply>,
+}
+
+impl Scope {
+    /// The maximum size of its operations and messages. Other nodes buffer all operations of a
+    /// transaction before they apply any.
+    fn max_written_mib(self) -> usize {
+        match self {
+            Self::Script => 64,
+            Self::Transaction => 240,
+        }
+    }
+}
+
+impl Rollback {
+    /// Notes a command's error.
+    pub(super) fn record(&mut self, error: &ErrorReply) {
+        // Full memory fails only a script's first write, and the script may handle that. Redis
+        // refuses a transaction before it starts.
+        let is_fatal = match self.innermost {
+            None => false,
+            Some(Scope::Script) => error.is_limit(),
+            Some(Scope::Transaction) => error.is_limit() || error.is_out_of_memory(),
+        };
+        if is_fatal && self.cause.is_none() {
+            self.cause = Some(error.clone());
+        }
+    }
+}
+
+impl Session {
+    /// Runs a script or transaction, and fails with the cause if it is rolled back.
+    pub(super) fn run_staged<T>(
+        &mut self,
+        scope: Scope,
+        state: &mut State,
+        now: WallMs,
+        run: impl FnOnce(&mut Self, &mut State) -> T,
+    ) -> RespResult<T> {
+        if state.is_staging() {
+            let outer = self.rollback.innermost.replace(scope);
+            let result = run(self, state);
+            self.rollback.innermost = outer;
+            return Ok(result);
+        }
+        self.rollback = Rollback {
+            outermost: Some(scope),
+            innermost: Some(scope),
+            cause: None,
+        };
+        state.transaction(now, |state| {
+            let result = run(self, state);
+            if self.out.output.len() > self.max_reply_bytes {
+                self.rollback.record(&ErrorReply::limit(format!(
+                    "ERR the reply exceeds the {} bytes that the primary can send to this node \
+                     (max_message_bytes). Request less at a time",
+                    self.max_reply_bytes
+                )));
+            }
+            std::mem::take(&mut self.rollback)
+                .cause
+                .map_or(Ok(result), Err)
+        })
+    }
+
+    /// Checks the limit on writes, and returns whether the running script or transaction has failed.
+    #[inline]
+    pub(super) fn must_roll_back(&mut self, state: &State) -> bool {
+        let Some(scope) = self.rollback.outermost else {
+            return false;
+        };
+        let max_mib = scope.max_written_mib();
+        if state.staged_bytes() > max_mib << 20 {
+            self.rollback.record(&ErrorReply::limit(format!(
+                "ERR the writes and messages exceed the limit of {max_mib} MiB, where APPEND and \
+                 SETRANGE count with the whole value. Write less at a time"
+            )));
+        }
+        self.rollback.cause.is_some()
+    }
+}
