@@ -3,9 +3,14 @@
 //!
 //! It checks keys that were filled by one command, after which only the deadline changed. A command
 //! that sets or removes a deadline replaces those that its node had seen, so a node's vector
-//! determines which deadlines are concurrent there. No node may remove the key until some clock
-//! reaches the earliest deadline. While readers see the key, `TTL` reports the winning deadline.
-//! Once that deadline has passed on their own clock, they no longer see the key.
+//! determines which deadlines are concurrent there. While readers see the key, it has all its
+//! entries, and `TTL` reports the winning deadline. Once that deadline has passed on their own
+//! clock, they no longer see the key.
+//!
+//! Until then they do see it, whatever became of the replaced deadlines, in two cases:
+//! - each of those was outlived by a renewal that a majority had before any clock reached it;
+//! - the cluster is connected, and no node that changed the deadline has restarted or loaded a
+//!   snapshot since. Such a node restores a key that was removed while it was away.
 
 use std::collections::BTreeMap;
 
@@ -15,9 +20,13 @@ use headcount::{Command, Reply};
 use super::Verdict;
 use super::clock_bounds::{Clocks, TimeRange};
 use super::snapshot_loads::SnapshotLoads;
+use super::stable_periods::Stability;
 use crate::history::{History, RequestRecord};
 use crate::model::commands;
 use crate::plan::{ClientRequest, HandleKind};
+
+/// How long a connected cluster may take to exchange a removal and its restoration.
+const RESTORATION_MS: u64 = 5_000;
 
 /// A command that set or removed a key's expiry.
 struct ExpiryChange<'a> {
@@ -30,6 +39,8 @@ struct ExpiryChange<'a> {
 struct ExpiringKey<'a> {
     name: Bytes,
     created: &'a RequestRecord,
+    /// The number of its members, fields or elements.
+    length: usize,
     changes: Vec<ExpiryChange<'a>>,
     reads: Vec<(&'a RequestRecord, Command)>,
 }
@@ -41,6 +52,7 @@ pub(super) fn check(history: &History) -> Verdict {
         "of several concurrent deadlines for a key, the latest wins",
     );
     let (clocks, loads) = (Clocks::new(history), SnapshotLoads::new(history));
+    let stability = Stability::new(history);
     let mut keys: BTreeMap<Bytes, Vec<(&RequestRecord, Command)>> = BTreeMap::new();
     for request in history
         .asked
@@ -70,7 +82,7 @@ pub(super) fn check(history: &History) -> Verdict {
         for (read, command) in &key.reads {
             if let Some((_, Ok(reply))) = read.answer.as_ref().filter(|_| !loads.may_see_more(read))
             {
-                key.check_read(&clocks, read, command, reply, &mut verdict);
+                key.check_read((&stability, &clocks), read, command, reply, &mut verdict);
             }
         }
     }
@@ -85,9 +97,15 @@ impl<'a> ExpiringKey<'a> {
         clocks: &Clocks,
     ) -> Option<Self> {
         let (mut created, mut changes, mut reads) = (None, Vec::new(), Vec::new());
+        let mut length = 0;
         for (request, command) in requests {
-            let deadline = match command {
-                Command::Get { .. } | Command::Exists { .. } | Command::Ttl { .. } => {
+            let deadline = match &command {
+                Command::Get { .. }
+                | Command::Exists { .. }
+                | Command::Ttl { .. }
+                | Command::Scard { .. }
+                | Command::Hlen { .. }
+                | Command::Llen { .. } => {
                     reads.push((request, command));
                     continue;
                 }
@@ -97,16 +115,21 @@ impl<'a> ExpiringKey<'a> {
                 } => Some(clocks.at(request.done_at()).plus(seconds * 1_000)),
                 Command::Persist { .. } => None,
                 Command::Set {
-                    seconds: None,
+                    seconds: seconds @ (None | Some(1..)),
                     nx: false,
                     ..
+                } if created.is_none() => {
+                    created = Some(request);
+                    let Some(seconds) = seconds else { continue };
+                    Some(clocks.at(request.done_at()).plus(seconds * 1_000))
                 }
-                | Command::Sadd { .. }
-                | Command::Hset { .. }
-                | Command::Rpush { .. }
+                Command::Sadd { .. } | Command::Hset { .. } | Command::Rpush { .. }
                     if created.is_none() =>
                 {
                     created = Some(request);
+                    if let Some((_, Ok(Reply::Integer(added)))) = request.answer {
+                        length = added as usize;
+                    }
                     continue;
                 }
                 _ => return None,
@@ -126,12 +149,14 @@ impl<'a> ExpiringKey<'a> {
             )
         };
         let is_checkable = is_shared(created)
-            && changes
-                .iter()
-                .all(|change| is_shared(change.request) && change.request.has_seen(created));
+            && changes.iter().all(|change| {
+                is_shared(change.request)
+                    && (change.request.has_seen(created) || std::ptr::eq(change.request, created))
+            });
         is_checkable.then_some(Self {
             name,
             created,
+            length,
             changes,
             reads,
         })
@@ -139,7 +164,7 @@ impl<'a> ExpiringKey<'a> {
 
     fn check_read(
         &self,
-        clocks: &Clocks,
+        (stability, clocks): (&Stability<'_>, &Clocks),
         read: &RequestRecord,
         command: &Command,
         reply: &Reply,
@@ -198,8 +223,27 @@ impl<'a> ExpiringKey<'a> {
             return;
         }
         let is_alive = deadline.is_none_or(|deadline| now.is_before(deadline));
-        if is_alive && !self.may_be_removed(clocks, read.done_at()) {
+        let history = stability.history;
+        let is_kept = || {
+            self.reached_deadlines(clocks, read.done_at())
+                .all(|(change, at)| self.is_renewed_in_time((history, clocks), change, at, read))
+                || stability.is_quiet(
+                    read.done_at().saturating_sub(RESTORATION_MS),
+                    read.done_at(),
+                ) && known.len() == self.changes.len()
+                    && self.can_be_restored(history, read)
+        };
+        if is_alive && is_kept() {
             verdict.check(is_visible, read.at, || describe("should still exist"));
+            if let (Command::Scard { .. } | Command::Hlen { .. } | Command::Llen { .. }, true) =
+                (command, is_visible)
+            {
+                verdict.check(
+                    *reply == Reply::Integer(self.length as i64),
+                    read.at,
+                    || describe(&format!("should have {} entries", self.length)),
+                );
+            }
         }
         if let (Command::Ttl { .. }, Reply::Integer(ttl @ -1..)) = (command, reply) {
             let expected = deadline.map_or((-1, -1), |deadline| {
@@ -214,14 +258,65 @@ impl<'a> ExpiringKey<'a> {
         }
     }
 
-    /// Whether any clock has reached any of the deadlines, so that a node unaware of a later one
-    /// may have removed the key.
-    fn may_be_removed(&self, clocks: &Clocks, by: u64) -> bool {
+    /// The deadlines that some clock may have reached.
+    fn reached_deadlines(
+        &self,
+        clocks: &Clocks,
+        by: u64,
+    ) -> impl Iterator<Item = (&ExpiryChange<'a>, TimeRange)> {
         let times = clocks.between(self.created.done_at(), by.max(self.created.done_at()));
-        self.changes
+        let deadlines = self
+            .changes
             .iter()
-            .filter_map(|change| change.deadline)
-            .any(|deadline| !times.is_before(deadline))
+            .filter_map(|change| Some((change, change.deadline?)));
+        deadlines.filter(move |(_, deadline)| !times.is_before(*deadline))
+    }
+
+    /// Whether a majority had a later deadline before any clock reached this one, and still runs.
+    fn is_renewed_in_time(
+        &self,
+        (history, clocks): (&History, &Clocks),
+        change: &ExpiryChange,
+        deadline: TimeRange,
+        read: &RequestRecord,
+    ) -> bool {
+        let from = self.created.done_at();
+        let samples = history.samples_between(from, read.done_at());
+        let in_time = samples.partition_point(|it| clocks.between(from, it.at).is_before(deadline));
+        let Some(sample) = samples[..in_time].last() else {
+            return false;
+        };
+        let mut renewals = self.changes.iter().filter(|renewal| {
+            renewal
+                .deadline
+                .is_none_or(|later| deadline.is_before(later))
+                && !change.request.has_seen(renewal.request)
+        });
+        renewals.any(|renewal| {
+            let (Some(author), Some((_, seq))) = (renewal.request.process, renewal.request.wrote)
+            else {
+                return false;
+            };
+            let holders = sample.running().filter(|(_, node)| {
+                node.applied_seq(author) >= Some(seq)
+                    && history
+                        .ended_at(node.origin)
+                        .is_none_or(|at| at > read.done_at())
+            });
+            2 * holders.count() > sample.nodes.len()
+        })
+    }
+
+    /// Whether the nodes that changed the deadline have received all removals as operations.
+    fn can_be_restored(&self, history: &History, read: &RequestRecord) -> bool {
+        self.changes.iter().all(|ExpiryChange { request, .. }| {
+            let loads_at = |at| {
+                let mut nodes = history.samples_until(at).last()?.running();
+                let (_, node) = nodes.find(|(_, node)| Some(node.origin) == request.process)?;
+                Some(node.stats.snapshots_loaded)
+            };
+            loads_at(request.done_at()).is_some_and(|loads| loads_at(read.done_at()) == Some(loads))
+        })
     }
 }
 

@@ -33,6 +33,7 @@ mod races;
 mod rejecting_firewall;
 mod reply_channel;
 mod rolling_deploy;
+mod sliding_expiry;
 mod slow_subscriber;
 mod snapshot_under_fire;
 mod split_brain;
@@ -111,6 +112,7 @@ const ADDED: &[Scenario] = &[
     crashes::SCENARIO,
     rejecting_firewall::SCENARIO,
     game_servers::SCENARIO,
+    sliding_expiry::SCENARIO,
 ];
 
 pub(crate) const DELETED_COUNTERS: &str = deleted_counters::SCENARIO.name;
