@@ -134,6 +134,15 @@ impl ActorKind {
             .map(|(_, snapshot)| snapshot)
     }
 
+    /// The [latest](Self::latest_snapshot) snapshot, or else the one that has replaced it. A new
+    /// host's snapshot can reach a replica before its claim does.
+    pub(super) fn nearest_snapshot(&self, claim: &PlacementClaim) -> Option<Bytes> {
+        self.snapshots(claim)
+            .filter(|(epoch, snapshot)| *epoch <= claim.epoch || snapshot != ENDED_TOMBSTONE)
+            .min_by_key(|(epoch, _)| (*epoch > claim.epoch, epoch.abs_diff(claim.epoch)))
+            .map(|(_, snapshot)| snapshot)
+    }
+
     pub(super) fn has_ended(&self, claim: &PlacementClaim) -> bool {
         self.latest_snapshot(claim)
             .is_some_and(|snapshot| snapshot == ENDED_TOMBSTONE)
@@ -312,7 +321,7 @@ impl ActorKind {
     }
 
     pub(super) fn stored_seating(&self, claim: &PlacementClaim) -> Option<Seating> {
-        Some(Seating::parse(&self.latest_snapshot(claim)?).ok()?.0)
+        Some(Seating::parse(&self.nearest_snapshot(claim)?).ok()?.0)
     }
 
     /// The matches on the list `"pool"`, `"open"` or `"backfill"`, with their free seats.

@@ -310,6 +310,23 @@ fn a_match_and_an_award_stored_by_version_1_are_restored() {
 }
 
 #[test]
+fn a_seat_is_found_when_the_next_hosts_snapshot_arrives_before_its_claim() {
+    run_scenario(Simulation::new(1).nodes(1), |world| {
+        world.on("n0", async |presence| {
+            let snapshot = "{\"pool\":null,\"seats\":2,\"is_closed\":false,\"is_group\":false,\
+                \"players\":{\"ann\":{\"has_joined\":true}}}\n7";
+            let claim = presence.set("headcount:actor:1:tally:m", "old 00ab1 3 00ab2");
+            claim.await.unwrap();
+            let saved = presence.hset("headcount:saved:1:tally:00ab2", 5, snapshot);
+            saved.await.unwrap();
+            let seats = presence.sadd("headcount:seats:1:tally:ann", "m");
+            seats.await.unwrap();
+        });
+        assert_eq!(tallies(&world.node("n0")).matches_of("ann").len(), 1);
+    });
+}
+
+#[test]
 fn keys_without_an_actor_are_deleted_after_a_crash() {
     run_default(|world| {
         let [host, other, crashed] = create(world, "a");
