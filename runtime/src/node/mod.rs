@@ -33,6 +33,7 @@ pub use self::members::{MemberEvent, Members};
 #[cfg(feature = "resp")]
 pub(crate) use self::tls::Tls;
 use crate::config::Config;
+use crate::game::actors::durable_rooms::DurableRooms;
 use crate::game::actors::{Actors, Hosted};
 use crate::game::leaderboard::Leaderboard;
 use crate::game::lease::NodeServices;
@@ -281,6 +282,12 @@ impl Node {
     /// which all nodes register the actor type.
     pub fn actors<A: Hosted>(&self, kind: impl AsRef<str>) -> Actors<A> {
         Actors::new(&self.services, kind.as_ref())
+    }
+
+    /// Returns a handle to the durable Colyseus rooms with this name. The node must be ready.
+    #[doc(hidden)] // for the npm package
+    pub fn durable_rooms(&self, name: &str) -> DurableRooms {
+        DurableRooms::new(&self.services, name)
     }
 
     /// Opens a leaderboard over the hash at `key`. The first call sorts all fields of the hash, so

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
 use parking_lot::{Mutex, RwLock};
+use tokio::time::Instant;
 
 use super::actor_future::LayoutCache;
 use super::forwarding::HeldMessages;
@@ -37,6 +38,7 @@ pub(super) struct ActorCells<A: Hosted> {
 pub(super) struct UnreadableSnapshot {
     pub(super) hash: u64,
     pub(super) error: Box<str>,
+    pub(super) tried_at: Instant,
 }
 
 impl<A: Hosted> ActorCells<A> {
@@ -130,6 +132,7 @@ impl<A: Hosted> ActorCell<A> {
         kind: Arc<ActorKind>,
         claim: PlacementClaim,
         term: Arc<LeaseTerm>,
+        thread: Option<Arc<ActorThread>>,
     ) -> Self {
         let state = CellState {
             jobs: VecDeque::new(),
@@ -141,10 +144,10 @@ impl<A: Hosted> ActorCell<A> {
             exit: None,
         };
         let services = &kind.services;
-        let thread = if kind.is_matchmaker() {
-            services.threads.for_matchmaker(&services.me)
-        } else {
-            services.threads.for_actor(&services.me, &kind.name, &id)
+        let thread = match thread {
+            Some(thread) => thread,
+            None if kind.is_matchmaker() => services.threads.for_matchmaker(&services.me),
+            None => services.threads.for_actor(&services.me, &kind.name, &id),
         };
         Self {
             id,

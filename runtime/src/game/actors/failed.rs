@@ -183,12 +183,13 @@ pub(crate) async fn restart(
         term: RELEASED_TERM.into(),
         epoch: record.epoch,
         creation_id: record.creation_id,
-        is_minority: presence.shared().read(|state, _| !state.sees_majority()),
+        is_minority: services.is_in_minority(),
     };
     expect_ready(presence.persist(&key))?;
     // The operator accepts the older state.
     let latest = kind.latest_snapshot(&claim).unwrap_or_default();
     kind.write_snapshot(&claim, &latest)?;
+    kind.forget_crashes(&claim)?;
     presence.shared().wait_for_replication().await;
     if !kind.swap_claim(id, None, Some(&claim)).await? {
         return Err(ActorError::invalid(format!(

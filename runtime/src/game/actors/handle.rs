@@ -11,7 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::cell::ActorCells;
 use super::failed::{self, FailedActor, FailureRecord};
-use super::host::{HostOptions, HostSignals, start_host};
+use super::host::{HostOptions, HostSignals, Runner, start_host};
 use super::kind::ActorKind;
 use super::matchmaking::Matchmaker;
 use super::router::ActorRouter;
@@ -192,10 +192,18 @@ impl<A: Hosted> Actors<A> {
             drain: signals.drain.clone(),
             drained: signals.drained.clone(),
         };
-        start_host::<A>(Arc::clone(kind), Arc::new(data), self.options, signals).await?;
+        start_host::<A>(
+            Arc::clone(kind),
+            Arc::new(data),
+            Runner::default(),
+            self.options,
+            signals,
+        )
+        .await?;
         start_host::<Matchmaker>(
             kind.matchmaker_kind(),
             Arc::new(Rules::for_actor::<A>()),
+            Runner::default(),
             HostOptions::default(),
             HostSignals::new(stop),
         )

@@ -26,7 +26,14 @@ pub(super) const ENDED_TOMBSTONE: &[u8] = b"ended";
 /// Releases before 0.1.4 ignore it.
 const OUTDATED_FIELD: &str = "outdated";
 
-const MAX_OUTDATED_REASON_BYTES: usize = 500;
+/// A field beside a durable room's snapshots that holds how many processes it has ended, a space,
+/// and the last exception.
+const CRASHES_FIELD: &str = "crashes";
+
+/// How many processes a durable room may end before it fails.
+const MAX_CRASHES: u32 = 2;
+
+const MAX_REASON_BYTES: usize = 500;
 
 pub(super) struct ActorKind {
     pub(super) services: Arc<NodeServices>,
@@ -110,6 +117,21 @@ impl ActorKind {
         )
     }
 
+    /// Reads all claims from the local replica, each with its actor's id.
+    pub(super) fn claims(&self) -> impl Iterator<Item = (String, PlacementClaim)> + use<> {
+        let prefix = self.key("actor", "");
+        let entries = self.services.entries_with_prefix(&prefix);
+        entries.into_iter().flatten().filter_map(move |entry| {
+            let id = String::from_utf8_lossy(&entry.key[prefix.len()..]).into_owned();
+            Some((id, PlacementClaim::parse(&entry.new?)?))
+        })
+    }
+
+    /// Returns the text and the term of each claim.
+    pub(super) fn claim_terms(&self) -> impl Iterator<Item = (Bytes, Box<str>)> + use<> {
+        (self.claims()).map(|(_, claim)| (claim.to_string().into(), claim.term))
+    }
+
     /// Atomically replaces a claim if its home node has `old`.
     pub(super) async fn swap_claim(
         &self,
@@ -155,6 +177,16 @@ impl ActorKind {
         claim: &PlacementClaim,
         snapshot: &[u8],
     ) -> Result<(), Error> {
+        self.store_snapshot(claim, snapshot, false)?;
+        self.remove_note(claim, OUTDATED_FIELD)
+    }
+
+    /// Stores the snapshot of an earlier epoch under the claim's. If it was outdated, it still is.
+    pub(super) fn copy_snapshot(
+        &self,
+        claim: &PlacementClaim,
+        snapshot: &[u8],
+    ) -> Result<(), Error> {
         self.store_snapshot(claim, snapshot, false)
     }
 
@@ -165,7 +197,8 @@ impl ActorKind {
         claim: &PlacementClaim,
         snapshot: &[u8],
     ) -> Result<(), Error> {
-        self.store_snapshot(claim, snapshot, true)
+        self.store_snapshot(claim, snapshot, true)?;
+        self.remove_note(claim, OUTDATED_FIELD)
     }
 
     fn store_snapshot(
@@ -197,29 +230,64 @@ impl ActorKind {
                 expect_ready(presence.hdel(&key, epoch))?;
             }
         }
-        expect_ready(presence.hdel(&key, OUTDATED_FIELD)).map(drop)
+        Ok(())
     }
 
     /// Records that an actor's state has changed since its snapshot, and why it cannot be saved.
     pub(super) fn mark_outdated(&self, claim: &PlacementClaim, reason: &str) -> Result<(), Error> {
+        self.write_note(claim, OUTDATED_FIELD, reason)
+    }
+
+    /// Records that an exception of a durable room has ended a process.
+    pub(super) fn record_crash(&self, claim: &PlacementClaim, error: &str) -> Result<(), Error> {
+        let count = self.crashes(claim).map_or(0, |(count, _)| count) + 1;
+        self.write_note(claim, CRASHES_FIELD, &format!("{count} {error}"))
+    }
+
+    pub(super) fn forget_crashes(&self, claim: &PlacementClaim) -> Result<(), Error> {
+        self.remove_note(claim, CRASHES_FIELD)
+    }
+
+    /// Why an actor must fail instead of being restored, if it must.
+    pub(super) fn restore_obstacle(&self, claim: &PlacementClaim) -> Option<String> {
+        if let Some(reason) = self.note(claim, OUTDATED_FIELD) {
+            return Some(format!(
+                "its latest state could not be saved, and its snapshot is older: {reason}"
+            ));
+        }
+        let (count, error) = self.crashes(claim)?;
+        (count >= MAX_CRASHES)
+            .then(|| format!("its uncaught exceptions have ended {count} processes: {error}"))
+    }
+
+    fn crashes(&self, claim: &PlacementClaim) -> Option<(u32, String)> {
+        let note = self.note(claim, CRASHES_FIELD)?;
+        let (count, error) = note.split_once(' ')?;
+        Some((count.parse().ok()?, error.to_owned()))
+    }
+
+    /// Reads a *note*: a field beside an actor's snapshots that is not an epoch.
+    fn note(&self, claim: &PlacementClaim, field: &str) -> Option<String> {
         let key = self.key("saved", &claim.creation_id);
-        let reason = &reason[..reason.floor_char_boundary(MAX_OUTDATED_REASON_BYTES)];
+        let text = expect_ready(self.services.presence.hget(key, field)).ok()??;
+        Some(String::from_utf8_lossy(&text).into_owned())
+    }
+
+    fn write_note(&self, claim: &PlacementClaim, field: &str, text: &str) -> Result<(), Error> {
+        let key = self.key("saved", &claim.creation_id);
         self.services.presence.shared().write(|state, now| {
-            let limit = state.limits().max_value_bytes;
-            let pair = [OUTDATED_FIELD, &reason[..reason.floor_char_boundary(limit)]];
-            let pair = pair.map(str::as_bytes);
-            // Full memory may be the reason.
+            let limit = state.limits().max_value_bytes.min(MAX_REASON_BYTES);
+            let pair = [field, &text[..text.floor_char_boundary(limit)]].map(str::as_bytes);
+            // Full memory may be the reason for the note.
             let replica = &mut state.replica;
             replica.beyond_memory_limit(|it| it.hset(Owner::SHARED, key.as_bytes(), &pair, now))?;
             Ok(())
         })
     }
 
-    /// Why an actor's snapshot is older than its last state, if it is.
-    pub(super) fn outdated_reason(&self, claim: &PlacementClaim) -> Option<String> {
+    fn remove_note(&self, claim: &PlacementClaim, field: &str) -> Result<(), Error> {
         let key = self.key("saved", &claim.creation_id);
-        let reason = expect_ready(self.services.presence.hget(key, OUTDATED_FIELD)).ok()??;
-        Some(String::from_utf8_lossy(&reason).into_owned())
+        expect_ready(self.services.presence.hdel(key, field)).map(drop)
     }
 
     fn snapshots(&self, claim: &PlacementClaim) -> impl Iterator<Item = (u64, Bytes)> + use<> {

@@ -36,6 +36,8 @@ const MAX_UNKNOWN_RETRIES: u32 = 3;
 pub(super) struct ActorRouter {
     pub(super) kind: Arc<ActorKind>,
     pub(super) timeout: Duration,
+    /// Whether new actors start on this node if it has room.
+    creates_locally: bool,
 }
 
 impl ActorRouter {
@@ -43,13 +45,21 @@ impl ActorRouter {
         Self {
             kind,
             timeout: DEFAULT_TIMEOUT,
+            creates_locally: false,
+        }
+    }
+
+    pub(super) fn creating_locally(self) -> Self {
+        Self {
+            creates_locally: true,
+            ..self
         }
     }
 
     pub(super) fn timeout(&self, timeout: Duration) -> Self {
         Self {
-            kind: Arc::clone(&self.kind),
             timeout: timeout.min(Duration::from_hours(24 * 365)),
+            ..self.clone()
         }
     }
 
@@ -165,13 +175,15 @@ impl ActorRouter {
         }
     }
 
-    fn host_for_create(&self, id: &str) -> Result<NodeId, ActorError> {
+    pub(super) fn host_for_create(&self, id: &str) -> Result<NodeId, ActorError> {
         let hosts = Hosts::read(&self.kind);
         let key = self.kind.key("actor", id);
+        let me = &self.kind.services.me;
         let host = match self.kind.claim(id)? {
             // Only its own host knows at once that an actor has ended.
             Some(claim) if hosts.contains(&claim.node) => return Ok(claim.node),
             Some(_) => hosts.for_existing(&key, None),
+            None if self.creates_locally && hosts.has_room(|node| node == me) => Some(me),
             None => hosts.for_new(&key),
         };
         match host {

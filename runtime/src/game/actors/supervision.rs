@@ -44,13 +44,10 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    /// The failure of an actor that would resume from an older state than the one it last tried to
-    /// save.
-    pub(super) fn outdated(reason: &str) -> Self {
+    /// The failure of an actor that must not be restored.
+    pub(super) fn permanent(reason: String) -> Self {
         Self {
-            reason: format!(
-                "its latest state could not be saved, and its snapshot is older: {reason}"
-            ),
+            reason,
             counts: PanicCounts::default(),
             restart_at: None,
         }
@@ -87,6 +84,16 @@ impl Failure {
             .copied()
             .or(panic.downcast_ref::<String>().map(String::as_str))
             .unwrap_or("no message");
+        Self::counted::<A>(&format!("it panicked: {message}"), site, earlier, uptime)
+    }
+
+    /// Like [`new`](Self::new), for a failure with any reason.
+    pub(super) fn counted<A: Hosted>(
+        reason: &str,
+        site: PanicSite,
+        earlier: PanicCounts,
+        uptime: Duration,
+    ) -> Self {
         let reset_after = RESET_AFTER.saturating_add(A::COMEBACK.max(A::JOIN_TIMEOUT));
         let count = if uptime > reset_after {
             0
@@ -107,7 +114,7 @@ impl Failure {
             PanicSite::Other => (count < MAX_FAILURES).then_some(backoff),
         };
         Self {
-            reason: format!("it panicked: {message:.MAX_REASON_CHARS$}"),
+            reason: format!("{reason:.MAX_REASON_CHARS$}"),
             counts: PanicCounts {
                 failures: count,
                 rapid,

@@ -39,7 +39,7 @@ pub(super) struct ActorTask<A: Hosted> {
     pub(super) startup: Option<Box<Startup<A>>>,
     /// The panics before this start.
     pub(super) failures: PanicCounts,
-    pub(super) exits: mpsc::UnboundedSender<Arc<str>>,
+    exits: mpsc::UnboundedSender<Arc<str>>,
 }
 
 pub(super) struct Startup<A: Hosted> {
@@ -56,11 +56,26 @@ struct RunningActor<A: Hosted> {
 }
 
 impl<A: Hosted> ActorTask<A> {
-    pub(super) fn start(self) {
-        let cell = Arc::clone(&self.cell);
+    pub(super) fn new(
+        cell: Arc<ActorCell<A>>,
+        startup: Startup<A>,
+        failures: PanicCounts,
+        exits: mpsc::UnboundedSender<Arc<str>>,
+    ) -> Self {
         let kind = &cell.kind;
         kind.services.actor_count.fetch_add(1, Ordering::Relaxed);
         kind.counters().actors.fetch_add(1, Ordering::Relaxed);
+        Self {
+            cell,
+            startup: Some(Box::new(startup)),
+            failures,
+            exits,
+        }
+    }
+
+    /// Runs the actor in `actix`.
+    pub(super) fn start(self) {
+        let cell = Arc::clone(&self.cell);
         cell.thread.spawner.spawn(move || self.into_task());
     }
 
@@ -109,8 +124,8 @@ impl<A: Hosted> ActorTask<A> {
         };
         let running = match running {
             Some(running) => running,
-            None if let Some(reason) = self.cell.kind.outdated_reason(&self.cell.claim()) => {
-                return Poll::Ready(ExitReason::Failed(Box::new(Failure::outdated(&reason))));
+            None if let Some(reason) = self.cell.kind.restore_obstacle(&self.cell.claim()) => {
+                return Poll::Ready(ExitReason::Failed(Box::new(Failure::permanent(reason))));
             }
             None => match self.restore(epoch) {
                 Ok(restored) => running.insert(restored),

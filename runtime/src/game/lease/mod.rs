@@ -23,7 +23,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use headcount_cluster::backoff::Backoff;
 use headcount_cluster::{Member, NodeId, Origin};
-use headcount_presence::ClusterPresence;
+use headcount_presence::{Change, ClusterPresence, Error};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -154,6 +154,24 @@ impl NodeServices {
             sleep(backoff.next_span()).await;
         }
         !self.leaving.is_cancelled()
+    }
+
+    /// Whether this node can reach at most half of the nodes.
+    pub(crate) fn is_in_minority(&self) -> bool {
+        let shared = self.presence.shared();
+        shared.read(|state, _| !state.sees_majority())
+    }
+
+    /// Whether a persistent node is absent, whose data file may be newer than the cluster's data.
+    pub(crate) fn is_missing_files(&self) -> bool {
+        let shared = self.presence.shared();
+        shared.read(|state, _| state.is_missing_files())
+    }
+
+    /// Returns the entries of all keys with a prefix. It reads all key names.
+    pub(crate) fn entries_with_prefix(&self, prefix: &str) -> Result<Vec<Change>, Error> {
+        let watch = self.presence.watch_prefix_with_queue(prefix.as_bytes(), 1);
+        watch?.current()
     }
 
     /// Hands over all actors, then releases the lease so that other nodes need not wait for it to

@@ -358,7 +358,8 @@ fn lease_key(term: &str) -> String {
     format!("headcount:lease:1:{term}")
 }
 
-fn parse_origin(term: &str) -> Option<Origin> {
+/// The origin of the node that holds a term.
+pub(crate) fn parse_origin(term: &str) -> Option<Origin> {
     let digits = term.get(..ORIGIN_DIGITS)?;
     u64::from_str_radix(digits, 16).ok().map(Origin)
 }

@@ -82,9 +82,14 @@ impl Threads {
         Arc::clone(self.matchmaking.get_or_init(start))
     }
 
+    /// Returns the node's thread, for actors whose code runs outside Rust.
+    pub(crate) fn for_node(&self) -> Arc<ActorThread> {
+        ActorThread::new(self.node.clone())
+    }
+
     fn start_actor_thread(&self, name: &str, me: &NodeId) -> Arc<ActorThread> {
         if self.actors.is_empty() {
-            return ActorThread::new(self.node.clone());
+            return self.for_node();
         }
         let spawner = Spawner::on_new_thread(name, self.shutdown.clone()).unwrap_or_else(|error| {
             tracing::error!(

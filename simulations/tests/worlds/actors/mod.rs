@@ -8,12 +8,14 @@
 //! - `pools`, `queues`, `tickets`: matchmaking; `locks`, `leaderboards`
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `large_state`: large snapshots, and those that cannot be saved
+//! - `durable_rooms`: the Colyseus rooms of the npm package, and their migration
 //! - `storm`: all of it under random faults
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
 
 mod calls;
 mod deploys;
+mod durable_rooms;
 mod events;
 mod failover;
 mod large_state;

@@ -21,7 +21,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_presence::{ClusterPresence, Error, Presence as _, Watch, WatchEvent};
@@ -33,17 +32,20 @@ use self::dispatch::CreateRequest;
 use self::rebalance::{PlannedMove, REBALANCE_INTERVAL};
 use self::sweep::Sweep;
 use super::cell::{ActorCells, DesiredState};
+use super::cold_start::ColdStart;
 use super::context::HostData;
 use super::host_status::{HostStatus, Hosts};
 use super::kind::ActorKind;
+use super::task::ActorTask;
 use super::{ActorError, Hosted};
 use crate::game::lease::renewal::LeaseTerm;
+use crate::game::lease::watchdog::ActorThread;
 use crate::rpc::{ServeError, Serving};
 
 /// The maximum number of claims that a host changes concurrently.
-const MAX_CONCURRENT_CLAIMS: usize = 500;
+pub(super) const MAX_CONCURRENT_CLAIMS: usize = 500;
 
-const TICK_INTERVAL: Duration = Duration::from_millis(50);
+pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long a moving actor has for its final snapshot, once the time of its handlers is up.
 const FINAL_SNAPSHOT_TIMEOUT: Duration = Duration::from_millis(250);
@@ -54,11 +56,8 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long other hosts avoid this one after an actor has kept panicking on it.
 const FAILING_WINDOW: Duration = Duration::from_mins(5);
 
-/// How long a new host waits for the data files of absent nodes.
-const COLD_START_TIMEOUT: Duration = Duration::from_mins(1);
-
 /// Capacity of the queue of claim changes. If it overflows, the host rereads all claims.
-const MAX_QUEUED_CHANGES: usize = 1 << 17;
+pub(super) const MAX_QUEUED_CHANGES: usize = 1 << 17;
 
 #[derive(Clone, Copy)]
 pub(super) struct HostOptions {
@@ -66,10 +65,20 @@ pub(super) struct HostOptions {
     pub(super) handover_timeout: Duration,
 }
 
+/// How a host runs its actors. The default runs them in `actix`.
+pub(super) struct Runner<A: Hosted> {
+    pub(super) start: Box<dyn Fn(ActorTask<A>) + Send>,
+    /// The thread of all tasks, instead of the threads for actors.
+    pub(super) thread: Option<Arc<ActorThread>>,
+    /// When to try an unreadable snapshot again, although it has not changed.
+    pub(super) retry_unreadable_after: Option<Duration>,
+}
+
 /// The signals between a host and its guard.
+#[derive(Clone)]
 pub(super) struct HostSignals {
     /// Makes the host hand over its actors.
-    stop: CancellationToken,
+    pub(super) stop: CancellationToken,
     /// Makes the host refuse new actors.
     pub(super) drain: CancellationToken,
     /// Cancelled by the host once it is draining and has no actors, or has stopped.
@@ -80,6 +89,7 @@ struct ActorHost<A: Hosted> {
     kind: Arc<ActorKind>,
     cells: Arc<ActorCells<A>>,
     data: HostData,
+    runner: Runner<A>,
     options: HostOptions,
     stop: CancellationToken,
     drain: CancellationToken,
@@ -100,9 +110,7 @@ struct ActorHost<A: Hosted> {
     exits: mpsc::UnboundedSender<Arc<str>>,
     /// The terms named by claims whose lease existed when last checked.
     live_terms: RefCell<BTreeSet<Box<str>>>,
-    /// The claims found at startup. They are not taken over while an absent node's data file may
-    /// hold newer snapshots.
-    inherited: RefCell<BTreeSet<Bytes>>,
+    cold_start: ColdStart,
     in_minority_at: Cell<Option<Instant>>,
 }
 
@@ -125,6 +133,16 @@ impl Default for HostOptions {
     }
 }
 
+impl<A: Hosted> Default for Runner<A> {
+    fn default() -> Self {
+        Self {
+            start: Box::new(ActorTask::start),
+            thread: None,
+            retry_unreadable_after: None,
+        }
+    }
+}
+
 impl HostSignals {
     pub(super) fn new(stop: CancellationToken) -> Self {
         Self {
@@ -139,6 +157,7 @@ impl HostSignals {
 pub(super) async fn start_host<A: Hosted>(
     kind: Arc<ActorKind>,
     data: HostData,
+    runner: Runner<A>,
     options: HostOptions,
     signals: HostSignals,
 ) -> Result<(), ActorError> {
@@ -176,9 +195,11 @@ pub(super) async fn start_host<A: Hosted>(
         let (exit, exits) = mpsc::unbounded_channel();
         let host = ActorHost {
             session: kind.services.presence.session(),
+            cold_start: ColdStart::begin(&kind.services, || kind.claim_terms()),
             kind,
             cells,
             data,
+            runner,
             options,
             stop: signals.stop,
             drain: signals.drain,
@@ -192,7 +213,6 @@ pub(super) async fn start_host<A: Hosted>(
             sweep: RefCell::default(),
             exits: exit,
             live_terms: RefCell::default(),
-            inherited: RefCell::default(),
             in_minority_at: Cell::default(),
         };
         tokio::select! {
@@ -238,20 +258,9 @@ impl<A: Hosted> ActorHost<A> {
             (PendingIds::new(), PendingIds::new(), Vec::new());
         let (mut term, mut ticks) = (None, interval(TICK_INTERVAL));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let started = Instant::now();
-        let mut rebalanced_at = started;
+        let mut rebalanced_at = Instant::now();
         let mut rebalance_cursor = Arc::from("");
         let mut known_hosts = Vec::new();
-        if self.is_missing_files() {
-            self.inherited.replace(
-                claims
-                    .current()
-                    .into_iter()
-                    .flatten()
-                    .filter_map(|claim| claim.new)
-                    .collect(),
-            );
-        }
         while !(self.stop.is_cancelled()
             && self.cells.by_id.read().is_empty()
             && pending.is_empty()
@@ -262,8 +271,7 @@ impl<A: Hosted> ActorHost<A> {
                 _ = ticks.tick() => {
                     pending.append(&mut retry);
                     self.in_minority_at.update(|at| self.is_in_minority().then(Instant::now).or(at));
-                    let has_waited = started.elapsed() > COLD_START_TIMEOUT || !self.is_missing_files();
-                    if self.refresh_terms(&mut term) || has_waited && !self.inherited.take().is_empty() {
+                    if self.refresh_terms(&mut term) || self.cold_start.update(&self.kind.services) {
                         self.mark_pending(None, &mut claims, &mut pending);
                         self.schedule_sweep();
                     }
@@ -339,14 +347,6 @@ impl<A: Hosted> ActorHost<A> {
     fn hosts(&self) -> Rc<Hosts> {
         let mut hosts = self.hosts.borrow_mut();
         Rc::clone(hosts.get_or_insert_with(|| Rc::new(Hosts::read(&self.kind))))
-    }
-
-    fn is_missing_files(&self) -> bool {
-        self.kind
-            .services
-            .presence
-            .shared()
-            .read(|state, _| state.is_missing_files())
     }
 
     /// Whether this node has a new term, or another node's term has ended.

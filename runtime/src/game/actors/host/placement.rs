@@ -167,7 +167,10 @@ impl<A: Hosted> ActorHost<A> {
             }
         }
         let Some(claim) = claim else {
-            self.cells.unreadable.lock().remove(id);
+            // An operator has discarded an actor that no host could restore.
+            if self.cells.unreadable.lock().remove(id).is_some() {
+                self.schedule_sweep();
+            }
             return Ok(true);
         };
         self.reconcile_remote(id, &claim, since).await
@@ -256,7 +259,11 @@ impl<A: Hosted> ActorHost<A> {
                 self.kind.name, error.escape_debug().to_string());
         }
         let hash = self.snapshot_hash(claim);
-        let snapshot = UnreadableSnapshot { hash, error };
+        let snapshot = UnreadableSnapshot {
+            hash,
+            error,
+            tried_at: Instant::now(),
+        };
         self.cells
             .unreadable
             .lock()
@@ -297,16 +304,19 @@ impl<A: Hosted> ActorHost<A> {
             self.live_terms.borrow_mut().insert(claim.term.clone());
             return Ok(true);
         }
-        if self
-            .inherited
-            .borrow()
-            .contains(claim.to_string().as_bytes())
-        {
+        let text = claim.to_string();
+        if (self.cold_start.time_left(services, text.as_bytes())).is_some() {
             return Ok(true);
         }
-        let unreadable_hash = self.cells.unreadable.lock().get(id).map(|it| it.hash);
-        if unreadable_hash.is_some_and(|hash| hash == self.snapshot_hash(claim)) {
-            return Ok(true);
+        let unreadable = (self.cells.unreadable.lock().get(id)).map(|it| (it.hash, it.tried_at));
+        if let Some((hash, tried_at)) = unreadable
+            && hash == self.snapshot_hash(claim)
+        {
+            match self.runner.retry_unreadable_after {
+                None => return Ok(true),
+                Some(delay) if tried_at.elapsed() < delay => return Ok(false),
+                Some(_) => {}
+            }
         }
         // The second check sees the claims that were begun while this one waited.
         Ok(self.should_take_over(id, claim, since)
@@ -382,10 +392,10 @@ impl<A: Hosted> ActorHost<A> {
         // The previous host may have died while it was stopping the actor as failed.
         let key = self.kind.key("saved", &new.creation_id);
         drop(expect_ready(self.kind.services.presence.persist(key)));
-        let snapshot = self.kind.latest_snapshot(old).unwrap_or_default();
+        let snapshot = self.kind.nearest_snapshot(old).unwrap_or_default();
         // If this fails because the node is full, the old snapshot remains.
         if !snapshot.is_empty() {
-            drop(self.kind.write_snapshot(&new, &snapshot));
+            drop(self.kind.copy_snapshot(&new, &snapshot));
         }
         if &*old.term != RELEASED_TERM {
             drop(self.kind.publish(id, &EventHeader::Resumed, &[]));
@@ -412,22 +422,18 @@ impl<A: Hosted> ActorHost<A> {
             Arc::clone(&self.kind),
             claim,
             term,
+            self.runner.thread.clone(),
         ));
         if self.stop.is_cancelled() {
             cell.request_state(DesiredState::Abort);
         }
         self.cells.by_id.write().insert(id, Arc::clone(&cell));
-        ActorTask {
-            cell,
-            startup: Some(Box::new(Startup {
-                cells: Arc::clone(&self.cells),
-                snapshot,
-                data: Arc::clone(&self.data),
-            })),
-            failures,
-            exits: self.exits.clone(),
-        }
-        .start();
+        let startup = Startup {
+            cells: Arc::clone(&self.cells),
+            snapshot,
+            data: Arc::clone(&self.data),
+        };
+        (self.runner.start)(ActorTask::new(cell, startup, failures, self.exits.clone()));
     }
 
     /// Releases an actor's claim so that another host can take over, preferably `next`.
@@ -484,7 +490,7 @@ impl<A: Hosted> ActorHost<A> {
             // It has no state, and the next player creates another.
             return self.end_actor(id, claim).await;
         }
-        if kind.outdated_reason(claim).is_some() {
+        if kind.restore_obstacle(claim).is_some() {
             // No other host would do better, and this one is not at fault.
             return Ok(FailureRecord::replace_claim(kind, id, claim, reason).await?
                 && self.report_failed(id, claim, reason)?);
@@ -551,11 +557,7 @@ impl<A: Hosted> ActorHost<A> {
     }
 
     pub(super) fn is_in_minority(&self) -> bool {
-        self.kind
-            .services
-            .presence
-            .shared()
-            .read(|state, _| !state.sees_majority())
+        self.kind.services.is_in_minority()
     }
 
     fn remove(&self, id: &str) {

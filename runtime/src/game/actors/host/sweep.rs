@@ -51,7 +51,7 @@ impl<A: Hosted> ActorHost<A> {
         }
         let earlier = std::mem::take(&mut self.sweep.borrow_mut().suspects);
         let has_all_data = !self.was_recently_in_minority()
-            && !self.is_missing_files()
+            && !self.kind.services.is_missing_files()
             && self.kind.services.term().is_some();
         let Some(Ok(mut orphans)) = has_all_data.then(|| self.find_orphans()) else {
             return self.schedule_sweep();
@@ -110,10 +110,7 @@ impl<A: Hosted> ActorHost<A> {
     /// Returns the entries of this kind's keys of a category, each with the last part of its key.
     fn scan(&self, category: &str) -> Result<impl Iterator<Item = (String, Change)>, Error> {
         let prefix = self.kind.key(category, "");
-        let presence = &self.kind.services.presence;
-        let entries = presence
-            .watch_prefix_with_queue(prefix.as_bytes(), 1)?
-            .current()?;
+        let entries = self.kind.services.entries_with_prefix(&prefix)?;
         Ok(entries.into_iter().map(move |entry| {
             let name = String::from_utf8_lossy(&entry.key[prefix.len()..]).into_owned();
             (name, entry)

@@ -1,0 +1,531 @@
+//! Durable rooms, with a stand-in for the npm package that runs them, and with the keys that hosts
+//! of release 0.1.3 write.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use headcount::HomeRequires::{Any, Majority};
+use headcount::actors::ActorError;
+use headcount::actors::durable_rooms::{
+    DurableRoom, DurableRooms, RoomEvent, RoomExit, RoomStatus,
+};
+use headcount::{HomeRequires, Node, Presence as _, Watching as _};
+use headcount_simulations::{Simulation, World, seeds};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::supervision::run_command;
+use super::tally::{NODES, run_scenario};
+use crate::inspect::{field, secs, value};
+
+const OLD_PREFIX: &str = "headcount:colyseus:durable:1:";
+
+/// A room with this state throws as soon as it has started.
+const THROWS: &str = "throws";
+
+thread_local! {
+    static PROCESSES: RefCell<BTreeMap<String, Weak<Process>>> = RefCell::default();
+    /// The id of each room that was started, and when.
+    static STARTS: RefCell<Vec<(String, Instant)>> = RefCell::default();
+    /// How many of the next starts cannot restore their room.
+    static UNREADABLE: Cell<u32> = Cell::default();
+}
+
+struct Process {
+    handle: DurableRooms,
+    /// By number, each with its state.
+    rooms: RefCell<BTreeMap<u64, (DurableRoom, String)>>,
+}
+
+impl Process {
+    async fn run(node: &Node, name: &str, capacity: Option<usize>) -> Result<(), ActorError> {
+        drop(node.ready().await);
+        let process = Rc::new(Self {
+            handle: node.durable_rooms("game"),
+            rooms: RefCell::default(),
+        });
+        PROCESSES.with_borrow_mut(|all| all.insert(name.to_owned(), Rc::downgrade(&process)));
+        let mut events = process.handle.host(capacity, secs(2)).await?;
+        loop {
+            match timeout(Duration::from_millis(50), events.recv()).await {
+                Ok(Some(event)) => process.handle_event(event),
+                Ok(None) => return std::future::pending().await,
+                Err(_) => {}
+            }
+            let mut rooms = process.rooms.borrow_mut();
+            for (_, (room, state)) in rooms.extract_if(.., |_, (room, _)| !room.is_active()) {
+                room.exit(RoomExit::Moved(state.into()));
+            }
+        }
+    }
+
+    fn handle_event(&self, event: RoomEvent) {
+        let mut rooms = self.rooms.borrow_mut();
+        match event {
+            RoomEvent::Start(room, snapshot) => {
+                STARTS.with_borrow_mut(|all| all.push((room.id().to_owned(), Instant::now())));
+                let state = String::from_utf8(snapshot.into()).unwrap();
+                if UNREADABLE.replace(UNREADABLE.get().saturating_sub(1)) > 0 {
+                    room.exit(RoomExit::Unreadable("no database".into()));
+                } else if state == THROWS {
+                    room.exit(RoomExit::Threw("TypeError".into()));
+                } else {
+                    rooms.insert(room.number(), (room, state));
+                }
+            }
+            RoomEvent::Rebalance(number) => {
+                rooms.get(&number).inspect(|(room, _)| room.accept_move());
+            }
+            RoomEvent::Save(number) => {
+                (rooms.get(&number)).inspect(|(room, state)| room.save(state.as_bytes()).unwrap());
+            }
+            RoomEvent::Move(number) => {
+                if let Some((room, state)) = rooms.remove(&number) {
+                    room.exit(RoomExit::Moved(state.into()));
+                }
+            }
+            RoomEvent::Abort(number) => drop(rooms.remove(&number)),
+        }
+    }
+}
+
+fn cluster(seed: u64, requires: HomeRequires, capacity: Option<usize>) -> Simulation {
+    Simulation::new(seed)
+        .tick(Duration::from_millis(5))
+        .configure(|config| config.home_requires = requires)
+        .node(move |server| async move {
+            let name = server.node().me().node.to_string();
+            Ok(Process::run(server.node(), &name, capacity).await?)
+        })
+}
+
+fn process(node: &str) -> Option<Rc<Process>> {
+    PROCESSES.with_borrow(|all| all.get(node)?.upgrade())
+}
+
+fn create(world: &mut World, node: &str, id: &str, state: &str) -> Result<(), ActorError> {
+    let process = process(node).unwrap();
+    let [id, state] = [id, state].map(str::to_owned);
+    let created = world.on(node, async move |_| {
+        process.handle.create(&id, state.as_bytes()).await
+    });
+    world.run_for(secs(1) / 2);
+    created
+}
+
+/// Hands a process's rooms over, and makes its node leave.
+fn shut_down(world: &mut World, node: &str) {
+    let process = process(node).unwrap();
+    world.on(node, async move |_| process.handle.stop());
+    world.run_for(secs(1));
+    world.leave(node);
+}
+
+fn status(world: &mut World, node: &str, id: &'static str) -> RoomStatus {
+    let process = process(node).unwrap();
+    world.on(node, async move |_| process.handle.status(id))
+}
+
+/// The nodes that run a room, each with the room's state there.
+fn instances(id: &str) -> Vec<(&'static str, String)> {
+    let on = |node| {
+        let process = process(node)?;
+        let rooms = process.rooms.borrow();
+        let (_, state) = rooms.values().find(|(room, _)| room.id() == id)?;
+        Some((node, state.clone()))
+    };
+    NODES.into_iter().filter_map(on).collect()
+}
+
+/// The host of a room that runs exactly once, with this state.
+#[track_caller]
+fn host_of(id: &str, state: &str) -> &'static str {
+    let instances = instances(id);
+    assert!(
+        matches!(&instances[..], [(_, actual)] if actual == state),
+        "{id}: {instances:?}"
+    );
+    instances[0].0
+}
+
+/// Acts on a running room, in its node's process.
+fn with_room(
+    world: &mut World,
+    node: &str,
+    id: &'static str,
+    action: impl FnOnce(&DurableRoom, &mut String) + 'static,
+) {
+    let process = process(node).unwrap();
+    world.on(node, async move |_| {
+        let mut rooms = process.rooms.borrow_mut();
+        let (room, state) = (rooms.values_mut().find(|(room, _)| room.id() == id)).unwrap();
+        action(room, state);
+    });
+    world.run_for(secs(1) / 2);
+}
+
+fn change(world: &mut World, node: &str, id: &'static str, next: &'static str, saves: bool) {
+    with_room(world, node, id, move |room, state| {
+        next.clone_into(state);
+        if saves {
+            room.save(next.as_bytes()).unwrap();
+        }
+    });
+}
+
+fn start_times(id: &str) -> Vec<Instant> {
+    STARTS.with_borrow(|all| all.iter().filter(|it| it.0 == id).map(|it| it.1).collect())
+}
+
+fn old_claim(id: &str, name: &str, term: Option<&str>, is_doubtful: bool) -> String {
+    let term = term.map_or("null".to_owned(), |term| format!("{term:?}"));
+    format!(
+        r#"{{"roomId":"{id}","name":"{name}","birth":"b-{id}","epoch":3,"term":{term},"isDoubtful":{is_doubtful},"failedOn":[]}}"#
+    )
+}
+
+/// Writes a room as release 0.1.3 does. Its state is its id.
+fn store_old_room(world: &mut World, node: &str, id: &'static str, claim: Option<String>) {
+    world.on(node, async move |presence| {
+        let member = format!("b-{id}:{id}");
+        let snapshots = format!("{OLD_PREFIX}saved:{member}");
+        let index = presence.sadd(format!("{OLD_PREFIX}rooms"), &member);
+        index.await.unwrap();
+        presence.hset(&snapshots, 1, "outdated").await.unwrap();
+        presence.hset(&snapshots, 3, id).await.unwrap();
+        if let Some(claim) = claim {
+            let key = format!("{OLD_PREFIX}claim:{id}");
+            presence.set(key, claim).await.unwrap();
+        }
+    });
+}
+
+/// Keeps the lease `old` alive for this long.
+fn renew_old_lease(world: &mut World, node: &str, seconds: u64) {
+    world.on(node, async move |presence| {
+        let key = "headcount:lease:1:old";
+        presence.set(key, "6001 0 old").await.unwrap();
+        tokio::task::spawn_local(async move {
+            for count in 1..=seconds {
+                sleep(secs(1)).await;
+                let renewal = presence.set(key, format!("6001 {count} old"));
+                renewal.await.unwrap();
+            }
+        });
+    });
+}
+
+fn keys_with(world: &World, node: &str, prefix: &str) -> Vec<String> {
+    let entries = world.read(node, async |presence| {
+        presence.watch_prefix(prefix).await.unwrap().current()
+    });
+    let key = |entry: headcount::Change| String::from_utf8(entry.key.into()).unwrap();
+    entries.unwrap().into_iter().map(key).collect()
+}
+
+#[test]
+fn a_room_resumes_from_its_final_snapshot_after_a_leave_and_from_its_last_after_a_crash() {
+    run_scenario(cluster(1, Any, None), |world| {
+        create(world, "n1", "a", "created").unwrap();
+        assert_eq!(host_of("a", "created"), "n1");
+        create(world, "n2", "a", "duplicate").unwrap();
+        change(world, "n1", "a", "unsaved", false);
+        shut_down(world, "n1");
+        let host = host_of("a", "unsaved");
+        change(world, host, "a", "saved", true);
+        change(world, host, "a", "lost", false);
+        world.crash(host);
+        world.run_for(secs(8));
+        host_of("a", "saved");
+    });
+}
+
+#[test]
+fn a_paused_host_never_overwrites_a_room_that_has_moved_and_a_lone_one_loses_nothing() {
+    for (seed, requires) in seeds(0..2).zip([Any, Majority].into_iter().cycle()) {
+        run_scenario(cluster(seed, requires, None), |world| {
+            create(world, "n0", "a", "saved").unwrap();
+            change(world, "n0", "a", "late", false);
+            world.pause("n0");
+            world.run_for(secs(14));
+            world.resume("n0");
+            world.run_for(secs(8));
+            world.crash(host_of("a", "saved"));
+            world.run_for(secs(14));
+            host_of("a", "saved");
+        });
+    }
+    run_scenario(cluster(1, Any, None).nodes(1), |world| {
+        create(world, "n0", "a", "saved").unwrap();
+        change(world, "n0", "a", "late", false);
+        world.pause("n0");
+        world.run_for(secs(14));
+        world.resume("n0");
+        world.run_for(secs(3));
+        host_of("a", "late");
+    });
+}
+
+#[test]
+fn the_majority_sides_room_survives_a_partition_and_is_saved_again() {
+    for (seed, lone) in seeds(0..2).zip(["n0", "n1"].into_iter().cycle()) {
+        run_scenario(cluster(seed, Any, None), |world| {
+            create(world, "n0", "a", "before").unwrap();
+            let others: Vec<_> = NODES.into_iter().filter(|node| *node != lone).collect();
+            world.partition(&[lone], &others);
+            world.run_for(secs(14));
+            assert_eq!(instances("a").len(), 2);
+            for (node, _) in instances("a") {
+                let side = if node == lone { "minority" } else { "majority" };
+                change(world, node, "a", side, true);
+            }
+            world.heal();
+            world.run_for(secs(10));
+            world.crash(host_of("a", "majority"));
+            world.run_for(secs(8));
+            host_of("a", "majority");
+        });
+    }
+}
+
+#[test]
+fn a_room_that_keeps_throwing_backs_off_and_fails_while_its_neighbour_runs() {
+    run_scenario(cluster(1, Any, None), |world| {
+        create(world, "n0", "good", "fine").unwrap();
+        create(world, "n0", "bad", THROWS).unwrap();
+        world.run_for(secs(15));
+        assert_eq!(
+            [start_times("bad").len(), start_times("good").len()],
+            [6, 1]
+        );
+        assert_eq!(status(world, "n1", "bad"), RoomStatus::Absent);
+        let refusal = create(world, "n1", "bad", "blank").unwrap_err().to_string();
+        assert!(refusal.ends_with("it threw TypeError"), "{refusal}");
+    });
+}
+
+#[test]
+fn a_room_fails_after_ending_two_processes_or_losing_unsaved_state_until_it_is_restarted() {
+    run_scenario(cluster(1, Any, None), |world| {
+        for id in ["crashing", "unsaved", "good"] {
+            create(world, "n0", id, id).unwrap();
+        }
+        with_room(world, "n0", "unsaved", |room, _| {
+            room.report_unsaved("it is circular");
+        });
+        for _ in 0..2 {
+            let host = host_of("crashing", "crashing");
+            let dying = process(host).unwrap();
+            world.on(host, async move |_| {
+                dying.handle.report_crash("crashing", "Oops").await;
+            });
+            world.restart(host);
+            world.run_for(secs(8));
+        }
+        host_of("good", "good");
+        let failed = run_command(world, "n1", "ACTORS FAILED").join("\n");
+        for reason in ["have ended 2 processes: Oops", "is older: it is circular"] {
+            assert!(failed.contains(reason), "{failed}");
+        }
+        assert_eq!([instances("crashing"), instances("unsaved")], [[], []]);
+        let restarted = run_command(world, "n1", "ACTORS RESTART colyseus/game");
+        assert_eq!(restarted, ["(integer) 2"]);
+        world.run_for(secs(3));
+        host_of("crashing", "crashing");
+        host_of("unsaved", "unsaved");
+    });
+}
+
+#[test]
+fn a_room_that_could_not_be_restored_is_tried_again_every_ten_seconds() {
+    run_scenario(cluster(1, Any, None).nodes(1), |world| {
+        UNREADABLE.set(2);
+        create(world, "n0", "a", "state").unwrap();
+        assert_eq!(status(world, "n0", "a"), RoomStatus::Unclaimed);
+        world.run_for(secs(25));
+        host_of("a", "state");
+        let times = start_times("a");
+        let gaps: Vec<_> = times
+            .windows(2)
+            .map(|it| (it[1] - it[0]).as_secs())
+            .collect();
+        assert_eq!(gaps, [10, 10]);
+    });
+}
+
+#[test]
+fn full_and_draining_hosts_create_rooms_elsewhere_until_none_has_room() {
+    run_scenario(cluster(1, Any, Some(1)), |world| {
+        let draining = process("n2").unwrap();
+        world.on("n2", async move |_| draining.handle.drain().await);
+        world.run_for(secs(1));
+        for (id, host) in [("a", "n0"), ("b", "n1")] {
+            create(world, "n0", id, id).unwrap();
+            assert_eq!(host_of(id, id), host);
+        }
+        let refusal = create(world, "n2", "c", "c").unwrap_err().to_string();
+        assert!(refusal.contains("at their capacity"), "{refusal}");
+    });
+}
+
+#[test]
+fn rooms_are_rebalanced_with_their_state() {
+    run_scenario(cluster(1, Any, None), |world| {
+        let ids: Vec<_> = (0..24).map(|id| id.to_string()).collect();
+        for id in &ids {
+            create(world, "n0", id, id).unwrap();
+        }
+        world.run_for(secs(5));
+        let hosts: Vec<_> = ids.iter().map(|id| host_of(id, id)).collect();
+        for node in NODES {
+            let count = hosts.iter().filter(|host| **host == node).count();
+            assert!((3..=14).contains(&count), "{hosts:?}");
+        }
+    });
+}
+
+#[test]
+fn only_the_rooms_without_a_running_host_wait_for_a_missing_data_file() {
+    let simulation = cluster(1, Any, None).configure(|it| it.data_dir = Some("data".into()));
+    run_scenario(simulation, |world| {
+        create(world, "n2", "a", "stored").unwrap();
+        store_old_room(
+            world,
+            "n2",
+            "old",
+            Some(old_claim("old", "game", Some("old"), false)),
+        );
+        renew_old_lease(world, "n2", 5);
+        world.run_for(secs(2));
+        for node in NODES {
+            world.power_off(node);
+        }
+        world.boot("n0");
+        world.run_for(secs(20));
+        for id in ["a", "old"] {
+            assert!(matches!(status(world, "n0", id), RoomStatus::Suspended(_)));
+        }
+        create(world, "n0", "b", "new").unwrap();
+        world.start("n1");
+        world.run_for(secs(3));
+        world.crash("n0");
+        world.run_for(secs(10));
+        assert_eq!(host_of("b", "new"), "n1");
+        assert_eq!([instances("a"), instances("old")], [[], []]);
+        world.run_for(secs(55));
+        host_of("a", "stored");
+        host_of("old", "old");
+    });
+}
+
+#[test]
+fn rooms_of_release_0_1_3_are_migrated_once_they_have_no_host() {
+    run_scenario(cluster(1, Any, None), |world| {
+        renew_old_lease(world, "n0", 10);
+        let interrupted = "headcount:migrating:game";
+        for (id, name, term) in [
+            ("released", "game", None),
+            ("crashed", "game", Some("ended")),
+            ("interrupted", interrupted, Some("ended")),
+            ("running", "game", Some("old")),
+            ("foreign", "chat", None),
+        ] {
+            store_old_room(world, "n0", id, Some(old_claim(id, name, term, false)));
+        }
+        store_old_room(world, "n0", "late-write", None);
+        world.run_for(secs(5));
+        create(world, "n1", "running", "duplicate").unwrap();
+        assert_eq!(instances("running"), []);
+        assert_eq!(status(world, "n1", "running"), RoomStatus::Claimed);
+        world.run_for(secs(40));
+        for id in ["released", "crashed", "interrupted", "running"] {
+            host_of(id, id);
+            assert_eq!(start_times(id).len(), 1);
+        }
+        let mut left = keys_with(world, "n2", OLD_PREFIX);
+        left.retain(|key| !key.contains("foreign"));
+        assert_eq!(left, [format!("{OLD_PREFIX}rooms")]);
+    });
+}
+
+#[test]
+fn a_node_that_fails_at_any_step_of_a_migration_loses_no_room() {
+    for step in 0..12 {
+        run_scenario(cluster(step, Any, None), |world| {
+            renew_old_lease(world, "n2", 0);
+            store_old_room(
+                world,
+                "n2",
+                "a",
+                Some(old_claim("a", "game", Some("old"), false)),
+            );
+            let claim = |world: &World| value(world, "n2", &format!("{OLD_PREFIX}claim:a"));
+            world.until("the claim is marked", secs(20), |world| {
+                claim(world).is_some_and(|claim| claim.contains("migrating"))
+            });
+            let marked = claim(world).unwrap();
+            let term = marked
+                .split('"')
+                .skip_while(|it| *it != "term")
+                .nth(2)
+                .unwrap();
+            let lease = value(world, "n2", &format!("headcount:lease:1:{term}")).unwrap();
+            let migrator = lease.rsplit(' ').next().unwrap();
+            world.run_for(Duration::from_millis(10 * (step / 2)));
+            if step % 2 == 0 {
+                world.restart(migrator);
+            } else {
+                world.pause(migrator);
+                world.run_for(secs(12));
+                world.resume(migrator);
+            }
+            world.run_for(secs(10));
+            host_of("a", "a");
+            assert_eq!(claim(world), None);
+        });
+    }
+}
+
+#[test]
+fn a_room_that_also_runs_on_a_host_of_release_0_1_3_keeps_one_instance() {
+    for is_doubtful in [true, false] {
+        run_scenario(cluster(1, Any, None), |world| {
+            create(world, "n0", "a", "new").unwrap();
+            renew_old_lease(world, "n1", 10);
+            let claim = old_claim("a", "game", Some("old"), is_doubtful);
+            store_old_room(world, "n1", "a", Some(claim.clone()));
+            world.run_for(secs(6));
+            let stored = value(world, "n2", &format!("{OLD_PREFIX}claim:a"));
+            assert_eq!(stored, (!is_doubtful).then_some(claim));
+            assert_eq!(instances("a").len(), usize::from(is_doubtful));
+            world.run_for(secs(15));
+            host_of("a", if is_doubtful { "new" } else { "a" });
+        });
+    }
+}
+
+#[test]
+fn the_last_newer_host_hands_its_rooms_back_to_release_0_1_3() {
+    run_scenario(cluster(1, Any, None), |world| {
+        world.on("n2", async |presence| {
+            let host = r#"{"processId":"p","names":["game"]}"#;
+            let key = format!("{OLD_PREFIX}hosts");
+            presence.hset(key, "old", host).await.unwrap();
+        });
+        let stopping = process("n2").unwrap();
+        world.on("n2", async move |_| stopping.handle.stop());
+        create(world, "n0", "a", "created").unwrap();
+        shut_down(world, "n0");
+        change(world, host_of("a", "created"), "a", "final", false);
+        shut_down(world, "n1");
+        let claim = value(world, "n2", &format!("{OLD_PREFIX}claim:a")).unwrap();
+        assert!(claim.contains(r#""name":"game""#) && claim.contains(r#""term":null"#));
+        let snapshots = &keys_with(world, "n2", &format!("{OLD_PREFIX}saved:"))[0];
+        assert_eq!(field(world, "n2", snapshots, "3").unwrap(), "final");
+        for category in ["actor", "saved"] {
+            let keys = keys_with(world, "n2", &format!("headcount:{category}:1:"));
+            assert!(keys.is_empty(), "{keys:?}");
+        }
+    });
+}
