@@ -130,6 +130,22 @@ export interface Native {
   leaveSeat(stream: number, holds: boolean): void;
   queueParty(kind: ActorKind, pool: PoolOptions, ticket: TicketFields, stream: number): void;
 
+  openRoomHost(node: number, name: string, host: number): void;
+  startRoomHost(host: number, capacity: number | undefined, milliseconds: number): void;
+  drainRoomHost(host: number, call: number): void;
+  stopRoomHost(host: number): void;
+  closeRoomHost(host: number): void;
+  createRoom(host: number, id: string, snapshot: string, call: number): void;
+  roomStatus(host: number, id: string): "absent" | "claimed" | "unclaimed" | number;
+  hasSubscriber(host: number, topic: string): boolean;
+  isRoomActive(host: number, room: number): boolean;
+  saveRoom(host: number, room: number, snapshot: string): void;
+  confirmRoom(host: number, room: number, milliseconds: number, call: number): void;
+  reportUnsavedRoom(host: number, room: number, reason: string): void;
+  reportRoomCrash(host: number, id: string, error: string, isExiting: boolean): void;
+  acceptRoomMove(host: number, room: number): void;
+  exitRoom(host: number, room: number, exit: string, text: string): void;
+
   openEmitter(cluster: string, key: string | undefined, nodes: string[], wake: () => void, call: number): number;
   takeForEmitter(emitter: number): NativeValue[];
   order(emitter: number, namespace: string, to: string[], except: string[], operation: string, args: string[], call: number): void;

@@ -10,6 +10,7 @@ import { type NodeOptions, toOptionError, toToml } from "./options.js";
 import { Lock } from "./lock.js";
 import { Players } from "./players.js";
 import { type Ending, Presence } from "./presence.js";
+import { RoomHost } from "./room-host.js";
 import { Rooms } from "./rooms.js";
 
 /** The default timeout for requests and `save`, in milliseconds. */
@@ -157,6 +158,11 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Like `lock`, but resolves with `null` if another caller holds the lock, waits for it or has only just released it. */
   tryLock(name: string): Promise<Lock | null> {
     return Lock.acquire(this.#id, this.#dispatcher, name, false);
+  }
+
+  /** @internal */
+  roomHost(name: string): RoomHost {
+    return new RoomHost(this.#id, this.#dispatcher, name);
   }
 
   /** @internal */

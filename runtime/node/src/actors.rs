@@ -225,7 +225,7 @@ fn parse_json(json: String) -> Result<Json, CodedError> {
     })
 }
 
-fn actor_error(error: ActorError) -> CodedError {
+pub(crate) fn actor_error(error: ActorError) -> CodedError {
     let code = match &error {
         ActorError::NoSuchActor { .. } => "NOACTOR",
         ActorError::NotReached { .. } => "NOTSENT",

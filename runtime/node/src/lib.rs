@@ -14,6 +14,7 @@
 //! - `streams`: subscriptions, watches and tracked sessions; `rooms`: this process's sockets;
 //!   `emitters`: sending to sockets from outside the cluster
 //! - `requests`: requests between nodes; `actors`: calls to hosted actors; `matchmaking`: queues
+//! - `durable_rooms`: the hosts of durable Colyseus rooms
 //! - `history`: topic history; `guards`: locks and player sessions; `friends`: online status
 
 // A test binary of this crate could not be linked, and `cargo test --workspace --lib` builds one.
@@ -21,6 +22,7 @@
 
 mod actors;
 mod commands;
+mod durable_rooms;
 mod emitters;
 mod event_queue;
 mod fast_path;
@@ -71,6 +73,7 @@ pub fn begin(env: Env) -> napi::Result<u32> {
         env.add_env_cleanup_hook((), |()| {
             actors::drop_all();
             streams::abort_all();
+            durable_rooms::drop_all();
             guards::drop_all();
             rooms::drop_all();
             emitters::drop_all();

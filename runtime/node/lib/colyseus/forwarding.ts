@@ -10,6 +10,7 @@ import { ForwardingListener, parseListenAddress } from "./forwarding-listener.js
 import { type Upgrade, isReconnection, parseRoomId } from "./forwarding-protocol.js";
 import { ForwardingRouter } from "./forwarding-router.js";
 import { announce, withdraw } from "./forwarding-routes.js";
+import { unsupportedBuild } from "./peers.js";
 import { HeadcountPresence } from "./presence.js";
 import { warn } from "./warnings.js";
 
@@ -39,6 +40,10 @@ interface ServerInternals {
 }
 
 const forwardingServers = new WeakSet<object>();
+const forwardingDrivers = new WeakSet<HeadcountDriver>();
+
+/** @internal Whether the clients of this driver's server can follow a room to another process. */
+export const isForwarding = (driver: HeadcountDriver): boolean => forwardingDrivers.has(driver);
 
 /**
  * Makes a Colyseus server forward each WebSocket to the process that has its room. Call it in every process, before
@@ -61,7 +66,10 @@ export async function forwardWebSockets(server: Pick<Server, "options" | "transp
   }
   // The development server of `colyseus/vite` is a single process, and replaces the presence and the driver.
   const { driver: activeDriver = driver, _onTransportReady: transportReady } = server as ServerInternals;
-  if (!transportReady || activeDriver !== driver) return;
+  // With Colyseus 0.17, it is only a configuration.
+  if (!("listen" in server) && !transportReady) return;
+  if (typeof transportReady?.then !== "function") throw unsupportedBuild("@colyseus/core", "Server._onTransportReady");
+  if (activeDriver !== driver) return;
   if (forwardingServers.has(server)) throw createError("BADOPTION", "forwardWebSockets was already called for this server; call it once");
   forwardingServers.add(server);
 
@@ -95,6 +103,7 @@ export async function forwardWebSockets(server: Pick<Server, "options" | "transp
   listener.onError((error) => warn("could not accept a forwarded WebSocket", error));
   const isSuspended = (roomId: string): boolean => driver.durableRooms?.isSuspended(roomId) ?? false;
   const router = new ForwardingRouter({ node, listings, local, isSuspended, ...limits });
+  if (!publicAddress) forwardingDrivers.add(driver);
 
   // An event listener could not keep the transport's own listener from completing the handshake.
   httpServer.emit = (event: string | symbol, ...args: unknown[]): boolean => {

@@ -1,6 +1,7 @@
 import "../bundle-check.js";
 
 export { HeadcountDriver } from "./driver.js";
-export { type DurableOptions, durable, saveRoom } from "./durable/index.js";
+export { type DurableOptions, drainRooms, durable, moveRoom, saveRoom } from "./durable/index.js";
+export { clearRoomTimer, setRoomTimer } from "./durable/room-timers.js";
 export { type ForwardingOptions, forwardWebSockets } from "./forwarding.js";
 export { HeadcountPresence } from "./presence.js";

@@ -297,6 +297,7 @@ test("invalid servers and options are rejected", async () => {
   const options = { presence, driver: new HeadcountDriver(presence) };
   const serverWith = (transport = { server: http.createServer() }) => ({ options, _onTransportReady: Promise.resolve(transport) });
   const rejects = (server, forwarding, code, message) => assert.rejects(forwardWebSockets(server, forwarding), { code, message });
+  await rejects({ options, listen() {} }, {}, "BADOPTION", /@colyseus\/core 0\.18\.\d+, because its Server._onTransportReady is missing/);
   await rejects({ options: { presence } }, {}, "BADOPTION", /HeadcountDriver/);
   for (const transport of [{}, { server: http.createServer(), protocol: "h3" }]) await rejects(serverWith(transport), {}, "BADOPTION", /set publicAddress instead/);
   for (const invalid of [{ timeout: 0 }, { timeout: "1s" }, { maxWaiting: 0 }, { drainTimeout: 0 }, { drainTimeout: 2 ** 31 }, { listen: 7960 }, { listen: "127.0.0.1:65536" }, { listen: "127.0.0.1:9-8" }, { port: 1 }]) {

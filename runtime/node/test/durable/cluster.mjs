@@ -9,8 +9,6 @@ import { isDeepStrictEqual } from "node:util";
 
 import { start, until } from "../processes.mjs";
 
-export const PREFIX = "headcount:colyseus:durable:1:";
-
 const here = path.dirname(fileURLToPath(import.meta.url));
 const root = path.join(here, "../..");
 
@@ -31,11 +29,11 @@ export async function previous(after) {
   for (const [name, alias] of Object.entries(aliases)) copy(`node_modules/colyseus-${alias}`, `node_modules/@colyseus/${name}`);
   for (const name of ["dist", "package.json"]) copy(name, `node_modules/headcount/${name}`);
   fs.symlinkSync(path.join(root, "native"), path.join(project, "node_modules/headcount/native"), "junction");
-  for (const name of ["child.mjs", "durable/server.mjs", "durable/game.mjs"]) copy(`test/${name}`, name);
+  for (const name of ["child.mjs", "processes.mjs", "durable"]) copy(`test/${name}`, name);
   fs.writeFileSync(path.join(project, "package.json"), "{}");
   fs.writeFileSync(path.join(project, "sdk.mjs"), `export * from "@colyseus/sdk";`);
   const url = (name) => pathToFileURL(path.join(project, name)).href;
-  return { version: "0.17", script: url("durable/server.mjs"), sdk: await import(url("sdk.mjs")) };
+  return { version: "0.17", project, script: url("durable/server.mjs"), sdk: await import(url("sdk.mjs")) };
 }
 
 export class Cluster {
@@ -91,20 +89,20 @@ export class Cluster {
     while (this.#spares.length < count) this.#spares.push(start(this.stack.script, {}));
   }
 
-  /** Resolves once the new server and all others know each other as hosts of durable rooms. */
-  async start(options = {}) {
+  /** Resolves once the new server and all others know each other as hosts of durable rooms. `script` is another release's server. */
+  async start({ script, ...options } = {}) {
     const name = options.name ?? `server-${this.#started++}`;
-    this.prepare(1);
-    const server = await this.#spares.shift();
-    Object.assign(server, await server.ask("start", { name, seeds: this.servers.map(({ address }) => address), ...this.options, ...options }));
+    this.prepare(script ? 0 : 1);
+    const server = await (script ? start(script, {}) : this.#spares.shift());
+    Object.assign(server, { name }, await server.ask("start", { name, seeds: this.servers.map(({ address }) => address), ...this.options, ...options }));
     // Replies are not numbered, so ask one question at a time.
     const { ask } = server;
     let queue = Promise.resolve();
     server.ask = (...args) => (queue = queue.catch(() => {}).then(() => ask(...args)));
     this.#all.push(server);
     this.servers.push(server);
-    const processIds = this.servers.map(({ processId }) => processId);
-    await Promise.all(this.servers.map((each) => each.ask("hosting", processIds)));
+    const hosts = this.servers.map(({ name, processId }) => ({ name, processId }));
+    await Promise.all(this.servers.map((each) => each.ask("hosting", hosts)));
     return server;
   }
 

@@ -5,9 +5,6 @@ import { saveRoom } from "headcount/colyseus";
 
 const TEAM_TAG = 2;
 
-/** With schema 4, a client that has received a set in a full state deletes the wrong elements, in any room. */
-const CAN_DELETE_FROM_SETS = "reset" in Schema;
-
 class Deck {}
 
 /** Values that a snapshot cannot hold. */
@@ -116,7 +113,7 @@ export function defineGame({ roundType = "number", note, onPoint }) {
       const key = `${sessionId} ${score % 3}`;
       if (items.has(key)) items.delete(key);
       else items.set(key, score % 2 ? new Sword().assign({ weight: score, edge: "sharp" }) : new Item().assign({ weight: score }));
-      if (CAN_DELETE_FROM_SETS) badges.delete(`${sessionId} ${score - 2}`);
+      badges.delete(`${sessionId} ${score - 2}`);
       if (badges.size < 40) badges.add(`${sessionId} ${score}`);
       this.state.leader ??= player;
       return score;

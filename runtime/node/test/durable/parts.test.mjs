@@ -1,24 +1,17 @@
-// The parts of durable rooms that need no cluster: options, versions, values, states and placement.
+// The parts of durable rooms that need no cluster: options, values and states.
 import assert from "node:assert/strict";
-import { spawnSync } from "node:child_process";
 import { once } from "node:events";
-import fs from "node:fs";
-import os from "node:os";
-import path from "node:path";
 import { PassThrough } from "node:stream";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 
 import { Room, matchMaker } from "@colyseus/core";
 import * as library from "@colyseus/schema";
-import { durable, saveRoom } from "headcount/colyseus";
+import { drainRooms, durable, saveRoom } from "headcount/colyseus";
 
-import { TrackedState } from "../../dist/colyseus/durable/internals.js";
-import { plan } from "../../dist/colyseus/durable/placement.js";
+import { TrackedState } from "../../dist/colyseus/durable/internals/schema.js";
 import { MAX_GROUP_SIZE, scheduleSaves } from "../../dist/colyseus/durable/save-timers.js";
 import { parseSnapshot } from "../../dist/colyseus/durable/snapshot.js";
 import { restoreState, saveState } from "../../dist/colyseus/durable/state.js";
-import { nextEpoch } from "../../dist/colyseus/durable/store.js";
 import { decodeValue, encodeValue } from "../../dist/colyseus/durable/values.js";
 import { ForwardingRouter } from "../../dist/colyseus/forwarding-router.js";
 import { until } from "../processes.mjs";
@@ -38,6 +31,9 @@ test("invalid arguments are refused", async () => {
     for (const value of [min, max]) assert.equal(durable(Game, { matchMaker, [name]: value }).name, "Game");
     for (const value of [min - 1, max + 1, "1s"]) refuses(() => durable(Game, { matchMaker, [name]: value }), new RegExp(name));
   }
+  const invalid = [{ fields: "deck" }, { fields: [1] }, { fields: ["#deck"] }, { fields: ["clients"] }, { ignore: true }, { capacity: -1 }, { capacity: 1.5 }, { capacity: 2 ** 32 }, { rebalance: "no" }];
+  for (const options of invalid) refuses(() => durable(Game, { matchMaker, ...options }), new RegExp(`\`${Object.keys(options)[0]}\``));
+  await assert.rejects(drainRooms({}), { code: "BADOPTION" });
   await assert.rejects(saveRoom(new Game()), { code: "BADOPTION" });
 });
 
@@ -50,25 +46,6 @@ test("a durable room needs the headcount driver", async (t) => {
   assert.match(mock.calls[0].arguments[0], /durable rooms need a HeadcountDriver/);
   // Colyseus uses the code as the HTTP status of its reply to the client.
   await assert.rejects(matchMaker.handleCreateRoom("game", {}), { code: 523, message: /durable rooms need a HeadcountDriver/ });
-});
-
-test("an unknown version of Colyseus or of its schema library is refused", (t) => {
-  const project = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
-  t.after(() => fs.rmSync(project, { recursive: true }));
-  fs.cpSync(fileURLToPath(new URL("../../dist", import.meta.url)), path.join(project, "dist"), { recursive: true });
-  const check = (versions) => {
-    for (const [name, version] of Object.entries(versions)) {
-      const directory = path.join(project, "node_modules/@colyseus", name);
-      fs.mkdirSync(path.join(directory, "build"), { recursive: true });
-      fs.writeFileSync(path.join(directory, "build/index.cjs"), "");
-      fs.writeFileSync(path.join(directory, "package.json"), JSON.stringify({ version, main: "build/index.cjs" }));
-    }
-    const script = `require("./dist/colyseus/durable/internals.js").checkVersions(class { allowReconnection() {} })`;
-    return spawnSync(process.execPath, ["-e", script], { cwd: project, encoding: "utf8" }).stderr;
-  };
-  assert.match(check({ core: "0.19.0", schema: "5.0.0" }), /support @colyseus\/core 0.17 and 0.18, but 0.19.0 is installed/);
-  assert.match(check({ core: "0.18.0", schema: "6.0.0" }), /support @colyseus\/schema 4 and 5, but 6.0.0 is installed/);
-  assert.match(check({ core: "0.18.99", schema: "5.0.0" }), /0.18.99, because its Room has no __init/);
 });
 
 test("values come back unchanged, or are refused", () => {
@@ -88,7 +65,7 @@ function track(root) {
 
 function move(from, root, idGap = 0) {
   const to = track(root);
-  return { ...to, refs: restoreState(to.state, throughJson(saveState(from.state)), library, idGap) };
+  return { ...to, ...restoreState(to.state, throughJson(saveState(from.state)), library, idGap) };
 }
 
 test("a state keeps its ids, classes and shared objects", () => {
@@ -167,6 +144,7 @@ test("a new version may add and remove fields, but not change their kind or drop
   const old = track(new (schema({ gone: t.string(), round: t.number(), unit: t.ref(Unit) }))({ gone: "x", round: 3 }));
   const Next = schema({ added: t.string(), round: t.number() });
   assert.deepEqual(move(old, new Next({ added: "new" })).root.toJSON(), { added: "new", round: 3 });
+  assert.deepEqual([new Next(), new old.root.constructor()].map((root) => move(old, root).hasOtherFields), [true, false]);
   assert.throws(() => move(old, new (schema({ round: t.map("number") }))()), /round was saved with the type "value", but now has the type "map of value"/);
 
   const Boss = Unit.extend({ rage: t.number() }, "Boss");
@@ -195,19 +173,6 @@ test("a restored view shows the same elements of a collection, and keeps its sub
   encoder.encode(patchCursor);
   client.decode(encoder.encodeView(view, patchCursor.offset, patchCursor));
   assert.deepEqual(client.state.toJSON(), { hands: { mine: { face: "A" } }, table: { open: { face: "7" } }, effects: [{ face: "spark" }] });
-});
-
-test("rooms go to the least loaded hosts that can run them", () => {
-  const orphans = Array.from({ length: 10 }, (_, index) => ({ roomId: `room-${index}`, name: "game", failedOn: [] }));
-  const hosts = [{ term: "a", names: ["game"], load: 4 }, { term: "b", names: ["game"], load: 0 }, { term: "c", names: ["chat"], load: 0 }];
-  const targets = plan(orphans, hosts);
-  assert.deepEqual([...targets.values()].sort().join(""), "aaabbbbbbb");
-  assert.deepEqual(plan(orphans.toReversed(), hosts.toReversed()), targets, "every host computes the same plan");
-  assert.deepEqual([...plan([{ roomId: "x", name: "game", failedOn: ["b"] }, { roomId: "y", name: "game", failedOn: ["a", "b"] }], hosts)], [["x", "a"]]);
-});
-
-test("the sides of a partition never share an epoch", () => {
-  assert.deepEqual([0, 1, 2].map((epoch) => [nextEpoch(epoch, false), nextEpoch(epoch, true)]), [[1, 2], [3, 2], [3, 4]]);
 });
 
 test("rooms share a timer up to the size of a group, and it ends with its last room", (context) => {

@@ -1,22 +1,25 @@
 // Durable rooms on real processes, with each supported version of Colyseus and its SDK.
 //
-// With HEADCOUNT_LONG=1, the proof has 60 bots, Colyseus 0.17 is tested as well, and so are a rollback and a full shutdown.
+// With HEADCOUNT_LONG=1, the proof has 60 bots, all tests also run on Colyseus 0.17, and the slow scenarios run.
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
 import fs from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { after, describe, test } from "node:test";
 import { clearInterval, setInterval } from "node:timers";
+import { promisify } from "node:util";
 
 import { freePorts } from "../ports.mjs";
-import { stopAll, until } from "../processes.mjs";
-import { Cluster, PREFIX, current, previous } from "./cluster.mjs";
+import { exited, stopAll, until } from "../processes.mjs";
+import { Cluster, current, previous } from "./cluster.mjs";
 import { prove } from "./proof.mjs";
 
 after(stopAll);
 
 const isLong = Boolean(process.env.HEADCOUNT_LONG);
-const stacks = isLong ? [current, await previous(after)] : [current];
+const older = await previous(after);
+const stacks = isLong ? [current, older] : [current];
 
 /** The SDK's decoder reports an inconsistent state only on the console. */
 const decoderReports = [];
@@ -37,15 +40,26 @@ function temporaryDirectory(t) {
 }
 
 const hasNote = async (server, pattern) => (await server.ask("notes")).some((note) => pattern.test(note));
-const claimOf = async (server, roomId) => JSON.parse(await server.ask("data", "get", `${PREFIX}claim:${roomId}`));
-const snapshotsOf = (server, { birth, roomId }) => server.ask("data", "hgetall", `${PREFIX}saved:${birth}:${roomId}`);
+const claimKey = (roomId) => `headcount:actor:1:colyseus/game:${roomId}`;
+const snapshotsOf = (server, { birth }) => server.ask("data", "hgetall", `headcount:saved:1:colyseus/game:${birth}`);
+
+async function claimOf(server, roomId) {
+  const [node, term, epoch, birth] = (await server.ask("data", "get", claimKey(roomId)))?.split(" ") ?? [];
+  return node ? { node, term, epoch, birth } : null;
+}
+
+/** Runs a command of the console on a server's node. */
+async function ask({ address }, ...command) {
+  const cli = new URL("../../bin/headcount.js", import.meta.url).pathname;
+  return (await promisify(execFile)(process.execPath, [cli, "ask", address, ...command])).stdout;
+}
 
 describe("durable rooms", { concurrency: 3 }, () => {
   for (const stack of stacks) {
     scenario(stack, "bots play through a rolling restart, a crash and a pause", { detectionTime: "3s" }, (cluster) => (isLong ? prove(cluster, 60, 7_000) : prove(cluster, 8, 0)));
 
     scenario(stack, "a room moves with everything that it had, and resumes after a crash", { settings: { saveInterval: 60_000 } }, async (cluster) => {
-      cluster.prepare(3);
+      cluster.prepare(4);
       const first = await cluster.start();
       const roomId = await first.ask("create", "game", { map: "desert" });
       const bots = [await cluster.join(roomId, "ann"), await cluster.join(roomId, "bob")];
@@ -66,7 +80,8 @@ describe("durable rooms", { concurrency: 3 }, () => {
       const { createdAt } = await cluster.listing(roomId);
 
       // A deploy, while points are under way.
-      const [second, third] = await Promise.all([cluster.start(), cluster.start()]);
+      // With three, those that survive the crash below are a majority.
+      await Promise.all([cluster.start(), cluster.start(), cluster.start()]);
       const timer = setInterval(() => bots.forEach((bot) => bot.sent < 500 && bot.point()), 2).unref();
       await until(() => ann.counted > 5);
       const resumeBob = cluster.stall(bob);
@@ -125,14 +140,80 @@ describe("durable rooms", { concurrency: 3 }, () => {
       await cluster.converge(bots);
 
       // A room that ends leaves nothing behind.
-      const last = moved.server === second ? third : second;
+      const { server: last } = await cluster.room(roomId);
       const claim = await claimOf(last, roomId);
       ann.room.send("end");
       await until(() => bots.every(({ leftWith }) => leftWith === 4000));
-      await until(async () => (await last.ask("data", "scard", `${PREFIX}rooms`)) === 0 && hasNote(last, new RegExp(`^onDispose ${roomId}`)));
-      assert.deepEqual([await claimOf(last, roomId), await snapshotsOf(last, claim), await last.ask("listings"), await last.ask("users")], [null, {}, [], 0]);
+      await until(async () => Object.keys(await snapshotsOf(last, claim)).length === 0 && hasNote(last, new RegExp(`^onDispose ${roomId}`)));
+      assert.deepEqual([await claimOf(last, roomId), await last.ask("listings"), await last.ask("users")], [null, [], 0]);
     });
   }
+
+  for (const [ending, gracefullyShutdown] of [["shuts down", true], ["exits at once", false]]) {
+    scenario(current, `a room is set aside after two uncaught exceptions, at which its process ${ending}`, { gracefullyShutdown, long: !gracefullyShutdown }, async (cluster) => {
+      cluster.prepare(3);
+      const first = await cluster.start();
+      const bombId = await first.ask("create", "bomb", { isAsync: gracefullyShutdown });
+      const bot = await cluster.join(await first.ask("create", "game"), "ann");
+      bot.point("savedPoint");
+      await until(() => bot.counted === 1);
+      // Each process has both rooms when it ends.
+      for (let count = 0; count < 2; count++) {
+        const [server] = cluster.servers;
+        await until(async () => (await server.ask("has", bombId)) && server.ask("has", bot.room.roomId));
+        await cluster.start();
+        cluster.remove(server);
+        server.child.kill("SIGHUP");
+        assert.deepEqual(await exited(server.child), [1, null]);
+      }
+      const [last] = cluster.servers;
+      await cluster.converge([bot]);
+      assert.equal(bot.room.state.players.get(bot.id).score, 1);
+      await until(async () => !(await cluster.listing(bombId)));
+      assert.match(await ask(last, "ACTORS", "FAILED"), new RegExp(`^[^\\n]*\\ncolyseus/bomb +${bombId} .*have ended 2 processes: Error: the bomb went off"\\n$`));
+      await ask(last, "ACTORS", "RESTART", "colyseus/bomb");
+      await until(() => cluster.listing(bombId));
+    });
+  }
+
+  for (const stack of stacks) {
+    scenario(stack, "full and draining processes create their rooms in others", { settings: { capacity: 2 } }, async (cluster) => {
+      cluster.prepare(2);
+      const servers = [await cluster.start(), await cluster.start()];
+      const [first, second] = servers;
+      const createOn = async (server) => (await cluster.room(await first.ask("create", "game", { map: "desert" }))).server === server;
+      const bot = await cluster.join(await first.ask("create", "game"), "ann");
+      await first.ask("drain");
+      await until(async () => JSON.parse(await first.ask("data", "hget", "headcount:hosts:1", `colyseus/game:${first.name}`)).is_draining);
+      assert.deepEqual([await createOn(second), await createOn(second)], [true, true]);
+      await assert.rejects(first.ask("create", "game"), /draining or at their capacity/);
+      assert.match(await ask(first, "ACTORS"), /colyseus\/game +server-1 +2 +2/);
+      assert.ok(!(await hasNote(first, /^drained|^onDispose/)));
+      await bot.room.leave();
+      await until(() => hasNote(first, /^drained/));
+    });
+  }
+
+  scenario(current, "rooms are rebalanced with their players, unless they would lose something", { long: true }, async (cluster) => {
+    const first = await cluster.start();
+    const bots = [];
+    for (const name of ["game", "forgetful"]) {
+      for (let count = 0; count < 10; count++) bots.push(await cluster.join(await first.ask("create", name), "ann"));
+    }
+    for (const bot of bots) bot.point();
+    const second = await cluster.start();
+    await until(async () => (await second.ask("rooms")).length >= 3);
+    await cluster.countAll(bots);
+    await cluster.converge(bots);
+    assert.ok(bots.slice(10).every(({ drops }) => drops === 0));
+  });
+
+  test("0.17: the tests in one process", async () => {
+    const names = isLong ? ["schema", "seats", "losses", "supervision"] : ["schema"];
+    // Without this variable, the file would report to this test's runner.
+    const env = { ...process.env, NODE_TEST_CONTEXT: undefined };
+    for (const name of names) await promisify(execFile)(process.execPath, [`durable/${name}.test.mjs`], { cwd: older.project, env, maxBuffer: Infinity }).catch(({ stdout, stderr }) => assert.fail(stdout + stderr));
+  });
 
   scenario(current, "a snapshot that a new version cannot read is kept for a rollback", { long: true }, async (cluster) => {
     const old = await cluster.start();
@@ -199,7 +280,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
     const roomId = await server.ask("create", "game", { id: "fixed" });
     const bot = await cluster.join(roomId, "ann");
     const claim = await claimOf(server, roomId);
-    const snapshot = async () => String(Object.values(await snapshotsOf(server, claim)));
+    const snapshot = async () => (await snapshotsOf(server, claim))[claim.epoch];
 
     // Each snapshot has the room's clock, so an unchanged text means that none was written while another room took two.
     const other = await cluster.join(await server.ask("create", "game"), "bob");
@@ -263,13 +344,13 @@ describe("durable rooms", { concurrency: 3 }, () => {
     assert.equal((await cluster.room(roomId)).clients, 1, "a second room with the same id is discarded");
 
     // What a healed partition leaves: first the claim of a minority, and then that of a majority.
-    const overwrite = (isDoubtful) => server.ask("data", "set", `${PREFIX}claim:${roomId}`, JSON.stringify({ ...claim, term: "other", epoch: isDoubtful ? 10 : 21, isDoubtful }));
+    const overwrite = (isDoubtful) => server.ask("data", "set", claimKey(roomId), `other term ${isDoubtful ? 10 : 21} ${claim.birth}${isDoubtful ? " doubtful" : ""}`);
     await overwrite(true);
     await until(async () => (await claimOf(server, roomId)).term === claim.term);
     await until(async () => String(Object.keys(await snapshotsOf(server, claim))) === "11");
     assert.equal(bot.reconnections, 0);
     await overwrite(false);
-    await until(() => hasNote(server, /the room fixed also ran on the other side of a partition/));
+    await until(() => hasNote(server, /has lost its claim on the room fixed/));
     await until(() => bot.reconnections === 1);
   });
 });

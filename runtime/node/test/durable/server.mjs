@@ -1,19 +1,36 @@
 // A Colyseus server with durable rooms, controlled by commands from its parent.
+import { AsyncResource } from "node:async_hooks";
 import { setTimeout as sleep } from "node:timers/promises";
 import { inspect } from "node:util";
 
-import { Server, matchMaker } from "@colyseus/core";
+import { Room, Server, matchMaker } from "@colyseus/core";
 import { WebSocketTransport } from "@colyseus/ws-transport";
-import { HeadcountDriver, HeadcountPresence, durable, forwardWebSockets } from "headcount/colyseus";
+import * as headcount from "headcount/colyseus";
 
 import { serveCommands } from "../child.mjs";
 import { defineGame } from "./game.mjs";
+
+// The upgrade test also runs this file with release 0.1.3, which has no `drainRooms`.
+const { HeadcountDriver, HeadcountPresence, drainRooms, durable, forwardWebSockets } = headcount;
+
+/** A room that throws where no hook of Colyseus can catch that. */
+class Bomb extends Room {
+  autoDispose = false;
+
+  onCreate({ isAsync }) {
+    const explode = () => {
+      throw new Error("the bomb went off");
+    };
+    // The test chooses the moment, but the exception is thrown in the room's context.
+    process.once("SIGHUP", AsyncResource.bind(() => (isAsync ? void sleep(1).then(explode) : setTimeout(explode, 1))));
+  }
+}
 
 const commands = { start };
 serveCommands(commands, {});
 
 /** Starts the server. This is a command, so that a process can load its modules before it is needed. */
-async function start({ roundType, settings, publicAddress, ...options }) {
+async function start({ roundType, settings, publicAddress, gracefullyShutdown = true, ...options }) {
   const notes = [];
   const note = (...words) => notes.push(words.join(" "));
   process.removeAllListeners("warning").on("warning", ({ message }) => note("warning", message));
@@ -29,29 +46,41 @@ async function start({ roundType, settings, publicAddress, ...options }) {
     }
   }
 
+  /** A room that would lose a field in a move. */
+  class Forgetful extends Game {
+    onJoin(client) {
+      super.onJoin(client);
+      this.host = client.sessionId;
+    }
+  }
+
   const presence = new HeadcountPresence({ listen: "127.0.0.1:0", detectionTime: "20s", ...options });
-  const server = new Server({ greet: false, publicAddress, transport: new WebSocketTransport({ pingMaxRetries: 100 }), presence, driver: new HeadcountDriver(presence) });
-  server.define("game", durable(Game, { matchMaker, reconnectionTimeout: 300_000, handoverTimeout: 60_000, ...settings }));
+  const server = new Server({ greet: false, gracefullyShutdown, publicAddress, transport: new WebSocketTransport({ pingMaxRetries: 100 }), presence, driver: new HeadcountDriver(presence) });
+  server.define("game", durable(Game, { matchMaker, reconnectionTimeout: 300_000, handoverTimeout: 60_000, ...(drainRooms && { ignore: ["cutsReconnection"] }), ...settings }));
   server.define("patient", durable(Patient, { matchMaker, reconnectionTimeout: 100, handoverTimeout: 60_000 }));
+  server.define("forgetful", durable(Forgetful, { matchMaker }));
+  server.define("bomb", durable(Bomb, { matchMaker }));
   await forwardWebSockets(server, { timeout: 120_000, drainTimeout: 120_000 });
   await server.listen(0, "127.0.0.1");
 
   const node = await presence.node;
   const running = new Set();
-  for (const handler of Object.values(matchMaker.getAllHandlers())) handler.on("create", (room) => running.add(room)).on("dispose", (room) => running.delete(room));
+  for (const handler of ["game", "patient", "forgetful"].map(matchMaker.getHandler)) handler.on("create", (room) => running.add(room)).on("dispose", (room) => running.delete(room));
 
   const describe = ({ state, options, dice, locked, clients }) => ({ state, options, dice: inspect(dice, { breakLength: Infinity }), locked, clients: clients.length, swords: [...state.items.values()].filter((item) => item.constructor.name === "Sword").length });
 
   Object.assign(commands, {
     /** Resolves once this process knows that all these adopt rooms. */
-    hosting: async (processIds) => {
-      for (const processId of processIds) {
-        const isAnnounced = (info) => info.includes(processId) && info.includes("game");
-        while (!Object.values(await node.presence.hgetall("headcount:colyseus:durable:1:hosts")).some(isAnnounced)) await sleep(20);
+    hosting: async (hosts) => {
+      for (const { name, processId } of hosts) {
+        const isOldHost = async () => Object.values(await node.presence.hgetall("headcount:colyseus:durable:1:hosts")).some((info) => info.includes(processId) && info.includes("game"));
+        while (!(await node.presence.hexists("headcount:hosts:1", `colyseus/game:${name}`)) && !(await isOldHost())) await sleep(20);
       }
     },
     /** Creates a room in this process. */
     create: async (name, options = {}) => (await matchMaker.handleCreateRoom(name, options)).roomId,
+    drain: () => void drainRooms(matchMaker).then(() => note("drained")),
+    has: (roomId) => matchMaker.getLocalRoomById(roomId) !== undefined,
     reserve: (roomId, options) => matchMaker.joinById(roomId, options),
     rooms: () => [...running].map((room) => [room.roomId, describe(room)]),
     listings: () => matchMaker.query({}),

@@ -1,149 +1,159 @@
-// The host of a process's durable rooms: it claims new rooms, and adopts those whose host has left or lost its lease.
+// The link between Colyseus' matchmaker and the native hosts of a process's durable rooms.
 //
-// It keeps a copy of all claims. A room is an *orphan* if its claim is released or names a term that has ended.
-import { randomUUID } from "node:crypto";
+// The native hosts decide where each room runs. This file creates the Colyseus rooms that they start, and makes
+// matchmaking wait while a room moves.
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { type HeadcountError, createError } from "../../errors.js";
+import { createError } from "../../errors.js";
 import type { Node } from "../../node.js";
+import type { RoomClaim, RoomHost, RoomStatus } from "../../room-host.js";
+import { claim as claimId, claimKey } from "../claim.js";
 import type { DurableRooms, HeadcountDriver } from "../driver.js";
+import { isForwarding } from "../forwarding.js";
+import type { ListingIndex } from "../listing-index.js";
 import type { Listing } from "../listing.js";
-import { warn } from "../warnings.js";
-import { ColdStart } from "./cold-start.js";
-import { type HostedRoom, type Ownership, type Restoration, type RoomOwner, deleteRoom } from "./hosted-room.js";
-import { type MatchMaker, failRequest, isAccepting, isShuttingDown, processTopic } from "./internals.js";
-import { Term, hasTermEnded, isLeaseVisible, watchLeases } from "./lease.js";
-import { plan } from "./placement.js";
+import { warn, warnRarely } from "../warnings.js";
+import { type HostedRoom, type Restoration, type RoomOwner, type RoomSettings, UNLOAD_TIMEOUT_MS, idIsTaken, messageOf, withTimeout } from "./hosted-room.js";
+import { type MatchMaker, failRequest, isAccepting, isShuttingDown, processTopic, roomTopic } from "./internals/core.js";
+import { ListingKeeper } from "./listing-keeper.js";
 import { parseSnapshot } from "./snapshot.js";
-import { type Claim, RoomStore, makeClaim, nextEpoch } from "./store.js";
+import { outsideRooms, reportCrashes } from "./supervisor.js";
 
-/** How often the host looks for orphans. It also does so at once when a claim is released or a lease ends. */
-const CHECK_INTERVAL_MS = 250;
+/** How often the host looks for room names that have been defined, and for a shutdown. */
+const CHECK_INTERVAL_MS = 100;
 
-/** How often the listings of this host's rooms are checked, and its announcement is updated. */
-const REPAIR_INTERVAL_MS = 1_000;
-
-/** The time between two sweeps for snapshots without a claim. */
-const SWEEP_INTERVAL_MS = 15_000;
-
-/** How long an orphan is left to the host that the plan names. After that, any host adopts it. */
-const PLAN_TIMEOUT_MS = 2_000;
-
-/** How long a host waits before it tries again to restore a room that no host could. */
-const RETRY_INTERVAL_MS = 10_000;
+/** How much longer than its own timeouts a room may take to move. A process that shuts down moves all its rooms at once. */
+const MOVE_MARGIN_MS = 5_000;
 
 /** How long a process that is shutting down waits for its claims to be released. Its lease ends with it anyway. */
 const RELEASE_TIMEOUT_MS = 3_000;
-const RELEASE_POLL_MS = 5;
 
 /** How long a request for a particular room waits while that room moves. */
 const MOVE_TIMEOUT_MS = 10_000;
-const MOVE_POLL_MS = 25;
+const MOVE_POLL_MS = 10;
 
-/** How long the same warning is not repeated. */
-const WARNING_INTERVAL_MS = 10_000;
+/** The hash whose fields are the names of the persistent nodes. A field with a space is not a name. */
+const PERSISTENT_NODES_KEY = "headcount:disks";
 
-const MAX_CONCURRENT_ADOPTIONS = 100;
+type Definition = Pick<RoomSettings, "capacity" | "handoverTimeout">;
 
 export interface HostOptions {
   matchMaker: MatchMaker;
   driver: HeadcountDriver;
-  /** Returns the names under which durable classes are defined. */
-  names: () => string[];
+  /** Returns the settings of each name under which a durable class is defined. */
+  definitions: () => Map<string, Definition>;
   /** Creates a room in this process, and restores it. */
-  restore: (restoration: Restoration) => Promise<unknown>;
+  restore: (name: string, restoration: Restoration) => Promise<unknown>;
 }
 
 export class Host implements DurableRooms, RoomOwner {
-  /** Resolves when the host has loaded the claims. */
-  readonly #opened: Promise<void>;
   readonly #options: HostOptions;
+  readonly #opened: Promise<void>;
   #node!: Node;
-  #store!: RoomStore;
-  #term: Promise<Term> | undefined;
-  /** The result of `#term`, once it has one. */
-  #currentTerm: Term | undefined;
-  readonly #claims = new Map<string, Claim>();
-  /** Room ids by the term in their claim. */
-  readonly #byTerm = new Map<string | null, Set<string>>();
+  #listings!: ListingIndex;
+  /** By room name. */
+  readonly #nativeHosts = new Map<string, RoomHost>();
+  /** By room name, the native hosts that have begun to host. */
+  readonly #hosting = new Map<string, Promise<RoomHost>>();
   readonly #byListing = new WeakMap<Listing, HostedRoom>();
-  /** The rooms that have a claim of this host, by id. */
+  /** The rooms that have a claim, by id. */
   readonly #rooms = new Map<string, HostedRoom>();
-  /** Unfinished changes of claims, by room id. */
-  readonly #pending = new Map<string, Promise<unknown>>();
-  /** When each orphan was first seen, by the text of its claim. */
-  #orphanedAt = new Map<string, number>();
-  #coldStart: ColdStart | undefined;
-  #unclaimedAtLastSweep = new Set<string>();
-  #repairedAt = -Infinity;
-  #sweptAt = -Infinity;
-  readonly #warnings = new Set<string>();
-  #warningsSince = -Infinity;
-  #isChecking = false;
-  #isCheckDue = false;
+  /** The rooms that wait for their first claim, by id. */
+  readonly #creating = new Map<string, { room: HostedRoom; snapshot: string }>();
+  /** By room id, the callers of `move` that wait for the room to run again. */
+  readonly #moves = new Map<string, { resolve: (room: HostedRoom) => void; reject: (error: Error) => void }>();
+  #isDraining = false;
+  #hasReportedColdStart = false;
   #isClosed = false;
 
   constructor(options: HostOptions) {
     this.#options = options;
     options.driver.durableRooms = this;
-    this.#opened = this.#open();
+    this.#opened = outsideRooms(() => this.#open());
     this.#opened.catch((error: unknown) => this.#warn("could not start hosting durable rooms", error));
   }
 
   async #open(): Promise<void> {
-    this.#node = await this.#options.driver.node;
-    this.#store = new RoomStore(this.#node.presence);
-    const timer = setInterval(() => this.#check(), CHECK_INTERVAL_MS).unref();
+    const { driver, matchMaker } = this.#options;
+    this.#listings = await driver.listings();
+    this.#node = await driver.node;
+    const keeper = new ListingKeeper({ driver, matchMaker, listings: this.#listings, rooms: this.#rooms, statusOf: (listing) => this.#statusOf(listing) });
+    const check = (): void => void Promise.all([this.#hostDefinedRooms(), keeper.check()]).catch((error: unknown) => this.#warn("could not check the durable rooms", error));
+    const timer = setInterval(check, CHECK_INTERVAL_MS).unref();
     this.#node.once("end", () => {
       this.#isClosed = true;
       clearInterval(timer);
-      for (const room of this.#rooms.values()) room.unload(false);
+      for (const room of this.#rooms.values()) room.unload("aborted");
+      for (const host of this.#nativeHosts.values()) host.close();
+      for (const { reject } of this.#moves.values()) reject(createError("CLOSED", "this node has left the cluster"));
     });
-    const onGap = (): void => void this.#readAllClaims().catch((error: unknown) => this.#warn("could not read the claims of durable rooms", error));
-    const onChange = async (roomId: string): Promise<void> => {
-      await this.#readClaim(roomId);
-      // The plan changes with each room that is adopted.
-      if (this.#claims.get(roomId)?.term === null || this.#orphanedAt.size > 0) this.#check();
+    check();
+  }
+
+  // ---- Native hosts
+
+  /** Hosts also the names of which no room is ever created here, because it must adopt those of other processes. */
+  async #hostDefinedRooms(): Promise<void> {
+    const { matchMaker, driver, definitions } = this.#options;
+    // Tests set Colyseus up again with a new driver.
+    if (matchMaker.driver !== driver) return this.#nativeHosts.forEach((host) => void host.stop());
+    if (isShuttingDown(matchMaker)) return this.shuttingDown();
+    const names = [...definitions().keys()].filter((name) => !this.#hosting.has(name));
+    if (names.length === 0 || !isAccepting(matchMaker)) return;
+    if (this.#nativeHost(names[0] as string).hasSubscriber(processTopic(matchMaker))) await Promise.all(names.map((name) => this.#host(name)));
+  }
+
+  #nativeHost(name: string): RoomHost {
+    const host = this.#nativeHosts.get(name) ?? this.#node.roomHost(name);
+    this.#nativeHosts.set(name, host);
+    return host;
+  }
+
+  #host(name: string): Promise<RoomHost> {
+    const begin = async (): Promise<RoomHost> => {
+      const host = this.#nativeHost(name);
+      const { capacity, handoverTimeout } = this.#options.definitions().get(name) as Definition;
+      if (this.#isDraining) host.drain().catch(() => undefined);
+      await host.host({ capacity, moveTimeout: handoverTimeout + UNLOAD_TIMEOUT_MS + MOVE_MARGIN_MS, start: (claim, snapshot) => this.#start(name, claim, snapshot) });
+      return host;
     };
-    await this.#store.watchClaims((roomId) => void onChange(roomId), onGap);
-    await watchLeases(this.#node.presence, () => this.#check());
-    await this.#readAllClaims();
-    this.#coldStart = await ColdStart.begin(this.#node, this.#store, [...this.#claims.values()]);
-    this.#check();
+    const hosting = this.#hosting.get(name) ?? begin();
+    this.#hosting.set(name, hosting);
+    return hosting;
   }
 
-  /** Returns the current term, and begins a new one if that has ended. */
-  async #validTerm(): Promise<Term> {
-    const ended = this.#currentTerm;
-    if (ended && !ended.isValid) {
-      this.#term = this.#currentTerm = undefined;
-      ended.release();
-      this.#warn("this process has lost its lease, because it was paused or partitioned; its durable rooms resume wherever they are adopted");
-      for (const room of this.#rooms.values()) room.unload();
-      await this.#store.withdraw(ended.name);
-    }
-    return (this.#term ??= Term.begin(this.#node).then(async (term) => {
-      await term.refresh();
-      this.#repairedAt = -Infinity;
-      return (this.#currentTerm = term);
-    }).catch((error: unknown) => {
-      this.#term = undefined;
-      throw error;
-    }));
+  async drain(): Promise<void> {
+    this.#isDraining = true;
+    await this.#opened;
+    await Promise.all([...this.#options.definitions().keys()].map(async (name) => (await this.#host(name)).drain()));
   }
 
-  /** Whether no more than half of the nodes are up, so that the others may be running on the far side of a partition. */
-  #isInDoubt(): boolean {
-    const members = this.#node.members();
-    return members.filter(({ state }) => state === "up").length * 2 <= members.length;
+  shuttingDown(): void {
+    reportCrashes(false);
+    for (const host of this.#nativeHosts.values()) void host.stop();
   }
 
-  // ---- This host's rooms
+  async settled(): Promise<void> {
+    if (!isShuttingDown(this.#options.matchMaker)) return;
+    this.shuttingDown();
+    await withTimeout(Promise.all([...this.#nativeHosts.values()].map((host) => host.stop())), RELEASE_TIMEOUT_MS);
+  }
+
+  // ---- Starting rooms
+
+  get isForwarding(): boolean {
+    return isForwarding(this.#options.driver);
+  }
 
   async starting(room: HostedRoom): Promise<void> {
     this.#byListing.set(room.listing, room);
-    if (room.ownership) this.#rooms.set(room.ownership.claim.roomId, room);
+    if (room.claim) this.#rooms.set(room.claim.roomId, room);
     await this.#opened;
+  }
+
+  stopped(room: HostedRoom): void {
+    const roomId = room.claim?.roomId ?? "";
+    if (this.#rooms.get(roomId) === room) this.#rooms.delete(roomId);
   }
 
   mayList(listing: Listing): boolean {
@@ -151,293 +161,173 @@ export class Host implements DurableRooms, RoomOwner {
   }
 
   async record(listing: Listing): Promise<boolean> {
+    const { driver } = this.#options;
+    const { roomId } = listing;
     const room = this.#byListing.get(listing);
-    if (!room) throw createError("ERR", `the listing of the room ${listing.roomId} is marked as durable, but its class is not; remove the field \`durable\``);
-    // An adopted room is listed when it can take clients.
-    if (room.ownership) return true;
+    if (!room) throw createError("ERR", `the listing of the room ${roomId} is marked as durable, but its class is not; remove the field \`durable\``);
+    // A restored room is listed when it can take clients.
+    if (room.claim) return true;
     try {
-      const { roomId } = listing;
-      // The id of a room that has just ended is free once its claim is deleted.
-      while (this.#pending.has(roomId)) await this.#pending.get(roomId);
-      if (await this.#track(roomId, this.#claimNewRoom(room))) return true;
-      room.ownership = undefined;
-      // Colyseus looks the other room up at once.
-      await this.whileMoving(roomId);
-      if (room.isDiscardedIfTaken) return false;
-      throw createError("ERR", `a room with the id ${roomId} already exists; join it with joinById`);
+      const isNew = await this.#create(room, roomId);
+      if (this.#rooms.get(roomId) === room) {
+        await driver.persist(listing);
+        // Wait for the listing to replicate, so that no process creates a second room for the next player.
+        await room.confirm();
+      } else if (isNew) {
+        room.checkLoaded();
+        // Another process runs it. Colyseus 0.17 returns this listing, and later versions look the room up.
+        room.unload();
+        Object.assign(listing, (await driver.findByIds([roomId])).get(roomId));
+        return false;
+      } else if (room.isDiscardedIfTaken) {
+        return false;
+      } else {
+        throw createError("ERR", idIsTaken(roomId));
+      }
+      room.checkLoaded();
+      return true;
     } catch (error) {
-      room.unload(false);
+      room.unload("ended");
       return failRequest(error);
     }
   }
 
-  async #claimNewRoom(room: HostedRoom): Promise<boolean> {
-    const { roomId, roomName: name } = room.room;
-    const store = this.#store;
-    const term = await this.#validTerm();
-    const isDoubtful = this.#isInDoubt();
-    const claim = makeClaim({ roomId, name, birth: randomUUID(), epoch: nextEpoch(0, isDoubtful), term: term.name, isDoubtful, failedOn: [] });
-    if (!(await store.claim(roomId)) && (await this.#options.driver.has(roomId))) return false;
-    room.ownership = { store, term, claim };
-    await store.addToIndex(claim);
-    await room.save(false);
-    if (!(await store.replaceClaim(roomId, undefined, claim))) {
-      await store.deleteSnapshots(claim);
-      return false;
-    }
-    room.start();
-    this.#rooms.set(roomId, room);
-    await this.#options.driver.persist(room.listing);
-    // Waiting for this snapshot also waits for the listing, so that no process creates a second room for the next player.
-    await room.trySave(true);
-    room.checkLoaded();
-    return true;
-  }
-
-  stopped(room: HostedRoom, settled: Promise<void>): void {
-    const { roomId } = room.ownership?.claim ?? room.room;
-    const reported = settled.catch((error: unknown) => this.#warn(`could not give up the claim of the room ${roomId}; it will be adopted`, error));
-    if (this.#rooms.get(roomId) !== room) return;
-    this.#rooms.delete(roomId);
-    void this.#track(roomId, Promise.allSettled([this.#pending.get(roomId), reported]));
-  }
-
-  #track<Result>(roomId: string, change: Promise<Result>): Promise<Result> {
-    const tracked: Promise<unknown> = Promise.allSettled([change]).then(() => this.#pending.get(roomId) === tracked && this.#pending.delete(roomId));
-    this.#pending.set(roomId, tracked);
-    return change;
-  }
-
-  async settled(): Promise<void> {
-    if (!isShuttingDown(this.#options.matchMaker)) return;
-    const deadline = performance.now() + RELEASE_TIMEOUT_MS;
-    while (this.#pending.size + this.#rooms.size > 0 && performance.now() < deadline) {
-      // Colyseus does not shut down rooms that were still being created.
-      for (const room of this.#rooms.values()) room.shuttingDown();
-      await sleep(RELEASE_POLL_MS);
+  /** Resolves once a room with this id runs, here or elsewhere, with whether there was none before. */
+  async #create(room: HostedRoom, roomId: string): Promise<boolean> {
+    const { name } = room.listing;
+    const host = await this.#host(name);
+    const listed = this.#listings.read(roomId)?.room;
+    const isInUse = this.#creating.has(roomId) || host.status(roomId) !== "absent" || (listed !== undefined && !(listed.durable && listed.name === name));
+    // Rooms with different names have different native hosts, so an id that the game has chosen needs a claim of its own.
+    const isChosen = roomId !== room.generatedId;
+    const isNew = !isInUse && (!isChosen || (await claimId(this.#node, roomId)));
+    try {
+      if (isNew) {
+        const snapshot = room.takeSnapshot(false);
+        this.#creating.set(roomId, { room, snapshot });
+        await host.create(roomId, snapshot);
+      }
+      await this.#waitFor(roomId, () => room.claim !== undefined || this.#isReachable(roomId));
+      if (!room.claim && !this.#listings.peek(roomId)) throw new Error(`no process has started the room ${roomId} in time; try again`);
+      return isNew;
+    } catch (error) {
+      if (isNew && isChosen) await this.#node.presence.del(claimKey(roomId));
+      throw error;
+    } finally {
+      if (isNew) this.#creating.delete(roomId);
     }
   }
+
+  #start(name: string, claim: RoomClaim, snapshot: string): void {
+    const { roomId } = claim;
+    this.#rooms.get(roomId)?.lose();
+    const creating = this.#creating.get(roomId);
+    if (creating?.snapshot === snapshot && !creating.room.claim) {
+      creating.room.start(claim);
+      if (creating.room.claim) this.#rooms.set(roomId, creating.room);
+    } else if (isShuttingDown(this.#options.matchMaker)) {
+      this.shuttingDown();
+      claim.exit("aborted");
+    } else {
+      void this.#restore(name, claim, snapshot);
+    }
+  }
+
+  async #restore(name: string, claim: RoomClaim, snapshot: string): Promise<void> {
+    const { driver, matchMaker, restore } = this.#options;
+    const { roomId } = claim;
+    try {
+      await restore(name, { claim, snapshot: parseSnapshot(snapshot) });
+      const room = this.#rooms.get(roomId);
+      if (room?.claim !== claim) throw new Error("it stopped while it was being restored");
+      room.start(claim);
+      room.trySave();
+      await driver.persist(room.listing);
+      this.#moves.get(roomId)?.resolve(room);
+    } catch (error) {
+      const room = this.#rooms.get(roomId);
+      if (room?.claim === claim) room.unload();
+      if (isShuttingDown(matchMaker)) this.shuttingDown();
+      const isUnreadable = claim.isValid && !isShuttingDown(matchMaker);
+      if (isUnreadable) warnRarely(`restore ${name}`, `could not restore the room ${roomId}; its snapshot is kept for a process that can: ${messageOf(error)}`);
+      claim.exit(isUnreadable ? "unreadable" : "aborted", messageOf(error));
+      this.#moves.get(roomId)?.reject(createError("ERR", `could not restore the room ${roomId}: ${messageOf(error)}`));
+    }
+  }
+
+  /** Stops a room as for a deploy. Its native host has no other target for it, and so restores it here. */
+  async move(room: HostedRoom): Promise<HostedRoom> {
+    const { roomId } = room.room;
+    if (!room.isActive || room.isMoving) throw createError("CLOSED", `the room ${roomId} is not running in this process; it is still being created, has ended or is moving`);
+    // A room that cannot be saved would fail.
+    await room.saveAndWait().catch((error: unknown) => ((error as { outcome?: string }).outcome === "unconfirmed" ? undefined : Promise.reject(error as Error)));
+    const restored = new Promise<HostedRoom>((resolve, reject) => this.#moves.set(roomId, { resolve, reject }));
+    try {
+      restored.catch(() => undefined);
+      await room.move();
+      if (!(await withTimeout(restored, MOVE_TIMEOUT_MS))) throw createError("ERR", `the room ${roomId} was not restored in this process within ${String(MOVE_TIMEOUT_MS)} ms; it has ended, failed or moved to another`);
+      return await restored;
+    } finally {
+      this.#moves.delete(roomId);
+    }
+  }
+
+  // ---- Matchmaking
 
   isLeaving(roomId: string): boolean {
     return this.#rooms.get(roomId)?.isMoving ?? false;
   }
 
   isSuspended(roomId: string): boolean {
-    return this.#coldStart?.suspends(this.#claims.get(roomId)) ?? false;
+    return typeof this.#status(roomId) === "object";
   }
 
   async whileMoving(roomId: string): Promise<void> {
     await this.#opened;
-    // The message is for players, so it names no node.
-    if (this.isSuspended(roomId)) throw new Error(`the room ${roomId} is waiting for a server that has not restarted; try again in ${String(this.#coldStart?.secondsLeft)} s`);
+    await this.#waitFor(roomId, () => this.#rooms.get(roomId)?.isActive === true || this.#isReachable(roomId) || this.#status(roomId) === "absent");
+  }
+
+  /** Polls until `isDone`, or for a limited time. Rejects if the room is suspended. */
+  async #waitFor(roomId: string, isDone: () => boolean): Promise<void> {
     const deadline = performance.now() + MOVE_TIMEOUT_MS;
-    while (!this.#rooms.get(roomId)?.isActive && !this.#isClosed && performance.now() < deadline) {
-      const claim = await this.#store.claim(roomId);
-      if (!claim) return;
-      const host = claim.term === null ? undefined : (await this.#store.hosts()).get(claim.term);
-      const listing = (await this.#options.driver.findByIds([roomId])).get(roomId);
-      if (host && host.processId === listing?.processId) return;
+    while (!this.#isClosed && !isDone() && performance.now() < deadline) {
+      const status = this.#status(roomId);
+      // The message is for players, so it names no node.
+      if (typeof status === "object") throw new Error(`the room ${roomId} is waiting for a server that has not restarted; try again in ${String(Math.max(1, Math.ceil(status.suspendedMs / 1000)))} s`);
       await sleep(MOVE_POLL_MS);
     }
   }
 
-  // ---- Claims
-
-  async #readAllClaims(): Promise<void> {
-    const roomIds = new Set([...this.#claims.keys(), ...(await this.#store.index()).map(({ roomId }) => roomId)]);
-    await Promise.all([...roomIds].map((roomId) => this.#readClaim(roomId)));
+  /** Whether a room is listed, and a process takes its requests. */
+  #isReachable(roomId: string): boolean {
+    const listing = this.#listings.peek(roomId);
+    if (!listing?.durable) return listing !== undefined;
+    return this.#statusOf(listing) === "claimed" && this.#nativeHost(listing.name).hasSubscriber(roomTopic(roomId));
   }
 
-  async #readClaim(roomId: string): Promise<void> {
-    try {
-      const claim = await this.#store.claim(roomId);
-      const old = this.#claims.get(roomId);
-      const oldIds = old && this.#byTerm.get(old.term);
-      if (oldIds?.delete(roomId) && oldIds.size === 0) this.#byTerm.delete((old as Claim).term);
-      this.#claims.delete(roomId);
-      if (claim) {
-        this.#claims.set(roomId, claim);
-        this.#byTerm.set(claim.term, (this.#byTerm.get(claim.term) ?? new Set<string>()).add(roomId));
-      }
-      await this.#defend(roomId);
-    } catch (error) {
-      this.#warn(`could not read the claim of the room ${roomId}`, error);
+  #status(roomId: string): RoomStatus {
+    // The driver may ask before this host has the node.
+    const listing = this.#isClosed || !(this.#node as Node | undefined) ? undefined : this.#listings.peek(roomId);
+    return listing?.durable ? this.#statusOf(listing) : "absent";
+  }
+
+  #statusOf({ name, roomId }: Listing): RoomStatus {
+    const status = this.#nativeHost(name).status(roomId);
+    if (typeof status === "object" && !this.#hasReportedColdStart) {
+      this.#hasReportedColdStart = true;
+      warnOfColdStart(this.#node).catch(() => undefined);
     }
+    return status;
   }
 
-  /** Decides which side keeps a room when its claim has changed under a valid term, as it does when a partition heals. */
-  async #defend(roomId: string): Promise<void> {
-    const room = this.#rooms.get(roomId);
-    const other = await this.#store.claim(roomId);
-    if (!room?.isActive || this.#pending.has(roomId)) return;
-    const ownership = room.ownership as Ownership;
-    const { claim } = ownership;
-    if (other?.text === claim.text) return;
-    const isOursStronger = other ? other.isDoubtful || (claim.epoch > other.epoch && !claim.isDoubtful) : true;
-    if (!isOursStronger) {
-      this.#warn(`the room ${roomId} also ran on the other side of a partition; this instance stops, and its clients reconnect to the other`);
-      room.unload(false);
-      return;
-    }
-    const next = makeClaim({ ...claim, isDoubtful: false, epoch: nextEpoch(Math.max(claim.epoch, other?.epoch ?? 0), false) });
-    const reclaim = async (): Promise<void> => {
-      if (!(await this.#store.replaceClaim(roomId, other, next))) return;
-      ownership.claim = next;
-      await this.#store.addToIndex(next);
-      if (await room.trySave(true)) await this.#store.deleteEpochs(next, (await this.#store.load(next)).epochs);
-    };
-    await this.#track(roomId, reclaim());
-  }
-
-  // ---- Adoption
-
-  #check(): void {
-    this.#isCheckDue = true;
-    if (this.#isChecking || this.#isClosed) return;
-    this.#isChecking = true;
-    const run = async (): Promise<void> => {
-      await this.#opened;
-      this.#isCheckDue = false;
-      const isLeaving = isShuttingDown(this.#options.matchMaker);
-      // A node that is leaving ends its term, which is no reason for a warning or for a new one.
-      const term = isLeaving ? this.#currentTerm : await this.#validTerm();
-      if (!term) return;
-      const now = performance.now();
-      if (isLeaving || now - this.#repairedAt >= REPAIR_INTERVAL_MS) await this.#repair(term, now);
-      if (now - this.#sweptAt >= SWEEP_INTERVAL_MS) await this.#sweep(term, now);
-      if (!isLeaving) await this.#adoptOrphans(term, now);
-    };
-    const finish = (error?: unknown): void => {
-      this.#isChecking = false;
-      if (error === undefined && this.#isCheckDue) this.#check();
-      else if (error !== undefined && !isTransient(error)) this.#warn("could not check for durable rooms to adopt", error);
-    };
-    // In a later turn of the event loop, so that one run handles many changes.
-    setImmediate(() => void run().then(finish, finish));
-  }
-
-  async #repair(term: Term, now: number): Promise<void> {
-    const { matchMaker, driver, names } = this.#options;
-    const createsRooms = isAccepting(matchMaker) && (await this.#node.presence.channels(processTopic(matchMaker))).length > 0;
-    await this.#store.announce(term.name, { processId: matchMaker.processId, names: createsRooms ? names() : [] });
-    // Until Colyseus has started, repeat this with each check.
-    if (matchMaker.state) this.#repairedAt = now;
-    const listings = await driver.listings();
-    for (const [roomId, room] of this.#rooms) {
-      const { processId, locked } = listings.peek(roomId) ?? {};
-      if (this.#claims.get(roomId)?.text !== room.ownership?.claim.text) await this.#defend(roomId);
-      else if (processId !== room.listing.processId || locked !== room.listing.locked) await driver.persist(room.listing);
-    }
-  }
-
-  async #findOrphans(term: Term): Promise<Claim[]> {
-    const { presence } = this.#store;
-    const orphans: Claim[] = [];
-    for (const [name, roomIds] of [...this.#byTerm]) {
-      // A claim of this term has no room if a change of it failed with an unknown outcome.
-      const mayBeOrphans = name === term.name ? roomIds.size > this.#rooms.size : name === null || (!(await isLeaseVisible(presence, name)) && (await hasTermEnded(presence, name)));
-      if (mayBeOrphans) for (const roomId of roomIds) orphans.push(this.#claims.get(roomId) as Claim);
-    }
-    return orphans.filter(({ roomId }) => !this.#rooms.has(roomId));
-  }
-
-  async #adoptOrphans(term: Term, now: number): Promise<void> {
-    await this.#coldStart?.update();
-    const orphans = (await this.#findOrphans(term)).filter((orphan) => !this.#coldStart?.suspends(orphan));
-    const orphanedAt = this.#orphanedAt;
-    this.#orphanedAt = new Map(orphans.map(({ text }) => [text, orphanedAt.get(text) ?? now]));
-    if (orphans.length === 0) return;
-
-    const hosts = await this.#store.hosts();
-    const targets = plan(orphans, [...hosts].map(([name, { names }]) => ({ term: name, names, load: this.#byTerm.get(name)?.size ?? 0 })));
-    for (const orphan of orphans) {
-      const { roomId, name, failedOn } = orphan;
-      const waited = now - (this.#orphanedAt.get(orphan.text) ?? now);
-      const target = targets.get(roomId);
-      const timeout = failedOn.includes(term.name) ? RETRY_INTERVAL_MS : PLAN_TIMEOUT_MS;
-      if (this.#pending.has(roomId)) continue;
-      if (hosts.get(term.name)?.names.includes(name) && (target === term.name || waited >= timeout)) {
-        if (this.#pending.size >= MAX_CONCURRENT_ADOPTIONS) return;
-        const liveFailures = failedOn.filter((failed) => hosts.has(failed));
-        this.#track(roomId, this.#adopt(term, orphan, liveFailures)).catch((error: unknown) => isTransient(error) || this.#warn(`could not adopt the room ${roomId}`, error));
-      } else if (target === undefined && (failedOn.length > 0 || waited >= PLAN_TIMEOUT_MS)) {
-        await this.#lockListing(orphan);
-      }
-    }
-  }
-
-  /** Keeps matchmaking from offering a room that no process can run. Its next host writes the listing again. */
-  async #lockListing({ roomId, name }: Claim): Promise<void> {
-    const { driver } = this.#options;
-    const listing = (await driver.findByIds([roomId])).get(roomId);
-    if (!listing || listing.locked) return;
-    this.#warn(`no process can run the room ${roomId}; it waits for one that defines "${name}" as durable and can restore it`);
-    await driver.update(listing, { $set: { locked: true } });
-  }
-
-  async #adopt(term: Term, orphan: Claim, failedOn: string[]): Promise<void> {
-    const { driver, matchMaker, restore } = this.#options;
-    const { roomId } = orphan;
-    const store = this.#store;
-    const isDoubtful = this.#isInDoubt();
-    const claim = makeClaim({ ...orphan, term: term.name, epoch: nextEpoch(orphan.epoch, isDoubtful), isDoubtful, failedOn: [] });
-    if (!(await store.replaceClaim(roomId, orphan, claim))) return;
-    const { text, epochs } = await store.load(claim);
-    if (text === undefined) {
-      await driver.remove(roomId);
-      return deleteRoom({ store, term, claim });
-    }
-    try {
-      await restore({ store, term, claim, snapshot: parseSnapshot(text) });
-      const room = this.#rooms.get(roomId);
-      if (!room) throw new Error("it stopped while it was being restored");
-      room.start();
-      const saving = room.trySave(false);
-      await driver.persist(room.listing);
-      if (await saving) await store.deleteEpochs(claim, epochs);
-      if (isShuttingDown(matchMaker)) room.shuttingDown();
-    } catch (error) {
-      this.#rooms.get(roomId)?.unload(false);
-      const isNewFailure = !failedOn.includes(term.name) && term.isValid && !isShuttingDown(matchMaker);
-      if (isNewFailure) this.#warn(`could not restore the room ${roomId}; its snapshot is kept for a process that can`, error);
-      await store.replaceClaim(roomId, claim, makeClaim({ ...claim, term: null, failedOn: isNewFailure ? [...failedOn, term.name] : failedOn }));
-    }
-  }
-
-  /** Deletes the snapshots and listings that had no claim at two sweeps, as after a crash or a deleted claim. */
-  async #sweep(term: Term, now: number): Promise<void> {
-    const { driver } = this.#options;
-    const before = this.#unclaimedAtLastSweep;
-    this.#sweptAt = now;
-    this.#unclaimedAtLastSweep = new Set();
-    await term.refresh();
-    if (this.#isInDoubt() || this.#node.stats().presence.disks_absent) return;
-    for (const room of await this.#store.index()) {
-      const claim = this.#claims.get(room.roomId);
-      if (claim?.birth === room.birth) continue;
-      this.#unclaimedAtLastSweep.add(room.birth);
-      if (!before.has(room.birth)) continue;
-      const listing: Listing | undefined = (await driver.findByIds([room.roomId])).get(room.roomId);
-      if (!claim && listing?.durable) await driver.remove(room.roomId);
-      await this.#store.deleteSnapshots(room);
-    }
-  }
-
-  #warn(message: string, cause?: unknown): void {
-    const now = performance.now();
-    if (this.#isClosed || (cause as HeadcountError | undefined)?.code === "CLOSED") return;
-    // Each check repeats what has failed.
-    if (now - this.#warningsSince >= WARNING_INTERVAL_MS) {
-      this.#warningsSince = now;
-      this.#warnings.clear();
-    }
-    if (!this.#warnings.has(message)) warn(message, cause);
-    this.#warnings.add(message);
+  #warn(message: string, error: unknown): void {
+    if (!this.#isClosed && (error as { code?: string }).code !== "CLOSED") warnRarely(message, `${message}: ${messageOf(error)}`);
   }
 }
 
-/** Whether an atomic command failed while its home node was being replaced. The next check repeats it. */
-function isTransient(error: unknown): boolean {
-  const { code, outcome } = error as HeadcountError;
-  return code === "TRYAGAIN" || code === "CLOSED" || outcome === "unknown";
+async function warnOfColdStart(node: Node): Promise<void> {
+  const present = new Set(node.members().flatMap(({ name, state }) => (state === "gone" ? [] : [name])));
+  const missing = Object.keys(await node.presence.hgetall(PERSISTENT_NODES_KEY)).filter((name) => !present.has(name) && !name.includes(" "));
+  const commands = missing.map((name) => `\`npx headcount ask ${node.me().address} FORGET ${name}\``).join(" and ");
+  warn(`durable rooms wait up to 60 s for missing persistent nodes, whose files may be newer; start ${missing.join(" and ")}, or, for a node that will not return, run ${commands}`);
 }

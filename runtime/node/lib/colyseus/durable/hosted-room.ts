@@ -1,61 +1,71 @@
 // One run of a durable room in this process: its snapshots, and the ways in which it stops.
 //
-// Invariant: the room handles messages, runs timers and sends to clients only while the term of its claim is valid.
+// Invariant: the room handles messages, runs timers and sends to clients only while its claim is valid.
 import { setTimeout as sleep } from "node:timers/promises";
 
 import { createError } from "../../errors.js";
+import type { RoomClaim, RoomExit, RoomRequest } from "../../room-host.js";
 import type { Listing } from "../listing.js";
-import { warn } from "../warnings.js";
-import { type MatchMaker, type Room, RoomAdapter, type RoomListener, failRequest } from "./internals.js";
-import type { Term } from "./lease.js";
+import { warn, warnRarely } from "../warnings.js";
+import { type Callback, type MatchMaker, type Room, failRequest } from "./internals/core.js";
+import { type Registration, interceptEntryPoints } from "./internals/entry-points.js";
+import { type AdapterOptions, RoomAdapter, type RoomListener } from "./internals/room-adapter.js";
+import { LossDetector, type LossOptions } from "./losses.js";
+import { suspendTimers } from "./room-timers.js";
 import { scheduleSaves } from "./save-timers.js";
 import { Capture, ID_GAP, type Snapshot, applySnapshot } from "./snapshot.js";
-import { type Claim, type RoomStore, makeClaim } from "./store.js";
+import { type Supervised, Supervisor, outsideRooms } from "./supervisor.js";
 import { encodeValue } from "./values.js";
 
 /** The least time between two snapshots that joins or `saveRoom` have requested. */
 const MIN_SAVE_GAP_MS = 25;
 
+/** How long a save waits for the other nodes, so that an unresponsive one delays a join by no more than this. */
+const REPLICATION_TIMEOUT_MS = 500;
+
 /** How long a move waits for `onUnloadRoom`. */
-const UNLOAD_TIMEOUT_MS = 2_000;
+export const UNLOAD_TIMEOUT_MS = 2_000;
 
-/** A shutdown moves all rooms at once, so slow clients are reported only for the first. */
-let hasReportedSlowClients = false;
+/** By default, the SDK does not reconnect during its first five seconds in a room. */
+const SDK_MIN_UPTIME_MS = 6_000;
 
-export interface RoomSettings {
-  /** The version of Colyseus. */
-  version: string;
+/** The ids of the rooms that Colyseus is about to register. */
+const reservedIds = new Set<string>();
+
+export interface RoomSettings extends AdapterOptions, LossOptions {
   saveInterval: number;
-  reconnectionTimeout: number;
   handoverTimeout: number;
+  capacity: number | undefined;
+  rebalance: boolean;
 }
 
-/** A claim that this process holds. */
-export interface Ownership {
-  store: RoomStore;
-  term: Term;
-  claim: Claim;
-}
-
-export interface Restoration extends Ownership {
+export interface Restoration {
+  claim: RoomClaim;
   snapshot: Snapshot;
 }
 
 export interface RoomOwner {
+  /** Whether clients can follow a room to another process. */
+  readonly isForwarding: boolean;
   /** The room's `onCreate` is about to run. Rejects if this process cannot host the room. */
   starting(room: HostedRoom): Promise<void>;
-  /** The room has stopped. Its claim is released or deleted when `settled` resolves. */
-  stopped(room: HostedRoom, settled: Promise<void>): void;
+  stopped(room: HostedRoom): void;
+  shuttingDown(): void;
 }
 
-export class HostedRoom implements RoomListener {
+export class HostedRoom implements RoomListener, Supervised {
   readonly room: Room;
-  /** Set once the room has a claim. */
-  ownership: Ownership | undefined;
+  /** The id that Colyseus has generated for the room. `onCreate` may replace it. */
+  readonly generatedId: string;
+  readonly #matchMaker: MatchMaker;
   readonly #adapter: RoomAdapter;
+  readonly #supervisor = new Supervisor(this);
+  readonly #losses: LossDetector;
   readonly #owner: RoomOwner;
   readonly #settings: RoomSettings;
-  #restoration: Restoration | undefined;
+  #claim: RoomClaim | undefined;
+  /** The snapshot, while the room is being restored from it. */
+  #snapshot: Snapshot | undefined;
   /** `ended`: the game is over, and Colyseus is disposing of the room. `unloaded`: it may continue elsewhere. */
   #phase: "starting" | "running" | "moving" | "ended" | "unloaded" = "starting";
   #options = "null";
@@ -69,12 +79,20 @@ export class HostedRoom implements RoomListener {
 
   constructor(room: Room, matchMaker: MatchMaker, settings: RoomSettings, owner: RoomOwner, restoration: Restoration | undefined) {
     this.room = room;
-    this.ownership = restoration && { store: restoration.store, term: restoration.term, claim: restoration.claim };
+    this.generatedId = room.roomId;
+    this.#matchMaker = matchMaker;
     this.#owner = owner;
     this.#settings = settings;
-    this.#restoration = restoration;
-    this.#adapter = new RoomAdapter(room, matchMaker, settings.version, settings.reconnectionTimeout / 1000, this);
-    if (restoration) room.roomId = restoration.claim.roomId;
+    this.#adapter = new RoomAdapter(room, matchMaker, settings, this);
+    this.#losses = new LossDetector(room, this.#adapter, settings);
+    if (!restoration) return;
+    room.roomId = restoration.claim.roomId;
+    this.#snapshot = restoration.snapshot;
+    this.#accept(restoration.claim);
+  }
+
+  get claim(): RoomClaim | undefined {
+    return this.#claim;
   }
 
   get listing(): Listing {
@@ -95,40 +113,106 @@ export class HostedRoom implements RoomListener {
     return this.#phase === "moving";
   }
 
+  get #hasStopped(): boolean {
+    return this.#phase === "unloaded" || this.#phase === "ended";
+  }
+
+  // ---- Starting
+
   async create(options: unknown, onCreate: (options: unknown) => unknown): Promise<void> {
-    const restoration = this.#restoration;
+    const { room } = this;
+    const snapshot = this.#snapshot;
     this.listing.durable = true;
+    interceptEntryPoints(room, this.#supervisor);
     // The defaults of `defineRoom` are not saved. They may be anything, and each process has its own.
     const own = Object.entries(options as object).filter(([name]) => !Object.hasOwn(this.#adapter.defaultOptions, name));
-    this.#options = JSON.stringify(restoration?.snapshot.options ?? encodeValue(Object.fromEntries(own), { name: "options" }));
+    this.#options = JSON.stringify(snapshot?.options ?? encodeValue(Object.fromEntries(own), { name: "options" }));
     await this.#owner.starting(this).catch(failRequest);
-    await onCreate(options);
-    if (restoration) {
-      this.room.roomId = restoration.claim.roomId;
-      await applySnapshot(restoration.snapshot, this.room, this.#adapter);
-    }
+    const resumeTimers = suspendTimers(room);
+    await this.#supervisor.run(() => onCreate(options));
+    this.#losses.created(snapshot?.createdWith);
+    if (snapshot) await this.#restore(snapshot);
+    resumeTimers();
     this.checkLoaded();
+    if (!snapshot && !this.isDiscardedIfTaken) this.#reserveId();
+    this.#losses.start(snapshot !== undefined);
+  }
+
+  /** Colyseus 0.17 would replace a room with the same id in this process before it asks the driver. */
+  #reserveId(): void {
+    const { roomId } = this.room;
+    if (reservedIds.has(roomId) || this.#matchMaker.getLocalRoomById(roomId)) throw new Error(idIsTaken(roomId));
+    reservedIds.add(roomId);
+    // Colyseus has registered the room by then.
+    setImmediate(() => reservedIds.delete(roomId));
+  }
+
+  async #restore(snapshot: Snapshot): Promise<void> {
+    const { room } = this;
+    this.checkLoaded();
+    room.roomId = (this.#claim as RoomClaim).roomId;
+    await this.#supervisor.run(() => applySnapshot(snapshot, room, this.#adapter));
+    if (this.#adapter.outdatedClients === 0) return;
+    warnRarely(`schema ${room.roomName}`, `the schema of the room ${room.roomId} has changed, so its clients cannot decode its state and must rejoin; their seats are held for client.reconnect`);
   }
 
   /** Throws if the room has been unloaded. Colyseus would otherwise register it, and wait for its disposal at shutdown. */
   checkLoaded(): void {
-    if (this.#phase === "unloaded") throw new Error(`the room ${this.room.roomId} stopped while it was being created, because this process is leaving or was paused; try again`);
+    if (this.#phase === "unloaded") throw new Error(`the room ${this.room.roomId} stopped while it was being created, because it threw or this process is leaving or was paused; try again`);
   }
 
-  /** Starts taking snapshots, once the room has its claim. Throws if the room has stopped in the meantime. */
-  start(): void {
-    if (this.#phase !== "starting") throw createError("ERR", `the room ${this.room.roomId} stopped while it was being created; try again`);
+  /** Starts taking snapshots. A new room gets its claim here. */
+  start(claim: RoomClaim): void {
+    if (this.#hasStopped) return claim.exit(this.#snapshot ? "aborted" : "ended");
+    this.#accept(claim);
     this.#phase = "running";
-    this.#restoration = undefined;
-    this.#stopSaving = scheduleSaves(this.#settings.saveInterval, () => void this.trySave(false));
+    this.#snapshot = undefined;
+    this.#stopSaving = outsideRooms(() => scheduleSaves(this.#settings.saveInterval, () => this.trySave()));
   }
+
+  #accept(claim: RoomClaim): void {
+    this.#claim = claim;
+    claim.onRequest = (request) => this.#handle(request);
+  }
+
+  #handle(request: RoomRequest): void {
+    switch (request) {
+      case "rebalance":
+        return this.#mayRebalance() ? this.#claim?.acceptMove() : undefined;
+      case "move":
+        this.#supervisor.reportCrash(false);
+        return void this.move();
+      case "save":
+        this.#saved = undefined;
+        return this.trySave();
+      case "abort":
+        return this.lose();
+    }
+  }
+
+  /** Rebalancing is optional, so it must cost neither data nor a player. */
+  #mayRebalance(): boolean {
+    const adapter = this.#adapter;
+    const canPlayersFollow = !adapter.hasPlayers || (this.#owner.isForwarding && adapter.timeSinceJoin >= SDK_MIN_UPTIME_MS);
+    return this.#settings.rebalance && this.#phase === "running" && canPlayersFollow && !this.#isFailing && !this.#supervisor.hasUncaughtException && !this.#losses.isLossy;
+  }
+
+  // ---- Running
 
   mayRun(): boolean {
     if (this.#phase === "unloaded") return false;
-    if (this.#phase === "ended" || (this.ownership?.term.isValid ?? true)) return true;
+    if (this.#phase === "ended" || (this.#claim?.isValid ?? true)) return true;
     // Not at once, because Colyseus may be iterating over the clients.
-    queueMicrotask(() => this.unload());
+    queueMicrotask(() => this.lose());
     return false;
+  }
+
+  hasState(): boolean {
+    return this.#snapshot === undefined;
+  }
+
+  registered(registration: Registration, api: Callback): void {
+    this.#losses.registered(registration, api);
   }
 
   changed(): void {
@@ -140,77 +224,119 @@ export class HostedRoom implements RoomListener {
     await this.#requestSave().catch(() => undefined);
   }
 
+  // ---- Snapshots
+
   async saveAndWait(): Promise<void> {
     const isConfirmed = await this.#requestSave();
     if (!this.isActive) throw createError("CLOSED", `the room ${this.room.roomId} is not running in this process; it is still being created, has ended or has moved`);
     if (!isConfirmed) throw Object.assign(createError("ERR", `the other nodes did not confirm the snapshot of the room ${this.room.roomId} in time`), { outcome: "unconfirmed" });
   }
 
+  /** Resolves with whether all reachable nodes have confirmed this process's writes in time. */
+  async confirm(): Promise<boolean> {
+    return this.isActive && (this.#claim as RoomClaim).confirm(REPLICATION_TIMEOUT_MS);
+  }
+
   /** Takes a snapshot soon, one for all concurrent callers. Resolves with whether the other nodes have confirmed it. */
   #requestSave(): Promise<boolean> {
-    return (this.#requestedSave ??= sleep(Math.max(0, this.#requestedSaveAt + MIN_SAVE_GAP_MS - performance.now())).then(() => {
+    const wait = (): Promise<void> => sleep(Math.max(0, this.#requestedSaveAt + MIN_SAVE_GAP_MS - performance.now()));
+    return (this.#requestedSave ??= outsideRooms(wait).then(async () => {
       this.#requestedSave = undefined;
       this.#requestedSaveAt = performance.now();
       this.#hasChanged = true;
-      return this.isActive && this.#warnOnFailure(this.save(true));
+      await this.#save();
+      return this.confirm();
     }));
   }
 
-  /** Like `save`, but only for an active room, and a failure is only a warning. */
-  async trySave(waits: boolean): Promise<boolean> {
-    if (!this.isActive) return false;
-    try {
-      await this.#warnOnFailure(this.save(waits));
-      return true;
-    } catch {
-      return false;
-    }
+  /** Takes a snapshot if the room has changed. A failure is only a warning. */
+  trySave(): void {
+    this.#save().catch(() => undefined);
   }
 
-  /** Takes a snapshot at once. Unless it `waits` for the other nodes, it is skipped if nothing has changed. */
-  async save(waits: boolean, isFinal = false): Promise<boolean> {
-    const { store, claim } = this.ownership as Ownership;
-    const capture = new Capture(this.room, this.#adapter);
-    const isSkippable = !waits && capture.details === this.#saved?.details;
-    if (isSkippable && !this.#hasChanged) return false;
-    const state = capture.encodeState();
-    this.#hasChanged = false;
-    if (isSkippable && state === this.#saved?.state) return false;
-    this.#saved = { details: capture.details, state, nextId: this.#adapter.nextId };
-    const snapshot = capture.encode(state, this.#options, isFinal);
-    // Let the other rooms of this timer encode theirs first, so that the writes leave together.
-    await Promise.resolve();
-    return store.save(claim, snapshot, waits);
-  }
-
-  async #warnOnFailure(saving: Promise<boolean>): Promise<boolean> {
+  async #save(): Promise<void> {
+    if (!this.isActive) return;
+    const claim = this.#claim as RoomClaim;
     try {
-      const isConfirmed = await saving;
+      const capture = this.#capture();
+      const hasSameDetails = capture.details === this.#saved?.details;
+      if (hasSameDetails && !this.#hasChanged) return;
+      const state = capture.encodeState();
+      this.#hasChanged = false;
+      if (hasSameDetails && state === this.#saved?.state) return;
+      this.#saved = { details: capture.details, state, nextId: this.#adapter.nextId };
+      const snapshot = this.#encode(capture, state, false);
+      // Let the other rooms of this timer encode theirs first, so that the writes leave together.
+      await Promise.resolve();
+      claim.save(snapshot);
       this.#isFailing = false;
-      return isConfirmed;
     } catch (error) {
-      if (!this.#isFailing) warn(`could not save the room ${this.room.roomId}; if it moves, it resumes from its previous snapshot`, error);
+      claim.reportUnsaved(messageOf(error));
+      if (!this.#isFailing) warn(`could not save the room ${this.room.roomId}; if it moves before it can be saved, it fails: ${messageOf(error)}`);
       this.#isFailing = true;
       this.#saved = undefined;
       throw error;
     }
   }
 
+  /** Returns the text of a snapshot. Throws if the room has a value that cannot be saved. */
+  takeSnapshot(isFinal: boolean): string {
+    const capture = this.#capture();
+    return this.#encode(capture, capture.encodeState(), isFinal);
+  }
+
+  #capture(): Capture {
+    return new Capture(this.room, this.#adapter, this.#settings.fields);
+  }
+
+  #encode(capture: Capture, state: string, isFinal: boolean): string {
+    return capture.encode(state, { options: this.#options, createdWith: this.#losses.createdWith }, isFinal);
+  }
+
+  // ---- Stopping
+
   shuttingDown(): void {
-    if (this.#phase === "running") void this.#move();
+    this.#owner.shuttingDown();
   }
 
   /** Hands the room over with everything that its clients have sent. */
-  async #move(): Promise<void> {
+  async move(): Promise<void> {
+    if (this.#phase === "starting") this.unload("aborted");
+    if (this.#phase !== "running") return;
     this.#phase = "moving";
     const { handoverTimeout } = this.#settings;
-    if (!(await withTimeout(this.#adapter.closeClients(), handoverTimeout)) && !hasReportedSlowClients) {
-      hasReportedSlowClients = true;
-      warn(`clients of durable rooms did not close within ${String(handoverTimeout)} ms, so their last messages may be lost; see the option \`handoverTimeout\` of durable`);
+    if (!(await withTimeout(this.#adapter.closeClients(), handoverTimeout))) {
+      warnRarely("slow clients", `clients of durable rooms did not close within ${String(handoverTimeout)} ms, so their last messages may be lost; see the option \`handoverTimeout\` of durable`);
     }
     if (!this.isActive) return;
     if (!(await withTimeout(this.#callUnloadHook(), UNLOAD_TIMEOUT_MS))) warn(`onUnloadRoom of the room ${this.room.roomId} took more than ${String(UNLOAD_TIMEOUT_MS)} ms; the room moves without waiting for it`);
-    this.unload();
+    this.#unloadWithSnapshot();
+  }
+
+  /** Stops a room whose claim is no longer valid. Its final snapshot counts only if no other process has adopted it. */
+  lose(): void {
+    if (this.#hasStopped) return;
+    warnRarely("lost claim", `this process has lost its claim on the room ${this.room.roomId}, because it was paused, partitioned or too slow to shut down; if another process has restored the room meanwhile, this one's latest changes are lost`);
+    this.#unloadWithSnapshot();
+  }
+
+  threw(error: string): void {
+    this.unload("threw", error);
+  }
+
+  crashed(error: string, isExiting: boolean): void {
+    if (this.#phase !== "ended") this.#claim?.reportCrash(error, isExiting);
+  }
+
+  #unloadWithSnapshot(): void {
+    if (this.#phase !== "running" && this.#phase !== "moving") return this.unload("aborted");
+    let exit: [RoomExit, string];
+    try {
+      exit = ["moved", this.takeSnapshot(true)];
+    } catch (error) {
+      exit = ["unsaved", messageOf(error)];
+    }
+    this.unload(...exit);
   }
 
   #callUnloadHook(): Promise<unknown> {
@@ -218,49 +344,37 @@ export class HostedRoom implements RoomListener {
     return (this.#unloadHook ??= call().catch((error: unknown) => warn(`onUnloadRoom of the room ${this.room.roomId} failed`, error)));
   }
 
-  /**
-   * Stops the room in this process without ending it. If it `releases` the room, it takes a final snapshot and gives up
-   * the claim. That is safe even after the term has ended: the snapshot has the old epoch, and the claim is compared.
-   */
-  unload(releases = this.#phase !== "starting"): void {
-    if (this.#phase === "unloaded" || this.#phase === "ended") return;
-    const released = releases ? this.#release(this.ownership as Ownership) : Promise.resolve();
-    this.#stop("unloaded", released);
+  /** Stops the room in this process without ending it. Without an `exit`, the caller must give up the claim. */
+  unload(exit?: RoomExit, text?: string): void {
+    if (this.#hasStopped) return;
+    this.#stop("unloaded", exit, text);
     this.#adapter.unload();
     void this.#callUnloadHook();
   }
 
-  async #release({ store, claim }: Ownership): Promise<void> {
-    // The next host's `compareAndSet` makes it wait for this snapshot, so a slow node need not delay the move.
-    this.#saved = undefined;
-    await this.#warnOnFailure(this.save(false, true)).catch(() => undefined);
-    const isReleased = await store.replaceClaim(claim.roomId, claim, makeClaim({ ...claim, term: null }));
-    // The room has continued elsewhere, and may have ended. Put the late snapshot where the sweep finds it.
-    if (!isReleased) await store.addToIndex(claim);
-  }
-
   ending(): void {
-    if (this.#phase === "unloaded" || this.#phase === "ended") return;
+    if (this.#hasStopped) return;
     // A room that could not be restored, or that this process no longer owns, is not over.
-    if (this.#restoration || !this.mayRun()) this.unload();
-    else this.#stop("ended", this.ownership ? deleteRoom(this.ownership) : Promise.resolve());
+    if (this.#snapshot) this.unload();
+    else if (this.mayRun()) this.#stop("ended", "ended");
+    else this.lose();
   }
 
-  #stop(phase: "ended" | "unloaded", settled: Promise<void>): void {
+  #stop(phase: "ended" | "unloaded", exit: RoomExit | undefined, text?: string): void {
     this.#phase = phase;
     this.#stopSaving?.();
-    this.#owner.stopped(this, settled);
+    this.#losses.stop();
+    this.#owner.stopped(this);
+    if (exit) this.#claim?.exit(exit, text);
   }
 }
 
-/** Deletes the snapshots first. If the claim outlives this process, the next host finds none and deletes it. */
-export async function deleteRoom({ store, claim }: Ownership): Promise<void> {
-  await store.deleteEpochs(claim, [String(claim.epoch)]);
-  if (await store.replaceClaim(claim.roomId, claim, undefined)) await store.deleteSnapshots(claim);
-}
+export const idIsTaken = (roomId: string): string => `a room with the id ${roomId} already exists; join it with joinById`;
+
+export const messageOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
 
 /** Resolves with whether the promise has resolved in time. */
-async function withTimeout(promise: Promise<unknown>, milliseconds: number): Promise<boolean> {
+export async function withTimeout(promise: Promise<unknown>, milliseconds: number): Promise<boolean> {
   let timer: NodeJS.Timeout | undefined;
   try {
     // After a stall, timers run before the input that has arrived in the meantime.

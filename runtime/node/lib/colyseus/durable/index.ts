@@ -2,9 +2,11 @@
 import { createError } from "../../errors.js";
 import { HeadcountDriver } from "../driver.js";
 import { warn } from "../warnings.js";
+import { type GameClass, describeClass } from "./game-class.js";
 import { Host } from "./host.js";
-import { HostedRoom, type Restoration, type RoomOwner } from "./hosted-room.js";
-import { type MatchMaker, checkVersions, deriveRoomClass, isDevMode, preloadLibrary } from "./internals.js";
+import { HostedRoom, type Restoration, type RoomOwner, type RoomSettings } from "./hosted-room.js";
+import { checkLibraries, checkMatchMaker } from "./internals/check.js";
+import { LOBBY_FIELDS, type MatchMaker, deriveRoomClass, isDevMode, isLobbyClass } from "./internals/core.js";
 import { decodeValue } from "./values.js";
 
 export interface DurableOptions {
@@ -16,17 +18,31 @@ export interface DurableOptions {
   reconnectionTimeout?: number;
   /** How long a move waits for the last messages of slow clients, in milliseconds, from 0 to 60,000. Default 500. */
   handoverTimeout?: number;
+  /** The names of the room's own fields to save, and of unsynchronized properties of objects in its state. */
+  fields?: readonly string[];
+  /** The names of fields, handlers and functions whose loss in a move needs no warning. */
+  ignore?: readonly string[];
+  /** How many rooms with one name a process creates at most. It exceeds that only to adopt rooms for which no other has room. */
+  capacity?: number;
+  /** Whether running rooms may be moved to even out the load. Default true. */
+  rebalance?: boolean;
 }
+
+type Options = Omit<RoomSettings, "version" | "gameClass"> & { matchMaker: MatchMaker };
+
+const MAX_CAPACITY = 2 ** 32 - 1;
 
 const RANGES = { saveInterval: [50, 60_000], reconnectionTimeout: [100, 86_400_000], handoverTimeout: [0, 60_000] } as const;
 
 /** How often to check whether Colyseus has been given another driver. */
 const SETUP_POLL_MS = 250;
 
-/** Marks durable classes. Their subclasses inherit it. */
+/** Holds the settings of a durable class. Its subclasses inherit it. */
 const DURABLE = Symbol("durable");
 
 const hostedRooms = new WeakMap<object, HostedRoom>();
+const hosts = new WeakMap<HostedRoom, Host>();
+const gameClasses = new WeakMap<object, GameClass>();
 const watchedMatchMakers = new WeakSet<MatchMaker>();
 
 /** The room that Colyseus is constructing, which it does synchronously. */
@@ -46,17 +62,26 @@ let restoring: Restoration | undefined;
  * Throws `BADOPTION` for an invalid option or an unsupported version of Colyseus. See `docs/durable-rooms.md`.
  */
 export function durable<Class extends abstract new (...args: never[]) => object>(roomClass: Class, options: DurableOptions): Class {
-  const version = checkVersions(roomClass);
+  const version = checkLibraries(roomClass);
   const { matchMaker, ...settings } = checkOptions(options);
+  checkMatchMaker(matchMaker);
   if (DURABLE in roomClass) throw createError("BADOPTION", `the class ${roomClass.name} is already durable; call durable once for each class`);
-  preloadLibrary();
+  const builtIn = settings.fields.find((name) => gameClassOf(roomClass).builtInFields.has(name));
+  if (builtIn !== undefined) throw createError("BADOPTION", `the option \`fields\` of durable is for the game's own fields, but ${builtIn} belongs to Colyseus; remove it`);
+  if (isLobbyClass(roomClass)) Object.assign(settings, { fields: [...settings.fields, ...LOBBY_FIELDS.saved], ignore: [...settings.ignore, ...LOBBY_FIELDS.rebuilt] });
   hostWhenSetUp(matchMaker);
   const derived = deriveRoomClass(roomClass, (room) => {
-    // In development mode, Colyseus restores rooms itself.
-    if (!isDevMode(matchMaker)) hostedRooms.set(room, new HostedRoom(room, matchMaker, { version, ...settings }, hostOf(matchMaker) ?? NO_HOST, restoring));
+    const restoration = restoring;
     restoring = undefined;
+    // In development mode, Colyseus restores rooms itself.
+    if (isDevMode(matchMaker)) return;
+    const host = hostOf(matchMaker);
+    // The room's class may be a subclass of the durable one.
+    const hosted = new HostedRoom(room, matchMaker, { version, gameClass: gameClassOf(room.constructor), ...settings }, host ?? NO_HOST, restoration);
+    hostedRooms.set(room, hosted);
+    if (host) hosts.set(hosted, host);
   });
-  return Object.assign(derived, { [DURABLE]: true });
+  return Object.assign(derived, { [DURABLE]: settings });
 }
 
 /**
@@ -74,11 +99,48 @@ export async function saveRoom(room: object): Promise<void> {
   await hostedRooms.get(room)?.saveAndWait();
 }
 
+/**
+ * Moves a durable room as a deploy does, for tests: it is stopped, and restored from its snapshot in this process.
+ * Resolves with the new room object. Its clients reconnect. Rejects if the room cannot be saved or restored.
+ *
+ * ```js
+ * room = await moveRoom(room);
+ * assert.equal(room.deck.length, 47);
+ * ```
+ */
+export async function moveRoom<Target extends object>(room: Target): Promise<Target> {
+  const hosted = hostedRooms.get(room);
+  const host = hosted && hosts.get(hosted);
+  if (!host) throw createError("BADOPTION", "moveRoom needs a room whose class was passed to durable, on a server with a HeadcountDriver and without devMode");
+  return (await host.move(hosted)).room as Target;
+}
+
+/**
+ * Makes other processes run the durable rooms that are created from now on, and resolves once those in this process have
+ * ended. They keep running and accept players. Any that remain at the shutdown move as usual.
+ *
+ * ```js
+ * server.onBeforeShutdown(() => Promise.race([drainRooms(matchMaker), setTimeout(600_000)]));
+ * ```
+ */
+export async function drainRooms(matchMaker: object): Promise<void> {
+  if (!watchedMatchMakers.has(matchMaker as MatchMaker)) throw createError("BADOPTION", "drainRooms needs the matchMaker that was passed to durable");
+  if (!isDevMode(matchMaker as MatchMaker)) await hostOf(matchMaker as MatchMaker)?.drain();
+}
+
+function gameClassOf(roomClass: object): GameClass {
+  const gameClass = gameClasses.get(roomClass) ?? describeClass(roomClass);
+  gameClasses.set(roomClass, gameClass);
+  return gameClass;
+}
+
 const NO_DRIVER = "durable rooms need a HeadcountDriver; pass `driver: new HeadcountDriver(presence)` to the server, and pass the server's own matchMaker to durable";
 
 const NO_HOST: RoomOwner = {
+  isForwarding: false,
   starting: () => Promise.reject(createError("BADOPTION", NO_DRIVER)),
   stopped: () => undefined,
+  shuttingDown: () => undefined,
 };
 
 /** Starts the host even if no room is ever created here, because it must adopt the rooms of other processes. */
@@ -105,11 +167,11 @@ function hostOf(matchMaker: MatchMaker): Host | undefined {
   return new Host({
     matchMaker,
     driver,
-    names: () => Object.entries(matchMaker.getAllHandlers()).flatMap(([name, { klass }]) => (DURABLE in klass ? [name] : [])),
-    restore(restoration) {
+    definitions: () => new Map(Object.entries(matchMaker.getAllHandlers()).flatMap(([name, { klass }]) => (DURABLE in klass ? [[name, klass[DURABLE] as Options]] : []))),
+    restore(name, restoration) {
       try {
         restoring = restoration;
-        return matchMaker.handleCreateRoom(restoration.claim.name, decodeValue(restoration.snapshot.options));
+        return matchMaker.handleCreateRoom(name, decodeValue(restoration.snapshot.options));
       } finally {
         restoring = undefined;
       }
@@ -117,10 +179,10 @@ function hostOf(matchMaker: MatchMaker): Host | undefined {
   });
 }
 
-function checkOptions(options: DurableOptions | undefined): { matchMaker: MatchMaker } & Record<keyof typeof RANGES, number> {
-  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, ...others } = options ?? {};
+function checkOptions(options: DurableOptions | undefined): Options {
+  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, fields = [], ignore = [], capacity, rebalance = true, ...others } = options ?? {};
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout and handoverTimeout`);
+  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, fields, ignore, capacity and rebalance`);
   if (typeof (matchMaker as Partial<MatchMaker> | undefined)?.handleCreateRoom !== "function") {
     throw createError("BADOPTION", "durable needs the matchMaker that Colyseus exports, as in durable(MyRoom, { matchMaker })");
   }
@@ -131,5 +193,12 @@ function checkOptions(options: DurableOptions | undefined): { matchMaker: MatchM
       throw createError("BADOPTION", `the option \`${name}\` of durable must be from ${String(min)} to ${String(max)} milliseconds, not ${JSON.stringify(value)}`);
     }
   }
-  return { matchMaker: matchMaker as MatchMaker, ...settings };
+  const refuse = (name: string, requirement: string): never => {
+    throw createError("BADOPTION", `the option \`${name}\` of durable must be ${requirement}`);
+  };
+  for (const [name, list] of Object.entries({ fields, ignore })) if (!Array.isArray(list) || list.some((each) => typeof each !== "string")) refuse(name, "an array of names");
+  if (fields.some((name) => name.startsWith("#"))) refuse("fields", "without private #fields, which only onCacheRoom can read");
+  if (capacity !== undefined && !(Number.isInteger(capacity) && capacity >= 0 && capacity <= MAX_CAPACITY)) refuse("capacity", `a number of rooms, not ${JSON.stringify(capacity)}`);
+  if (typeof rebalance !== "boolean") refuse("rebalance", "true or false");
+  return { matchMaker: matchMaker as MatchMaker, ...settings, fields, ignore, capacity, rebalance };
 }

@@ -3,13 +3,14 @@
 // Fields are matched by name, so a new version of a game can add and remove them. Each object keeps the id by which
 // clients know it, so that their objects and callbacks stay attached to it after a move. `Schema.restore` keeps neither
 // ids nor subclasses, sets and shared objects.
-import { type Field, type Ref, type SchemaClass, type SchemaLibrary, type TrackedState, fieldsOf, idOf, instantiate, nextIndex } from "./internals.js";
+import { type Field, type Ref, type SchemaClass, type SchemaLibrary, type TrackedState, fieldsOf, fitsEncoding, idOf, instantiate, needsDenseIndexes, nextIndex } from "./internals/schema.js";
 import { type Json, decodeValue, encodeValue } from "./values.js";
 
 interface SavedClass {
   /** Set if the instances are of a subclass of the declared class. */
   subclass?: { name: string; typeId: number | undefined };
-  fields: [name: string, type: string][];
+  /** Release 0.1.3 did not save `primitive`. */
+  fields: [name: string, type: string, primitive?: string][];
 }
 
 /**
@@ -34,6 +35,8 @@ interface Collection extends Iterable<unknown> {
   add(element: unknown): void;
 }
 
+type ElementRestorer = (element: Json | undefined, existing?: unknown) => unknown;
+
 const COLLECTION_CLASSES = { map: "MapSchema", array: "ArraySchema", set: "SetSchema", collection: "CollectionSchema", stream: "StreamSchema" } as const;
 
 const typeOf = ({ kind, child }: Field): string => (kind === "value" || kind === "ref" ? kind : `${kind} of ${child ? "ref" : "value"}`);
@@ -49,7 +52,7 @@ export function saveState(state: TrackedState): SavedState {
     if (index === undefined) {
       const subclass = isSubclass && { subclass: { name: actual.name, typeId: state.classes.get(actual) } };
       known.set(actual, (index = classes.length));
-      classes.push({ ...subclass, fields: fieldsOf(actual).map((field) => [field.name, typeOf(field)]) });
+      classes.push({ ...subclass, fields: fieldsOf(actual).map((field) => (field.primitive ? [field.name, typeOf(field), field.primitive] : [field.name, typeOf(field)])) });
     }
     return index;
   }
@@ -95,13 +98,21 @@ export function saveState(state: TrackedState): SavedState {
   return { root: saveInstance(state.root, state.root.constructor), classes, nextId: state.nextId };
 }
 
+export interface RestoredState {
+  /** The state's objects by id. */
+  refs: Map<number, Ref>;
+  /** Whether any of them has other fields than it was saved with. */
+  hasOtherFields: boolean;
+}
+
 /**
- * Replaces the content of a state, and returns its objects by id. Objects that `onCreate` has put into fields are kept,
+ * Replaces the content of a state. Objects that `onCreate` has put into fields are kept,
  * because it may hold references to them. `idGap` new ids are skipped, because clients may know them as other objects.
  */
-export function restoreState(state: TrackedState, saved: SavedState, library: SchemaLibrary, idGap: number): Map<number, Ref> {
+export function restoreState(state: TrackedState, saved: SavedState, library: SchemaLibrary, idGap: number): RestoredState {
   const refs = new Map<number, Ref>();
   const reused = new Set<unknown>();
+  let hasOtherFields = false;
   const canReuse = (existing: unknown): existing is Ref => Boolean(existing) && reused.size < reused.add(existing).size;
 
   function shared(id: number): Ref {
@@ -128,24 +139,27 @@ export function restoreState(state: TrackedState, saved: SavedState, library: Sc
     const actual = findClass(savedClass, declared);
     const instance = canReuse(existing) && existing.constructor === actual ? existing : instantiate(actual);
     refs.set(id, instance);
-    savedClass.fields.forEach(([name, type], position) => {
-      const field = fieldsOf(actual).find((candidate) => candidate.name === name);
+    const fields = fieldsOf(actual);
+    hasOtherFields ||= fields.length !== savedClass.fields.length;
+    savedClass.fields.forEach(([name, type, primitive], position) => {
+      const field = fields.find((candidate) => candidate.name === name);
       const value = values[position] ?? null;
+      hasOtherFields ||= field !== fields[position];
       if (!field) return;
       if (typeOf(field) !== type) throw new Error(`the field ${actual.name}.${name} was saved with the type "${type}", but now has the type "${typeOf(field)}"`);
+      const restoreElement: ElementRestorer = (element, existing) => {
+        if (field.child) return restoreInstance(element as SavedRef, field.child, existing);
+        return checkEncoding(decodeValue(element ?? null), `${actual.name}.${name}`, primitive, field.primitive as string);
+      };
       if (value === null) instance[name] = undefined;
-      else if (field.kind === "value" || field.kind === "ref") instance[name] = restoreElement(value, field, instance[name]);
-      else restoreCollection(value as SavedRef, field, instance);
+      else if (field.kind === "value" || field.kind === "ref") instance[name] = restoreElement(value, instance[name]);
+      else restoreCollection(value as SavedRef, field, instance, restoreElement);
     });
     for (const [name, value] of decodeValue(values[savedClass.fields.length] ?? []) as [string, unknown][]) instance[name] = value;
     return instance;
   }
 
-  function restoreElement(element: Json | undefined, { child }: Field, existing?: unknown): unknown {
-    return child ? restoreInstance(element as SavedRef, child, existing) : decodeValue(element ?? null);
-  }
-
-  function restoreCollection(savedRef: SavedRef, field: Field, owner: Ref): void {
+  function restoreCollection(savedRef: SavedRef, field: Field, owner: Ref, restoreElement: ElementRestorer): void {
     if (typeof savedRef === "number") return void (owner[field.name] = shared(savedRef));
     if (!canReuse(owner[field.name])) owner[field.name] = new library[COLLECTION_CLASSES[field.kind as keyof typeof COLLECTION_CLASSES]]();
     const collection = owner[field.name] as Ref & Collection;
@@ -153,15 +167,18 @@ export function restoreState(state: TrackedState, saved: SavedState, library: Sc
     refs.set(id, collection);
     collection.clear();
     if (field.kind === "array") {
-      for (const item of items) collection.push(restoreElement(item, field));
+      for (const item of items) collection.push(restoreElement(item));
     } else if (field.kind === "map") {
       // Clients remember the old indexes, and would apply the deletion of a reused one to its old key.
       nextIndex.set(collection, (items[0] as number) + idGap);
-      for (let at = 1; at < items.length; at += 2) collection.set(items[at] as string, restoreElement(items[at + 1], field));
+      for (let at = 1; at < items.length; at += 2) collection.set(items[at] as string, restoreElement(items[at + 1]));
+    } else if (needsDenseIndexes()) {
+      nextIndex.set(collection, 0);
+      for (let at = 2; at < items.length; at += 2) collection.add(restoreElement(items[at]));
     } else {
       for (let at = 1; at < items.length; at += 2) {
         nextIndex.set(collection, items[at] as number);
-        collection.add(restoreElement(items[at + 1], field));
+        collection.add(restoreElement(items[at + 1]));
       }
       nextIndex.set(collection, (items[0] as number) + idGap);
     }
@@ -171,5 +188,13 @@ export function restoreState(state: TrackedState, saved: SavedState, library: Sc
     restoreInstance(saved.root, state.root.constructor as SchemaClass, state.root);
     return refs;
   });
-  return refs;
+  return { refs, hasOtherFields };
+}
+
+/** Refuses a value that clients would receive as another, because its field has changed its encoding. */
+function checkEncoding(value: unknown, field: string, saved: string | undefined, current: string): unknown {
+  // Without the saved encoding, a number out of range may have been so before.
+  const isUnchanged = saved === undefined ? (typeof value === "string") === (current === "string") : saved === current;
+  if (isUnchanged || value === undefined || value === null || fitsEncoding(value, current)) return value;
+  throw new Error(`the field ${field} has a ${typeof value} that its new type "${current}" cannot hold`);
 }

@@ -19,6 +19,8 @@ export interface Encoding {
   link?: (value: object) => Json | undefined;
   /** Receives each part that will not come back as it is: what it is, such as "a function", and where. */
   onLoss?: (kind: string, path: string) => void;
+  /** Whether an instance of a class is such a part even if it has a `toJSON` method. */
+  reportsToJson?: boolean;
 }
 
 export type LinkDecoder = (link: Json) => unknown;
@@ -67,9 +69,10 @@ function encodeObject(value: object, encoding: Encoding, path: Path): Json {
   if (value instanceof Set) return tagged("Set", Array.from(value, encode));
   if (value instanceof Uint8Array) return tagged(Buffer.isBuffer(value) ? "Buffer" : "Uint8Array", Buffer.from(value).toString("base64"));
   if (ArrayBuffer.isView(value)) throw new Error(`${formatPath(encoding, path)} is a ${value.constructor.name}, which cannot be saved; convert it to an array or a Uint8Array`);
-  if ("toJSON" in value && typeof value.toJSON === "function") return encode((value.toJSON as () => unknown)(), "toJSON()");
+  const hasToJson = "toJSON" in value && typeof value.toJSON === "function";
   const prototype = Object.getPrototypeOf(value) as { constructor?: { name: string } } | null;
-  if (prototype && Object.getPrototypeOf(prototype)) encoding.onLoss?.(`an instance of ${prototype.constructor?.name || "a class"}`, formatPath(encoding, path));
+  if (prototype && Object.getPrototypeOf(prototype) && (!hasToJson || encoding.reportsToJson)) encoding.onLoss?.(`an instance of ${prototype.constructor?.name || "a class"}`, formatPath(encoding, path));
+  if (hasToJson) return encode((value.toJSON as () => unknown)(), "toJSON()");
   const entries: [string, Json][] = [];
   for (const [name, child] of Object.entries(value)) {
     if (child === undefined) continue;

@@ -1,0 +1,57 @@
+// What the source text of a game's room class says about it. Private `#fields` are visible in no other way.
+import { classChain } from "./internals/core.js";
+
+export interface GameClass {
+  /** Whether it calls `allowReconnection`. */
+  allowsReconnection: boolean;
+  /** Its private fields, each with its `#`. */
+  privateFields: string[];
+  /** The room's members that `onCacheRoom` or the methods that it calls use, and those that `onRestoreRoom` uses. */
+  handledMembers: Set<string>;
+  /** The properties of any object that the same code uses. */
+  handledProperties: Set<string>;
+  /** The properties of any object that `onRestoreRoom` itself uses. */
+  restoredProperties: Set<string>;
+  /** The own properties of Colyseus' `Room`. */
+  builtInFields: Set<string>;
+}
+
+export function describeClass(roomClass: object): GameClass {
+  const classes = classChain(roomClass);
+  const base = classes.pop() as new () => object;
+  const sourceOf = (method: string): string => classes.map(({ prototype }) => methodSource(prototype, method)).join("\n");
+  const source = classes.map(normalize).join("\n");
+
+  const saving = new Set(["onCacheRoom"]);
+  for (const method of saving) for (const member of membersIn(sourceOf(method))) saving.add(member);
+  const restoring = sourceOf("onRestoreRoom");
+  return {
+    allowsReconnection: source.includes("allowReconnection"),
+    privateFields: [...new Set(captures(source, /\bthis\.(#\w+)\b(?!\s*\()/g))],
+    handledMembers: new Set([...saving, ...membersIn(restoring)]),
+    handledProperties: new Set(propertiesIn([...saving].map(sourceOf).join("\n") + restoring)),
+    restoredProperties: new Set(propertiesIn(restoring)),
+    builtInFields: new Set([...Object.keys(new base()), ...membersIn(normalize(base)), "presence"]),
+  };
+}
+
+function methodSource(prototype: object, name: string): string {
+  const { value, get } = (Object.getOwnPropertyDescriptor(prototype, name) ?? {}) as { value?: unknown; get?: unknown };
+  return normalize(value ?? get);
+}
+
+/** Undoes what TypeScript and esbuild make of private fields for older targets. */
+function normalize(code: unknown): string {
+  if (typeof code !== "function") return "";
+  return Function.prototype.toString.call(code).replace(/__(?:classPrivateField[GS]et\(this, _[^_\s]+|private[GS]et\(this, )_(\w+)/g, "this.#$1");
+}
+
+const captures = (source: string, pattern: RegExp): string[] => [...source.matchAll(pattern)].map(([, capture]) => capture as string);
+
+const propertiesIn = (source: string): string[] => captures(source, /\.(#?[\w$]+)/g);
+
+/** Finds `this.name`, and the names in `const { name } = this`. */
+function membersIn(source: string): string[] {
+  const destructured = captures(source, /{([^{}]*)}\s*=\s*this\b(?!\.)/g).flatMap((names) => captures(names, /([\w$]+)/g));
+  return [...captures(source, /\bthis\.(#?[\w$]+)/g), ...destructured];
+}
