@@ -89,7 +89,7 @@ impl FailureRecord {
             is_final,
         };
         if !record.has_snapshot(kind) {
-            kind.write_snapshot(claim, &[])?;
+            kind.store_snapshot(claim, &[], false)?;
         }
         let json = serde_json::to_vec(&record).expect("strings always serialize to JSON");
         expect_ready(

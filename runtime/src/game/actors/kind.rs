@@ -139,14 +139,14 @@ impl ActorKind {
             .is_some_and(|snapshot| snapshot == ENDED_TOMBSTONE)
     }
 
-    /// Stores a snapshot under the claim's epoch, so that a late write by an earlier host cannot
-    /// overwrite it.
+    /// Stores an actor's current state.
     pub(super) fn write_snapshot(
         &self,
         claim: &PlacementClaim,
         snapshot: &[u8],
     ) -> Result<(), Error> {
-        self.store_snapshot(claim, snapshot, false)
+        self.store_snapshot(claim, snapshot, false)?;
+        self.mark_current(claim)
     }
 
     /// Writes the snapshot before a move. That also works at the memory limit, whose remedy is a
@@ -156,10 +156,13 @@ impl ActorKind {
         claim: &PlacementClaim,
         snapshot: &[u8],
     ) -> Result<(), Error> {
-        self.store_snapshot(claim, snapshot, true)
+        self.store_snapshot(claim, snapshot, true)?;
+        self.mark_current(claim)
     }
 
-    fn store_snapshot(
+    /// Stores a snapshot under the claim's epoch, so that a late write by an earlier host cannot
+    /// overwrite it.
+    pub(super) fn store_snapshot(
         &self,
         claim: &PlacementClaim,
         snapshot: &[u8],
@@ -188,7 +191,12 @@ impl ActorKind {
                 expect_ready(presence.hdel(&key, epoch))?;
             }
         }
-        expect_ready(presence.hdel(&key, OUTDATED_FIELD)).map(drop)
+        Ok(())
+    }
+
+    fn mark_current(&self, claim: &PlacementClaim) -> Result<(), Error> {
+        let key = self.key("saved", &claim.creation_id);
+        expect_ready(self.services.presence.hdel(key, OUTDATED_FIELD)).map(drop)
     }
 
     /// Records that an actor's state has changed since its snapshot, and why it cannot be saved.

@@ -385,7 +385,7 @@ impl<A: Hosted> ActorHost<A> {
         let snapshot = self.kind.latest_snapshot(old).unwrap_or_default();
         // If this fails because the node is full, the old snapshot remains.
         if !snapshot.is_empty() {
-            drop(self.kind.write_snapshot(&new, &snapshot));
+            drop(self.kind.store_snapshot(&new, &snapshot, false));
         }
         if &*old.term != RELEASED_TERM {
             drop(self.kind.publish(id, &EventHeader::Resumed, &[]));
