@@ -7,6 +7,7 @@ use bytes::Bytes;
 use headcount_cluster::codec::CodecError;
 use headcount_cluster::{Class, Origin};
 
+use super::Peer;
 use crate::core::State;
 use crate::core::event::StateEvent;
 use crate::limits::{MAX_REASSEMBLED_BYTES, MAX_UNCHUNKED_BYTES};
@@ -14,6 +15,9 @@ use crate::wire::{self, Frame, LINK_PROTOCOL_WITH_FRAGMENTS};
 
 /// A frame is fragmented if it is larger than this many fragments.
 const MAX_FRAGMENTS_IN_ONE_FRAME: usize = 4;
+
+/// Simulations shrink parts to a few bytes. Headers would then use most of a link's bandwidth.
+const MIN_FRAGMENT_BYTES: usize = 1024;
 
 /// The frames of one of a link's queues that are partly sent and partly received.
 #[derive(Debug, Default)]
@@ -23,8 +27,14 @@ pub(crate) struct Fragments {
 }
 
 impl Fragments {
-    pub(super) fn has_unsent(&self) -> bool {
+    fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
+    }
+}
+
+impl Peer {
+    pub(crate) fn has_unsent_fragments(&self) -> bool {
+        self.link.fragments.iter().any(Fragments::has_unsent)
     }
 }
 
@@ -37,7 +47,7 @@ impl State {
         poll: fn(&mut Self, Origin) -> Option<Bytes>,
     ) -> Option<Bytes> {
         let is_bulk = class == Class::Bulk;
-        let fragment_bytes = self.batch_sizes.part_bytes;
+        let fragment_bytes = self.batch_sizes.part_bytes.max(MIN_FRAGMENT_BYTES);
         if !self.peers.get(&to)?.link.fragments[usize::from(is_bulk)].has_unsent() {
             let frame = poll(self, to)?;
             if frame.len() <= MAX_FRAGMENTS_IN_ONE_FRAME * fragment_bytes {

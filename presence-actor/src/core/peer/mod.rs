@@ -179,7 +179,7 @@ impl Peer {
             && (!self.outbox.is_empty()
                 || self.link.cursor.is_some_and(|cursor| cursor <= head)
                 || self.link.acks.is_due()
-                || self.link.fragments.iter().any(Fragments::has_unsent)
+                || self.has_unsent_fragments()
                 || !self.link.repairs.is_empty()
                 || self.link.outgoing_snapshot.is_some())
     }
