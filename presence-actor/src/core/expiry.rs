@@ -221,12 +221,15 @@ impl State {
     /// Whether this node and the selected peers are at least half of the cluster, so that they
     /// overlap with every majority.
     fn is_half_of_cluster(&self, is_selected: impl Fn(Origin, &Peer) -> bool) -> bool {
-        if self.requires_majority() {
-            let quorum = self.quorum(is_selected);
-            return 2 * quorum.votes >= quorum.total;
-        }
         let peers = self.peers.iter();
         let selected = peers.filter(|(origin, peer)| is_selected(**origin, peer));
+        if self.requires_majority() {
+            // A node that has restarted may not vote for a long time, and counts nevertheless.
+            return match self.quorum(&is_selected) {
+                quorum if quorum.voters_only => 2 * quorum.votes >= quorum.total,
+                quorum => 2 * (1 + selected.count()) >= quorum.total,
+            };
+        }
         let others = self.peers.iter().filter(|(origin, peer)| {
             !is_selected(**origin, peer) && !self.has_lost_its_data(**origin, peer)
         });

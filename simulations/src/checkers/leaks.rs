@@ -119,6 +119,10 @@ pub(super) fn check(history: &History) -> Verdict {
 /// Checks that no key is stored that readers cannot see. Some node must remove an expired key, even
 /// if the node that set its TTL has ended.
 fn check_invisible_keys(history: &History, last: &Sample, verdict: &mut Verdict) {
+    // A minority keeps expired keys, because the other nodes may have renewed them.
+    if 2 * last.running().count() < history.plan.nodes {
+        return;
+    }
     // A key that expires at the very end is still being removed, so use the earlier sample that
     // covers all keys.
     let names = |sample: &Sample| -> BTreeSet<String> {

@@ -141,7 +141,8 @@ fn a_follower_sees_only_its_friends_come_move_crash_and_leave() {
 
 #[test]
 fn followers_share_one_watch_and_their_lists_are_limited() {
-    run(Simulation::new(1), |world| {
+    let simulation = Simulation::new(1).configure(|config| config.limits.max_arguments = 10_000);
+    run(simulation, |world| {
         let node = world.node("n0");
         let players = node.players();
         let names = |count: usize| (0..count).map(|n| n.to_string()).collect::<Vec<_>>();

@@ -126,9 +126,20 @@ const CONFLICTS: &[Conflict] = &[
             (&[Set("v")], Expire(100), Setex("w", 300), both("w ttl 300")),
         ],
     },
+    // Tested in `stale_deadlines`.
     Conflict {
-        pair: "expiry / any write",
-        result: "a write that had not observed the expiry is kept",
+        pair: "`EXPIRE`, `PERSIST` / expiry at the old deadline",
+        result: "the key [is kept](#expiry)",
+        cases: &[],
+    },
+    Conflict {
+        pair: "`EXPIRE` / `DEL`",
+        result: "the key is deleted",
+        cases: &[(&[Set("v")], Expire(100), Del, both(""))],
+    },
+    Conflict {
+        pair: "any other write / expiry",
+        result: "a write that the removing node had not received is kept",
         cases: &[
             (&[Set("v")], Expire(-1), Set("w"), both("w")),
             (&[Sadd("a")], Expire(-1), Sadd("b"), both("{b}")),

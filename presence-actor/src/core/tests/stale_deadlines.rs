@@ -258,6 +258,17 @@ fn the_survivor_of_crashes_removes_keys_unless_the_crashed_nodes_have_files() {
 }
 
 #[test]
+fn a_restarted_node_counts_although_it_cannot_vote() {
+    let mut world = world_with_keys(3, HomeRequires::Majority);
+    world.settle();
+    partition(&mut world, 2);
+    world.restart_with_peers(1, &[0]);
+    world.run_rounds(ROUNDS_PAST_DEADLINE);
+    assert!(world.nodes[1].is_vote_pending());
+    assert_eq!(stored(&world, 0), 0);
+}
+
+#[test]
 fn nodes_that_a_majority_has_lost_one_by_one_do_not_stop_expiry() {
     let mut world = world_with_keys(4, HomeRequires::Any);
     for lost in 1..4 {
