@@ -1,17 +1,17 @@
 // Colyseus matchmaker driver: the room listings of all processes.
-import { setTimeout } from "node:timers/promises";
-
-import type { IRoomCache, MatchMakerDriver, SortOptions } from "@colyseus/core" with { "resolution-mode": "import" };
+import { setImmediate, setTimeout } from "node:timers/promises";
 
 import type { HeadcountError } from "../errors.js";
 import type { Node } from "../node.js";
 import type { Presence } from "../presence.js";
 import { claim, claimKey } from "./claim.js";
+import { LegacyListing } from "./legacy-listing.js";
 import { type IndexEntry, ListingIndex } from "./listing-index.js";
-import { type Listing, ROOMS_KEY, parseListing, serializeListing } from "./listing.js";
+import { type Listing, type ListingUpdate, ROOMS_KEY, applyUpdate, parseListing, serializeListing } from "./listing.js";
 import { notifyLobbies } from "./lobby.js";
-import { type Conditions, comparator, matcher } from "./query.js";
+import { type Conditions, type SortOptions, type SortableQuery, comparator, matcher } from "./query.js";
 import type { SharedState } from "./shared.js";
+import { isColyseus15, isLegacyColyseus, warnUnlessLegacy } from "./version.js";
 import { warn } from "./warnings.js";
 
 /**
@@ -69,14 +69,15 @@ interface Handles {
  * Rooms update and remove their listings without awaiting the result, so a failure there emits a warning and resolves
  * with `false`.
  */
-export class HeadcountDriver implements MatchMakerDriver {
+export class HeadcountDriver {
   readonly #provider: NodeProvider;
   /** The rooms of this process, from when Colyseus records them until it removes them. */
-  readonly #rooms = new Map<string, IRoomCache>();
+  readonly #rooms = new Map<string, Listing>();
   /** Rooms that an update must not list, because another process may own them or they were removed. */
-  readonly #unlisted = new WeakSet<IRoomCache>();
+  readonly #unlisted = new WeakSet<Listing>();
   #handles?: Promise<Handles>;
   #checkTimer: NodeJS.Timeout | undefined;
+  #nextBatch: Promise<void> | undefined;
   #isShutDown = false;
   /** @internal */
   durableRooms?: DurableRooms;
@@ -108,7 +109,7 @@ export class HeadcountDriver implements MatchMakerDriver {
     return (await this.#open()).index;
   }
 
-  async #readOne(roomId: string): Promise<IRoomCache | undefined> {
+  async #readOne(roomId: string): Promise<Listing | undefined> {
     const entry = (await this.#open()).index.read(roomId);
     return entry && parseListing(entry.text);
   }
@@ -129,21 +130,57 @@ export class HeadcountDriver implements MatchMakerDriver {
 
   async query<Room>(conditions: Conditions, sortOptions?: SortOptions): Promise<Room[]> {
     const compare = comparator(sortOptions ?? {});
-    return (await this.#find(conditions)).sort((a, b) => compare(a.room, b.room)).map(({ text }) => parseListing(text) as Room);
+    return (await this.#find(conditions)).sort((a, b) => compare(a.room, b.room)).map((entry) => this.#copy(entry) as Room);
   }
 
-  async findOne<Room>(conditions: Conditions, sortOptions?: SortOptions): Promise<Room> {
-    const compare = comparator(sortOptions ?? {});
+  /** The name of `query` in Colyseus 0.15. */
+  find<Room>(conditions: Conditions): Promise<Room[]> {
+    return this.query(conditions);
+  }
+
+  findOne<Room>(conditions: Conditions, sortOptions?: SortOptions): SortableQuery<Room> {
+    const found = isColyseus15 ? this.#waitForBatch().then(() => this.#find(conditions)) : this.#find(conditions);
+    const first = found.then((entries) => this.#choose(entries, conditions, sortOptions ?? {}) as Promise<Room>);
+    const query: SortableQuery<Room> = Object.assign(first, {
+      sort(options: SortOptions) {
+        sortOptions = options;
+        return query;
+      },
+    });
+    return query;
+  }
+
+  /**
+   * Colyseus 0.15 releases a burst of requests at once. If they read one after another, the first would fill the last
+   * open room, and each of the others would create its own. Reading together, as with Redis, makes them retry instead.
+   */
+  #waitForBatch(): Promise<void> {
+    return (this.#nextBatch ??= setImmediate().then(() => (this.#nextBatch = undefined)));
+  }
+
+  async #choose(entries: IndexEntry[], conditions: Conditions, sortOptions: SortOptions): Promise<Listing | undefined> {
+    const compare = comparator(sortOptions);
     let first: IndexEntry | undefined;
     const isSkipped = ({ durable, roomId }: Listing): boolean => durable === true && roomId !== conditions.roomId && this.durableRooms?.isSuspended(roomId) === true;
-    for (const entry of await this.#find(conditions)) if ((!first || compare(entry.room, first.room) < 0) && !isSkipped(entry.room)) first = entry;
+    for (const entry of entries) if ((!first || compare(entry.room, first.room) < 0) && !isSkipped(entry.room)) first = entry;
     if (first?.room.durable) await this.durableRooms?.whileMoving(first.room.roomId);
-    return (first && parseListing(first.text)) as Room;
+    return first && this.#copy(first);
   }
 
-  async findByIds(roomIds: string[]): Promise<Map<string, IRoomCache>> {
+  #copy({ text }: IndexEntry): Listing {
+    const room = parseListing(text);
+    return isLegacyColyseus ? new LegacyListing(this, room, "copy") : room;
+  }
+
+  /** Makes the listing of a new room, for Colyseus 0.15 and 0.16. The room is listed when they call its `save`. */
+  createInstance(fields: Partial<Listing> = {}): LegacyListing {
+    warnUnlessLegacy();
+    return new LegacyListing(this, fields, "new");
+  }
+
+  async findByIds(roomIds: string[]): Promise<Map<string, Listing>> {
     const rooms = await Promise.all(roomIds.map(async (roomId) => [roomId, await this.#readOne(roomId)] as const));
-    return new Map(rooms.filter((found): found is [string, IRoomCache] => found[1] !== undefined));
+    return new Map(rooms.filter((found): found is [string, Listing] => found[1] !== undefined));
   }
 
   /** Records a room unless its id is taken. If several processes insert the same id at once, one gets `true`. */
@@ -180,7 +217,7 @@ export class HeadcountDriver implements MatchMakerDriver {
   }
 
   /** Lists a room and waits for all processes to see it, so that none creates another for the next player. */
-  async #addListing(room: IRoomCache): Promise<void> {
+  async #addListing(room: Listing): Promise<void> {
     const { roomId } = room;
     this.#unlisted.delete(room);
     this.#rooms.set(roomId, room);
@@ -244,12 +281,8 @@ export class HeadcountDriver implements MatchMakerDriver {
     }
   }
 
-  async update(room: IRoomCache, { $set = {}, $inc = {} }: { $set?: Partial<IRoomCache>; $inc?: Partial<IRoomCache> }): Promise<boolean> {
-    Object.assign(room, $set);
-    for (const [field, by] of Object.entries($inc)) {
-      const numbers = room as unknown as Record<string, number>;
-      numbers[field] = (numbers[field] ?? 0) + (by as number);
-    }
+  async update(room: Listing, operations: ListingUpdate): Promise<boolean> {
+    applyUpdate(room, operations);
     return this.persist(room);
   }
 
@@ -284,7 +317,7 @@ export class HeadcountDriver implements MatchMakerDriver {
     await Promise.all((await this.#find({})).map(({ room }) => this.remove(room.roomId)));
   }
 
-  /** Shuts down the presence too: Colyseus awaits its driver before exiting, but not its presence. */
+  /** Shuts down the presence too: since 0.17, Colyseus awaits its driver before exiting, but not its presence. */
   shutdown(): Promise<void> {
     this.#isShutDown = true;
     clearInterval(this.#checkTimer);

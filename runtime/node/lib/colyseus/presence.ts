@@ -1,15 +1,15 @@
 // The Colyseus Presence API, implemented on a headcount node.
 import { EventEmitter } from "node:events";
 
-import type { Presence as ColyseusPresence } from "@colyseus/core" with { "resolution-mode": "import" };
-
 import { createError } from "../errors.js";
 import { fastPaths } from "../native.js";
 import type { Node, NodeSource } from "../node.js";
 import type { Data } from "../presence.js";
+import { warnIfExitInterrupts } from "./early-exit.js";
 import { isReplyTopic } from "./ipc.js";
 import { PROCESSES_KEY, SharedState } from "./shared.js";
 import type { Callback } from "./topics.js";
+import { isColyseus15, isLegacyColyseus, warnIfUnsupported } from "./version.js";
 
 /** The values that the Redis client of `RedisPresence` accepts. */
 export type Value = Data | boolean | bigint | null | undefined;
@@ -23,6 +23,15 @@ const isPerProcessKey = (key: unknown): boolean => key === PROCESSES_KEY || (typ
 /** Whether Colyseus uses this key to count concurrent requests for the same room. */
 const isRequestCountKey = (key: string): boolean => /^ch:/.test(key);
 
+/** The same for Colyseus 0.15, whose counts are not fields of a hash. */
+const isLegacyRequestCountKey = (key: string): boolean => isColyseus15 && /^c:/.test(key);
+
+/** Whether this is the list on which early releases of Colyseus 0.16 wait for the room that another request creates. */
+const isNewRoomListKey = (key: unknown): boolean => isLegacyColyseus && !isColyseus15 && typeof key === "string" && key.startsWith("l:");
+
+/** The set in which Colyseus 0.15 and 0.16 list their processes for a proxy. Its members are ephemeral. */
+const ADDRESSES_KEY = "colyseus:nodes";
+
 /**
  * A Colyseus presence backed by an embedded node in each process.
  *
@@ -34,7 +43,7 @@ const isRequestCountKey = (key: string): boolean => /^ch:/.test(key);
  * Messages are JSON, as with `RedisPresence`, and counters are atomic. Colyseus and rooms ignore many of the returned
  * promises, so a failure emits a warning and never becomes an unhandled rejection.
  */
-export class HeadcountPresence implements ColyseusPresence {
+export class HeadcountPresence {
   /** Resolves with the node once it is ready, that is, has loaded the cluster's data. */
   readonly node: Promise<Node>;
   /** The callbacks by topic, as in Colyseus' own presences. */
@@ -46,6 +55,7 @@ export class HeadcountPresence implements ColyseusPresence {
 
   /** Starts a node with these options, or uses an existing node, which the caller must then shut down. */
   constructor(source: NodeSource = {}) {
+    warnIfUnsupported();
     this.subscriptions.setMaxListeners(0);
     this.shared = new SharedState(source, this.subscriptions);
     this.node = this.shared.node;
@@ -82,7 +92,9 @@ export class HeadcountPresence implements ColyseusPresence {
     return this.shared.run(["channels"], (presence) => presence.channels(pattern));
   }
 
+  /** Whether the key exists. With Colyseus 0.15, as in its own presences, whether the topic has a subscriber. */
   exists(key: string): Promise<boolean> {
+    if (isColyseus15) return this.shared.run(["exists", key], async (presence) => (await presence.channels(key)).length > 0);
     return this.shared.run(["exists", key], async (presence) => (await presence.exists(key)) === 1);
   }
 
@@ -111,6 +123,7 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   sadd(key: string, value: Value | Value[]): Promise<number> {
+    if (isLegacyColyseus && key === ADDRESSES_KEY) return this.shared.run(["sadd", key], async (presence) => presence.owned().sadd(key, ...toDataList([value])));
     if (!Array.isArray(value)) return this.shared.runNow("sadd", key, ({ handle }) => fastPaths.sadd(handle, key, toData(value)));
     return this.shared.run(["sadd", key], (presence) => presence.sadd(key, ...toDataList([value])));
   }
@@ -142,6 +155,7 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   hincrby(key: string, field: string, by: number): Promise<number> {
+    if (isLegacyColyseus && isRequestCountKey(key)) return this.shared.requestCounter.add(key, field, by);
     return this.shared.runNow("hincrby", key, (presence) => presence.atomic().incrementField(key, field, by));
   }
 
@@ -168,10 +182,12 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   incr(key: string): Promise<number> {
+    if (isLegacyRequestCountKey(key)) return this.shared.requestCounter.addToKey(key, 1);
     return this.shared.runNow("incr", key, (presence) => presence.atomic().increment(key, 1));
   }
 
   decr(key: string): Promise<number> {
+    if (isLegacyRequestCountKey(key)) return this.shared.requestCounter.addToKey(key, -1);
     return this.shared.runNow("decr", key, (presence) => presence.atomic().increment(key, -1));
   }
 
@@ -197,10 +213,12 @@ export class HeadcountPresence implements ColyseusPresence {
 
   brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null> {
     const seconds = args.at(-1);
-    return this.shared.run(["brpop", ...args], async (presence) => {
+    const popping = this.shared.run(["brpop", ...args], async (presence) => {
       if (typeof seconds !== "number") throw createError("ERR", "the last argument of brpop must be a timeout in seconds");
       return presence.brpop(args.slice(0, -1), seconds);
     });
+    // Colyseus awaits this where nothing could catch the error. After a timeout, it looks for a room again.
+    return isNewRoomListKey(args[0]) ? popping.catch(() => null) : popping;
   }
 
   setMaxListeners(number: number): void {
@@ -210,8 +228,12 @@ export class HeadcountPresence implements ColyseusPresence {
   /**
    * Ends all subscriptions. If this presence started its node, the node leaves gracefully, so that this process's
    * ephemeral entries are removed everywhere immediately.
+   *
+   * Colyseus 0.15 and 0.16 exit without awaiting this, so they need `server.onShutdown(() => presence.shutdown())`.
    */
   shutdown(): Promise<void> {
-    return this.shared.warnOnFailure(["shutdown"], this.shared.shutdown());
+    const stopping = this.shared.warnOnFailure(["shutdown"], this.shared.shutdown());
+    if (isLegacyColyseus) warnIfExitInterrupts(stopping);
+    return stopping;
   }
 }

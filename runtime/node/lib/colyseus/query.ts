@@ -1,20 +1,27 @@
 // Filtering and sorting of room listings. A room's own fields take precedence over its metadata.
-import type { IRoomCache, SortOptions } from "@colyseus/core" with { "resolution-mode": "import" };
+import type { Listing } from "./listing.js";
 
-export type Conditions = Partial<IRoomCache> & Record<string, unknown>;
+export type Conditions = Partial<Listing> & Record<string, unknown>;
 
-export function field(room: IRoomCache, name: string): unknown {
-  if (Object.hasOwn(room, name)) return room[name as keyof IRoomCache];
+export type SortOptions = Record<string, 1 | -1 | "asc" | "desc" | "ascending" | "descending">;
+
+/** The result of `findOne`. Colyseus 0.15 passes its sort options to `sort`, before it awaits the result. */
+export interface SortableQuery<Room> extends Promise<Room> {
+  sort(options: SortOptions): SortableQuery<Room>;
+}
+
+export function field(room: Listing, name: string): unknown {
+  if (Object.hasOwn(room, name)) return room[name as keyof Listing];
   const metadata = room.metadata as Record<string, unknown> | undefined;
   return metadata && Object.hasOwn(metadata, name) ? metadata[name] : undefined;
 }
 
-export function matcher(conditions: Conditions): (room: IRoomCache) => boolean {
+export function matcher(conditions: Conditions): (room: Listing) => boolean {
   const fields = Object.entries(conditions);
   return (room) => fields.every(([name, value]) => field(room, name) === value);
 }
 
-export function comparator(options: SortOptions): (a: IRoomCache, b: IRoomCache) => number {
+export function comparator(options: SortOptions): (a: Listing, b: Listing) => number {
   const fields = Object.entries(options).map(([name, direction]) => [name, [1, "asc", "ascending"].includes(direction) ? 1 : -1] as const);
   return (a, b) => {
     for (const [name, direction] of fields) {

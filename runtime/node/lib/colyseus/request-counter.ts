@@ -1,5 +1,7 @@
 // Cluster-wide counts of concurrent requests for the same room. The request that raises the count to 1 creates the
 // room, and the others wait for it.
+//
+// The methods never reject, because Colyseus awaits them where nothing could catch the error.
 import { createHash } from "node:crypto";
 
 import type { HeadcountError } from "../errors.js";
@@ -9,6 +11,8 @@ import { warn } from "./warnings.js";
 
 /** A field longer than this many characters is replaced by its hash. */
 const MAX_FIELD_LENGTH = 4096;
+
+type Counters = Pick<Presence, "incrby" | "hincrby" | "hincrbyex">;
 
 interface Count {
   /** The number of requests in this process. */
@@ -20,23 +24,31 @@ interface Count {
 export class RequestCounter {
   readonly #retry = new HomeRetry();
   readonly #counts = new Map<string, Count>();
-  readonly #presence: () => Promise<Pick<Presence, "hincrbyex">>;
+  readonly #presence: () => Promise<Counters>;
 
   /** `presence` resolves with the handle on which to increment. */
-  constructor(presence: () => Promise<Pick<Presence, "hincrbyex">>) {
+  constructor(presence: () => Promise<Counters>) {
     this.#presence = presence;
   }
 
+  /** Increments like `HINCRBYEX` or, without `seconds`, like `HINCRBY`. */
+  add(key: string, field: string, by: number, seconds?: number): Promise<number> {
+    // Clients choose the field, so it can have any length.
+    if (field.length > MAX_FIELD_LENGTH) field = createHash("sha256").update(field).digest("hex");
+    return this.#count(key, field, by, (presence) => (seconds === undefined ? presence.hincrby(key, field, by) : presence.hincrbyex(key, field, by, seconds)));
+  }
+
+  /** Increments like `INCRBY`. Colyseus 0.15 has one count for each room type. */
+  addToKey(key: string, by: number): Promise<number> {
+    return this.#count(key, undefined, by, (presence) => presence.incrby(key, by));
+  }
+
   /**
-   * Increments like `HINCRBYEX`, but never rejects, because Colyseus awaits it where nothing could catch the error.
-   *
    * When the outcome is unknown, an increment is retried and a decrement is not. The count can therefore only be too
    * high, in which case Colyseus waits half a second and then creates the room. If it were too low, two requests would
    * each create a room.
    */
-  async add(key: string, field: string, by: number, seconds: number): Promise<number> {
-    // Clients choose the field, so it can have any length.
-    if (field.length > MAX_FIELD_LENGTH) field = createHash("sha256").update(field).digest("hex");
+  async #count(key: string, field: string | undefined, by: number, increment: (presence: Counters) => Promise<number>): Promise<number> {
     const name = JSON.stringify([key, field]);
     const count = this.#counts.get(name) ?? { local: 0, localOnly: 0 };
     const local = (count.local += by);
@@ -49,13 +61,15 @@ export class RequestCounter {
     }
     const canRetry = (error: HeadcountError): boolean => isRetryable(error) || (by > 0 && isOutcomeUnknown(error));
     try {
-      return await this.#retry.run(async () => (await this.#presence()).hincrbyex(key, field, by, seconds), canRetry);
+      return await this.#retry.run(async () => increment(await this.#presence()), canRetry);
     } catch (error) {
+      // With Colyseus 0.15, clients choose the key too.
+      const shown = key.slice(0, 100);
       if (by > 0) {
         count.localOnly += by;
-        warn(`could not increment ${key} cluster-wide; counting room requests locally, so another process may create a duplicate room`, error);
+        warn(`could not increment ${shown} cluster-wide; counting room requests locally, so another process may create a duplicate room`, error);
       } else {
-        warn(`could not decrement ${key}; the next room request may be delayed briefly`, error);
+        warn(`could not decrement ${shown}; the next room request may be delayed briefly`, error);
       }
       return local;
     }

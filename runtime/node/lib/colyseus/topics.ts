@@ -1,13 +1,24 @@
 // This process's pub/sub callbacks, by topic. Messages are JSON.
 import type { EventEmitter } from "node:events";
+import timers from "node:timers/promises";
 
 import { invokeCallback } from "../dispatcher.js";
 import { fastPaths } from "../native.js";
 import type { Ending, Presence } from "../presence.js";
 import { TIMEOUT_REPLY, parseRequest } from "./ipc.js";
+import { isLegacyColyseus } from "./version.js";
 
 /** Retry interval for a request that had no subscriber. */
 const RETRY_INTERVAL_MS = 20; // ms
+
+/** How long a pending subscription holds messages back. One unresponsive node can keep it pending for seconds. */
+const HOLD_TIMEOUT_MS = 250; // ms
+
+/**
+ * A `LobbyRoom` handles an update asynchronously and a removal at once. Each message on this topic therefore gets its
+ * own turn of the event loop, or a removal would overtake an update that arrived with it.
+ */
+const LOBBY_TOPIC = "$lobby";
 
 export type Callback = (message: unknown) => void;
 
@@ -19,6 +30,8 @@ export class Topics {
   /** Active and pending subscriptions. */
   readonly #subscriptions = new Map<string, Promise<Ending>>();
   #queuedCalls = 0;
+  /** Resolves when no earlier subscription holds messages back. */
+  #released: Promise<void> | undefined;
 
   constructor(callbacks: EventEmitter, presence: () => Promise<Presence>) {
     this.#callbacks = callbacks;
@@ -30,9 +43,10 @@ export class Topics {
     return this.#queuedCalls > 0;
   }
 
-  async #enqueue<Result>(command: (presence: Presence) => Promise<Result>): Promise<Result> {
+  async #enqueue<Result>(command: (presence: Presence) => Promise<Result>, after?: Promise<void>): Promise<Result> {
     this.#queuedCalls++;
     try {
+      if (after) await after;
       return command(await this.#presence()); // eslint-disable-line @typescript-eslint/return-await -- the turn ends with the call
     } finally {
       this.#queuedCalls--;
@@ -60,7 +74,18 @@ export class Topics {
     subscription.catch(() => {
       if (this.#subscriptions.get(topic) === subscription) this.#subscriptions.delete(topic);
     });
+    if (isLegacyColyseus) this.#holdMessagesUntil(subscription);
     return subscription;
+  }
+
+  /**
+   * Colyseus 0.15, early releases of 0.16 and games written for them subscribe to a reply and publish the request
+   * without awaiting the subscription. The reply would be lost if the request overtook it.
+   */
+  #holdMessagesUntil(subscription: Promise<Ending>): void {
+    const confirmed = Promise.race([subscription, timers.setTimeout(HOLD_TIMEOUT_MS, undefined, { ref: false })]);
+    this.#queuedCalls++;
+    this.#released = Promise.allSettled([this.#released, confirmed]).then(() => void this.#queuedCalls--);
   }
 
   #deliver(topic: string, message: string): void {
@@ -71,7 +96,8 @@ export class Topics {
       // Not JSON, so another application sent it. `RedisPresence` ignores it too.
       return;
     }
-    this.deliverLocally(topic, data);
+    if (topic === LOBBY_TOPIC) setImmediate(() => this.deliverLocally(topic, data));
+    else this.deliverLocally(topic, data);
   }
 
   /** Whether this process has a callback for the topic. */
@@ -87,7 +113,7 @@ export class Topics {
   async publish(topic: string, data: unknown, since = Date.now()): Promise<void> {
     // Encode before awaiting, because the caller may mutate the data.
     const message = encode(data);
-    const subscribers = await this.#enqueue((presence) => presence.publish(topic, message));
+    const subscribers = await this.#enqueue((presence) => presence.publish(topic, message), this.#released);
     if (subscribers === 0) this.#retryOrFail(topic, data, since);
   }
 

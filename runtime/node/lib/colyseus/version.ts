@@ -1,0 +1,53 @@
+// The installed version of Colyseus. Versions differ in what they expect of a presence and a driver.
+//
+// It is read from the manifest, because importing Colyseus could load a different copy than the application's.
+import fs from "node:fs";
+import { createRequire } from "node:module";
+import path from "node:path";
+
+import { warn } from "./warnings.js";
+
+const SUPPORTED = { pattern: /^0\.1[5-8]\./, text: "0.15 to 0.18" };
+
+/** The version of `@colyseus/core`, unless it is not installed, as when the application bundles it. */
+const installed = readVersion();
+
+export const isColyseus15 = installed?.startsWith("0.15.") === true;
+
+/** Whether Colyseus is 0.15 or 0.16, whose listings save themselves and whose shutdown awaits nothing. */
+export const isLegacyColyseus = isColyseus15 || installed?.startsWith("0.16.") === true;
+
+let hasWarned = false;
+
+function readVersion(): string | undefined {
+  try {
+    // A linked package has no peers of its own, so the application's directory is searched too.
+    const main = createRequire(__filename).resolve("@colyseus/core", { paths: [__dirname, process.cwd()] });
+    // Colyseus 0.16 does not export its manifest.
+    for (let directory = path.dirname(main); directory !== path.dirname(directory); directory = path.dirname(directory)) {
+      const manifest = path.join(directory, "package.json");
+      const { version } = fs.existsSync(manifest) ? (JSON.parse(fs.readFileSync(manifest, "utf8")) as { version?: string }) : {};
+      if (version !== undefined) return version;
+    }
+  } catch {
+    // It is not installed.
+  }
+  return undefined;
+}
+
+function warnOnce(message: string): void {
+  if (!hasWarned) warn(message);
+  hasWarned = true;
+}
+
+export function warnIfUnsupported(): void {
+  if (installed === undefined || SUPPORTED.pattern.test(installed)) return;
+  warnOnce(`headcount supports @colyseus/core ${SUPPORTED.text}, but ${installed} is installed; matchmaking may fail, so install a supported version, or upgrade headcount`);
+}
+
+/** For calls that only Colyseus 0.16 and older make. */
+export function warnUnlessLegacy(): void {
+  if (isLegacyColyseus) return;
+  const found = installed === undefined ? "@colyseus/core is not installed" : `the installed @colyseus/core is ${installed}`;
+  warnOnce(`the server runs Colyseus 0.16 or older, but ${found}, so headcount cannot adapt to it; install the server's version of @colyseus/core next to headcount`);
+}
