@@ -32,6 +32,9 @@ const isNewRoomListKey = (key: unknown): boolean => isLegacyColyseus && !isColys
 /** The set in which Colyseus 0.15 and 0.16 list their processes for a proxy. Its members are ephemeral. */
 const ADDRESSES_KEY = "colyseus:nodes";
 
+/** In development mode, Colyseus 0.15 and 0.16 use an undefined host name as a field, which their Redis client sends as "". */
+const toField = (field: string | undefined): string => (isLegacyColyseus ? (field ?? "") : (field as string));
+
 /**
  * A Colyseus presence backed by an embedded node in each process.
  *
@@ -151,7 +154,7 @@ export class HeadcountPresence {
   hset(key: string, field: string, value: Value): Promise<boolean> {
     if (key === PROCESSES_KEY) this.shared.noteProcessId(field);
     if (isPerProcessKey(key)) return this.shared.run(["hset", key], async (presence) => presence.owned().hset(key, field, toData(value)));
-    return this.shared.runNow("hset", key, ({ handle }) => fastPaths.hset(handle, key, field, toData(value)));
+    return this.shared.runNow("hset", key, ({ handle }) => fastPaths.hset(handle, key, toField(field), toData(value)));
   }
 
   hincrby(key: string, field: string, by: number): Promise<number> {
@@ -164,8 +167,11 @@ export class HeadcountPresence {
     return this.shared.run(["hincrbyex", key], async (presence) => presence.atomic().hincrbyex(key, field, by, seconds));
   }
 
+  hget(key: string, field: string): Promise<string | null>;
+  /** Makes this class fit the `Presence` of Colyseus 0.15, which omits the `null` from the result. */
+  hget<Result extends string | null>(key: string, field: string): Promise<Result>;
   hget(key: string, field: string): Promise<string | null> {
-    return this.shared.runNow("hget", key, ({ handle }) => fastPaths.hget(handle, key, field));
+    return this.shared.runNow("hget", key, ({ handle }) => fastPaths.hget(handle, key, toField(field)));
   }
 
   hgetall(key: string): Promise<Record<string, string>> {
@@ -203,14 +209,23 @@ export class HeadcountPresence {
     return this.shared.run(["lpush", key], (presence) => presence.lpush(key, ...toDataList(values)));
   }
 
+  rpop(key: string): Promise<string | null>;
+  /** As with `hget`, for early releases of Colyseus 0.16. */
+  rpop<Result extends string | null>(key: string): Promise<Result>;
   rpop(key: string): Promise<string | null> {
     return this.shared.run(["rpop", key], (presence) => presence.rpop(key));
   }
 
+  lpop(key: string): Promise<string | null>;
+  /** As with `hget`, for early releases of Colyseus 0.16. */
+  lpop<Result extends string | null>(key: string): Promise<Result>;
   lpop(key: string): Promise<string | null> {
     return this.shared.run(["lpop", key], (presence) => presence.lpop(key));
   }
 
+  brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null>;
+  /** As with `hget`, for early releases of Colyseus 0.16. */
+  brpop<Result extends [string, string] | null>(...args: [...keys: string[], timeoutInSeconds: number]): Promise<Result>;
   brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null> {
     const seconds = args.at(-1);
     const popping = this.shared.run(["brpop", ...args], async (presence) => {

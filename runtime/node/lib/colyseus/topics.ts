@@ -85,7 +85,9 @@ export class Topics {
   #holdMessagesUntil(subscription: Promise<Ending>): void {
     const confirmed = Promise.race([subscription, timers.setTimeout(HOLD_TIMEOUT_MS, undefined, { ref: false })]);
     this.#queuedCalls++;
-    this.#released = Promise.allSettled([this.#released, confirmed]).then(() => void this.#queuedCalls--);
+    this.#released = Promise.allSettled([this.#released, confirmed]).then(() => {
+      this.#queuedCalls--;
+    });
   }
 
   #deliver(topic: string, message: string): void {

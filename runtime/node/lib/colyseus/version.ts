@@ -7,7 +7,8 @@ import path from "node:path";
 
 import { warn } from "./warnings.js";
 
-const SUPPORTED = { pattern: /^0\.1[5-8]\./, text: "0.15 to 0.18" };
+/** Earlier releases of 0.15 count rooms in a way that keeps a crashed process listed. */
+const SUPPORTED = { pattern: /^0\.(15\.(1[4-9]|[2-9]\d)|1[6-8]\.)/, text: "0.15.14 to 0.18" };
 
 /** The version of `@colyseus/core`, unless it is not installed, as when the application bundles it. */
 const installed = readVersion();
