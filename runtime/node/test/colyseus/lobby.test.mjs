@@ -63,3 +63,16 @@ test("a running process's removal of a room is left for that process to publish"
   await until(async () => (await driver.query({ name: "game", processId: "running" })).length === 0);
   assert.ok(isOffered());
 });
+
+test("a removal does not overtake the update that was published just before it", async (t) => {
+  await driver.insert(initializeRoomCache({ name: "game", roomId: "hidden", processId: matchMaker.processId }));
+  t.after(() => driver.remove("hidden"));
+  const offers = [];
+  t.after(await subscribeLobby((roomId, room) => roomId === "hidden" && offers.push(Boolean(room))));
+  // What a room publishes when a player joins and it then makes itself private.
+  for (const message of ["hidden,0", "hidden,1"]) void presence.publish("$lobby", message);
+  // Block the event loop, so that both messages arrive in one batch.
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50);
+  await until(() => offers.length === 2);
+  assert.deepEqual(offers, [true, false]);
+});

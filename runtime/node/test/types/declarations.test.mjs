@@ -21,7 +21,7 @@ for (const [version, types] of versions) {
     context.after(() => fs.rmSync(typeRoot, { recursive: true }));
     fs.symlinkSync(path.join(root, "node_modules", types), path.join(typeRoot, "node"), "junction");
     const options = { strict: true, noEmit: true, module: ts.ModuleKind.NodeNext, target: ts.ScriptTarget.ES2023, typeRoots: [typeRoot], types: ["node"] };
-    const program = ts.createProgram([path.join(root, "test/types/usage.mts")], options);
+    const program = ts.createProgram(["usage.mts", "colyseus.mts"].map((name) => path.join(root, "test/types", name)), options);
     const files = program.getSourceFiles();
     assert.ok(files.some(({ fileName }) => fileName.endsWith(`${types}/events.d.ts`)));
     // Errors in other packages' declarations are not this package's.
