@@ -1,6 +1,7 @@
 //! Rolling upgrade from a released version while the cluster is in use.
 
 use std::path::PathBuf;
+use std::process::Command;
 
 use rustix::process::Signal;
 
@@ -12,6 +13,17 @@ fn released_binary() -> PathBuf {
     std::env::var_os("HEADCOUNT_RELEASED")
         .expect("HEADCOUNT_RELEASED is the released binary")
         .into()
+}
+
+/// What the released binary prints for these arguments.
+fn released_output(args: &[&str]) -> String {
+    let output = Command::new(released_binary()).args(args).output().unwrap();
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// All earlier releases report the version 0.1.0.
+fn is_before_0_1_3() -> bool {
+    released_output(&["--version"]).contains("0.1.0")
 }
 
 /// Waits until a node is ready, and connects to its Redis port.
@@ -141,11 +153,7 @@ fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
         }
     }
     // From 0.1.2 on, a node serves the Redis protocol and knows all of these commands.
-    let help = std::process::Command::new(released_binary())
-        .args(["node", "--help"])
-        .output()
-        .unwrap();
-    let expected = if String::from_utf8_lossy(&help.stdout).contains("--resp-listen") {
+    let expected = if released_output(&["node", "--help"]).contains("--resp-listen") {
         0..1
     } else {
         1..20
@@ -168,7 +176,7 @@ fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
 #[cfg(feature = "resp")]
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn a_released_home_node_is_never_sent_a_fractional_increment() {
+fn a_home_node_before_0_1_3_is_never_sent_a_fractional_increment() {
     let plan = Plan::new("old").binary(released_binary());
     let mut old = plan.start();
     let mut new = Plan::new("new")
@@ -185,7 +193,8 @@ fn a_released_home_node_is_never_sent_a_fractional_increment() {
         let expected = if is_refused { r#""2""# } else { r#""2.5""# };
         old.eventually_shows(&format!("HGET z{key} m"), &[expected]);
     }
-    assert!((1..20).contains(&refused), "{refused}");
+    let expected = if is_before_0_1_3() { 1..20 } else { 0..1 };
+    assert!(expected.contains(&refused), "{refused}");
     assert!(new.ask("STATS").contains(&"links_lost:0".to_owned()));
 }
 
@@ -200,8 +209,10 @@ fn primary_mode_waits_for_a_released_node_which_replicates_all_of_its_data() {
     let mut new = new_plan.spawn();
     let mut client = connect_when_ready(&mut new);
     let script = "EVAL redis.call('SET','x',1);return(redis.call('INCR','n')) 0";
-    let refusal = client.call(script);
-    assert!(refusal.contains("while old runs a release"), "{refusal}");
+    if is_before_0_1_3() {
+        let refusal = client.call(script);
+        assert!(refusal.contains("while old runs a release"), "{refusal}");
+    }
     assert_eq!(client.call("INCR n"), ":1");
     assert_eq!(client.call("OWNED SADD free s1"), ":1");
     old.eventually_shows("SMEMBERS free", &["\"s1\""]);
@@ -231,7 +242,7 @@ fn primary_mode_waits_for_a_released_node_which_replicates_all_of_its_data() {
 
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn beside_a_released_node_a_crash_takes_the_detection_time() {
+fn a_crash_takes_the_detection_time_only_beside_a_node_before_0_1_3() {
     let bare = ["a", "b", "old"].map(Plan::new);
     let [a, b, old] = bare.clone().map(|plan| plan.seeds(&bare));
     let mut nodes = vec![a.spawn(), b.spawn(), old.binary(released_binary()).spawn()];
@@ -249,5 +260,36 @@ fn beside_a_released_node_a_crash_takes_the_detection_time() {
         let next = nodes[0].ask("HOMED INCR ticket");
         assert_eq!(next, [format!("(integer) {ticket}")]);
     }
-    assert!(nodes[0].log_lines(CRASH_DETECTED).is_empty());
+    let is_undetected = nodes[0].log_lines(CRASH_DETECTED).is_empty();
+    assert_eq!(is_undetected, is_before_0_1_3());
+}
+
+#[cfg(feature = "resp")]
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn beside_a_released_node_keys_expire_and_large_values_are_refused() {
+    let plan = Plan::new("old").binary(released_binary());
+    let mut old = plan.start();
+    let mut new = Plan::new("new")
+        .seeds([&plan])
+        .flags(&["--resp-listen", "127.0.0.1:0"])
+        .spawn();
+    let mut client = connect_when_ready(&mut new);
+    old.ask("SETEX from-old 1 v");
+    assert_eq!(client.call("SETEX from-new 1 v"), "+OK");
+    old.eventually_shows("GET from-new", &["\"v\""]);
+    for node in [&mut old, &mut new] {
+        node.eventually("STATS", "both keys are removed", |lines| {
+            lines.contains(&"keys:0".to_owned())
+        });
+    }
+    let large = format!("SET large {}", "x".repeat(5_000_000));
+    let refusal = client.call(&large);
+    assert!(refusal.contains("until all nodes run 0.1.4"), "{refusal}");
+    old.signal(Signal::TERM);
+    assert!(old.exit().success());
+    new.eventually("MEMBERS", "old has left", |lines| {
+        state_of(lines, "old").is_none()
+    });
+    assert_eq!(client.call(&large), "+OK");
 }
