@@ -1,15 +1,15 @@
 // The Colyseus Presence API, implemented on a headcount node.
 import { EventEmitter } from "node:events";
 
-import type { Presence as ColyseusPresence } from "@colyseus/core" with { "resolution-mode": "import" };
-
 import { createError } from "../errors.js";
 import { fastPaths } from "../native.js";
 import type { Node, NodeSource } from "../node.js";
 import type { Data } from "../presence.js";
+import { warnIfExitInterrupts } from "./early-exit.js";
 import { isReplyTopic } from "./ipc.js";
 import { PROCESSES_KEY, SharedState } from "./shared.js";
 import type { Callback } from "./topics.js";
+import { isColyseus15, isLegacyColyseus, warnIfUnsupported } from "./version.js";
 
 /** The values that the Redis client of `RedisPresence` accepts. */
 export type Value = Data | boolean | bigint | null | undefined;
@@ -23,6 +23,18 @@ const isPerProcessKey = (key: unknown): boolean => key === PROCESSES_KEY || (typ
 /** Whether Colyseus uses this key to count concurrent requests for the same room. */
 const isRequestCountKey = (key: string): boolean => /^ch:/.test(key);
 
+/** The same for Colyseus 0.15, whose counts are not fields of a hash. */
+const isLegacyRequestCountKey = (key: string): boolean => isColyseus15 && /^c:/.test(key);
+
+/** Whether this is the list on which early releases of Colyseus 0.16 wait for the room that another request creates. */
+const isNewRoomListKey = (key: unknown): boolean => isLegacyColyseus && !isColyseus15 && typeof key === "string" && key.startsWith("l:");
+
+/** The set in which Colyseus 0.15 and 0.16 list their processes for a proxy. Its members are ephemeral. */
+const ADDRESSES_KEY = "colyseus:nodes";
+
+/** In development mode, Colyseus 0.15 and 0.16 use an undefined host name as a field, which their Redis client sends as "". */
+const toField = (field: string | undefined): string => (isLegacyColyseus ? (field ?? "") : (field as string));
+
 /**
  * A Colyseus presence backed by an embedded node in each process.
  *
@@ -34,7 +46,7 @@ const isRequestCountKey = (key: string): boolean => /^ch:/.test(key);
  * Messages are JSON, as with `RedisPresence`, and counters are atomic. Colyseus and rooms ignore many of the returned
  * promises, so a failure emits a warning and never becomes an unhandled rejection.
  */
-export class HeadcountPresence implements ColyseusPresence {
+export class HeadcountPresence {
   /** Resolves with the node once it is ready, that is, has loaded the cluster's data. */
   readonly node: Promise<Node>;
   /** The callbacks by topic, as in Colyseus' own presences. */
@@ -46,6 +58,7 @@ export class HeadcountPresence implements ColyseusPresence {
 
   /** Starts a node with these options, or uses an existing node, which the caller must then shut down. */
   constructor(source: NodeSource = {}) {
+    warnIfUnsupported();
     this.subscriptions.setMaxListeners(0);
     this.shared = new SharedState(source, this.subscriptions);
     this.node = this.shared.node;
@@ -82,7 +95,9 @@ export class HeadcountPresence implements ColyseusPresence {
     return this.shared.run(["channels"], (presence) => presence.channels(pattern));
   }
 
+  /** Whether the key exists. With Colyseus 0.15, as in its own presences, whether the topic has a subscriber. */
   exists(key: string): Promise<boolean> {
+    if (isColyseus15) return this.shared.run(["exists", key], async (presence) => (await presence.channels(key)).length > 0);
     return this.shared.run(["exists", key], async (presence) => (await presence.exists(key)) === 1);
   }
 
@@ -111,6 +126,7 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   sadd(key: string, value: Value | Value[]): Promise<number> {
+    if (isLegacyColyseus && key === ADDRESSES_KEY) return this.shared.run(["sadd", key], async (presence) => presence.owned().sadd(key, ...toDataList([value])));
     if (!Array.isArray(value)) return this.shared.runNow("sadd", key, ({ handle }) => fastPaths.sadd(handle, key, toData(value)));
     return this.shared.run(["sadd", key], (presence) => presence.sadd(key, ...toDataList([value])));
   }
@@ -138,10 +154,11 @@ export class HeadcountPresence implements ColyseusPresence {
   hset(key: string, field: string, value: Value): Promise<boolean> {
     if (key === PROCESSES_KEY) this.shared.noteProcessId(field);
     if (isPerProcessKey(key)) return this.shared.run(["hset", key], async (presence) => presence.owned().hset(key, field, toData(value)));
-    return this.shared.runNow("hset", key, ({ handle }) => fastPaths.hset(handle, key, field, toData(value)));
+    return this.shared.runNow("hset", key, ({ handle }) => fastPaths.hset(handle, key, toField(field), toData(value)));
   }
 
   hincrby(key: string, field: string, by: number): Promise<number> {
+    if (isLegacyColyseus && isRequestCountKey(key)) return this.shared.requestCounter.add(key, field, by);
     return this.shared.runNow("hincrby", key, (presence) => presence.atomic().incrementField(key, field, by));
   }
 
@@ -150,8 +167,11 @@ export class HeadcountPresence implements ColyseusPresence {
     return this.shared.run(["hincrbyex", key], async (presence) => presence.atomic().hincrbyex(key, field, by, seconds));
   }
 
+  hget(key: string, field: string): Promise<string | null>;
+  /** Makes this class fit the `Presence` of Colyseus 0.15, which omits the `null` from the result. */
+  hget<Result extends string | null>(key: string, field: string): Promise<Result>;
   hget(key: string, field: string): Promise<string | null> {
-    return this.shared.runNow("hget", key, ({ handle }) => fastPaths.hget(handle, key, field));
+    return this.shared.runNow("hget", key, ({ handle }) => fastPaths.hget(handle, key, toField(field)));
   }
 
   hgetall(key: string): Promise<Record<string, string>> {
@@ -168,10 +188,12 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   incr(key: string): Promise<number> {
+    if (isLegacyRequestCountKey(key)) return this.shared.requestCounter.addToKey(key, 1);
     return this.shared.runNow("incr", key, (presence) => presence.atomic().increment(key, 1));
   }
 
   decr(key: string): Promise<number> {
+    if (isLegacyRequestCountKey(key)) return this.shared.requestCounter.addToKey(key, -1);
     return this.shared.runNow("decr", key, (presence) => presence.atomic().increment(key, -1));
   }
 
@@ -187,20 +209,31 @@ export class HeadcountPresence implements ColyseusPresence {
     return this.shared.run(["lpush", key], (presence) => presence.lpush(key, ...toDataList(values)));
   }
 
+  rpop(key: string): Promise<string | null>;
+  /** As with `hget`, for early releases of Colyseus 0.16. */
+  rpop<Result extends string | null>(key: string): Promise<Result>;
   rpop(key: string): Promise<string | null> {
     return this.shared.run(["rpop", key], (presence) => presence.rpop(key));
   }
 
+  lpop(key: string): Promise<string | null>;
+  /** As with `hget`, for early releases of Colyseus 0.16. */
+  lpop<Result extends string | null>(key: string): Promise<Result>;
   lpop(key: string): Promise<string | null> {
     return this.shared.run(["lpop", key], (presence) => presence.lpop(key));
   }
 
+  brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null>;
+  /** As with `hget`, for early releases of Colyseus 0.16. */
+  brpop<Result extends [string, string] | null>(...args: [...keys: string[], timeoutInSeconds: number]): Promise<Result>;
   brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null> {
     const seconds = args.at(-1);
-    return this.shared.run(["brpop", ...args], async (presence) => {
+    const popping = this.shared.run(["brpop", ...args], async (presence) => {
       if (typeof seconds !== "number") throw createError("ERR", "the last argument of brpop must be a timeout in seconds");
       return presence.brpop(args.slice(0, -1), seconds);
     });
+    // Colyseus awaits this where nothing could catch the error. After a timeout, it looks for a room again.
+    return isNewRoomListKey(args[0]) ? popping.catch(() => null) : popping;
   }
 
   setMaxListeners(number: number): void {
@@ -210,8 +243,12 @@ export class HeadcountPresence implements ColyseusPresence {
   /**
    * Ends all subscriptions. If this presence started its node, the node leaves gracefully, so that this process's
    * ephemeral entries are removed everywhere immediately.
+   *
+   * Colyseus 0.15 and 0.16 exit without awaiting this, so they need `server.onShutdown(() => presence.shutdown())`.
    */
   shutdown(): Promise<void> {
-    return this.shared.warnOnFailure(["shutdown"], this.shared.shutdown());
+    const stopping = this.shared.warnOnFailure(["shutdown"], this.shared.shutdown());
+    if (isLegacyColyseus) warnIfExitInterrupts(stopping);
+    return stopping;
   }
 }

@@ -170,8 +170,7 @@ impl ActorKind {
             .is_some_and(|snapshot| snapshot == ENDED_TOMBSTONE)
     }
 
-    /// Stores a snapshot under the claim's epoch, so that a late write by an earlier host cannot
-    /// overwrite it.
+    /// Stores an actor's current state.
     pub(super) fn write_snapshot(
         &self,
         claim: &PlacementClaim,
@@ -179,15 +178,6 @@ impl ActorKind {
     ) -> Result<(), Error> {
         self.store_snapshot(claim, snapshot, false)?;
         self.remove_note(claim, OUTDATED_FIELD)
-    }
-
-    /// Stores the snapshot of an earlier epoch under the claim's. If it was outdated, it still is.
-    pub(super) fn copy_snapshot(
-        &self,
-        claim: &PlacementClaim,
-        snapshot: &[u8],
-    ) -> Result<(), Error> {
-        self.store_snapshot(claim, snapshot, false)
     }
 
     /// Writes the snapshot before a move. That also works at the memory limit, whose remedy is a
@@ -201,7 +191,9 @@ impl ActorKind {
         self.remove_note(claim, OUTDATED_FIELD)
     }
 
-    fn store_snapshot(
+    /// Stores a snapshot under the claim's epoch, so that a late write by an earlier host cannot
+    /// overwrite it.
+    pub(super) fn store_snapshot(
         &self,
         claim: &PlacementClaim,
         snapshot: &[u8],

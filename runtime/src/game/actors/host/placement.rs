@@ -395,7 +395,7 @@ impl<A: Hosted> ActorHost<A> {
         let snapshot = self.kind.nearest_snapshot(old).unwrap_or_default();
         // If this fails because the node is full, the old snapshot remains.
         if !snapshot.is_empty() {
-            drop(self.kind.copy_snapshot(&new, &snapshot));
+            drop(self.kind.store_snapshot(&new, &snapshot, false));
         }
         if &*old.term != RELEASED_TERM {
             drop(self.kind.publish(id, &EventHeader::Resumed, &[]));
