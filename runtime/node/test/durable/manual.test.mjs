@@ -28,9 +28,9 @@ test("the manual's auction keeps its bids and its timer across a restart", async
   // The package `colyseus` exports everything in `@colyseus/core`.
   const write = (name, text) => fs.writeFileSync(path.join(project, name), text.replace(`"colyseus"`, `"@colyseus/core"`));
   const [, config] = /```ts\n(.*?)```/s.exec(manual);
-  const [auction] = /import { Room } from.*?(?=```)/s.exec(manual);
-  write("auction.mjs", `${auction}\nexport class MyRoom extends Auction { messages = { ...this.messages, skip: () => void (this.clock.currentTime -= 3_600_000) }; }`);
-  write("server.mjs", `${config.replace("./rooms/MyRoom.js", "./auction.mjs").replace("9020-9029", nodePort).replace(`"1s"`, `"100ms"`)}\nawait server.listen(${port}, "127.0.0.1");`);
+  const [auction] = /import { Room, matchMaker } from.*?(?=```)/s.exec(manual);
+  write("auction.mjs", `${auction}\nexport class MyRoom extends DurableAuction { messages = { ...this.messages, skip: () => void (this.clock.currentTime -= 3_600_000) }; }`);
+  write("server.mjs", `${config.replace("./rooms/MyRoom.js", "./auction.mjs").replace("durable(MyRoom, { matchMaker })", "MyRoom").replace("9020-9029", nodePort).replace(`"1s"`, `"100ms"`)}\nawait server.listen(${port}, "127.0.0.1");`);
   const start = async () => {
     child = spawn(process.execPath, ["server.mjs"], { cwd: project, stdio: ["ignore", "ignore", "inherit"] });
     await until(() => isListening(port));

@@ -1,6 +1,7 @@
 // Compiled against the package's declarations, and never run.
+import { Room, defineRoom, matchMaker } from "@colyseus/core";
 import { Node } from "headcount";
-import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
+import { HeadcountDriver, HeadcountPresence, clearRoomTimer, drainRooms, durable, moveRoom, setRoomTimer } from "headcount/colyseus";
 import { Emitter, createAdapter } from "headcount/socket.io";
 import { Server } from "socket.io";
 
@@ -36,3 +37,21 @@ await typed.of("/game").in("room").emit("scores", 7);
 await typed.volatile.emit("score", "7");
 // @ts-expect-error -- not an event for servers
 await typed.serverSideEmit("score", 7);
+
+class Game extends Room {
+  private deck = [1];
+
+  async play(): Promise<void> {
+    setRoomTimer(this, "deal", 1000, "ann");
+    clearRoomTimer(this, "deal", "ann");
+    // @ts-expect-error -- an object cannot be an argument
+    setRoomTimer(this, "deal", 1000, {});
+    (await moveRoom(this)).deal();
+  }
+
+  private deal(): void {
+    this.deck.pop();
+  }
+}
+defineRoom(durable(Game, { matchMaker, fields: ["deck"], ignore: ["flash"], capacity: 10, rebalance: false }));
+await drainRooms(matchMaker);
