@@ -44,6 +44,8 @@ test("each thing that a room would lose is named once for its type, before any m
     #secret = 0;
     deck = [1, 2, 3];
     rules = { limit: 5 };
+    world = new (class World { steps = 0; })();
+    hostile = new Proxy({}, { has: () => assert.fail("a trap") });
     messages = { start: (client) => this.startRound(client) };
 
     onCreate() {
@@ -55,9 +57,10 @@ test("each thing that a room would lose is named once for its type, before any m
     }
 
     async startRound(client) {
-      this.#secret += this.deck.pop();
+      this.#secret = this.#secret + this.deck.pop();
       this.current = this.players.get(client.sessionId);
       this.current.hand = [7];
+      this.world.steps++;
       client.nickname = "ann";
       this.onMessage("move", () => {});
       this.setSimulationInterval(() => {}, 50);
@@ -88,9 +91,9 @@ test("each thing that a room would lose is named once for its type, before any m
   await until(() => /later/.test(lossesOf(first)));
   await first.disconnect();
   const text = await finalLossesOf(await play());
-  const named = [/\bdeck, current, Player\.hand/, /fields: \["deck","current","hand"]/, /#secret/, /client\.nickname/, /"move"/, /"news"/, /loop that startRound/, /armTimers \(losses.test.mjs:\d+\)/, /later \(/, /timers set in onCreate/, /intervals set in onCreate/];
+  const named = [/\bdeck, current, Player\.hand/, /fields: \["deck","current","hand"]/, /world, which are not plain data/, /#secret/, /client\.nickname/, /"move"/, /"news"/, /loop that startRound/, /armTimers \(losses.test.mjs:\d+\)/, /later \(/, /timers set in onCreate/, /intervals set in onCreate/];
   for (const pattern of named) assert.equal(text.split(pattern).length, 2, `${pattern} in ${text}`);
-  assert.doesNotMatch(text, /rules|players|early|\btimer\b|messages/);
+  assert.doesNotMatch(text, /rules|hostile|players|early|\btimer\b|messages/);
 });
 
 test("a room that saves, rebuilds or ignores everything causes no warning", async () => {

@@ -130,7 +130,7 @@ async function runCase(seed) {
   const mutate = () => {
     for (let count = 5 + random.below(20); count > 0; count--) {
       layout.mutate(room.state);
-      room.broadcastPatch();
+      if (random.below(3) === 0) room.broadcastPatch();
     }
   };
   const clients = [await join(room), await join(room)];

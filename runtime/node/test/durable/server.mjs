@@ -82,7 +82,7 @@ async function start({ roundType, settings, publicAddress, gracefullyShutdown = 
     drain: () => void drainRooms(matchMaker).then(() => note("drained")),
     has: (roomId) => matchMaker.getLocalRoomById(roomId) !== undefined,
     reserve: (roomId, options) => matchMaker.joinById(roomId, options),
-    rooms: () => [...running].map((room) => [room.roomId, describe(room)]),
+    rooms: () => [...running].filter((room) => matchMaker.getLocalRoomById(room.roomId) === room).map((room) => [room.roomId, describe(room)]),
     listings: () => matchMaker.query({}),
     users: () => matchMaker.stats.local.ccu,
     pointsSince: (time) => pointTimes.filter((at) => at >= time).length,

@@ -1,7 +1,7 @@
 // The properties that the option `fields` names: those of the room, and unsynchronized ones of objects in its state.
 import type { Room } from "./internals/core.js";
 import { type Ref, type SchemaClass, type SchemaLibrary, type TrackedState, fieldsOf, instantiate, isRef } from "./internals/schema.js";
-import type { Json } from "./values.js";
+import { type Json, encodeValue } from "./values.js";
 
 /** A property of an object in the state or, without an owner, of the room. */
 export type SavedField = [name: string, value: unknown, owner?: Ref | undefined];
@@ -10,7 +10,7 @@ export type SavedField = [name: string, value: unknown, owner?: Ref | undefined]
 export type DetachedLink = { className: string; typeId?: number; values: Json };
 
 export function saveFields(room: Room, state: TrackedState | undefined, names: readonly string[]): SavedField[] {
-  const saved = names.filter((name) => Object.hasOwn(room, name)).map((name): SavedField => [name, room[name as keyof Room]]);
+  const saved = names.filter((name) => Object.hasOwn(room, name)).map((name): SavedField => [name, Reflect.get(room, name)]);
   for (const ref of names.length > 0 ? (state?.refs() ?? []) : []) {
     for (const name of names) if (isUnsynchronizedObject(ref, name)) saved.push([name, ref[name], ref]);
   }
@@ -29,6 +29,19 @@ export function restoreFields(room: Room, saved: SavedField[]): void {
 export function isUnsynchronizedObject(ref: Ref, name: string): boolean {
   if (!Object.hasOwn(ref, name) || typeof ref[name] !== "object" || Symbol.iterator in ref) return false;
   return !fieldsOf(ref.constructor).some((field) => field.name === name);
+}
+
+/** Whether a field with this value would come back as it is. */
+export function isPlainData(value: unknown): boolean {
+  const onLoss = (kind: string): never => {
+    throw new Error(kind);
+  };
+  try {
+    encodeValue(value, { link: (part) => (isRef(part) ? null : undefined), onLoss, reportsToJson: true });
+    return true;
+  } catch {
+    return false;
+  }
 }
 
 /** Copies an instance of one of the state's classes, an `ArraySchema` or a `MapSchema`. Returns nothing for other objects. */

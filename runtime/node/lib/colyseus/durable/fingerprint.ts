@@ -26,28 +26,38 @@ export function fingerprint(value: unknown, room: object, state: TrackedState | 
 
   function visit(part: unknown, depth: number): void {
     if (part === undefined || part === null || typeof part === "function" || remaining-- <= 0) return;
-    if (typeof part !== "object") return add((part as string | number | boolean | bigint | symbol).toString());
-    if (depth > MAX_DEPTH || seen.size === seen.add(part).size || isResource(part)) return;
-    if (part instanceof Date) return add(String(part.getTime()));
-    if (isRef(part) && state?.contains(part)) return add(`#${String(idOf(part))}`);
-    if ("sessionId" in part && "ref" in part) return visit(part.sessionId, depth);
-    if (part instanceof Map || part instanceof Set || Array.isArray(part) || ((ArrayBuffer.isView(part) || isRef(part)) && Symbol.iterator in part)) {
+    if (typeof part !== "object") add((part as string | number | boolean | bigint | symbol).toString());
+    else if (depth <= MAX_DEPTH && seen.size < seen.add(part).size && !isResource(part)) visitObject(part, depth + 1);
+  }
+
+  function visitObject(part: object, depth: number): void {
+    if (part instanceof Date) {
+      add(String(part.getTime()));
+    } else if (isRef(part) && state?.contains(part)) {
+      add(`#${String(idOf(part))}`);
+    } else if ("sessionId" in part && "ref" in part) {
+      visit(part.sessionId, depth);
+    } else if (part instanceof Map || part instanceof Set || Array.isArray(part) || ((ArrayBuffer.isView(part) || isRef(part)) && Symbol.iterator in part)) {
       for (const element of part as Iterable<unknown>) {
         if (remaining-- <= 0) return;
         add("");
-        visit(element, depth + 1);
+        visit(element, depth);
       }
-      return;
-    }
-    // Getters are skipped, except those of a schema, because they may have side effects.
-    if (isRef(part)) for (const { name } of fieldsOf(part.constructor)) visit(part[name], depth + 1);
-    for (const name of Object.keys(part)) {
-      add(name);
-      visit(Object.getOwnPropertyDescriptor(part, name)?.value, depth + 1);
+    } else {
+      // Getters are skipped, except those of a schema, because they may have side effects.
+      if (isRef(part)) for (const { name } of fieldsOf(part.constructor)) visit(part[name], depth);
+      for (const name of Object.keys(part)) {
+        add(name);
+        visit(Object.getOwnPropertyDescriptor(part, name)?.value, depth);
+      }
     }
   }
 
-  visit(value, 0);
+  try {
+    visit(value, 0);
+  } catch {
+    // A proxy or an iterator of the game has thrown. What came before it still counts.
+  }
   return hash;
 }
 

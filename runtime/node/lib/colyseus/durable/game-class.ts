@@ -1,6 +1,9 @@
 // What the source text of a game's room class says about it. Private `#fields` are visible in no other way.
 import { classChain } from "./internals/core.js";
 
+/** The public fields of Colyseus' `Room` that a new one may lack. */
+const OPTIONAL_FIELDS = ["state", "presence", "messages", "inputs"];
+
 export interface GameClass {
   /** Whether it calls `allowReconnection`. */
   allowsReconnection: boolean;
@@ -31,7 +34,8 @@ export function describeClass(roomClass: object): GameClass {
     handledMembers: new Set([...saving, ...membersIn(restoring)]),
     handledProperties: new Set(propertiesIn([...saving].map(sourceOf).join("\n") + restoring)),
     restoredProperties: new Set(propertiesIn(restoring)),
-    builtInFields: new Set([...Object.keys(new base()), ...membersIn(normalize(base)), "presence"]),
+    // A plugin's own fields are lost like those of the game.
+    builtInFields: new Set([...Object.keys(new base()), ...membersIn(normalize(base)).filter((name) => name.startsWith("_")), ...OPTIONAL_FIELDS].filter((name) => name !== "plugins")),
   };
 }
 
@@ -40,10 +44,10 @@ function methodSource(prototype: object, name: string): string {
   return normalize(value ?? get);
 }
 
-/** Undoes what TypeScript and esbuild make of private fields for older targets. */
+/** Removes comments, and undoes what TypeScript and esbuild make of private fields for older targets. */
 function normalize(code: unknown): string {
   if (typeof code !== "function") return "";
-  return Function.prototype.toString.call(code).replace(/__(?:classPrivateField[GS]et\(this, _[^_\s]+|private[GS]et\(this, )_(\w+)/g, "this.#$1");
+  return Function.prototype.toString.call(code).replace(/\/\*[\s\S]*?\*\/|(?<=\s)\/\/.*/g, "").replace(/__(?:classPrivateField[GS]et\(this, _[^_\s]+|private[GS]et\(this, )_(\w+)/g, "this.#$1");
 }
 
 const captures = (source: string, pattern: RegExp): string[] => [...source.matchAll(pattern)].map(([, capture]) => capture as string);

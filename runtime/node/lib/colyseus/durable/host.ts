@@ -96,8 +96,10 @@ export class Host implements DurableRooms, RoomOwner {
   async #hostDefinedRooms(): Promise<void> {
     const { matchMaker, driver, definitions } = this.#options;
     // Tests set Colyseus up again with a new driver.
-    if (matchMaker.driver !== driver) return this.#nativeHosts.forEach((host) => void host.stop());
-    if (isShuttingDown(matchMaker)) return this.shuttingDown();
+    if (isShuttingDown(matchMaker) || matchMaker.driver !== driver) {
+      this.shuttingDown();
+      return;
+    }
     const names = [...definitions().keys()].filter((name) => !this.#hosting.has(name));
     if (names.length === 0 || !isAccepting(matchMaker)) return;
     if (this.#nativeHost(names[0] as string).hasSubscriber(processTopic(matchMaker))) await Promise.all(names.map((name) => this.#host(name)));
@@ -223,8 +225,7 @@ export class Host implements DurableRooms, RoomOwner {
     this.#rooms.get(roomId)?.lose();
     const creating = this.#creating.get(roomId);
     if (creating?.snapshot === snapshot && !creating.room.claim) {
-      creating.room.start(claim);
-      if (creating.room.claim) this.#rooms.set(roomId, creating.room);
+      if (creating.room.start(claim)) this.#rooms.set(roomId, creating.room);
     } else if (isShuttingDown(this.#options.matchMaker)) {
       this.shuttingDown();
       claim.exit("aborted");
@@ -239,8 +240,7 @@ export class Host implements DurableRooms, RoomOwner {
     try {
       await restore(name, { claim, snapshot: parseSnapshot(snapshot) });
       const room = this.#rooms.get(roomId);
-      if (room?.claim !== claim) throw new Error("it stopped while it was being restored");
-      room.start(claim);
+      if (room?.claim !== claim || !room.start(claim)) throw new Error("it stopped while it was being restored");
       room.trySave();
       await driver.persist(room.listing);
       this.#moves.get(roomId)?.resolve(room);

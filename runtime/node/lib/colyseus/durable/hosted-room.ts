@@ -161,13 +161,17 @@ export class HostedRoom implements RoomListener, Supervised {
     if (this.#phase === "unloaded") throw new Error(`the room ${this.room.roomId} stopped while it was being created, because it threw or this process is leaving or was paused; try again`);
   }
 
-  /** Starts taking snapshots. A new room gets its claim here. */
-  start(claim: RoomClaim): void {
-    if (this.#hasStopped) return claim.exit(this.#snapshot ? "aborted" : "ended");
+  /** Starts taking snapshots. A new room gets its claim here. Returns false if the room has stopped in the meantime. */
+  start(claim: RoomClaim): boolean {
+    if (this.#hasStopped) {
+      claim.exit(this.#snapshot ? "aborted" : "ended");
+      return false;
+    }
     this.#accept(claim);
     this.#phase = "running";
     this.#snapshot = undefined;
     this.#stopSaving = outsideRooms(() => scheduleSaves(this.#settings.saveInterval, () => this.trySave()));
+    return true;
   }
 
   #accept(claim: RoomClaim): void {
@@ -178,15 +182,18 @@ export class HostedRoom implements RoomListener, Supervised {
   #handle(request: RoomRequest): void {
     switch (request) {
       case "rebalance":
-        return this.#mayRebalance() ? this.#claim?.acceptMove() : undefined;
+        if (this.#mayRebalance()) this.#claim?.acceptMove();
+        break;
       case "move":
         this.#supervisor.reportCrash(false);
-        return void this.move();
+        void this.move();
+        break;
       case "save":
         this.#saved = undefined;
-        return this.trySave();
+        this.trySave();
+        break;
       case "abort":
-        return this.lose();
+        this.lose();
     }
   }
 
@@ -329,10 +336,10 @@ export class HostedRoom implements RoomListener, Supervised {
   }
 
   #unloadWithSnapshot(): void {
-    if (this.#phase !== "running" && this.#phase !== "moving") return this.unload("aborted");
-    let exit: [RoomExit, string];
+    if (this.#hasStopped) return;
+    let exit: [RoomExit, string?];
     try {
-      exit = ["moved", this.takeSnapshot(true)];
+      exit = this.#phase === "starting" ? ["aborted"] : ["moved", this.takeSnapshot(true)];
     } catch (error) {
       exit = ["unsaved", messageOf(error)];
     }

@@ -6,7 +6,7 @@ import path from "node:path";
 import { fileURLToPath } from "node:url";
 
 import { warn } from "../warnings.js";
-import { isUnsynchronizedObject } from "./fields.js";
+import { isPlainData, isUnsynchronizedObject } from "./fields.js";
 import { NOTHING, fingerprint } from "./fingerprint.js";
 import type { GameClass } from "./game-class.js";
 import type { Callback, Room } from "./internals/core.js";
@@ -33,7 +33,8 @@ const PACKAGE_DIRECTORY = path.resolve(__dirname, "../..") + path.sep;
 const CLIENT_PROPERTIES = new Set(["id", "sessionId", "reconnectionToken", "state", "ref", "auth", "userData", "view", "raw", "leave"]);
 
 const REMEDIES = {
-  field: (names: string[]) => `the fields ${names.join(", ")}: add \`fields: ${JSON.stringify(names.map((name) => name.split(".").at(-1)))}\` to the options of durable, or return them from onCacheRoom`,
+  field: (names: string[]) => `the fields ${names.join(", ")}: add \`fields: ${JSON.stringify([...new Set(names.map((name) => name.split(".").at(-1)))])}\` to the options of durable, or return them from onCacheRoom`,
+  object: (names: string[]) => `the fields ${names.join(", ")}, which are not plain data: rebuild them in onRestoreRoom`,
   privateField: (names: string[]) => `the private fields ${names.join(", ")}, if they change: return them from onCacheRoom`,
   clientProperty: (names: string[]) => `the properties ${names.join(", ")}: keep them in client.userData`,
   undecodable: (names: string[]) => `the objects in ${names.join(", ")}, because clients of @colyseus/schema 4 cannot decode a set or a collection of objects: use a map or an array`,
@@ -99,7 +100,7 @@ export class LossDetector {
     this.#phase = "restoring";
     this.createdWith = this.#fingerprints();
     // Such as a random secret, which never changes within one run.
-    for (const [name, value] of Object.entries(before ?? {})) if (name in this.createdWith && this.createdWith[name] !== value) this.#note("field", name);
+    for (const [name, value] of Object.entries(before ?? {})) if (name in this.createdWith && this.createdWith[name] !== value) this.#noteField(name, Reflect.get(this.#room, name));
     for (const name of this.#options.gameClass.privateFields) if (!this.#isHandled(name)) this.#note("privateField", name);
     for (const name of this.#adapter.trackedState()?.undecodableFields ?? []) if (!this.#options.ignore.includes(name)) this.#note("undecodable", name);
     for (const [{ kind, isGlobal, isPending }, site] of this.#initialTimers.splice(0)) {
@@ -151,12 +152,12 @@ export class LossDetector {
     if (this.#phase !== "running") return;
     const { gameClass, fields, ignore } = this.#options;
     this.#examinedCalls = 0;
-    for (const [name, value] of Object.entries(this.#fingerprints())) if (value !== (this.#expected[name] ?? NOTHING)) this.#note("field", name);
+    for (const [name, value] of Object.entries(this.#fingerprints())) if (value !== (this.#expected[name] ?? NOTHING)) this.#noteField(name, Reflect.get(this.#room, name));
     const state = this.#adapter.trackedState();
     for (const ref of state?.refs() ?? []) {
       for (const name of Symbol.iterator in ref ? [] : Object.keys(ref)) {
         const isUnsaved = isUnsynchronizedObject(ref, name) && !fields.includes(name) && !ignore.includes(name) && !gameClass.handledProperties.has(name);
-        if (isUnsaved && fingerprint(ref[name], this.#room, state) !== NOTHING) this.#note("field", `${ref.constructor.name}.${name}`);
+        if (isUnsaved && fingerprint(ref[name], this.#room, state) !== NOTHING) this.#noteField(`${ref.constructor.name}.${name}`, ref[name]);
       }
     }
     for (const client of this.#room.clients) {
@@ -177,6 +178,11 @@ export class LossDetector {
   #isHandled(name: string): boolean {
     const { gameClass, fields, ignore } = this.#options;
     return fields.includes(name) || ignore.includes(name) || gameClass.handledMembers.has(name);
+  }
+
+  #noteField(name: string, value: unknown): void {
+    const isReported = ["field", "object"].some((kind) => reported.get(this.#room.roomName)?.has(`${kind} ${name}`));
+    if (!isReported) this.#note(isPlainData(value) ? "field" : "object", name);
   }
 
   /** `onRestoreRoom` repeats the call if it calls the same method. */
@@ -202,12 +208,12 @@ export class LossDetector {
 
 /** Returns nothing if a library has made the call, such as Colyseus for a seat's timeout. */
 function findCallSite(api: Callback): CallSite | undefined {
-  const trace: { stack?: string } = {};
+  const trace: { stack?: unknown } = {};
   const limit = Error.stackTraceLimit;
   Error.stackTraceLimit = STACK_FRAMES;
   Error.captureStackTrace(trace, api);
   Error.stackTraceLimit = limit;
-  for (const frame of trace.stack?.split("\n") ?? []) {
+  for (const frame of String(trace.stack).split("\n")) {
     const [, caller, location, line = ""] = /^\s*at (?:async |new )?(?:(\S+).*? \()?(.+?):(\d+):\d+\)?$/.exec(frame) ?? [];
     if (location === undefined || location.startsWith("node:")) continue;
     const file = location.startsWith("file:") ? fileURLToPath(location) : location;

@@ -29,9 +29,10 @@ export function setRoomTimer<Target extends object>(room: Target, method: Method
   const timers = timersByRoom.get(room) ?? new Map<string, Delayed>();
   timersByRoom.set(room, timers);
   const fire = (): unknown => {
-    if (suspended.has(room)) return setRoomTimer(room, method, 0, ...args);
     timers.delete(key);
-    return (room[method as keyof Target] as Callback)(...args);
+    if (!suspended.has(room)) return (room[method as keyof Target] as Callback)(...args);
+    setRoomTimer(room, method, 0, ...args);
+    return undefined;
   };
   timers.get(key)?.clear();
   timers.set(key, (room as unknown as Room).clock.setTimeout(fire, delay));

@@ -3,7 +3,7 @@ import type { Listing } from "../../listing.js";
 import { warn } from "../../warnings.js";
 import type { GameClass } from "../game-class.js";
 import { CLIENT, CLOSE, type Client, FRAME, type MatchMaker, type Reconnection, type Room, type Serializer, ignore, isLobby, isShuttingDown, wrap } from "./core.js";
-import { type Ref, TrackedState, type View, layoutOf } from "./schema.js";
+import { type Ref, TrackedState, type View, layoutOf, needsDenseIndexes } from "./schema.js";
 
 /** How many messages are kept for a client whose reconnection is still in progress. */
 const MAX_EARLY_MESSAGES = 1_000;
@@ -182,7 +182,9 @@ export class RoomAdapter {
         if (!serializer[name]) continue;
         wrap(serializer, name, (apply, ...args) => {
           report();
-          return apply(...args);
+          const hasSent = apply(...args);
+          if (hasSent) this.#closeIndexGaps(false);
+          return hasSent;
         });
       }
     }
@@ -239,11 +241,17 @@ export class RoomAdapter {
     const room = this.#room;
     const isReconnection = this.#reconnected.has(client);
     if (isReconnection) this.#previousTokens.delete(client.sessionId);
-    const state = this.trackedState();
     // Otherwise the client would apply the pending changes on top of a full state that already has them.
-    if (isReconnection || state?.hasIndexCounters) room.broadcastPatch();
-    if (!state?.hasIndexCounters || !this.#listener.mayRun()) return;
-    const patchFor = state.closeIndexGaps();
+    if (isReconnection || this.trackedState()?.hasIndexCounters) room.broadcastPatch();
+    if (this.#listener.mayRun()) this.#closeIndexGaps(true);
+  }
+
+  /** The state must have no unsent changes. */
+  #closeIndexGaps(hasNewClient: boolean): void {
+    const room = this.#room;
+    const state = needsDenseIndexes() ? this.trackedState() : undefined;
+    if (!state?.hasIndexCounters) return;
+    const patchFor = state.closeIndexGaps(hasNewClient);
     // Without clients, this only discards the changes.
     room._serializer.applyPatches([], room.state);
     for (const other of room.clients) {
@@ -358,7 +366,10 @@ export class RoomAdapter {
     const isReconnection = token !== undefined && current !== undefined && current === this.#tokenOf(client.sessionId);
     if (isReconnection) {
       // The SDK cannot replace the schema of a state that it already has. The seat stays held.
-      if (skipHandshake && this.#outdatedLayouts.has(client.sessionId)) return client.leave(CLOSE.FAILED_TO_RECONNECT, OUTDATED_SCHEMA);
+      if (skipHandshake && this.#outdatedLayouts.has(client.sessionId)) {
+        client.leave(CLOSE.FAILED_TO_RECONNECT, OUTDATED_SCHEMA);
+        return;
+      }
       this.#outdatedLayouts.delete(client.sessionId);
       this.#previousTokens.set(client.sessionId, token);
       this.#reconnected.add(client);

@@ -182,9 +182,13 @@ function indexCounter(collection: Ref): [counter: Ref, name: string] {
 /** A set or a `CollectionSchema`. */
 interface IndexedCollection extends Iterable<unknown> {
   size: number;
+  entries(): Iterable<[index: number, element: unknown]>;
   add(element: unknown): unknown;
   clear(): void;
 }
+
+/** The value of the clients' counter for each collection, as of the last patch. */
+const countedIndexes = new WeakMap<object, number>();
 
 const hasIndexCounter = ({ kind }: Field): boolean => needsDenseIndexes() && (kind === "set" || kind === "collection");
 
@@ -305,7 +309,7 @@ export class TrackedState {
 
   /** Whether any of the state's classes has a collection that needs dense indexes. */
   get hasIndexCounters(): boolean {
-    return [...this.classes.keys()].some((schemaClass) => fieldsOf(schemaClass).some(hasIndexCounter));
+    return needsDenseIndexes() && [...this.classes.keys()].some((schemaClass) => fieldsOf(schemaClass).some(hasIndexCounter));
   }
 
   /** The fields that clients cannot decode in any room: version 4 sends a new element of a set before the set's change. */
@@ -314,15 +318,20 @@ export class TrackedState {
   }
 
   /**
-   * Removes the gaps from the indexes of all collections that need dense ones. Returns a function that builds the patch
+   * Renumbers the collections that need dense indexes, if they have a gap that a client would miscount: any for a new
+   * client, and otherwise one that an element has left before it was ever sent. Returns a function that builds the patch
    * for a client that already has the state. That replaces the state's own changes, so it must have none at first.
    */
-  closeIndexGaps(): (view: View | undefined) => Uint8Array | undefined {
+  closeIndexGaps(hasNewClient: boolean): (view: View | undefined) => Uint8Array | undefined {
     const refills: [collection: Ref, changes: [Ref, number[]][]][] = [];
     for (const owner of this.refs()) {
       for (const field of fieldsOf(owner.constructor).filter((each) => hasIndexCounter(each) && !each.child)) {
         const collection = owner[field.name] as (Ref & IndexedCollection) | undefined;
-        if (!collection || collection.size === nextIndex.get(collection)) continue;
+        if (!collection) continue;
+        const counted = hasNewClient ? 0 : (countedIndexes.get(collection) ?? 0);
+        const hasGap = [...collection.entries()].filter(([index]) => index >= counted).length < nextIndex.get(collection) - counted;
+        countedIndexes.set(collection, hasGap ? collection.size : nextIndex.get(collection));
+        if (!hasGap) continue;
         const elements = [...collection];
         collection.clear();
         nextIndex.set(collection, 0);
