@@ -49,7 +49,8 @@ async function serve({ seeds, isDurable }) {
     }
   }
   const presence = new HeadcountPresence({ listen: "127.0.0.1:0", seeds });
-  const rooms = { game: defineRoom(isDurable ? durable(Game, { matchMaker }) : Game) };
+  // One process must keep all rooms.
+  const rooms = { game: defineRoom(isDurable ? durable(Game, { matchMaker, rebalance: false }) : Game) };
   const server = defineServer({ greet: false, rooms, presence, driver: new HeadcountDriver(presence) });
   await forwardWebSockets(server);
   await server.listen(0, "127.0.0.1");

@@ -26,5 +26,5 @@ export function peerVersion(name: Peer): string {
 
 /** The error for a package that lacks an internal which headcount uses. */
 export function unsupportedBuild(name: Peer, member: string): HeadcountError {
-  return createError("BADOPTION", `headcount does not support this build of ${name} ${peerVersion(name)}, because its ${member} is missing or has changed; upgrade headcount, or install an earlier version of ${name}`);
+  return createError("BADOPTION", `headcount does not support this build of ${name} ${peerVersion(name)}, because its ${member} is missing or has changed; upgrade headcount, or install another version of ${name}`);
 }

@@ -76,9 +76,11 @@ function checkCore(roomClass: new () => Room, since18: Check): void {
   const core = loadPeer(peer) as Core;
   const source = String(roomClass);
   const room = new roomClass();
+  // The first releases of 0.18 have no unreliable patches.
+  const unreliable: Check = "broadcastUnreliablePatch" in room ? "own" : "none";
   const roomTable: Record<keyof RoomMembers, Check> = {
     roomId: "own", roomName: "own", locked: "own", state: "used", maxClients: "own", autoDispose: "own", patchRate: "own",
-    unreliablePatchRate: since18, maxMessagesPerSecond: "own", seatReservationTimeout: "own", clock: "own", clients: "own",
+    unreliablePatchRate: unreliable, maxMessagesPerSecond: "own", seatReservationTimeout: "own", clock: "own", clients: "own",
     // The matchmaker assigns it.
     presence: "none",
     onBeforeShutdown: "own", onMessage: "own", onMessageBytes: "own", onMessageEvents: "own",
@@ -102,7 +104,7 @@ function checkCore(roomClass: new () => Room, since18: Check): void {
   };
   checkMembers(peer, "Client", {}, clientTable, source);
   checkMembers(peer, "Deferred", new core.Deferred(), { then: "own", catch: "own", reject: "own" } satisfies Record<keyof Reconnection, Check>);
-  checkMembers(peer, "SchemaSerializer", new core.SchemaSerializer(), { encoder: "used", applyPatches: "own", applyUnreliablePatches: since18 } satisfies Record<keyof Serializer, Check>, String(core.SchemaSerializer));
+  checkMembers(peer, "SchemaSerializer", new core.SchemaSerializer(), { encoder: "used", applyPatches: "own", applyUnreliablePatches: unreliable } satisfies Record<keyof Serializer, Check>, String(core.SchemaSerializer));
   checkMembers(peer, "LobbyRoom", new core.LobbyRoom(), { clientOptions: "own", unsubscribeLobby: "used", filterItemsForClient: "own" } satisfies Record<keyof Lobby, Check>, String(core.LobbyRoom));
   if (since18 === "own") checkSource(peer, "input/RoomInput", Object.values({ options: "this.options.ctor", freeze: "freeze(" } satisfies Record<keyof InputController, string>));
   checkConstants(peer, "ClientState", core.ClientState, CLIENT);
