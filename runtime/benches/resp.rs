@@ -3,7 +3,7 @@
 //! On few cores `redis-benchmark` is the bottleneck, so the result that counts is the servers' CPU
 //! time per command. Rounds alternate between the servers, and the median is shown. An argument
 //! selects commands by name, with `leaderboard` only the sorted set of a million members, and with
-//! `primary` only primary mode.
+//! `primary` only primary mode. `scripts OTHER` compares scripts with another `headcount` binary.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -49,6 +49,12 @@ const WORKLOADS: [(&str, usize); 11] = [
 const RATE_LIMITER: &str = "redis.call('SET', KEYS[1], 0, 'EX', ARGV[1], 'NX') \
     return {redis.call('INCR', KEYS[1]), redis.call('PTTL', KEYS[1])}";
 
+/// A job's way through a queue: seven writes to a hash, a list and a sorted set.
+const JOB: &str = "redis.call('HSET', KEYS[1], 'data', ARGV[1], 'attempts', 0) \
+    redis.call('LPUSH', 'wait', KEYS[1]) local job = redis.call('RPOP', 'wait') \
+    redis.call('ZADD', 'active', 1, job) redis.call('HINCRBY', job, 'attempts', 1) \
+    redis.call('ZREM', 'active', job) return redis.call('DEL', job)";
+
 /// Processes that act as one server. Commands go to the first port, subscribers to the last.
 struct Server {
     processes: Vec<Competitor>,
@@ -79,12 +85,16 @@ impl Server {
 
     /// Starts nodes with the given `--resp-mode`. The first is the oldest, and so the primary.
     fn nodes(count: usize, mode: &str) -> Self {
+        Self::nodes_of(env!("CARGO_BIN_EXE_headcount"), count, mode)
+    }
+
+    fn nodes_of(binary: &str, count: usize, mode: &str) -> Self {
         let listens: Vec<String> = (0..count)
             .map(|_| format!("127.0.0.1:{}", free_port()))
             .collect();
         let ports: Vec<u16> = (0..count).map(|_| free_port()).collect();
         let start = |(n, (listen, port)): (usize, (&String, &u16))| {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_headcount"));
+            let mut command = Command::new(binary);
             command.args([
                 "node",
                 "--log",
@@ -329,9 +339,34 @@ fn compare_primary_mode() -> Result<(), Unavailable> {
     Ok(())
 }
 
+/// Scripts on one node of this build and of another.
+fn compare_scripts(other: &str) -> Result<(), Unavailable> {
+    println!(
+        "\n{:<20}{:>8}{:>8}{:>8}",
+        "CPU us per script", "other", "this", "ratio"
+    );
+    let servers = [
+        Server::nodes_of(other, 1, "primary"),
+        Server::nodes(1, "primary"),
+    ];
+    for (name, script) in [("a rate limiter", RATE_LIMITER), ("a job in a queue", JOB)] {
+        let [digest, _] = (servers.each_ref()).map(|it| load_script(it.ports[0], script));
+        let command = format!("EVALSHA {digest} 1 {}:__rand_int__ 60", script.len());
+        let mut samples = [Vec::new(), Vec::new()];
+        for round in 0..4 * ROUNDS {
+            samples[round % 2].push(servers[round % 2].measure(&command, 0, 16, 10_000)?[0]);
+        }
+        let [other, this] = samples.map(median);
+        println!("{name:<20}{other:>8.2}{this:>8.2}{:>8.2}", this / other);
+    }
+    Ok(())
+}
+
 fn compare() -> Result<(), Unavailable> {
-    let filter = std::env::args().skip(1).find(|arg| !arg.starts_with('-'));
+    let mut args = std::env::args().skip(1).filter(|arg| !arg.starts_with('-'));
+    let filter = args.next();
     match filter.as_deref() {
+        Some("scripts") => return compare_scripts(&args.next().expect("the other binary's path")),
         Some("leaderboard") => return compare_leaderboard(),
         Some("primary") => return compare_primary_mode(),
         None => compare_leaderboard().and_then(|()| compare_primary_mode())?,
