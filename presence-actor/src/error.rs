@@ -181,10 +181,11 @@ pub enum Error {
     )]
     #[doc(alias = "AtomicOwned")]
     HomedOwned,
-    /// An increment was refused because the value is ephemeral, and the increment would outlive it.
+    /// An increment or append was refused because the value is ephemeral, and the result would
+    /// outlive it.
     #[error(
-        "ERR the value is an ephemeral entry, and an increment would outlive its owner; let the \
-         owner write the new value, or count in a shared key"
+        "ERR the value is an ephemeral entry, and the result would outlive its owner; let the \
+         owner write the new value, or use a shared key"
     )]
     EphemeralValue,
     /// The backend, for example Redis, failed or cannot execute the command. The message says so if
@@ -259,10 +260,11 @@ pub enum TryAgain {
         voters: usize,
     },
     /// The key has expired according to this node's data file, which may be stale until the node
-    /// has synchronized with its peers.
+    /// has synchronized with the other persistent nodes.
     #[error(
         "the key has expired according to this node's data file, which may be out of date; wait \
-         until the node is ready"
+         until the node is ready and the other nodes with a data_dir have started, or FORGET those \
+         that are permanently lost"
     )]
     NotReady,
     /// `home_requires` is `majority`, and too many nodes were restarted while another is absent.

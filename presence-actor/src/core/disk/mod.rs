@@ -115,14 +115,21 @@ impl State {
             is_incomplete.then(|| self.disk.absent_since.unwrap_or(self.uptime.uptime()));
         let is_joining =
             (self.journal.is_some() || self.has_persistence()) && !self.readiness.is_ready();
+        let is_recent = self.uptime.uptime().since(Uptime::default()) < self.limits.grace;
+        let present = self.peers.values().filter(|peer| {
+            let node = &peer.member.node;
+            self.is_registered_as_persistent(node) && !self.disk.awaited_nodes.contains(node)
+        });
+        let is_minority = is_recent
+            && !self.disk.has_merged_all_files
+            && self.disk.awaited_nodes.len() > present.count();
         self.replica.freshness = match self.journal {
             Some(_) if is_joining => Freshness::Restored,
+            Some(_) if is_minority => Freshness::Minority,
             _ if is_joining || is_incomplete => Freshness::Incomplete,
             _ => Freshness::Current,
         };
-        let has_unknown_peers = self.journal.is_some()
-            && self.has_unknown_nodes()
-            && self.uptime.uptime().since(Uptime::default()) < self.limits.grace;
+        let has_unknown_peers = self.journal.is_some() && self.has_unknown_nodes() && is_recent;
         let awaits = is_joining
             || has_unknown_peers
             || is_incomplete

@@ -137,7 +137,13 @@ impl Replica {
         {
             // The cluster may have extended the key's deadline, and purging would then delete a
             // live key.
-            if self.freshness == Freshness::Restored {
+            let may_be_renewed = match self.freshness {
+                Freshness::Restored => true,
+                Freshness::Minority => (key_state.deadline(&self.origins))
+                    .is_some_and(|deadline| deadline.set_by != self.me && deadline.at <= now),
+                Freshness::Incomplete | Freshness::Current => false,
+            };
+            if may_be_renewed {
                 return Err(Error::TryAgain(TryAgain::NotReady));
             }
             if key_state.is_orphan() {

@@ -69,6 +69,9 @@ use crate::wire::WireVector;
 pub(super) enum Freshness {
     /// The replica was restored from a file of unknown age, and the node is not ready yet.
     Restored,
+    /// The node has recently become ready without most persistent nodes, and has never had their
+    /// data.
+    Minority,
     /// The node is joining, or lacks a persistent node's data.
     Incomplete,
     Current,

@@ -237,3 +237,49 @@ fn a_node_with_a_broken_disk_does_not_take_over_a_leavers_data() {
     cluster.nodes[0].handle_member_gone(&leaver, headcount_cluster::GoneReason::Left, now);
     assert_eq!(absent_nodes(&cluster, 0), ["n1"]);
 }
+
+#[test]
+fn a_node_that_starts_alone_refuses_to_replace_a_key_that_absent_nodes_may_have_renewed() {
+    for waits_out_grace in [false, true] {
+        let mut cluster = PersistentCluster::new(3);
+        let now = cluster.now;
+        cluster.sadd(0, "k", "m");
+        cluster.nodes[0].replica.expire(b"k", 10, now).unwrap();
+        cluster.flush();
+        cluster.persist_all();
+        cluster.crash(0);
+        cluster.nodes[1].replica.expire(b"k", 9999, now).unwrap();
+        cluster.flush();
+        cluster.persist(1);
+        cluster.crash(1);
+        cluster.crash(2);
+        cluster.advance(20_000);
+        cluster.start(0);
+        let add = |cluster: &mut PersistentCluster, key: &[u8]| {
+            let now = cluster.now;
+            let replica = &mut cluster.nodes[0].replica;
+            replica.sadd(Owner::SHARED, key, &[b"new"], now)
+        };
+        let refusal = Err(Error::TryAgain(TryAgain::NotReady));
+        assert_eq!(add(&mut cluster, b"k"), refusal);
+
+        // Its own deadlines are not in doubt.
+        add(&mut cluster, b"own").unwrap();
+        let now = cluster.now;
+        cluster.nodes[0].replica.expire(b"own", 1, now).unwrap();
+        cluster.advance(2000);
+        assert_eq!(add(&mut cluster, b"own"), Ok(1));
+
+        if waits_out_grace {
+            let grace = cluster.nodes[0].limits().grace;
+            cluster.run_for(grace + Duration::from_secs(1));
+            assert_eq!(add(&mut cluster, b"k"), Ok(1));
+        } else {
+            cluster.start(1);
+            cluster.run_rounds(2);
+            assert_eq!(add(&mut cluster, b"k"), Ok(1));
+            cluster.settle();
+            assert_eq!(cluster.smembers(1, "k"), ["m", "new"]);
+        }
+    }
+}
