@@ -120,6 +120,18 @@ fn large_values_and_commands_work_through_every_node_with_the_default_limits() {
 }
 
 #[test]
+fn a_reply_that_is_too_large_does_not_take_earlier_replies_along() {
+    let [_a, b] = two_nodes(|config| config.limits.max_message_bytes = 100_000);
+    let mut client = connect(&b);
+    client.call("RPUSH jobs first");
+    call(&mut client, &["SET", "large", &"x".repeat(60_000)]);
+    client.send("LPOP jobs\r\nMGET large large\r\nEXISTS large\r\n");
+    assert_eq!(client.read_reply(), "\"first\"");
+    assert!(client.read_reply().contains("max_message_bytes"));
+    assert_eq!(client.read_reply(), ":1");
+}
+
+#[test]
 fn a_pop_with_a_count_takes_no_more_than_its_reply_can_deliver() {
     let [_a, b] = two_nodes(|config| config.limits.max_message_bytes = 100_000);
     let mut client = connect(&b);
@@ -142,6 +154,13 @@ mod scripts {
 
     fn eval(client: &mut Client, script: &str) -> String {
         call(client, &["EVAL", script, "0"])
+    }
+
+    #[test]
+    fn a_message_is_not_the_first_write_that_lets_a_script_exceed_the_memory_limit() {
+        let (_node, mut client) = full_node(RespMode::Primary);
+        let script = "redis.call('PUBLISH', 'news', 'x') return redis.call('SET', 'new', 1)";
+        assert!(eval(&mut client, script).starts_with("-OOM"));
     }
 
     #[test]
@@ -204,6 +223,7 @@ mod scripts {
             ("local t = {} t[1] = t return t", "nested tables"),
             ("local t = {} t[1] = t cjson.encode(t)", "excessive nesting"),
             ("return ('x'):rep(2^21)", "max_message_bytes"),
+            ("unpack({}, 1, 9000)", "in batches"),
         ] {
             let reply = eval(&mut client, &format!("{writes} {ending}"));
             assert!(

@@ -108,6 +108,7 @@ impl Replica {
     ) -> Result<AtomicReply> {
         self.check_key_and_memory(key)?;
         let mut value = self.value(key, now)?.unwrap_or_default().into_owned();
+        self.check_value_is_shared(key, None, now)?;
         if offset.is_some() && bytes.is_empty() {
             return Ok(AtomicReply::Number(value.len() as i64));
         }

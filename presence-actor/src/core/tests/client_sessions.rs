@@ -414,6 +414,14 @@ fn an_increment_of_an_ephemeral_value_is_refused_or_ends_with_its_owner() {
     }
     let refusal = world.nodes[1].replica.incrby(Owner::SHARED, b"n", 1, now);
     assert_eq!(refusal, Err(Error::EphemeralValue));
+    let (offset, bytes) = (None, b"0"[..].into());
+    let (key, edit) = (
+        b"n"[..].into(),
+        crate::atomic::Edit::Splice { offset, bytes },
+    );
+    let append = crate::atomic::AtomicCommand::Edit { key, edit };
+    let refusal = world.nodes[1].execute_as_primary(&append, now);
+    assert_eq!(refusal, Err(Error::EphemeralValue));
     assert_eq!(world.incrby(0, "n", 1), 6);
     world.nodes[0].end_session(session, now);
     world.flush();

@@ -89,6 +89,22 @@ impl Session {
         })
     }
 
+    /// Fails if the reply of a single forwarded command is too large. The replies before it in the
+    /// batch are small, and must still be delivered.
+    #[cold]
+    pub(super) fn check_reply_is_deliverable(&self) -> RespResult {
+        if self.rollback.outermost.is_some() {
+            // A script may read more than it returns.
+            return Ok(());
+        }
+        Err(format!(
+            "ERR the command was executed, but its reply exceeds the {} bytes that the primary can \
+             send to this node (max_message_bytes); request less at a time",
+            self.max_reply_bytes
+        )
+        .into())
+    }
+
     /// Checks the limit on writes, and returns whether the running script or transaction has failed.
     #[inline]
     pub(super) fn must_roll_back(&mut self, state: &State) -> bool {

@@ -236,7 +236,7 @@ impl Session {
             requests: MAX_BATCH,
             args: 1 << 20,
             bytes,
-            description: "in one command",
+            description: "can be read as one command, and its limits may be lower; split it",
         };
         if self.is_authenticated() {
             after_auth
@@ -875,8 +875,11 @@ impl Session {
         command: &CommandSpec,
         args: Args<'_>,
         (mark, started_at): (usize, Instant),
-        result: RespResult,
+        mut result: RespResult,
     ) {
+        if self.out.output.len() > self.max_reply_bytes {
+            result = result.and_then(|()| self.check_reply_is_deliverable());
+        }
         // A blocked command is counted by its last attempt.
         if self.blocked.is_none() {
             let elapsed = self.meter.stop(command, started_at);

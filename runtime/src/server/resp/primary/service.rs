@@ -16,12 +16,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::encode_errors;
 use super::forward::{REQUEST_NAME, Reply, Request, batch_bytes};
 use crate::game::lease::RETRY_BACKOFF;
 use crate::rpc::{IncomingRequest, ReceiverEvent};
 use crate::server::resp::ServerState;
-use crate::server::resp::error::ErrorReply;
 use crate::server::resp::parser::RequestParser;
 use crate::server::resp::replies::Protocol;
 use crate::server::resp::session::Session;
@@ -154,18 +152,7 @@ impl Executor {
             blocked: session.blocked.take(),
             database: session.database,
         });
-        let replies = std::mem::take(&mut session.out.output).into_bytes();
-        let limit = session.max_reply_bytes;
-        if replies.len() <= limit {
-            reply.extend_from_slice(&replies);
-        } else {
-            let error = ErrorReply::from(format!(
-                "ERR the command was executed, but the replies to its pipeline exceed the {limit} \
-                 bytes that the primary can send to this node (max_message_bytes); request less at \
-                 a time"
-            ));
-            reply.extend_from_slice(&encode_errors(std::iter::repeat_n(&error, executed)));
-        }
+        reply.extend_from_slice(&std::mem::take(&mut session.out.output).into_bytes());
         reply
     }
 

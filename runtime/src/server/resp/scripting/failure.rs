@@ -11,6 +11,9 @@ pub(super) const CHUNK_NAME: &str = "@user_script";
 /// Lua's message for a failed allocation.
 const OUT_OF_MEMORY: &str = "not enough memory";
 
+/// The end of Lua's message if `unpack` gets too long a list.
+const TOO_MANY_RESULTS: &str = "too many results to unpack";
+
 /// The number of stack frames that are searched for the script's line.
 const MAX_FRAMES: usize = 16;
 
@@ -50,6 +53,10 @@ impl Failure {
                 let type_name = other.type_name();
                 match text(other) {
                     Some(message) if message == OUT_OF_MEMORY => Self::OutOfMemory,
+                    Some(message) if message.ends_with(TOO_MANY_RESULTS) => Self::Limit(format!(
+                        "{TOO_MANY_RESULTS}: a function takes fewer than {MAX_RESULTS} values; \
+                         pass them in batches"
+                    )),
                     Some(message) => Self::Message(without_sandbox_line(&message).to_owned()),
                     None => Self::Message(type_name.to_owned()),
                 }

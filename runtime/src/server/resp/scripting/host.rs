@@ -88,7 +88,10 @@ impl<'a> Host<'a> {
         let mark = self.session.out.mark();
         self.session.run(command, args, self.state, self.now);
         // As in Redis, a script that has executed a write command finishes at the memory limit.
-        if is_write && !self.session.out.output.tail[mark..].starts_with(b"-OOM ") {
+        if is_write
+            && command.uses_database()
+            && !self.session.out.output.tail[mark..].starts_with(b"-OOM ")
+        {
             self.state.replica.ignore_memory_limit(true);
         }
         // The deferred part has not started. Left in place, it would send a reply of its own.

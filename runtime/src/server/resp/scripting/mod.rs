@@ -33,7 +33,7 @@ use self::interpreter::{Interpreter, Script};
 use self::shebang::Declared;
 use self::store::{Digest, StoredBy};
 use super::context::Args;
-use super::error::{ErrorReply, RespResult};
+use super::error::{Cause, ErrorReply, RespResult};
 use super::replies::Protocol;
 use super::rollback::Scope;
 use super::session::Session;
@@ -339,6 +339,9 @@ impl<'a> Invocation<'a> {
             message.truncate(message.floor_char_boundary(MAX_ERROR_BYTES));
             if let Some(line) = interpreter.take_error_line() {
                 let digest = String::from_utf8_lossy(self.digest.as_bytes());
+                if reply.1 == Cause::Limit && !message.ends_with('.') {
+                    message.push('.');
+                }
                 *message = format!("{message} script: {digest}, on {CHUNK_NAME}:{line}.");
             }
             reply
