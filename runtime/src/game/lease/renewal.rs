@@ -34,6 +34,9 @@ use super::{NodeServices, expect_ready};
 /// them.
 const TERMS_KEY: &str = "headcount:leases:1";
 
+/// Followed by a term, the key of its lease.
+pub(crate) const LEASE_PREFIX: &str = "headcount:lease:1:";
+
 const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -355,7 +358,7 @@ impl NodeServices {
 }
 
 fn lease_key(term: &str) -> String {
-    format!("headcount:lease:1:{term}")
+    [LEASE_PREFIX, term].concat()
 }
 
 /// The origin of the node that holds a term.

@@ -304,6 +304,8 @@ export class HostedRoom implements RoomListener, Supervised {
 
   shuttingDown(): void {
     this.#owner.shuttingDown();
+    // The host's request would come only after this process has handled its other work.
+    void this.move();
   }
 
   /** Hands the room over with everything that its clients have sent. */

@@ -38,7 +38,7 @@ use super::host_status::{HostStatus, Hosts};
 use super::kind::ActorKind;
 use super::task::ActorTask;
 use super::{ActorError, Hosted};
-use crate::game::lease::renewal::LeaseTerm;
+use crate::game::lease::renewal::{LEASE_PREFIX, LeaseTerm};
 use crate::game::lease::watchdog::ActorThread;
 use crate::rpc::{ServeError, Serving};
 
@@ -120,6 +120,7 @@ type PendingIds = BTreeMap<Arc<str>, Instant>;
 /// The event sources that wake a host.
 struct Inputs {
     claims: Watch,
+    leases: Watch,
     creations: mpsc::Receiver<CreateRequest>,
     exits: mpsc::UnboundedReceiver<Arc<str>>,
 }
@@ -167,6 +168,8 @@ pub(super) async fn start_host<A: Hosted>(
     let claims = services
         .presence
         .watch_prefix_with_queue(kind.key("actor", "").as_bytes(), MAX_QUEUED_CHANGES)?;
+    let leases =
+        (services.presence).watch_prefix_with_queue(LEASE_PREFIX.as_bytes(), MAX_QUEUED_CHANGES)?;
     let serving = services
         .dispatcher
         .serve(
@@ -218,7 +221,7 @@ pub(super) async fn start_host<A: Hosted>(
         tokio::select! {
             biased;
             () = host.hand_over_on_stop(serving) => {}
-            () = host.run(Inputs { claims, creations, exits }) => {}
+            () = host.run(Inputs { claims, leases, creations, exits }) => {}
         }
         host.cells.unreadable.lock().clear();
         host.kind.counters().unreadable.store(0, Ordering::Relaxed);
@@ -250,6 +253,7 @@ impl<A: Hosted> ActorHost<A> {
         &self,
         Inputs {
             mut claims,
+            mut leases,
             mut creations,
             mut exits,
         }: Inputs,
@@ -289,6 +293,12 @@ impl<A: Hosted> ActorHost<A> {
                 1.. = creations.recv_many(&mut requests, MAX_CONCURRENT_CLAIMS) => {}
                 Some(id) = exits.recv() => drop(pending.insert(id, Instant::now())),
                 Some(event) = claims.next() => self.mark_pending(Some(event), &mut claims, &mut pending),
+                // Players are waiting, so do not leave the end of a term to the next tick.
+                Some(event) = leases.next() => {
+                    if matches!(event, WatchEvent::Change(change) if change.new.is_none()) {
+                        ticks.reset_immediately();
+                    }
+                }
                 () = tokio::task::yield_now(), if !pending.is_empty() => {}
             }
             self.hosts.take();
