@@ -26,7 +26,14 @@ pub(super) const ENDED_TOMBSTONE: &[u8] = b"ended";
 /// Releases before 0.1.4 ignore it.
 const OUTDATED_FIELD: &str = "outdated";
 
-const MAX_OUTDATED_REASON_BYTES: usize = 500;
+/// A field beside a durable room's snapshots that holds how many processes it has ended, a space,
+/// and the last exception.
+const CRASHES_FIELD: &str = "crashes";
+
+/// How many processes a durable room may end before it fails.
+const MAX_CRASHES: u32 = 2;
+
+const MAX_REASON_BYTES: usize = 500;
 
 pub(super) struct ActorKind {
     pub(super) services: Arc<NodeServices>,
@@ -110,6 +117,21 @@ impl ActorKind {
         )
     }
 
+    /// Reads all claims from the local replica, each with its actor's id.
+    pub(super) fn claims(&self) -> impl Iterator<Item = (String, PlacementClaim)> + use<> {
+        let prefix = self.key("actor", "");
+        let entries = self.services.entries_with_prefix(&prefix);
+        entries.into_iter().flatten().filter_map(move |entry| {
+            let id = String::from_utf8_lossy(&entry.key[prefix.len()..]).into_owned();
+            Some((id, PlacementClaim::parse(&entry.new?)?))
+        })
+    }
+
+    /// Returns the text and the term of each claim.
+    pub(super) fn claim_terms(&self) -> impl Iterator<Item = (Bytes, Box<str>)> + use<> {
+        (self.claims()).map(|(_, claim)| (claim.to_string().into(), claim.term))
+    }
+
     /// Atomically replaces a claim if its home node has `old`.
     pub(super) async fn swap_claim(
         &self,
@@ -134,6 +156,15 @@ impl ActorKind {
             .map(|(_, snapshot)| snapshot)
     }
 
+    /// The [latest](Self::latest_snapshot) snapshot, or else the one that has replaced it. A new
+    /// host's snapshot can reach a replica before its claim does.
+    pub(super) fn nearest_snapshot(&self, claim: &PlacementClaim) -> Option<Bytes> {
+        self.snapshots(claim)
+            .filter(|(epoch, snapshot)| *epoch <= claim.epoch || snapshot != ENDED_TOMBSTONE)
+            .min_by_key(|(epoch, _)| (*epoch > claim.epoch, epoch.abs_diff(claim.epoch)))
+            .map(|(_, snapshot)| snapshot)
+    }
+
     pub(super) fn has_ended(&self, claim: &PlacementClaim) -> bool {
         self.latest_snapshot(claim)
             .is_some_and(|snapshot| snapshot == ENDED_TOMBSTONE)
@@ -146,7 +177,7 @@ impl ActorKind {
         snapshot: &[u8],
     ) -> Result<(), Error> {
         self.store_snapshot(claim, snapshot, false)?;
-        self.mark_current(claim)
+        self.remove_note(claim, OUTDATED_FIELD)
     }
 
     /// Writes the snapshot before a move. That also works at the memory limit, whose remedy is a
@@ -157,7 +188,7 @@ impl ActorKind {
         snapshot: &[u8],
     ) -> Result<(), Error> {
         self.store_snapshot(claim, snapshot, true)?;
-        self.mark_current(claim)
+        self.remove_note(claim, OUTDATED_FIELD)
     }
 
     /// Stores a snapshot under the claim's epoch, so that a late write by an earlier host cannot
@@ -194,31 +225,61 @@ impl ActorKind {
         Ok(())
     }
 
-    fn mark_current(&self, claim: &PlacementClaim) -> Result<(), Error> {
-        let key = self.key("saved", &claim.creation_id);
-        expect_ready(self.services.presence.hdel(key, OUTDATED_FIELD)).map(drop)
-    }
-
     /// Records that an actor's state has changed since its snapshot, and why it cannot be saved.
     pub(super) fn mark_outdated(&self, claim: &PlacementClaim, reason: &str) -> Result<(), Error> {
+        self.write_note(claim, OUTDATED_FIELD, reason)
+    }
+
+    /// Records that an exception of a durable room has ended a process.
+    pub(super) fn record_crash(&self, claim: &PlacementClaim, error: &str) -> Result<(), Error> {
+        let count = self.crashes(claim).map_or(0, |(count, _)| count) + 1;
+        self.write_note(claim, CRASHES_FIELD, &format!("{count} {error}"))
+    }
+
+    pub(super) fn forget_crashes(&self, claim: &PlacementClaim) -> Result<(), Error> {
+        self.remove_note(claim, CRASHES_FIELD)
+    }
+
+    /// Why an actor must fail instead of being restored, if it must.
+    pub(super) fn restore_obstacle(&self, claim: &PlacementClaim) -> Option<String> {
+        if let Some(reason) = self.note(claim, OUTDATED_FIELD) {
+            return Some(format!(
+                "its latest state could not be saved, and its snapshot is older: {reason}"
+            ));
+        }
+        let (count, error) = self.crashes(claim)?;
+        (count >= MAX_CRASHES)
+            .then(|| format!("its uncaught exceptions have ended {count} processes: {error}"))
+    }
+
+    fn crashes(&self, claim: &PlacementClaim) -> Option<(u32, String)> {
+        let note = self.note(claim, CRASHES_FIELD)?;
+        let (count, error) = note.split_once(' ')?;
+        Some((count.parse().ok()?, error.to_owned()))
+    }
+
+    /// Reads a *note*: a field beside an actor's snapshots that is not an epoch.
+    fn note(&self, claim: &PlacementClaim, field: &str) -> Option<String> {
         let key = self.key("saved", &claim.creation_id);
-        let reason = &reason[..reason.floor_char_boundary(MAX_OUTDATED_REASON_BYTES)];
+        let text = expect_ready(self.services.presence.hget(key, field)).ok()??;
+        Some(String::from_utf8_lossy(&text).into_owned())
+    }
+
+    fn write_note(&self, claim: &PlacementClaim, field: &str, text: &str) -> Result<(), Error> {
+        let key = self.key("saved", &claim.creation_id);
         self.services.presence.shared().write(|state, now| {
-            let limit = state.limits().max_value_bytes;
-            let pair = [OUTDATED_FIELD, &reason[..reason.floor_char_boundary(limit)]];
-            let pair = pair.map(str::as_bytes);
-            // Full memory may be the reason.
+            let limit = state.limits().max_value_bytes.min(MAX_REASON_BYTES);
+            let pair = [field, &text[..text.floor_char_boundary(limit)]].map(str::as_bytes);
+            // Full memory may be the reason for the note.
             let replica = &mut state.replica;
             replica.beyond_memory_limit(|it| it.hset(Owner::SHARED, key.as_bytes(), &pair, now))?;
             Ok(())
         })
     }
 
-    /// Why an actor's snapshot is older than its last state, if it is.
-    pub(super) fn outdated_reason(&self, claim: &PlacementClaim) -> Option<String> {
+    fn remove_note(&self, claim: &PlacementClaim, field: &str) -> Result<(), Error> {
         let key = self.key("saved", &claim.creation_id);
-        let reason = expect_ready(self.services.presence.hget(key, OUTDATED_FIELD)).ok()??;
-        Some(String::from_utf8_lossy(&reason).into_owned())
+        expect_ready(self.services.presence.hdel(key, field)).map(drop)
     }
 
     fn snapshots(&self, claim: &PlacementClaim) -> impl Iterator<Item = (u64, Bytes)> + use<> {
@@ -320,7 +381,7 @@ impl ActorKind {
     }
 
     pub(super) fn stored_seating(&self, claim: &PlacementClaim) -> Option<Seating> {
-        Some(Seating::parse(&self.latest_snapshot(claim)?).ok()?.0)
+        Some(Seating::parse(&self.nearest_snapshot(claim)?).ok()?.0)
     }
 
     /// The matches on the list `"pool"`, `"open"` or `"backfill"`, with their free seats.
