@@ -120,7 +120,6 @@
 //! # Layout
 //! Each module may depend only on the modules listed before it.
 //! - `name_lists`: arguments that take one or more names
-//! - `rpc/`: [`Requests`], request/reply calls between nodes, and from external processes to a node
 //! - `redis_backend/`: the same API on a Redis server instead of a cluster, and the import from
 //!   Redis
 //! - [`config`]: settings from a file, the environment and flags
@@ -158,7 +157,6 @@ pub mod node;
 mod persistence;
 #[cfg(feature = "redis")]
 mod redis_backend;
-mod rpc;
 mod server;
 mod start;
 
@@ -213,6 +211,10 @@ pub use headcount_presence::{
 pub use headcount_presence::{
     History, HistoryEvent, HistoryMessage, HistorySubscription, MessageId,
 };
+#[doc(inline)]
+pub use headcount_rpc::client::ClientError;
+#[doc(inline)]
+pub use headcount_rpc::{Asked, Replies, RequestError, Requests, ServeError, Serving};
 pub use name_lists::Names;
 pub use node::{
     ClusterPresence, LeaveReport, MemberEvent, Members, Node, NodeBuilder, NodeError, NodeStats,
@@ -226,8 +228,6 @@ pub use redis_backend::{
     RedisClients, RedisMember, RedisMemberEvent, RedisMembers, RedisNode, RedisNodeBuilder,
     RedisPresence, RedisStats,
 };
-pub use rpc::client::ClientError;
-pub use rpc::{Asked, Replies, RequestError, Requests, ServeError, Serving};
 #[doc(hidden)] // for the CLI
 pub use server::admin::console;
 #[doc(inline)]

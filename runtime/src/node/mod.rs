@@ -40,7 +40,7 @@ use crate::game::lock::Lock;
 use crate::game::players::Players;
 use crate::game::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use crate::persistence::DiskHandle;
-use crate::rpc::{Asked, Dispatcher, Requests};
+use headcount_rpc::{Asked, Dispatcher, Requests};
 
 /// The time limit of a graceful leave: half for flushing unacknowledged writes, half for notifying
 /// the peers.

@@ -25,8 +25,8 @@ use super::transport::RedisTransport;
 use crate::config::Config;
 use crate::game::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use crate::node::{NodeBuilder, NodeError};
-use crate::rpc::{Dispatcher, Requests};
 use crate::{MemberState, NodeId};
+use headcount_rpc::{Dispatcher, Requests};
 
 impl NodeBuilder {
     /// Uses Redis instead of a cluster. Accepts a URL such as `redis://127.0.0.1:6379/0`, or a

@@ -31,9 +31,9 @@ use super::members::RedisMembers;
 use super::reply;
 
 use crate::MemberState;
-use crate::rpc::envelope::{self, REPLY_TOPIC, topic_of};
-use crate::rpc::transport::{InFlight, Recipients, SendReport, TooLong, Transport};
-use crate::rpc::{Dispatcher, RequestError};
+use headcount_rpc::envelope::{self, REPLY_TOPIC, topic_of};
+use headcount_rpc::transport::{InFlight, Recipients, SendReport, TooLong, Transport};
+use headcount_rpc::{Dispatcher, RequestError};
 
 /// The broadcast topic. Its message format is version 1; a new format needs a new topic.
 const BROADCAST_TOPIC: &[u8] = b"\0headcount:all:1";

@@ -32,7 +32,7 @@ use self::main_loop::Runner;
 use crate::game::lease::{NodeServices, Threads};
 use crate::node::{MembershipCache, Node, NodeBuilder, NodeError, StopReason};
 use crate::persistence::{DiskStorage, DiskWriter};
-use crate::rpc::{ClusterTransport, Dispatcher};
+use headcount_rpc::{ClusterTransport, Dispatcher};
 
 impl NodeBuilder {
     /// Starts the node on its own thread. Returns once the node is listening and has contacted its

@@ -12,6 +12,7 @@
 mod errors;
 mod no_reply;
 mod nodes;
+mod receivers;
 mod replies;
 mod topics;
 #[path = "../wait/mod.rs"]

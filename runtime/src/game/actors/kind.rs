@@ -15,8 +15,8 @@ use super::seat_assignment::Seating;
 use super::wire::{CallStatus, EventHeader, with_header};
 use crate::game::lease::counters::KindCounters;
 use crate::game::lease::{NodeServices, expect_ready};
-use crate::rpc::transport::Recipients;
-use crate::rpc::{Requests, Responder};
+use headcount_rpc::transport::Recipients;
+use headcount_rpc::{Requests, Responder};
 
 /// The tombstone snapshot of an actor that has ended. It prevents the next host from restoring the
 /// actor.

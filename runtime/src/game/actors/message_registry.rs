@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use super::cell::ActorTurn;
 use super::wire::CallStatus;
 use super::{ActorError, Hosted, json};
-use crate::rpc::Responder;
+use headcount_rpc::Responder;
 
 /// Decodes a message, hands it to the actor, and sends the reply.
 pub(super) type ServeFn<A> = fn(ActorTurn<'_, A>, &[u8], Responder);

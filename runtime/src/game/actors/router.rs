@@ -19,7 +19,7 @@ use super::kind::ActorKind;
 use super::placement_record::PlacementClaim;
 use super::wire::{ActorCall, CallStatus};
 use crate::game::lease::RETRY_BACKOFF;
-use crate::rpc::{RequestError, Requests, envelope};
+use headcount_rpc::{RequestError, Requests, envelope};
 
 /// The default call timeout. It is longer than a failover with the default settings.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 use super::ActorError;
 use super::router::ActorRouter;
 use super::wire::{ActorCall, EventHeader, SeatCall, sequence_number};
-use crate::rpc::envelope;
+use headcount_rpc::envelope;
 
 /// The idle time after which a reader checks whether the actor still exists.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::ActorError;
-use crate::rpc::{Responder, envelope};
+use headcount_rpc::{Responder, envelope};
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) enum ActorCall<'a> {

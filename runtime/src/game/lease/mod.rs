@@ -34,7 +34,7 @@ use self::renewal::{LeaseState, LeaseTiming};
 #[cfg(feature = "resp")]
 pub(crate) use self::threads::Spawner;
 pub(crate) use self::threads::Threads;
-use crate::rpc::Dispatcher;
+use headcount_rpc::Dispatcher;
 
 /// How long a leaving node waits for its actors to move, beyond the time that their handlers get.
 /// `RELEASE_TIMEOUT` then bounds the lease release.

@@ -16,7 +16,7 @@ use futures::StreamExt as _;
 use futures::channel::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use parking_lot::Mutex;
 
-use crate::rpc::{
+use headcount_rpc::{
     IncomingRequest, ReceiverEvent, Replies, RequestError, RequestReceiver, envelope,
 };
 

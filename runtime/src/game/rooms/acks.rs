@@ -12,8 +12,8 @@ use headcount_cluster::NodeId;
 
 use super::ack_collector::AckRound;
 use super::namespace::Namespace;
-use crate::rpc::transport::Recipients;
-use crate::rpc::{Responder, envelope};
+use headcount_rpc::transport::Recipients;
+use headcount_rpc::{Responder, envelope};
 
 /// Forwards the local sockets' replies to one packet. Dropping the last handle sends the final
 /// response.

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::rpc::{Replies, RequestError, envelope};
+use headcount_rpc::{Replies, RequestError, envelope};
 
 /// A filter that selects sockets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

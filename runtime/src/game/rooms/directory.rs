@@ -15,7 +15,7 @@ use super::keys::{NamespaceKeys, SocketChange};
 use super::session::{ExpectReady as _, SocketSession, SocketWrite};
 #[cfg(feature = "redis")]
 use crate::RedisPresence;
-use crate::rpc::transport::Recipients;
+use headcount_rpc::transport::Recipients;
 
 /// How many sockets are queried concurrently, and how many keys or members go into one command.
 const BATCH_SIZE: usize = 256;

@@ -11,8 +11,8 @@ use serde::de::DeserializeOwned;
 use super::command::RoomCommand;
 use super::relay::{Relay, SocketRecord};
 use super::{Names, Selection, SocketInfo};
-use crate::rpc::client::{ClientError, FailoverPolicy, RpcClient};
-use crate::rpc::envelope;
+use headcount_rpc::client::{ClientError, FailoverPolicy, RpcClient};
+use headcount_rpc::envelope;
 
 /// The default timeout of a call. See [`Emitter::timeout`].
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);

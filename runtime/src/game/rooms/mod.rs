@@ -46,7 +46,7 @@ pub(crate) use self::directory::DirectoryStore;
 use self::namespace::Namespace;
 pub(crate) use self::namespace::Namespaces;
 use crate::Names;
-use crate::rpc::{Asked, Replies, RequestError, ServeError, Serving};
+use headcount_rpc::{Asked, Replies, RequestError, ServeError, Serving};
 
 pub use self::acks::Acks;
 pub use self::changes::{RoomChange, RoomChanges};

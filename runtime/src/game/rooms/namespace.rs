@@ -25,8 +25,8 @@ use super::session::{SocketSession, SocketWrite};
 use super::socket::{Packet, SocketEvent};
 use super::{Rooms, RoomsError};
 use crate::game::disconnect_reason::DisconnectReason;
-use crate::rpc::transport::Recipients;
-use crate::rpc::{Dispatcher, IncomingRequest, ReceiverEvent, Requests, Serving, envelope};
+use headcount_rpc::transport::Recipients;
+use headcount_rpc::{Dispatcher, IncomingRequest, ReceiverEvent, Requests, Serving, envelope};
 
 /// A node's namespaces, by name.
 #[derive(Debug, Default)]

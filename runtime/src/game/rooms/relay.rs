@@ -17,9 +17,9 @@ use super::SocketInfo;
 use super::command::{CommandResult, RoomCommand, SocketFilter};
 use super::directory::{Directory, DirectoryStore};
 use super::namespace::{check_names, normalize_name, request_name};
-use crate::rpc::client::envelope::{ClientFailure, ClientReply};
-use crate::rpc::transport::Recipients;
-use crate::rpc::{Dispatcher, Replies, RequestError, Requests, envelope};
+use headcount_rpc::client::envelope::{ClientFailure, ClientReply};
+use headcount_rpc::transport::Recipients;
+use headcount_rpc::{Dispatcher, Replies, RequestError, Requests, envelope};
 
 /// How many sockets are read before yielding, so that the node's links can make progress.
 const SOCKETS_PER_YIELD: usize = 64;

@@ -10,7 +10,7 @@ use headcount_presence::Error;
 
 use super::command::{RoomCommand, SocketFilter};
 use super::{Acks, Names, Rooms, RoomsError, SocketInfo};
-use crate::rpc::transport::Recipients;
+use headcount_rpc::transport::Recipients;
 
 /// A set of sockets on any nodes, selected through [`Rooms`], a [`Socket`](super::Socket) or an
 /// [`Emitter`](super::Emitter). A socket that is in several selected rooms is included once.

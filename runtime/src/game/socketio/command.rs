@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use socketioxide_core::adapter::{BroadcastOptions, Room};
 use socketioxide_core::packet::Packet;
 
-use crate::rpc::RequestError;
+use headcount_rpc::RequestError;
 
 /// Variants are encoded by position: append, never reorder.
 #[derive(Debug, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use socketioxide_core::parser::Parse as _;
 use super::HeadcountAdapter;
 use super::event::EmitterEvent;
 use crate::game::rooms::{CommandResult, RoomCommand, SocketFilter};
-use crate::rpc::{IncomingRequest, envelope};
+use headcount_rpc::{IncomingRequest, envelope};
 
 impl<E: SocketEmitter> HeadcountAdapter<E> {
     /// Executes an emitter's command on the local clients.

@@ -13,8 +13,8 @@ use super::command::{AdapterCommand, encode};
 use crate::game::rooms::Relay;
 use crate::game::rooms::ack_collector::FIRST_INLINE_REPLY_ROUND;
 use crate::game::rooms::command_queue::CommandQueue;
-use crate::rpc::transport::Recipients;
-use crate::rpc::{
+use headcount_rpc::transport::Recipients;
+use headcount_rpc::{
     Dispatcher, IncomingRequest, ReceiverEvent, RequestReceiver, Responder, ServeError, Serving,
     envelope,
 };

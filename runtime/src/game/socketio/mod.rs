@@ -37,8 +37,8 @@ use tokio::sync::oneshot;
 pub use self::acks::Acknowledgements;
 use self::command::{AdapterCommand, encode};
 use crate::game::rooms::ack_collector::{AckRound, AckRounds};
-use crate::rpc::transport::Recipients;
-use crate::rpc::{Dispatcher, Replies, RequestError, Requests};
+use headcount_rpc::transport::Recipients;
+use headcount_rpc::{Dispatcher, Replies, RequestError, Requests};
 
 /// The extra time, beyond the clients' timeout, that a server has to send its final response.
 const FINAL_RESPONSE_MARGIN: Duration = Duration::from_secs(1);

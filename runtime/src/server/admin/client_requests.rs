@@ -1,4 +1,4 @@
-//! The request server for [clients](crate::rpc::client).
+//! The request server for [clients](headcount_rpc::client).
 //!
 //! Each client has a task on the node's thread. A request starts as soon as it is read, so one
 //! client's requests start in order, and replies are sent as they complete. A client that exceeds
@@ -18,14 +18,14 @@ use tokio::time::timeout;
 
 use crate::Node;
 use crate::game::rooms::Relay;
-use crate::rpc::client::MAX_OPEN_REQUESTS;
-use crate::rpc::client::connection::{ClientConnection, CloseReason};
-use crate::rpc::client::envelope::{
-    ClientFailure, ClientOutcome, ClientReply, ClientReplyHeader, ClientRequestHeader,
-};
-use crate::rpc::envelope::{decode, encode};
 use crate::server::admin::console::AdminSession;
 use crate::server::admin::console::remote::{CONSOLE_REQUEST, MESSAGES_REQUEST};
+use headcount_rpc::client::MAX_OPEN_REQUESTS;
+use headcount_rpc::client::connection::{ClientConnection, CloseReason};
+use headcount_rpc::client::envelope::{
+    ClientFailure, ClientOutcome, ClientReply, ClientReplyHeader, ClientRequestHeader,
+};
+use headcount_rpc::envelope::{decode, encode};
 
 /// The size of unsent replies at which the node stops reading from a client.
 const MAX_UNSENT_BYTES: usize = 1 << 20;

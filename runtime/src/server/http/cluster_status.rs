@@ -13,8 +13,8 @@ use serde_json::value::RawValue;
 use tokio::task::JoinSet;
 
 use super::status::StatusQuery;
-use crate::rpc::ReceiverEvent;
 use crate::{MemberState, Node, RequestError};
+use headcount_rpc::ReceiverEvent;
 
 /// The name of the status request.
 const STATUS_REQUEST: &str = "headcount:facts";

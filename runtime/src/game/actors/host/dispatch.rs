@@ -13,7 +13,7 @@ use crate::game::actors::cell::{ActorCells, ActorTurn, Rejection};
 use crate::game::actors::forwarding::handle_rejected;
 use crate::game::actors::kind::ActorKind;
 use crate::game::actors::wire::{ActorCall, CallStatus, SeatCall};
-use crate::rpc::{IncomingRequest, ReceiverEvent, RequestReceiver, Responder};
+use headcount_rpc::{IncomingRequest, ReceiverEvent, RequestReceiver, Responder};
 
 /// A request to create an actor.
 pub(super) struct CreateRequest {

@@ -38,7 +38,7 @@ use super::host_status::{HostStatus, Hosts};
 use super::kind::ActorKind;
 use super::{ActorError, Hosted};
 use crate::game::lease::renewal::LeaseTerm;
-use crate::rpc::{ServeError, Serving};
+use headcount_rpc::{ServeError, Serving};
 
 /// The maximum number of claims that a host changes concurrently.
 const MAX_CONCURRENT_CLAIMS: usize = 500;
@@ -159,8 +159,8 @@ pub(super) async fn start_host<A: Hosted>(
         ServeError::AlreadyServed { .. } => {
             ActorError::invalid(format!("this node already hosts {:?}", kind.name))
         }
-        ServeError::NameTooLong { .. } => ActorError::invalid(error),
         ServeError::Closed => Error::Closed.into(),
+        other => ActorError::invalid(other),
     })?;
     let (hosting, host_lock) = (
         services.hosts.token(),

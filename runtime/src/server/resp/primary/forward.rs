@@ -14,8 +14,6 @@ use headcount_presence::internal::Database;
 use serde::{Deserialize, Serialize};
 
 use super::{OUTCOME_UNKNOWN, encode_errors};
-use crate::rpc::RequestError;
-use crate::rpc::transport::Recipients;
 use crate::server::resp::ServerState;
 use crate::server::resp::blocking::Blocked;
 use crate::server::resp::commands::{self, CommandSpec};
@@ -24,6 +22,8 @@ use crate::server::resp::parser::RequestParser;
 use crate::server::resp::replies::{Protocol, ReplyWriter};
 use crate::server::resp::session::{Session, Step};
 use crate::server::resp::watch::{self, WatchHolder, WatchTicket};
+use headcount_rpc::RequestError;
+use headcount_rpc::transport::Recipients;
 
 /// The name of the requests, which includes the version of their format.
 pub(super) const REQUEST_NAME: &str = "headcount:resp:1";

@@ -18,12 +18,12 @@ use tokio::time::sleep;
 
 use super::forward::{REQUEST_NAME, Reply, Request, batch_bytes};
 use crate::game::lease::RETRY_BACKOFF;
-use crate::rpc::{IncomingRequest, ReceiverEvent};
 use crate::server::resp::ServerState;
 use crate::server::resp::parser::RequestParser;
 use crate::server::resp::replies::Protocol;
 use crate::server::resp::session::Session;
 use crate::server::resp::watch::{WatchGuard, WatchHolder};
+use headcount_rpc::{IncomingRequest, ReceiverEvent};
 
 /// The number of idle sessions that are kept for reuse.
 const MAX_IDLE_SESSIONS: usize = 256;

@@ -7,12 +7,12 @@
 use bytes::Bytes;
 use headcount_cluster::codec::{self, CodecError};
 use headcount_presence::pubsub::direct::DIRECT_PREFIX;
-pub(crate) use headcount_presence::pubsub::direct::REPLY_TOPIC;
+pub use headcount_presence::pubsub::direct::REPLY_TOPIC;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The topic that carries the requests for a name.
-pub(crate) fn topic_of(name: &str) -> Vec<u8> {
+pub fn topic_of(name: &str) -> Vec<u8> {
     [DIRECT_PREFIX, b"ask:", name.as_bytes()].concat()
 }
 
@@ -56,14 +56,14 @@ pub(super) enum Outcome {
 }
 
 /// Encodes a header.
-pub(crate) fn encode(header: &impl Serialize) -> Vec<u8> {
+pub fn encode(header: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(16);
     codec::append(header, &mut bytes);
     bytes
 }
 
 /// Splits a payload into its decoded header and the value.
-pub(crate) fn decode<T: DeserializeOwned>(payload: &Bytes) -> Result<(T, Bytes), CodecError> {
+pub fn decode<T: DeserializeOwned>(payload: &Bytes) -> Result<(T, Bytes), CodecError> {
     let mut value = &payload[..];
     let header = codec::decode_next(&mut value)?;
     Ok((header, payload.slice(payload.len() - value.len()..)))

@@ -30,18 +30,19 @@ use super::{RequestError, ServeError};
 const MAX_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 
 /// The callback that receives the requests for a name.
-pub(crate) type RequestReceiver = Arc<dyn Fn(ReceiverEvent) + Send + Sync>;
+pub type RequestReceiver = Arc<dyn Fn(ReceiverEvent) + Send + Sync>;
 
 /// An event passed to a receiver.
 #[derive(Debug)]
-pub(crate) enum ReceiverEvent {
+pub enum ReceiverEvent {
+    /// A request or a one-way message.
     Request(IncomingRequest),
     /// An unknown number of requests from other nodes may have been lost at this point.
     Gap,
 }
 
 /// A node's request dispatcher.
-pub(crate) struct Dispatcher {
+pub struct Dispatcher {
     me: NodeId,
     transport: Arc<dyn Transport>,
     limits: Limits,
@@ -54,7 +55,7 @@ pub(crate) struct Dispatcher {
 
 impl Dispatcher {
     /// Creates the dispatcher of the node `me`.
-    pub(crate) fn new(me: NodeId, limits: Limits, transport: Arc<dyn Transport>) -> Arc<Self> {
+    pub fn new(me: NodeId, limits: Limits, transport: Arc<dyn Transport>) -> Arc<Self> {
         Arc::new(Self {
             me,
             transport,
@@ -66,7 +67,7 @@ impl Dispatcher {
     }
 
     /// The configured limits.
-    pub(crate) fn limits(&self) -> &Limits {
+    pub fn limits(&self) -> &Limits {
         &self.limits
     }
 
@@ -125,7 +126,7 @@ impl Dispatcher {
     /// Sends a one-way message to other nodes, ordered with this node's requests. `value` is a list
     /// of parts to concatenate. The message is dropped for a node that has no link or is congested,
     /// and drops are counted.
-    pub(crate) fn send_one_way(&self, to: &Recipients, name: &str, value: &[&[u8]]) {
+    pub fn send_one_way(&self, to: &Recipients, name: &str, value: &[&[u8]]) {
         if matches!(to, Recipients::Nodes(nodes) if nodes.is_empty()) {
             return;
         }
@@ -141,7 +142,7 @@ impl Dispatcher {
     }
 
     /// Delivers a one-way message to the local receiver.
-    pub(crate) fn send_to_self(self: &Arc<Self>, name: &str, value: Bytes) {
+    pub fn send_to_self(self: &Arc<Self>, name: &str, value: Bytes) {
         self.handle_request(
             self.me.clone(),
             None,
@@ -155,7 +156,7 @@ impl Dispatcher {
     }
 
     /// The other nodes that serve `name`, sorted.
-    pub(crate) fn other_nodes(&self, name: &str) -> Vec<NodeId> {
+    pub fn other_nodes(&self, name: &str) -> Vec<NodeId> {
         self.transport.nodes(&topic_of(name))
     }
 
@@ -196,7 +197,7 @@ impl Dispatcher {
     ///
     /// # Errors
     /// [`ServeError`]; the receiver is not registered.
-    pub(crate) async fn serve(
+    pub async fn serve(
         self: &Arc<Self>,
         name: &str,
         receiver: RequestReceiver,
@@ -243,7 +244,7 @@ impl Dispatcher {
     }
 
     /// Dispatches a message or event from other nodes.
-    pub(crate) fn dispatch(self: &Arc<Self>, event: DirectEvent) {
+    pub fn dispatch(self: &Arc<Self>, event: DirectEvent) {
         match event {
             DirectEvent::Lost { peer, losses } => {
                 self.pending.lock().handle_peer_lost(peer, losses);
@@ -272,7 +273,7 @@ impl Dispatcher {
     }
 
     /// Notifies every receiver that requests may have been lost.
-    pub(crate) fn notify_gap(&self) {
+    pub fn notify_gap(&self) {
         let receivers: Vec<RequestReceiver> = self.served.read().values().cloned().collect();
         for receiver in receivers {
             receiver(ReceiverEvent::Gap);
@@ -342,13 +343,13 @@ impl Dispatcher {
     }
 
     /// The number of this node's last request.
-    pub(crate) fn last_request(&self) -> u64 {
+    pub fn last_request(&self) -> u64 {
         self.pending.lock().last_number
     }
 
     /// Whether this node's requests up to number `last` have finished and it has answered all other
     /// nodes' requests.
-    pub(crate) fn has_finished(&self, last: u64) -> bool {
+    pub fn has_finished(&self, last: u64) -> bool {
         self.unanswered.load(Ordering::Acquire) == 0
             && self
                 .pending
@@ -359,7 +360,7 @@ impl Dispatcher {
 
     /// Fails all pending requests and unregisters all receivers. Called when the node leaves or
     /// stops.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.pending.lock().close();
         let served = std::mem::take(&mut *self.served.write());
         // Drop outside the lock, as in `unregister`.

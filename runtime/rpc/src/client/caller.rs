@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout_at};
 use super::connection::{ClientConnection, CloseReason, StreamOffset};
 use super::envelope::{ClientFailure, ClientOutcome, ClientReplyHeader, ClientRequestHeader};
 use super::{ClientError, MAX_OPEN_REQUESTS};
-use crate::rpc::envelope::{decode, encode};
+use crate::envelope::{decode, encode};
 
 /// The number of unsent bytes at which the task stops taking calls.
 const MAX_UNSENT_BYTES: usize = 1 << 20;
@@ -29,7 +29,7 @@ const MAX_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 
 /// Sends requests to a cluster. The connection ends when this is dropped.
 #[derive(Debug)]
-pub(crate) struct RpcClient {
+pub struct RpcClient {
     /// Unbounded, because each queued call has a waiting caller. A full bounded channel could
     /// reorder calls.
     calls: mpsc::UnboundedSender<ClientCall>,
@@ -41,7 +41,7 @@ pub(crate) struct RpcClient {
 
 /// What a client does when its connection is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FailoverPolicy {
+pub enum FailoverPolicy {
     /// Fail over to the next node.
     Always,
     /// If the node left gracefully, try once to connect to another node. Otherwise, or if that
@@ -53,11 +53,11 @@ pub(crate) enum FailoverPolicy {
 
 /// A client's connection status.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct ClientStatus {
+pub struct ClientStatus {
     /// The node that it is connected to.
-    pub(crate) node: Option<String>,
+    pub node: Option<String>,
     /// The addresses that failed during the last connection attempt, each with its error message.
-    pub(crate) failed: Vec<(String, String)>,
+    pub failed: Vec<(String, String)>,
 }
 
 #[derive(Debug)]
@@ -73,7 +73,7 @@ struct ClientCall {
 
 impl RpcClient {
     /// Connects to the first of these nodes that accepts the client.
-    pub(crate) async fn connect(
+    pub async fn connect(
         cluster: &str,
         key: Option<ClusterKey>,
         nodes: Vec<String>,
@@ -117,14 +117,14 @@ impl RpcClient {
     }
 
     /// Waits until the connection has ended and the client will not reconnect.
-    pub(crate) async fn ended(&self) -> ClientError {
+    pub async fn ended(&self) -> ClientError {
         let mut ended = self.ended.clone();
         let _ = ended.wait_for(Option::is_some).await;
         self.end_error()
     }
 
     /// Disables failover, so that the client ends with its current connection.
-    pub(crate) fn disable_failover(&self) {
+    pub fn disable_failover(&self) {
         *self.failover.lock() = FailoverPolicy::Never;
     }
 
@@ -132,12 +132,13 @@ impl RpcClient {
         self.ended.borrow().clone().unwrap_or(ClientError::Closed)
     }
 
-    pub(crate) fn status(&self) -> ClientStatus {
+    /// Whether the client is connected, and to which node.
+    pub fn status(&self) -> ClientStatus {
         self.status.lock().clone()
     }
 
     /// Sends a request and waits for its reply.
-    pub(crate) async fn call(
+    pub async fn call(
         &self,
         name: &'static str,
         value: Bytes,

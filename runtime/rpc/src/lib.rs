@@ -1,6 +1,6 @@
 //! Request/reply calls between nodes, to one node or to all nodes that serve a name.
 //!
-//! [`Requests`], obtained from [`Node::requests`](crate::Node::requests), sends and serves
+//! [`Requests`], obtained from `Node::requests`, sends and serves
 //! requests. They are delivered like pub/sub messages: in order for each sender, through bounded
 //! queues, and after the sender's earlier writes. A handler therefore sees the caller's writes, and
 //! the caller sees the handler's. This module tracks pending replies and timeouts; the presence
@@ -17,18 +17,19 @@
 //! - `envelope`: message headers; `error`: error types
 //! - `client/`: requests from processes that are not cluster members
 
-pub(crate) mod client;
+// Some types are public only for the other crates of headcount.
+#![allow(missing_debug_implementations)]
+
+pub mod client;
 mod cluster_transport;
 mod dispatcher;
-pub(crate) mod envelope;
+pub mod envelope;
 mod error;
 mod handler;
 mod incoming;
 mod pending;
 mod replies;
-#[cfg(test)]
-mod tests;
-pub(crate) mod transport;
+pub mod transport;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,12 +41,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-pub(crate) use self::cluster_transport::ClusterTransport;
+pub use self::cluster_transport::ClusterTransport;
 pub use self::dispatcher::Serving;
-pub(crate) use self::dispatcher::{Dispatcher, ReceiverEvent, RequestReceiver};
+pub use self::dispatcher::{Dispatcher, ReceiverEvent, RequestReceiver};
 use self::envelope::Outcome;
 pub use self::error::{RequestError, ServeError};
-pub(crate) use self::incoming::{IncomingRequest, Responder};
+pub use self::incoming::{IncomingRequest, Responder};
 pub use self::replies::Replies;
 use self::transport::Recipients;
 
@@ -88,7 +89,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone)]
 #[doc(alias = "rpc")]
 pub struct Requests {
-    dispatcher: Arc<Dispatcher>,
+    #[doc(hidden)]
+    pub dispatcher: Arc<Dispatcher>,
     within: Duration,
 }
 
@@ -106,7 +108,8 @@ pub struct Asked<T> {
 }
 
 impl Requests {
-    pub(crate) fn new(dispatcher: &Arc<Dispatcher>) -> Self {
+    #[doc(hidden)]
+    pub fn new(dispatcher: &Arc<Dispatcher>) -> Self {
         Self {
             dispatcher: Arc::clone(dispatcher),
             within: DEFAULT_TIMEOUT,
@@ -138,11 +141,11 @@ impl Requests {
 
     /// Registers a handler for `name` on this node until the [`Serving`] is dropped. Returns once
     /// all live nodes know of it, so that later requests from any node reach the handler. This wait
-    /// is limited to [`subscribe_wait`](crate::Limits::subscribe_wait).
+    /// is limited to [`subscribe_wait`](headcount_presence::Limits::subscribe_wait).
     ///
     /// The handler is called in the order in which each node's requests arrive. Each future that it
     /// returns runs in its own task, on the runtime that called this method. At most
-    /// [`max_handled_requests`](crate::Limits::max_handled_requests) requests for the name are
+    /// [`max_handled_requests`](headcount_presence::Limits::max_handled_requests) requests for the name are
     /// handled concurrently, and further callers get [`RequestError::Busy`]. A panic in the handler
     /// fails only that request. The handler keeps running if the caller cancels. A request whose
     /// deadline passes while it is queued is not started.
@@ -322,7 +325,8 @@ impl Requests {
     /// Like [`ask_all_bytes`](Self::ask_all_bytes) or [`ask_each_bytes`](Self::ask_each_bytes),
     /// without the size check, for a value that starts with an internal header. The caller must
     /// have [checked](Self::check_size) the user's payload.
-    pub(crate) fn ask_unchecked(
+    #[doc(hidden)]
+    pub fn ask_unchecked(
         &self,
         to: Recipients,
         name: &str,
@@ -338,7 +342,8 @@ impl Requests {
     ///
     /// # Errors
     /// [`RequestError::TooLarge`].
-    pub(crate) fn check_size(&self, value: &[u8]) -> Result<(), RequestError> {
+    #[doc(hidden)]
+    pub fn check_size(&self, value: &[u8]) -> Result<(), RequestError> {
         let (bytes, limit) = (value.len(), self.dispatcher.limits().max_message_bytes);
         if bytes > limit {
             Err(RequestError::TooLarge { bytes, limit })

@@ -14,7 +14,7 @@ use super::RequestError;
 
 /// Which nodes a request goes to.
 #[derive(Debug)]
-pub(crate) enum Recipients {
+pub enum Recipients {
     /// All nodes that serve the name.
     All,
     /// These nodes, whether or not they serve the name.
@@ -24,20 +24,20 @@ pub(crate) enum Recipients {
 /// Identifies a request in flight to a peer. The request fails if the peer is lost after it was
 /// sent.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct InFlight {
-    pub(crate) peer: Origin,
-    pub(crate) since: LossCount,
+pub struct InFlight {
+    pub peer: Origin,
+    pub since: LossCount,
 }
 
 /// The message is too long for a peer older than 0.1.2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct TooLong {
+pub struct TooLong {
     /// The maximum length that the peer accepts, in bytes.
     pub(crate) limit: usize,
 }
 
 /// The transport to other nodes.
-pub(crate) trait Transport: Send + Sync {
+pub trait Transport: Send + Sync {
     /// Announces that this node serves a name. Returns when all live nodes know it, or after
     /// `subscribe_wait`.
     fn serve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>>;
@@ -67,8 +67,8 @@ pub(crate) trait Transport: Send + Sync {
 }
 
 /// The result of sending a request, for each node.
-pub(crate) struct SendReport<'a> {
-    pub(crate) nodes: Vec<(NodeId, Result<InFlight, RequestError>)>,
+pub struct SendReport<'a> {
+    pub nodes: Vec<(NodeId, Result<InFlight, RequestError>)>,
     /// Dropping it may write to a socket.
-    pub(crate) send_guard: Option<SendGuard<'a>>,
+    pub send_guard: Option<SendGuard<'a>>,
 }

@@ -15,18 +15,20 @@ use super::envelope::Outcome;
 
 /// A request, or a one-way message.
 #[derive(Debug)]
-pub(crate) struct IncomingRequest {
+pub struct IncomingRequest {
     /// The requesting node.
-    pub(crate) from: NodeId,
+    pub from: NodeId,
     /// When the requesting node stops waiting.
-    pub(crate) deadline: Instant,
-    pub(crate) value: Bytes,
-    pub(crate) responder: Responder,
+    pub deadline: Instant,
+    /// The encoded request.
+    pub value: Bytes,
+    /// Sends the reply.
+    pub responder: Responder,
 }
 
 /// The responder through which a request is answered.
 #[derive(Debug)]
-pub(crate) struct Responder {
+pub struct Responder {
     dispatcher: Arc<Dispatcher>,
     /// The requesting peer, or `None` for this node.
     peer: Option<Origin>,
@@ -51,12 +53,12 @@ impl Responder {
     }
 
     /// Whether this is a request rather than a one-way message.
-    pub(crate) fn expects_reply(&self) -> bool {
+    pub fn expects_reply(&self) -> bool {
         self.number != 0
     }
 
     /// Sends the reply, or an error if it exceeds `max_message_bytes`.
-    pub(crate) fn reply(self, value: Bytes) {
+    pub fn reply(self, value: Bytes) {
         let (bytes, limit) = (value.len(), self.dispatcher.limits().max_message_bytes);
         if bytes > limit {
             self.reject(Outcome::TooLarge { bytes, limit });

@@ -16,7 +16,7 @@ use super::transport::{InFlight, Recipients, SendReport, TooLong, Transport};
 
 /// The transport that uses this node's links.
 #[derive(Debug)]
-pub(crate) struct ClusterTransport(pub(crate) Arc<Shared>);
+pub struct ClusterTransport(pub Arc<Shared>);
 
 impl ClusterTransport {
     async fn announce(&self, name: &str) -> Result<(), Error> {

@@ -2,9 +2,8 @@
 //!
 //! A client has one connection to one node and sends numbered requests, each with a name, a timeout
 //! and a value. Each request gets one reply: a value or an error. The cluster's handshake decides
-//! which clients are admitted. The module that owns a request's name, such as
-//! [`rooms`](crate::game::rooms), executes it. The server side is in
-//! `server/admin/client_requests.rs`.
+//! which clients are admitted. The module that owns a request's name, such as that of rooms,
+//! executes it. The server side is in `runtime/src/server/admin/client_requests.rs`.
 //!
 //! # Layout
 //! - `connection`: the connection, used by both sides; `envelope`: message headers
@@ -13,12 +12,14 @@
 //! Invariant: a request is resent to another node only if the first cannot have received all of it.
 
 mod caller;
-pub(crate) mod connection;
-pub(crate) mod envelope;
+#[doc(hidden)]
+pub mod connection;
+#[doc(hidden)]
+pub mod envelope;
 mod error;
 
-pub(crate) use self::caller::{FailoverPolicy, RpcClient};
+pub use self::caller::{FailoverPolicy, RpcClient};
 pub use self::error::ClientError;
 
 /// The maximum number of pending requests for each client.
-pub(crate) const MAX_OPEN_REQUESTS: usize = 256;
+pub const MAX_OPEN_REQUESTS: usize = 256;

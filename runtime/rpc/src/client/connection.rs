@@ -24,7 +24,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One end of a connection.
-pub(crate) struct ClientConnection {
+pub struct ClientConnection {
     reader: ReadHalf<Box<dyn Stream>>,
     writer: WriteHalf<Box<dyn Stream>>,
     decoder: FrameDecoder,
@@ -41,11 +41,11 @@ pub(crate) struct ClientConnection {
 
 /// The offset of a message's end in the outgoing byte stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct StreamOffset(u64);
+pub struct StreamOffset(u64);
 
 /// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum CloseReason {
+pub enum CloseReason {
     #[error("the other side closed the connection")]
     Closed,
     #[error("the other side disconnected gracefully")]
@@ -65,7 +65,7 @@ impl From<FrameError> for CloseReason {
 }
 
 impl ClientConnection {
-    pub(crate) fn new(stream: Box<dyn Stream>, max_frame_bytes: usize, max_unsent: usize) -> Self {
+    pub fn new(stream: Box<dyn Stream>, max_frame_bytes: usize, max_unsent: usize) -> Self {
         let (reader, writer) = tokio::io::split(stream);
         Self {
             reader,
@@ -81,7 +81,7 @@ impl ClientConnection {
     }
 
     /// Queues a message, given in parts. It is written while `recv` is being polled.
-    pub(crate) fn send(&mut self, parts: &[&[u8]]) -> StreamOffset {
+    pub fn send(&mut self, parts: &[&[u8]]) -> StreamOffset {
         self.queue_frame(Class::Stream, parts);
         StreamOffset(self.sent + self.unsent.len() as u64)
     }
@@ -99,13 +99,13 @@ impl ClientConnection {
 
     /// Announces a graceful close. This end still answers requests in flight, and the other should
     /// send no more.
-    pub(crate) fn send_leave(&mut self) {
+    pub fn send_leave(&mut self) {
         self.queue_frame(Class::Control, &[&ControlFrame::Leave.payload()]);
     }
 
     /// Returns the next message, or `None` if the other end announced a graceful close. Writes
     /// queued messages while it waits. Cancel safe.
-    pub(crate) async fn recv(&mut self) -> Result<Option<Bytes>, CloseReason> {
+    pub async fn recv(&mut self) -> Result<Option<Bytes>, CloseReason> {
         loop {
             let can_read = self.unsent.len() < self.max_unsent;
             if can_read && let Some((class, payload)) = self.decoder.next_frame()? {

@@ -8,25 +8,25 @@ use serde::{Deserialize, Serialize};
 
 /// The header of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClientRequestHeader {
+pub struct ClientRequestHeader {
     /// The client's request number.
-    pub(crate) number: u64,
+    pub number: u64,
     /// The timeout, in milliseconds.
-    pub(crate) timeout_ms: u64,
+    pub timeout_ms: u64,
     /// The name of the operation.
-    pub(crate) name: String,
+    pub name: String,
 }
 
 /// The header of a reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClientReplyHeader {
+pub struct ClientReplyHeader {
     /// The number of the request.
-    pub(crate) number: u64,
-    pub(crate) outcome: ClientOutcome,
+    pub number: u64,
+    pub outcome: ClientOutcome,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum ClientOutcome {
+pub enum ClientOutcome {
     /// The value follows.
     Value,
     Failed(ClientFailure),
@@ -34,7 +34,7 @@ pub(crate) enum ClientOutcome {
 
 /// The reason why a request failed, with a message for the client's user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum ClientFailure {
+pub enum ClientFailure {
     /// Nothing was executed.
     Refused { reason: String },
     /// The request may have been executed in part or in full.
@@ -44,7 +44,7 @@ pub(crate) enum ClientFailure {
 impl ClientFailure {
     /// Creates a failure for a request of which nothing was executed.
     #[allow(clippy::needless_pass_by_value)] // so that it can be passed to `map_err`
-    pub(crate) fn refused(reason: impl ToString) -> Self {
+    pub fn refused(reason: impl ToString) -> Self {
         Self::Refused {
             reason: reason.to_string(),
         }
@@ -52,12 +52,12 @@ impl ClientFailure {
 }
 
 /// The result of a request.
-pub(crate) type ClientReply = Result<Bytes, ClientFailure>;
+pub type ClientReply = Result<Bytes, ClientFailure>;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rpc::envelope::{decode, encode};
+    use crate::envelope::{decode, encode};
 
     #[test]
     fn wire_numbers_are_stable() {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::transport::Recipients;
-use super::{IncomingRequest, ReceiverEvent};
-use crate::Node;
+use headcount::Node;
+use headcount_rpc::transport::Recipients;
+use headcount_rpc::{IncomingRequest, ReceiverEvent};
 
 const DEADLINE: Duration = Duration::from_mins(1);
 
