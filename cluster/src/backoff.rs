@@ -8,6 +8,11 @@ use std::time::Duration;
 
 use rand::{Rng, RngExt};
 
+/// The delays between retries of a command. They start short, because most retries only wait for a
+/// write to replicate.
+pub const RETRY_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
+
 /// The delays between retries of one operation.
 #[derive(Debug, Clone)]
 pub struct Backoff {

@@ -27,7 +27,8 @@
 //! - [`cluster`]: the handle that connects these parts
 //!
 //! Everything runs on one thread, inside a tokio `LocalSet`, and is deterministic given its
-//! network, clock and seed.
+//! network, clock and seed. The exceptions are for the layers above:
+//! - [`spawner`]: further threads; [`tcp`]: listeners for other protocols
 
 pub mod backoff;
 pub mod clock;
@@ -51,6 +52,8 @@ mod network;
 pub mod ports;
 pub mod probe;
 pub mod rendezvous;
+pub mod spawner;
+pub mod tcp;
 pub mod timing;
 
 pub use clock::{ClockAhead, ClusterClock, Hlc, HlcClock, SystemClock, WallClock, WallMs};

@@ -34,7 +34,8 @@ impl Limits {
         self.check_value_bytes(value.len())
     }
 
-    pub(crate) fn check_value_bytes(&self, bytes: usize) -> Result<()> {
+    #[doc(hidden)]
+    pub fn check_value_bytes(&self, bytes: usize) -> Result<()> {
         check_size("value", bytes, self.max_value_bytes, "max_value_bytes")?;
         self.check_fits_older_peers("value", bytes)
     }

@@ -28,9 +28,10 @@
 //! - `origin/`: per-origin operation streams, their logs, and causal buffering
 //! - `presences/`: how tracked sessions are stored as entries
 //! - [`core`]: the state machine that combines the above
-//! - [`api`]: the command trait; [`parsed_command`]: commands parsed from argument lists
+//! - [`api`]: the command trait; [`tokenizer`], [`parsed_command`]: commands parsed from text
 //! - `log`: log messages
 //! - [`handle`], [`local`], [`actor`], [`watch`], [`track`], `history/`: the shells
+//! - `sorted_index/`: the order of a hash's numeric values, for leaderboards and sorted sets
 
 mod ack;
 pub mod actor;
@@ -69,10 +70,12 @@ mod score;
 mod segmented_map;
 mod session_numbers;
 mod small_map;
+mod sorted_index;
 pub mod stats;
 mod store;
 mod stored_message;
 mod stream_format;
+pub mod tokenizer;
 pub mod track;
 mod transaction_marker;
 mod uptime;
@@ -95,6 +98,7 @@ pub mod internal {
     pub use crate::core::replica::rewrite::ListEdit;
     pub use crate::core::replica::streams::StreamView;
     pub use crate::core::replica::table_view::{NamedValue, Table};
+    pub use crate::core::write_mark::WriteMark;
     pub use crate::database::Database;
     pub use crate::element::{ElementKey, End};
     pub use crate::notification_flags::NotificationFlags;
@@ -104,7 +108,7 @@ pub mod internal {
     pub use crate::pubsub::subscription_registry::SubscriptionId;
     pub use crate::score::{ReplaceScore, Score, ScoreUpdate};
     pub use crate::session_numbers::SessionNumbers;
-    pub use crate::store::index_memory::IndexMemory;
+    pub use crate::sorted_index::{LiveIndex, SortedScores};
     pub use crate::store::watches::Isolation;
     pub use crate::stream_format::{StreamEntry, StreamId, StreamTotals};
 }

@@ -29,7 +29,7 @@ mod staging;
 mod tests;
 mod timers;
 mod topics;
-mod write_mark;
+pub(crate) mod write_mark;
 
 use std::collections::VecDeque;
 use std::ops::Deref;

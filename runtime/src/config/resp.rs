@@ -209,4 +209,28 @@ impl Config {
         }
         Ok(ports::addrs(addr, spare_ports).collect())
     }
+
+    #[cfg(feature = "resp")]
+    pub(crate) fn resp_settings(&self, tcp_addrs: Vec<SocketAddr>) -> headcount_resp::Settings {
+        let resp = &self.resp;
+        let logins = resp.logins(headcount_resp::DEFAULT_USER);
+        headcount_resp::Settings {
+            cluster: self.cluster.clone(),
+            limits: self.presence_limits(),
+            is_primary_mode: resp.mode == RespMode::Primary,
+            tcp_addrs,
+            unix_socket: resp.unix_socket.clone(),
+            logins: logins
+                .map(|(user, password)| (user.into(), password.into()))
+                .collect(),
+            tls_files: resp.tls_certificate.clone().zip(resp.tls_key.clone()),
+            max_connections: resp.max_connections,
+            max_unread_bytes: resp.max_unread_bytes,
+            idle_timeout: resp.idle_timeout,
+            script_timeout: resp.script_timeout,
+            liveness_timeout: resp.liveness_timeout,
+            max_owned_entries: resp.max_owned_entries,
+            max_presence_subscriptions: resp.max_presence_subscriptions,
+        }
+    }
 }

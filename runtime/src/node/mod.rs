@@ -8,12 +8,12 @@ mod builder;
 mod lifecycle_results;
 mod members;
 #[cfg(feature = "resp")]
-mod tls;
+mod resp;
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -30,8 +30,6 @@ pub use self::builder::NodeBuilder;
 pub use self::lifecycle_results::{LeaveReport, NodeError, Ready, SaveError, StopReason};
 pub(crate) use self::members::MembershipCache;
 pub use self::members::{MemberEvent, Members};
-#[cfg(feature = "resp")]
-pub(crate) use self::tls::Tls;
 use crate::config::Config;
 use crate::game::actors::durable_rooms::DurableRooms;
 use crate::game::actors::{Actors, Hosted};
@@ -41,7 +39,7 @@ use crate::game::lock::Lock;
 use crate::game::players::Players;
 use crate::game::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use crate::persistence::DiskHandle;
-use crate::rpc::{Asked, Dispatcher, Requests};
+use headcount_rpc::{Asked, Dispatcher, Requests};
 
 /// The time limit of a graceful leave: half for flushing unacknowledged writes, half for notifying
 /// the peers.
@@ -68,7 +66,8 @@ pub struct Node {
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) services: Arc<NodeServices>,
     pub(crate) member_cache: Arc<MembershipCache>,
-    pub(crate) resp: Arc<RespMetrics>,
+    #[cfg(feature = "resp")]
+    pub(crate) resp: Arc<headcount_resp::ServerHandle>,
     pub(crate) disk: Option<DiskHandle>,
     pub(crate) commands: mpsc::Sender<NodeCommand>,
     pub(crate) ready: watch::Receiver<Option<ReadyBy>>,
@@ -261,11 +260,8 @@ impl Node {
         let mut presence = self.shared.read(|state, _| state.stats());
         presence.actors = self.services.actor_count.load(Ordering::Relaxed);
         presence.actor_saved_bytes = self.services.snapshot_bytes.load(Ordering::Relaxed);
-        presence.resp_connections = self.resp.connections.load(Ordering::Relaxed);
-        presence.resp_commands = self.resp.commands.load(Ordering::Relaxed);
-        presence.resp_dropped = self.resp.dropped.load(Ordering::Relaxed);
-        presence.resp_wrong_logins = self.resp.wrong_logins.load(Ordering::Relaxed);
-        presence.resp_refused = self.resp.refused.load(Ordering::Relaxed);
+        #[cfg(feature = "resp")]
+        self.resp.add_to_stats(&mut presence);
         NodeStats {
             presence,
             cluster: self.member_cache.cluster.lock().clone(),
@@ -473,7 +469,7 @@ impl Node {
             .collect();
         let requests = self.requests().timeout(ATTEMPT_TIMEOUT);
         let mut confirmed = Vec::new();
-        let mut backoff = crate::game::lease::RETRY_BACKOFF;
+        let mut backoff = headcount_cluster::backoff::RETRY_BACKOFF;
         while confirmed.len() < wanted {
             let missing = self
                 .dispatcher
@@ -530,25 +526,10 @@ impl Node {
     /// Returns the bound TCP address on which this node serves [Redis clients](NodeBuilder::resp),
     /// if any.
     pub fn resp_address(&self) -> Option<SocketAddr> {
-        self.resp.address.get().copied()
-    }
-
-    /// Reads the files `resp.tls_certificate` and `resp.tls_key` again, and uses them for new
-    /// connections of Redis clients. Open connections continue. Returns `false` if this node uses
-    /// no TLS.
-    ///
-    /// The CLI calls this on SIGHUP. The call blocks while it reads the two files.
-    ///
-    /// # Errors
-    /// [`NodeError::Resp`] names the setting whose file cannot be used. The node keeps its present
-    /// certificate.
-    #[cfg(feature = "resp")]
-    pub fn reload_tls(&self) -> Result<bool, NodeError> {
-        let Some(tls) = self.resp.tls.get() else {
-            return Ok(false);
-        };
-        tls.reload(&self.me().node)?;
-        Ok(true)
+        #[cfg(feature = "resp")]
+        return self.resp.address();
+        #[cfg(not(feature = "resp"))]
+        None
     }
 }
 
@@ -559,31 +540,4 @@ pub struct NodeStats {
     pub presence: Stats,
     /// Metrics for membership and links.
     pub cluster: ClusterStats,
-}
-
-/// State and metrics of the Redis protocol server.
-#[derive(Debug, Default)]
-pub(crate) struct RespMetrics {
-    pub(crate) address: OnceLock<SocketAddr>,
-    #[cfg(feature = "resp")]
-    pub(crate) tls: OnceLock<Tls>,
-    /// The queue of console commands for the command table. It is never set on a simulated node.
-    #[cfg(feature = "resp")]
-    pub(crate) console: OnceLock<mpsc::UnboundedSender<TableCommand>>,
-    /// The queue of in-memory connections. It is set only on a simulated node.
-    #[cfg(feature = "resp")]
-    pub(crate) simulated: OnceLock<mpsc::UnboundedSender<tokio::io::DuplexStream>>,
-    pub(crate) connections: AtomicUsize,
-    pub(crate) commands: AtomicU64,
-    pub(crate) dropped: AtomicU64,
-    pub(crate) wrong_logins: AtomicU64,
-    pub(crate) refused: AtomicU64,
-}
-
-/// A console command for the Redis protocol's command table, and the channel for its RESP2 reply.
-#[cfg(feature = "resp")]
-#[derive(Debug)]
-pub(crate) struct TableCommand {
-    pub(crate) argv: Vec<bytes::Bytes>,
-    pub(crate) reply: oneshot::Sender<Vec<u8>>,
 }

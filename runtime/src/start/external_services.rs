@@ -29,7 +29,7 @@ pub(super) enum Host {
 /// The listeners that a leaving node closes before it completes its pending calls.
 pub(super) struct ExternalListeners {
     #[cfg(feature = "resp")]
-    resp: Option<crate::server::resp::RespServer>,
+    resp: Option<headcount_resp::RespServer>,
 }
 
 impl ExternalListeners {
@@ -38,8 +38,14 @@ impl ExternalListeners {
     pub(super) fn simulated(node: &Node, config: &Config) -> Self {
         Self {
             #[cfg(feature = "resp")]
-            resp: (config.resp.is_enabled() || config.resp.mode == crate::RespMode::Primary)
-                .then(|| crate::server::resp::RespServer::start_simulated(node, config)),
+            resp: (config.resp.is_enabled() || config.resp.mode == crate::RespMode::Primary).then(
+                || {
+                    headcount_resp::RespServer::start_simulated(
+                        node.for_resp_server(),
+                        config.resp_settings(Vec::new()),
+                    )
+                },
+            ),
         }
     }
 
@@ -47,7 +53,7 @@ impl ExternalListeners {
     pub(super) async fn drain(&mut self) {
         #[cfg(feature = "resp")]
         if let Some(server) = &mut self.resp {
-            server.shutdown().await;
+            server.shutdown(crate::node::FINISH_DEADLINE / 2).await;
         }
     }
 }
@@ -88,7 +94,10 @@ impl ExternalServices {
         crate::server::http::start(node, &self.config)?;
         Ok(ExternalListeners {
             #[cfg(feature = "resp")]
-            resp: Some(crate::server::resp::RespServer::start(node, &self.config)?),
+            resp: Some(headcount_resp::RespServer::start(
+                node.for_resp_server(),
+                self.config.resp_settings(self.config.resp_addrs()?),
+            )?),
         })
     }
 

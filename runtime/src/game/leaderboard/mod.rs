@@ -1,14 +1,13 @@
 //! Leaderboards: the fields of a hash, sorted by their numeric values.
 //!
-//! - `sorted_scores`, `index`: the sorted index, built only on nodes that use it
+//! The sorted index is built only on nodes that use it.
+//!
 //! - `award`: idempotent awards, which are stored in a `record` for each player and in `receipts`
 //! - `sweeper`: deletes the records and receipts of deleted players and leaderboards
 
 pub(crate) mod award;
-mod index;
 mod receipts;
 mod record;
-mod sorted_scores;
 pub(crate) mod sweeper;
 
 use std::collections::BTreeSet;
@@ -16,15 +15,13 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use headcount_presence::internal::{Isolation, Score};
+use headcount_presence::internal::{Isolation, LiveIndex, Score, SortedScores};
 use headcount_presence::{Error, Presence as _};
 use tokio::sync::OnceCell;
 
 use self::award::Operator;
-pub(crate) use self::index::LiveIndex;
 use self::receipts::Receipts;
 use self::record::{Record, Salt, record_key, rounded};
-pub(crate) use self::sorted_scores::SortedScores;
 use crate::game::lease::{NodeServices, expect_ready};
 
 /// A leaderboard: the players in a hash, sorted by score. The highest score is first, unless the

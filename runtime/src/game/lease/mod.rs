@@ -21,7 +21,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use headcount_cluster::backoff::Backoff;
+pub(crate) use headcount_cluster::backoff::RETRY_BACKOFF;
 use headcount_cluster::{Member, NodeId, Origin};
 use headcount_presence::{Change, ClusterPresence, Error};
 use parking_lot::Mutex;
@@ -32,19 +32,13 @@ use tokio_util::task::TaskTracker;
 use self::counters::KindCounters;
 use self::renewal::{LeaseState, LeaseTiming};
 #[cfg(feature = "resp")]
-pub(crate) use self::threads::Spawner;
 pub(crate) use self::threads::Threads;
-use crate::rpc::Dispatcher;
+use headcount_rpc::Dispatcher;
 
 /// How long a leaving node waits for its actors to move, beyond the time that their handlers get.
 /// `RELEASE_TIMEOUT` then bounds the lease release.
 const HANDOVER_MARGIN: Duration = Duration::from_secs(1);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The delays between retries of a command. They start short, because most retries only wait for a
-/// write to replicate.
-pub(crate) const RETRY_BACKOFF: Backoff =
-    Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
 
 type SharedInstances = BTreeMap<(TypeId, String), Weak<dyn Any + Send + Sync>>;
 

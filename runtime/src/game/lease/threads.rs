@@ -9,16 +9,13 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use headcount_cluster::NodeId;
-use tokio::sync::mpsc;
-use tokio::task::{JoinSet, LocalSet};
+use headcount_cluster::spawner::Spawner;
 use tokio_util::sync::CancellationToken;
 
 use super::watchdog::ActorThread;
 
 /// The number of extra threads, which get actors only in place of blocked ones.
 const SPARE_THREADS: usize = 4;
-
-type SpawnFn = Box<dyn FnOnce(&mut JoinSet<()>) + Send>;
 
 pub(crate) struct Threads {
     pub(crate) node: Spawner,
@@ -29,22 +26,17 @@ pub(crate) struct Threads {
     shutdown: CancellationToken,
 }
 
-/// Spawns tasks on one thread, from any thread. The tasks are cancelled when the node stops.
-#[derive(Clone)]
-pub(crate) struct Spawner(mpsc::UnboundedSender<SpawnFn>);
-
 impl Threads {
     /// Must be called on the node's thread.
     pub(crate) fn new(is_simulated: bool) -> Self {
-        let ((node, starts), shutdown) = (mpsc::unbounded_channel(), CancellationToken::new());
-        tokio::task::spawn_local(run(starts, shutdown.clone()));
+        let shutdown = CancellationToken::new();
         let count = if is_simulated {
             0
         } else {
             thread::available_parallelism().map_or(1, NonZeroUsize::get) + SPARE_THREADS
         };
         Self {
-            node: Spawner(node),
+            node: Spawner::on_this_thread(shutdown.clone()),
             actors: vec![OnceLock::new(); count],
             matchmaking: OnceLock::new(),
             shutdown,
@@ -106,51 +98,5 @@ impl Threads {
 
     pub(super) fn close(&self) {
         self.shutdown.cancel();
-    }
-}
-
-impl Spawner {
-    /// Starts a thread that runs until `shutdown` is cancelled.
-    pub(crate) fn on_new_thread(name: &str, shutdown: CancellationToken) -> std::io::Result<Self> {
-        let (spawner, starts) = mpsc::unbounded_channel();
-        let (error_sender, startup_error) = std::sync::mpsc::channel();
-        thread::Builder::new()
-            .name(name.to_owned())
-            .spawn(move || {
-                match tokio::runtime::Builder::new_current_thread()
-                    .enable_all()
-                    .build()
-                {
-                    Ok(runtime) => {
-                        drop(error_sender);
-                        LocalSet::new().block_on(&runtime, run(starts, shutdown));
-                    }
-                    Err(error) => drop(error_sender.send(error)),
-                }
-            })?;
-        startup_error.recv().map_or(Ok(Self(spawner)), Err)
-    }
-
-    pub(crate) fn spawn<F: Future<Output = ()> + 'static>(
-        &self,
-        make: impl FnOnce() -> F + Send + 'static,
-    ) {
-        // Sending fails only if the node has stopped.
-        drop(
-            self.0
-                .send(Box::new(|tasks| drop(tasks.spawn_local(make())))),
-        );
-    }
-}
-
-async fn run(mut starts: mpsc::UnboundedReceiver<SpawnFn>, shutdown: CancellationToken) {
-    let mut tasks = JoinSet::new();
-    loop {
-        tokio::select! {
-            biased;
-            () = shutdown.cancelled() => return,
-            Some(_) = tasks.join_next() => {}
-            Some(start) = starts.recv() => start(&mut tasks),
-        }
     }
 }

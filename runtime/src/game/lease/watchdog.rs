@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::sleep;
 
-use super::threads::Spawner;
+use headcount_cluster::spawner::Spawner;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -40,7 +40,7 @@ use super::task::ActorTask;
 use super::{ActorError, Hosted};
 use crate::game::lease::renewal::{LEASE_PREFIX, LeaseTerm};
 use crate::game::lease::watchdog::ActorThread;
-use crate::rpc::{ServeError, Serving};
+use headcount_rpc::{ServeError, Serving};
 
 /// The maximum number of claims that a host changes concurrently.
 pub(super) const MAX_CONCURRENT_CLAIMS: usize = 500;
@@ -181,8 +181,8 @@ pub(super) async fn start_host<A: Hosted>(
         ServeError::AlreadyServed { .. } => {
             ActorError::invalid(format!("this node already hosts {:?}", kind.name))
         }
-        ServeError::NameTooLong { .. } => ActorError::invalid(error),
         ServeError::Closed => Error::Closed.into(),
+        other => ActorError::invalid(other),
     })?;
     let (hosting, host_lock) = (
         services.hosts.token(),

@@ -23,12 +23,12 @@ pub mod subscriptions;
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use headcount_presence::tokenizer;
 use headcount_presence::{Error, Presence, Reply};
 
 use self::actors::ActorsCommand;
 use self::request::ConsoleRequest;
 pub(crate) use self::session::AdminSession;
-pub use crate::server::tokenizer;
 use crate::{ClusterPresence, Node};
 #[cfg(feature = "redis")]
 use crate::{MemberState, RedisNode, RedisPresence};

@@ -1,0 +1,67 @@
+//! Threads for tasks that are not `Send`.
+
+use std::{io, thread};
+
+use tokio::sync::mpsc;
+use tokio::task::{JoinSet, LocalSet};
+use tokio_util::sync::CancellationToken;
+
+type SpawnFn = Box<dyn FnOnce(&mut JoinSet<()>) + Send>;
+
+/// Spawns tasks on one thread, from any thread.
+#[derive(Debug, Clone)]
+pub struct Spawner(mpsc::UnboundedSender<SpawnFn>);
+
+impl Spawner {
+    /// Runs tasks in the calling thread's `LocalSet` until `shutdown` is cancelled.
+    pub fn on_this_thread(shutdown: CancellationToken) -> Self {
+        let (spawner, starts) = mpsc::unbounded_channel();
+        tokio::task::spawn_local(run(starts, shutdown));
+        Self(spawner)
+    }
+
+    /// Starts a thread that runs until `shutdown` is cancelled.
+    pub fn on_new_thread(name: &str, shutdown: CancellationToken) -> io::Result<Self> {
+        let (spawner, starts) = mpsc::unbounded_channel();
+        let (error_sender, startup_error) = std::sync::mpsc::channel();
+        thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || {
+                match tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build()
+                {
+                    Ok(runtime) => {
+                        drop(error_sender);
+                        LocalSet::new().block_on(&runtime, run(starts, shutdown));
+                    }
+                    Err(error) => drop(error_sender.send(error)),
+                }
+            })?;
+        startup_error.recv().map_or(Ok(Self(spawner)), Err)
+    }
+
+    /// Starts the task that `make` returns on that thread.
+    pub fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        make: impl FnOnce() -> F + Send + 'static,
+    ) {
+        // Sending fails only if the node has stopped.
+        drop(
+            self.0
+                .send(Box::new(|tasks| drop(tasks.spawn_local(make())))),
+        );
+    }
+}
+
+async fn run(mut starts: mpsc::UnboundedReceiver<SpawnFn>, shutdown: CancellationToken) {
+    let mut tasks = JoinSet::new();
+    loop {
+        tokio::select! {
+            biased;
+            () = shutdown.cancelled() => return,
+            Some(_) = tasks.join_next() => {}
+            Some(start) = starts.recv() => start(&mut tasks),
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! The registry of connected clients, with each one's metadata and pending pub/sub messages.
+//!
+//! A publisher adds the encoded message to a client's inbox while it holds the lock on the node's
+//! state. Code that needs both locks must therefore take the state lock before an inbox's lock.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::task::Waker;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::ServerState;
+use super::auth::DEFAULT_USER;
+use super::output::OutputBuffer;
+use super::replies::{Protocol, ReplyWriter};
+use crate::store::{ListenerMessage, MessageListener, SHARD_PREFIX};
+
+#[derive(Debug, Default)]
+pub(super) struct ClientRegistry {
+    all: Mutex<BTreeMap<u64, Arc<Client>>>,
+    last_id: AtomicU64,
+}
+
+#[derive(Debug)]
+pub(super) struct Client {
+    pub(super) id: u64,
+    peer_addr: Option<SocketAddr>,
+    /// The local address that it connected to, or `None` on a Unix socket.
+    pub(super) local_addr: Option<SocketAddr>,
+    pub(super) connected_at: Instant,
+    /// Whether it is blocked in a pop that has no element yet, or in `WAIT` or `WAITAOF`.
+    pub(super) is_blocked: AtomicBool,
+    /// Whether it has subscribed to `+switch-master`.
+    pub(super) follows_failovers: AtomicBool,
+    /// The number of its selected database.
+    pub(super) database: AtomicU8,
+    pub(super) info: Mutex<ClientInfo>,
+    inbox: Mutex<Inbox>,
+    max_unread_bytes: usize,
+}
+
+/// The metadata shown by `CLIENT LIST`.
+#[derive(Debug, Clone)]
+pub(super) struct ClientInfo {
+    pub(super) name: String,
+    pub(super) user: String,
+    pub(super) library: String,
+    pub(super) library_version: String,
+    /// The number of channel, pattern and shard channel subscriptions.
+    pub(super) subscriptions: [usize; 3],
+}
+
+#[derive(Debug, Default)]
+struct Inbox {
+    output: OutputBuffer,
+    protocol: Protocol,
+    close_reason: Option<DisconnectReason>,
+    waker: Option<Waker>,
+}
+
+/// Why the node closes a connection. A later variant takes precedence over an earlier one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum DisconnectReason {
+    Leaving,
+    Killed,
+    SlowReader,
+    /// A subscriber missed messages. Disconnecting is the only way to signal that in this protocol.
+    MissedMessages,
+}
+
+/// A client's registration in [`ClientRegistry`], removed on drop.
+pub(super) struct ClientGuard {
+    pub(super) server: Arc<ServerState>,
+    pub(super) client: Arc<Client>,
+}
+
+impl ClientRegistry {
+    pub(super) fn next_id(&self) -> u64 {
+        self.last_id.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// The number of connections since startup.
+    pub(super) fn total(&self) -> u64 {
+        self.last_id.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.all.lock().len()
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Client>> {
+        self.all.lock().values().cloned().collect()
+    }
+}
+
+impl Client {
+    pub(super) fn new(
+        id: u64,
+        peer_addr: Option<SocketAddr>,
+        local_addr: Option<SocketAddr>,
+        max_unread_bytes: usize,
+    ) -> Self {
+        let (is_blocked, info, inbox) = Default::default();
+        Self {
+            id,
+            peer_addr,
+            local_addr,
+            connected_at: Instant::now(),
+            is_blocked,
+            follows_failovers: AtomicBool::new(false),
+            database: AtomicU8::new(0),
+            info,
+            inbox,
+            max_unread_bytes,
+        }
+    }
+
+    pub(super) fn peer_addr(&self) -> String {
+        self.peer_addr
+            .map_or_else(|| "unix:0".to_owned(), |peer_addr| peer_addr.to_string())
+    }
+
+    /// Its address and self-reported labels, in the format of `CLIENT LIST`.
+    pub(super) fn describe(&self) -> String {
+        let info = self.info.lock();
+        let labels = [("name", &info.name), ("lib-name", &info.library)];
+        let given = labels.into_iter().filter(|(_, value)| !value.is_empty());
+        given.fold(self.peer_addr(), |text, (label, value)| {
+            format!("{text} {label}={value}")
+        })
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.is_blocked.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn protocol(&self) -> Protocol {
+        self.inbox.lock().protocol
+    }
+
+    pub(super) fn close(&self, reason: DisconnectReason) {
+        let mut inbox = self.inbox.lock();
+        inbox.close_reason = inbox.close_reason.max(Some(reason));
+        inbox.wake();
+    }
+
+    /// Appends pending messages to the replies, and encodes future messages in the same protocol
+    /// version.
+    pub(super) fn drain_messages(&self, out: &mut ReplyWriter) {
+        let mut inbox = self.inbox.lock();
+        out.output.append(&mut inbox.output);
+        inbox.protocol = out.protocol;
+    }
+
+    /// Like [`drain_messages`](Self::drain_messages), and registers `waker` for the next message or
+    /// a request to close the connection.
+    pub(super) fn poll(&self, out: &mut OutputBuffer, waker: &Waker) -> Option<DisconnectReason> {
+        let mut inbox = self.inbox.lock();
+        if !inbox.output.is_empty() {
+            if out.len() > self.max_unread_bytes {
+                return Some(DisconnectReason::SlowReader);
+            }
+            out.append(&mut inbox.output);
+        }
+        inbox.waker.get_or_insert_with(|| waker.clone());
+        inbox.close_reason
+    }
+}
+
+impl MessageListener for Client {
+    fn on_message(&self, message: &mut ListenerMessage<'_>) {
+        let mut inbox = self.inbox.lock();
+        if inbox.output.len() > self.max_unread_bytes {
+            inbox.close_reason = inbox.close_reason.max(Some(DisconnectReason::SlowReader));
+        } else {
+            let ListenerMessage {
+                topic,
+                pattern,
+                payload,
+                ref mut encoded,
+            } = *message;
+            let protocol = inbox.protocol;
+            inbox.output.push_shared(
+                encoded[protocol as usize]
+                    .get_or_insert_with(|| encode_message(protocol, topic, pattern, payload)),
+            );
+        }
+        inbox.wake();
+    }
+
+    fn on_gap(&self) {
+        self.close(DisconnectReason::MissedMessages);
+    }
+}
+
+impl Inbox {
+    fn wake(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+fn encode_message(
+    protocol: Protocol,
+    topic: &[u8],
+    pattern: Option<&[u8]>,
+    payload: &[u8],
+) -> Bytes {
+    let mut out = ReplyWriter::new(protocol);
+    out.output
+        .tail
+        .reserve(96 + topic.len() + pattern.map_or(0, <[u8]>::len) + payload.len());
+    let written = match (pattern, topic.strip_prefix(SHARD_PREFIX)) {
+        (Some(pattern), _) => out.push(4).put_all([b"pmessage", pattern, topic, payload]),
+        (None, Some(channel)) => out.push(3).put_all([b"smessage", channel, payload]),
+        (None, None) => out.push(3).put_all([b"message", topic, payload]),
+    };
+    written.expect("a message is always smaller than the reply size limit");
+    out.output.tail.into()
+}
+
+impl Default for ClientInfo {
+    fn default() -> Self {
+        let (name, library, library_version, subscriptions) = Default::default();
+        Self {
+            name,
+            user: DEFAULT_USER.to_owned(),
+            library,
+            library_version,
+            subscriptions,
+        }
+    }
+}
+
+impl ClientGuard {
+    pub(super) fn new(server: &Arc<ServerState>, client: Client) -> Self {
+        let client = Arc::new(client);
+        server
+            .clients
+            .all
+            .lock()
+            .insert(client.id, Arc::clone(&client));
+        server.handle.connections.fetch_add(1, Ordering::Relaxed);
+        Self {
+            server: Arc::clone(server),
+            client,
+        }
+    }
+}
+
+impl Deref for ClientGuard {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl Drop for ClientGuard {
+    fn drop(&mut self) {
+        self.server.clients.all.lock().remove(&self.client.id);
+        self.server
+            .handle
+            .connections
+            .fetch_sub(1, Ordering::Relaxed);
+    }
+}

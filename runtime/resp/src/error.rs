@@ -1,0 +1,96 @@
+//! Error replies: a code such as `ERR`, followed by a message.
+
+use crate::store::{Database, Error};
+use std::borrow::Cow;
+
+/// The result of a command. A successful reply is written to the
+/// [`ReplyWriter`](super::replies::ReplyWriter).
+pub(super) type RespResult<T = ()> = Result<T, ErrorReply>;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ErrorReply(pub(super) Cow<'static, str>, pub(super) Cause);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    Other,
+    /// A limit that Redis does not have, so that no client expects the error.
+    Limit,
+}
+
+impl ErrorReply {
+    pub(super) const SYNTAX: Self = Self::new("ERR syntax error");
+
+    pub(super) const fn new(message: &'static str) -> Self {
+        Self(Cow::Borrowed(message), Cause::Other)
+    }
+
+    /// The error for a limit of headcount's own. It rolls back a script or transaction.
+    pub(super) fn limit(message: impl Into<Cow<'static, str>>) -> Self {
+        Self(message.into(), Cause::Limit)
+    }
+
+    pub(super) fn is_limit(&self) -> bool {
+        self.1 == Cause::Limit
+    }
+
+    pub(super) fn is_out_of_memory(&self) -> bool {
+        self.0.starts_with("OOM ")
+    }
+
+    pub(super) fn needs_primary_mode(command: &str) -> Self {
+        // Clients recognize this prefix and fall back to working without the command.
+        format!(
+            "ERR unknown command '{command}': it needs primary mode. Start the nodes with \
+             --resp-mode primary, or set resp.mode = \"primary\""
+        )
+        .into()
+    }
+
+    pub(super) fn wrong_arity(command: &str) -> Self {
+        Error::WrongArity {
+            command: command.to_owned(),
+        }
+        .into()
+    }
+
+    pub(super) fn unknown_subcommand(command: &str, given: &[u8], known: &str) -> Self {
+        let given = excerpt(given);
+        format!(
+            "ERR unknown subcommand or wrong number of arguments for '{given}'. headcount \
+             supports {command} {known}"
+        )
+        .into()
+    }
+}
+
+impl From<Error> for ErrorReply {
+    fn from(mut error: Error) -> Self {
+        if let Error::WrongType { key, .. }
+        | Error::ForeignType { key, .. }
+        | Error::NotAStream { key, .. } = &mut error
+        {
+            *key = key.slice(key.len() - Database::name_of(key).len()..);
+        }
+        if matches!(error, Error::TooLarge { .. } | Error::TooMany { .. }) {
+            return Self::limit(error.to_string());
+        }
+        error.to_string().into()
+    }
+}
+
+impl From<String> for ErrorReply {
+    fn from(message: String) -> Self {
+        Self(message.into(), Cause::Other)
+    }
+}
+
+impl From<&'static str> for ErrorReply {
+    fn from(message: &'static str) -> Self {
+        Self(message.into(), Cause::Other)
+    }
+}
+
+/// The first 128 bytes of an argument, for use in an error message.
+pub(super) fn excerpt(arg: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&arg[..arg.len().min(128)])
+}

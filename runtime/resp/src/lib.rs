@@ -1,0 +1,243 @@
+//! The Redis protocol (RESP) server.
+//!
+//! The node's thread accepts connections and hands each to a worker thread. The worker reads all
+//! available input, executes the commands in batches with one acquisition of the state lock per
+//! batch, and writes once.
+//!
+//! - `node`: what the server needs from its node; `store`: its view of the node's data
+//! - `listener`: listeners and TLS; `stream`: a client's socket; `simulated`: connections in a
+//!   simulation; `auth`: authentication
+//! - `connection`: one client's I/O loop; `clients`: the client registry and pending messages
+//! - `parser`: request parsing; `replies`, `error`, `output`: reply encoding and buffering
+//! - `error_log`: logging of error replies
+//! - `session`: per-client state and dispatch; `transaction`: `MULTI`; `subscriptions`: pub/sub
+//! - `rollback`: scripts and transactions that reach a limit
+//! - `primary/`: primary mode; `watch`: `WATCH`; `failover_events`: `+switch-master`
+//! - `blocking`: blocking commands other than list pops
+//! - `notifications`: keyspace notifications; `command_stats`, `slowlog`: execution times
+//! - `commands/`: one file for each family of commands; `context`: what a command's handler gets
+//! - `scripting/`: Lua scripts
+//! - `ownership`: a connection's ephemeral entries; `presence_channels`: joins and leaves
+//! - `sorted_index`: indexes of sorted sets
+//! - `console`: execution of table commands for the console
+
+mod auth;
+mod blocking;
+mod clients;
+mod command_stats;
+mod commands;
+mod connection;
+pub mod console;
+mod context;
+mod error;
+mod error_log;
+mod failover_events;
+mod listener;
+mod node;
+mod notifications;
+mod output;
+mod ownership;
+mod parser;
+mod presence_channels;
+mod primary;
+mod replies;
+mod rollback;
+#[cfg(feature = "lua")]
+mod scripting;
+mod session;
+mod simulated;
+mod slowlog;
+mod sorted_index;
+mod store;
+mod stream;
+mod subscriptions;
+#[cfg(test)]
+mod tests;
+mod transaction;
+mod watch;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use headcount_rpc::Requests;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+pub use self::auth::DEFAULT_USER;
+use self::auth::Users;
+use self::blocking::Waiters;
+use self::clients::{ClientRegistry, DisconnectReason};
+use self::command_stats::CommandStats;
+use self::error_log::ErrorLog;
+use self::listener::RespListener;
+pub use self::node::{DiskHealth, Node, ServerHandle, SettingError, Settings};
+use self::slowlog::SlowLog;
+use self::sorted_index::SortedIndexes;
+use self::store::{ClusterPresence, Store};
+use self::watch::WatchedKeys;
+
+/// The Redis version whose replies the node matches.
+const REDIS_VERSION: &str = "7.2.0";
+
+/// The timeout for authentication, and for a client that reads nothing while its output buffer is
+/// full.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
+
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The server state shared by all connections of a node.
+struct ServerState {
+    node: Box<dyn Node>,
+    handle: Arc<ServerHandle>,
+    store: Store,
+    presence: ClusterPresence,
+    requests: Requests,
+    settings: Settings,
+    users: Users,
+    clients: ClientRegistry,
+    indexes: SortedIndexes,
+    waiters: Waiters,
+    watched: WatchedKeys,
+    /// Whether the primary has executed commands that this node's stream is not ordered after yet.
+    has_forwarded: AtomicBool,
+    error_log: ErrorLog,
+    command_stats: CommandStats,
+    slowlog: SlowLog,
+    started_at: Instant,
+    is_leaving: AtomicBool,
+}
+
+impl ServerState {
+    fn new(node: Box<dyn Node>, settings: Settings) -> Self {
+        Self {
+            handle: node.server_handle(),
+            store: Store::new(&node.presence()),
+            presence: node.presence(),
+            requests: node.requests(),
+            users: Users::new(settings.logins.clone()),
+            clients: ClientRegistry::default(),
+            indexes: SortedIndexes::default(),
+            waiters: Waiters::default(),
+            watched: WatchedKeys::default(),
+            has_forwarded: AtomicBool::new(false),
+            error_log: ErrorLog::new(node.me().node),
+            command_stats: CommandStats::default(),
+            slowlog: SlowLog::default(),
+            started_at: Instant::now(),
+            is_leaving: AtomicBool::new(false),
+            node,
+            settings,
+        }
+    }
+
+    /// Counts a connection that the node rejected or closed, and logs it if the count is a power of
+    /// two.
+    fn record_dropped(&self, client: &str, reason: &str) {
+        let count = self.handle.dropped.fetch_add(1, Ordering::Relaxed) + 1;
+        if count.is_power_of_two() {
+            tracing::warn!(node = %self.node.me().node, count, "a Redis client was disconnected: {client} {reason}");
+        }
+    }
+
+    fn record_failed_login(&self, client: &str) {
+        let count = self.handle.wrong_logins.fetch_add(1, Ordering::Relaxed) + 1;
+        if count.is_power_of_two() {
+            let node = self.node.me().node;
+            tracing::warn!(%node, count, "a Redis client gave a wrong user or password: {client}");
+        }
+    }
+}
+
+/// The running server. Dropping it closes all connections immediately.
+#[allow(missing_debug_implementations)] // its settings have passwords
+pub struct RespServer {
+    state: Arc<ServerState>,
+    tasks: JoinSet<()>,
+    /// Not among `tasks`, because remote consoles and other nodes are still served while the node
+    /// leaves.
+    services: JoinSet<()>,
+    _workers: DropGuard,
+}
+
+impl RespServer {
+    /// Starts serving the console, and Redis clients if the settings enable that. Must be called on
+    /// the node's thread.
+    pub fn start(node: Box<dyn Node>, settings: Settings) -> Result<Self, SettingError> {
+        let shutdown = CancellationToken::new();
+        let mut server = Self::without_clients(node, settings, &shutdown);
+        let state = &server.state;
+        if !state.settings.tcp_addrs.is_empty() || state.settings.unix_socket.is_some() {
+            let listener = RespListener::bind(Arc::clone(state), shutdown.clone())?;
+            server.tasks.spawn_local(listener.run());
+        }
+        let (commands, queue) = mpsc::unbounded_channel();
+        state.handle.console.get_or_init(|| commands);
+        server
+            .services
+            .spawn_local(console::serve(Arc::clone(state), queue, shutdown));
+        if let Some(mut address) = state.handle.address() {
+            if address.ip().is_unspecified() {
+                address.set_ip(state.node.me().addr.ip());
+            }
+            state.store.write(|store| store.set_redis_address(address));
+            let state = Arc::clone(state);
+            server
+                .tasks
+                .spawn_local(async move { failover_events::announce(&state).await });
+        }
+        Ok(server)
+    }
+
+    /// Starts serving the clients of a simulated node, without sockets or further threads.
+    pub fn start_simulated(node: Box<dyn Node>, settings: Settings) -> Self {
+        let mut server = Self::without_clients(node, settings, &CancellationToken::new());
+        let (sender, streams) = mpsc::unbounded_channel();
+        server.state.handle.simulated.get_or_init(|| sender);
+        server
+            .tasks
+            .spawn_local(simulated::accept(Arc::clone(&server.state), streams));
+        server
+    }
+
+    fn without_clients(
+        node: Box<dyn Node>,
+        settings: Settings,
+        shutdown: &CancellationToken,
+    ) -> Self {
+        let state = Arc::new(ServerState::new(node, settings));
+        let mut services = JoinSet::new();
+        let for_indexes = Arc::clone(&state);
+        services
+            .spawn_local(async move { for_indexes.indexes.maintain(&for_indexes.presence).await });
+        if state.settings.is_primary_mode {
+            services.spawn_local(primary::service::serve(Arc::clone(&state)));
+            let server = Arc::clone(&state);
+            services.spawn_local(async move { watch::sweep(&server).await });
+        }
+        Self {
+            state,
+            tasks: JoinSet::new(),
+            services,
+            _workers: shutdown.clone().drop_guard(),
+        }
+    }
+
+    /// Stops accepting clients, and closes each connection once it has answered the requests
+    /// already received, within the timeout.
+    pub async fn shutdown(&mut self, within: Duration) {
+        self.state.is_leaving.store(true, Ordering::Relaxed);
+        self.tasks.shutdown().await;
+        for client in self.state.clients.all() {
+            client.close(DisconnectReason::Leaving);
+        }
+        let drained = async {
+            while self.state.clients.count() > 0 {
+                tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
+            }
+        };
+        let _ = timeout(within, drained).await;
+    }
+}

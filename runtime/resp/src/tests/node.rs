@@ -1,0 +1,80 @@
+//! A real node without a data file, for a server that the test starts itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
+use headcount::{ClusterPresence, Config, Member, MemberDetails, Requests, RespMode};
+
+use crate::store::Store;
+use crate::{DiskHealth, Node, ServerHandle, ServerState, Settings};
+
+pub(super) struct TestHost(pub(super) headcount::Node, pub(super) Arc<ServerHandle>);
+
+pub(crate) fn server_state(node: &headcount::Node, config: &Config) -> Arc<ServerState> {
+    let host = TestHost(node.clone(), Arc::default());
+    Arc::new(ServerState::new(Box::new(host), settings(node, config)))
+}
+
+pub(super) fn settings(node: &headcount::Node, config: &Config) -> Settings {
+    let resp = &config.resp;
+    Settings {
+        cluster: config.cluster.clone(),
+        limits: Store::new(&node.presence()).read(|store| store.limits().clone()),
+        is_primary_mode: resp.mode == RespMode::Primary,
+        tcp_addrs: resp.listen.iter().map(|it| it.parse().unwrap()).collect(),
+        unix_socket: None,
+        logins: Vec::new(),
+        tls_files: None,
+        max_connections: resp.max_connections,
+        max_unread_bytes: resp.max_unread_bytes,
+        idle_timeout: resp.idle_timeout,
+        script_timeout: resp.script_timeout,
+        liveness_timeout: resp.liveness_timeout,
+        max_owned_entries: resp.max_owned_entries,
+        max_presence_subscriptions: resp.max_presence_subscriptions,
+    }
+}
+
+impl Node for TestHost {
+    fn presence(&self) -> ClusterPresence {
+        self.0.presence()
+    }
+
+    fn requests(&self) -> Requests {
+        self.0.requests()
+    }
+
+    fn server_handle(&self) -> Arc<ServerHandle> {
+        Arc::clone(&self.1)
+    }
+
+    fn me(&self) -> Member {
+        self.0.me()
+    }
+
+    fn member_details(&self) -> Vec<MemberDetails> {
+        self.0.member_details()
+    }
+
+    fn is_ready(&self) -> bool {
+        tokio::task::unconstrained(self.ready()).now_or_never() == Some(true)
+    }
+
+    fn ready(&self) -> LocalBoxFuture<'_, bool> {
+        self.0.ready().map(|ready| ready.is_ok()).boxed_local()
+    }
+
+    fn disk(&self) -> Option<DiskHealth> {
+        None
+    }
+
+    fn save(&self, _: Duration) -> LocalBoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Err("there is no data file".to_owned()) })
+    }
+
+    fn save_on_peers<'a>(&'a self, _: usize, _: &'a mut usize) -> LocalBoxFuture<'a, ()> {
+        Box::pin(std::future::pending())
+    }
+}

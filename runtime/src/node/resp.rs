@@ -1,0 +1,94 @@
+//! The node as its Redis protocol server sees it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
+use headcount_cluster::{Member, MemberDetails};
+use headcount_resp::{DiskHealth, ServerHandle, SettingError};
+use headcount_rpc::Requests;
+use tokio::io::DuplexStream;
+
+use super::{ClusterPresence, Node, NodeError};
+
+impl Node {
+    /// Reads the files `resp.tls_certificate` and `resp.tls_key` again, and uses them for new
+    /// connections of Redis clients. Open connections continue. Returns `false` if this node uses
+    /// no TLS.
+    ///
+    /// The CLI calls this on SIGHUP. The call blocks while it reads the two files.
+    ///
+    /// # Errors
+    /// [`NodeError::Resp`] names the setting whose file cannot be used. The node keeps its present
+    /// certificate.
+    pub fn reload_tls(&self) -> Result<bool, NodeError> {
+        Ok(self.resp.reload_tls(&self.me())?)
+    }
+
+    /// Connects to the Redis protocol server of a simulated node. Returns `None` if the node is not
+    /// simulated, has no such server, or is leaving.
+    #[doc(hidden)] // for the simulations
+    pub fn connect_simulated_resp(&self) -> Option<DuplexStream> {
+        self.resp.connect_simulated()
+    }
+
+    pub(crate) fn for_resp_server(&self) -> Box<dyn headcount_resp::Node> {
+        Box::new(Served(self.clone()))
+    }
+}
+
+/// It keeps the trait out of the public API of [`Node`].
+struct Served(Node);
+
+impl headcount_resp::Node for Served {
+    fn presence(&self) -> ClusterPresence {
+        self.0.presence()
+    }
+
+    fn requests(&self) -> Requests {
+        self.0.requests()
+    }
+
+    fn server_handle(&self) -> Arc<ServerHandle> {
+        Arc::clone(&self.0.resp)
+    }
+
+    fn me(&self) -> Member {
+        self.0.me()
+    }
+
+    fn member_details(&self) -> Vec<MemberDetails> {
+        self.0.member_details()
+    }
+
+    fn is_ready(&self) -> bool {
+        self.0.is_ready()
+    }
+
+    fn ready(&self) -> LocalBoxFuture<'_, bool> {
+        self.0.ready().map(|ready| ready.is_ok()).boxed_local()
+    }
+
+    fn disk(&self) -> Option<DiskHealth> {
+        let status = *self.0.disk.as_ref()?.status.lock();
+        Some(DiskHealth {
+            has_write_failed: status.has_write_failed,
+            has_rewrite_failed: status.has_rewrite_failed,
+        })
+    }
+
+    fn save(&self, timeout: Duration) -> LocalBoxFuture<'_, Result<(), String>> {
+        Box::pin(async move { self.0.save(1, timeout).await.map_err(|it| it.to_string()) })
+    }
+
+    fn save_on_peers<'a>(&'a self, wanted: usize, saved: &'a mut usize) -> LocalBoxFuture<'a, ()> {
+        Box::pin(self.0.save_on_peers(wanted, saved))
+    }
+}
+
+impl From<SettingError> for NodeError {
+    fn from(SettingError { setting, reason }: SettingError) -> Self {
+        Self::Resp { setting, reason }
+    }
+}
