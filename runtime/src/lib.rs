@@ -119,23 +119,9 @@
 //!
 //! # Layout
 //! Each module may depend only on the modules listed before it.
-//! - `name_lists`: arguments that take one or more names
-//! - `redis_backend/`: the same API on a Redis server instead of a cluster, and the import from
-//!   Redis
 //! - [`config`]: settings from a file, the environment and flags
 //! - `persistence/`: the data file in the node's data directory
-//! - `game/`: game features
-//!   - `game/disconnect_reason`: why a socket or a session has ended
-//!   - `game/rooms`: [`Rooms`], which groups the sockets of all nodes, and [`Emitter`], which
-//!     reaches them from other processes
-//!   - `game/socketio`: the adapter for socketioxide servers
-//!   - `game/lease`: a node's lease and worker threads
-//!   - `game/players`: [`Players`], sessions and the online status of friends
-//!   - `game/wait_queue`: first-come, first-served queues of nodes
-//!   - `game/lock`: [`Lock`], distributed locks
-//!   - `game/leaderboard`: [`Leaderboard`], players ranked by score
-//!   - `game/actors`: hosted [actors] and matchmaking
-//! - [`node`]: [`Node`] and its builder; `redis_backend/node.rs`: their equivalents for the Redis
+//! - [`node`]: [`Node`] and its builder; `redis_node`: their equivalents for the Redis
 //!   backend
 //! - `metrics/`: counters and gauges, and their export
 //! - `server/`: servers for processes that are not cluster members
@@ -144,17 +130,17 @@
 //! - `start/`: the node's thread, which wires these modules together
 //! - `bin/`: the CLI, with its console and demo
 //!
-//! Data structures and pub/sub are implemented in the crate `headcount-presence`, and membership
-//! and links in `headcount-cluster`. This crate re-exports everything that users need from them.
+//! This crate re-exports everything that users need from the internal ones: `headcount-cluster`
+//! (membership and links), `headcount-presence` (data and pub/sub), `headcount-rpc` (requests),
+//! `headcount-redis` (the Redis backend), `headcount-game` ([actors], [`Rooms`] and the other game
+//! features) and `headcount-resp` (the Redis protocol server).
 
 pub mod config;
-mod game;
 mod metrics;
-mod name_lists;
 pub mod node;
 mod persistence;
 #[cfg(feature = "redis")]
-mod redis_backend;
+mod redis_node;
 mod server;
 mod start;
 
@@ -169,9 +155,13 @@ pub mod backend {
     /// Keys, values and topics are stored as ordinary Redis data, so other programs can use them.
     /// Start with [`RedisNode`](crate::RedisNode) or [`RedisPresence`](crate::RedisPresence).
     pub mod redis {
-        pub use crate::redis_backend::*;
+        pub use crate::{
+            Import, ImportError, ImportRefusal, ImportRefusedKeys, ImportReport, RedisBuilder,
+            RedisClients, RedisMember, RedisMemberEvent, RedisMembers, RedisNode, RedisNodeBuilder,
+            RedisPresence, RedisStats,
+        };
         #[doc(hidden)] // former names
-        pub use crate::redis_backend::{ImportRefusal as Refusal, ImportRefusedKeys as Refused};
+        pub use crate::{Refusal, Refused};
     }
 }
 
@@ -182,21 +172,19 @@ pub mod disk {
 
 pub use bytes::Bytes;
 pub use config::{Config, ConfigError, RespMode};
-pub use game::actors;
-pub use game::disconnect_reason::DisconnectReason;
-pub use game::leaderboard::{Leaderboard, LeaderboardEntry};
-pub use game::lock::Lock;
-pub use game::players::{PlayerSession, Players, StatusChange, StatusChanges};
-pub use game::rooms::{
-    Acks, Emitter, Packet, RoomChange, RoomChanges, Rooms, RoomsError, Selection, Socket,
-    SocketEvent, SocketInfo,
-};
-#[cfg(feature = "socketioxide")]
-pub use game::socketio::{Acknowledgements, HeadcountAdapter, SocketIoError, SocketIoState};
 #[doc(inline)]
 pub use headcount_cluster::{
     ClusterKey, ClusterStats, GoneReason, Incarnation, KeyError, KeyMode, Member, MemberDetails,
     MemberState, NodeId, Origin, VERSION,
+};
+#[cfg(feature = "socketioxide")]
+#[doc(inline)]
+pub use headcount_game::{Acknowledgements, HeadcountAdapter, SocketIoError, SocketIoState};
+#[doc(inline)]
+pub use headcount_game::{
+    Acks, DisconnectReason, Emitter, Leaderboard, LeaderboardEntry, Lock, Names, Packet,
+    PlayerSession, Players, RoomChange, RoomChanges, Rooms, RoomsError, Selection, Socket,
+    SocketEvent, SocketInfo, StatusChange, StatusChanges, actors,
 };
 #[doc(inline)]
 pub use headcount_presence::{
@@ -209,11 +197,16 @@ pub use headcount_presence::{
 pub use headcount_presence::{
     History, HistoryEvent, HistoryMessage, HistorySubscription, MessageId,
 };
+#[cfg(feature = "redis")]
+#[doc(inline)]
+pub use headcount_redis::{
+    Import, ImportError, ImportRefusal, ImportRefusedKeys, ImportReport, RedisBuilder,
+    RedisClients, RedisMember, RedisMemberEvent, RedisMembers, RedisPresence, RedisStats,
+};
 #[doc(inline)]
 pub use headcount_rpc::client::ClientError;
 #[doc(inline)]
 pub use headcount_rpc::{Asked, Replies, RequestError, Requests, ServeError, Serving};
-pub use name_lists::Names;
 pub use node::{
     ClusterPresence, LeaveReport, MemberEvent, Members, Node, NodeBuilder, NodeError, NodeStats,
     Ready, ReadyBy, SaveError, StopReason,
@@ -221,11 +214,7 @@ pub use node::{
 #[doc(inline)]
 pub use persistence::DiskError;
 #[cfg(feature = "redis")]
-pub use redis_backend::{
-    Import, ImportError, ImportRefusal, ImportRefusedKeys, ImportReport, RedisBuilder,
-    RedisClients, RedisMember, RedisMemberEvent, RedisMembers, RedisNode, RedisNodeBuilder,
-    RedisPresence, RedisStats,
-};
+pub use redis_node::{RedisNode, RedisNodeBuilder};
 #[doc(hidden)] // for the CLI
 pub use server::admin::console;
 #[doc(inline)]
@@ -235,9 +224,9 @@ pub use server::http::LastWarnings;
 
 // Former names, which released programs use.
 #[doc(hidden)]
-pub use game::leaderboard::{Leaderboard as Ranking, LeaderboardEntry as Ranked};
-#[doc(hidden)]
 pub use headcount_cluster::ClusterKey as Key;
+#[doc(hidden)]
+pub use headcount_game::{Leaderboard as Ranking, LeaderboardEntry as Ranked};
 #[cfg(feature = "redis")]
 #[doc(hidden)]
-pub use redis_backend::{ImportRefusal as Refusal, ImportRefusedKeys as Refused};
+pub use headcount_redis::{ImportRefusal as Refusal, ImportRefusedKeys as Refused};

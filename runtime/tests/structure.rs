@@ -150,7 +150,7 @@ fn layout_violations(src: &Path, layout: &str) -> Vec<String> {
 
 #[test]
 fn modules_use_only_those_listed_before_them() {
-    for src in ["cluster", "presence-actor", "runtime"].map(src) {
+    for src in ["cluster", "presence-actor", "runtime", "runtime/game"].map(src) {
         let violations = layout_violations(&src, &fs::read_to_string(src.join("lib.rs")).unwrap());
         assert!(
             violations.is_empty(),
@@ -205,6 +205,56 @@ fn the_replica_knows_no_other_part_of_the_core() {
             .find(|path| path.starts_with(&["core", "atomic"]));
         assert_eq!(atomic, None, "{}", file.display());
     }
+}
+
+/// The files in these crates whose code contains a text.
+fn files_with(text: &str, crates: &[&str]) -> Vec<String> {
+    let all = crates.iter().flat_map(|it| sources(&src(it)));
+    let matching = all.filter(|(_, code)| code.contains(text));
+    let name = |(file, _): (PathBuf, _)| file.file_name().unwrap().display().to_string();
+    matching.map(name).collect()
+}
+
+#[test]
+fn the_redis_protocol_server_sees_the_store_through_one_file() {
+    assert_eq!(
+        files_with("headcount_presence", &["runtime/resp"]),
+        ["store.rs"]
+    );
+}
+
+#[test]
+fn no_crate_below_runtime_exceeds_20_000_lines() {
+    for name in [
+        "runtime",
+        "runtime/game",
+        "runtime/redis",
+        "runtime/resp",
+        "runtime/rpc",
+    ] {
+        let lines = sources(&src(name))
+            .into_iter()
+            .map(|(_, code)| code.lines().count());
+        assert!(lines.sum::<usize>() <= 20_000, "{name}");
+    }
+}
+
+#[test]
+fn only_two_files_outside_the_native_module_allow_unsafe_code() {
+    let crates = [
+        "cluster",
+        "presence-actor",
+        "runtime",
+        "runtime/game",
+        "runtime/redis",
+        "runtime/resp",
+        "runtime/rpc",
+        "simulations",
+    ];
+    assert_eq!(
+        files_with("unsafe_code", &crates),
+        ["actor_future.rs", "current.rs"]
+    );
 }
 
 /// Cargo allows one Lua in a program, so this default would break servers that embed their own.

@@ -97,7 +97,7 @@ unsafe extern "C" fn trampoline(
     );
     let mut count = arguments.values.len();
     // SAFETY: Node writes exactly `count` values, and the `data` that `create_function` gave it.
-    let fast_path = unsafe {
+    let status = unsafe {
         sys::napi_get_cb_info(
             env,
             info,
@@ -105,12 +105,14 @@ unsafe extern "C" fn trampoline(
             arguments.values.as_mut_ptr(),
             null_mut(),
             &raw mut data,
-        );
-        *data.cast::<FastPath>()
+        )
     };
-    let result = arguments
-        .get(0)
-        .and_then(|handle_id| with_handle(handle_id, |handle| fast_path(handle, &arguments)));
+    let result = check_status!(status).map_err(|error| conversion_error(&error));
+    let result = result.and_then(|()| {
+        // SAFETY: the call above has succeeded, so `data` is that of `create_function`.
+        let fast_path = unsafe { *data.cast::<FastPath>() };
+        with_handle(arguments.get(0)?, |handle| fast_path(handle, &arguments))
+    });
     // SAFETY: the call has not returned.
     unsafe {
         result

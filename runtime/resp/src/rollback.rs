@@ -111,8 +111,8 @@ impl Session {
         let max_mib = scope.max_written_mib();
         if store.staged_bytes() > max_mib << 20 {
             self.rollback.record(&ErrorReply::limit(format!(
-                "ERR the writes and messages exceed the limit of {max_mib} MiB, where APPEND and \
-                 SETRANGE count with the whole value. Write less at a time"
+                "ERR the writes and messages exceed the limit of {max_mib} MiB, where APPEND, \
+                 SETRANGE and SETBIT count with the whole value. Write less at a time"
             )));
         }
         self.rollback.cause.is_some()

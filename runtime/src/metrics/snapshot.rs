@@ -8,7 +8,7 @@ use headcount_cluster::{MemberDetails, MemberState};
 
 use super::metric_names;
 use crate::Node;
-use crate::game::actors::stats::{self, KindStats};
+use headcount_game::actors::stats::{self, KindStats};
 
 type ReadSystem = fn(&Node) -> Option<u64>;
 

@@ -31,14 +31,13 @@ pub use self::lifecycle_results::{LeaveReport, NodeError, Ready, SaveError, Stop
 pub(crate) use self::members::MembershipCache;
 pub use self::members::{MemberEvent, Members};
 use crate::config::Config;
-use crate::game::actors::durable_rooms::DurableRooms;
-use crate::game::actors::{Actors, Hosted};
-use crate::game::leaderboard::Leaderboard;
-use crate::game::lease::NodeServices;
-use crate::game::lock::Lock;
-use crate::game::players::Players;
-use crate::game::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use crate::persistence::DiskHandle;
+use headcount_game::actors::durable_rooms::DurableRooms;
+use headcount_game::actors::{Actors, Hosted};
+use headcount_game::leaderboard::Leaderboard;
+use headcount_game::lease::NodeServices;
+use headcount_game::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
+use headcount_game::{Lock, Players};
 use headcount_rpc::{Asked, Dispatcher, Requests};
 
 /// The time limit of a graceful leave: half for flushing unacknowledged writes, half for notifying

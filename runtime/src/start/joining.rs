@@ -11,9 +11,9 @@ use headcount_presence::core::{Restore, State};
 use tokio::sync::mpsc;
 
 use crate::config::Config;
-use crate::game::lease::renewal::LeaseTiming;
 use crate::node::NodeError;
 use crate::persistence::{self, DataFile, DiskStorage, FileStorage};
+use headcount_game::lease::renewal::LeaseTiming;
 
 /// Validated settings.
 pub(super) struct JoinConfig {

@@ -29,9 +29,9 @@ use self::external_services::{ExternalListeners, ExternalServices, Host};
 use self::joining::{JoinConfig, Joined};
 use self::keepalive::Keepalive;
 use self::main_loop::Runner;
-use crate::game::lease::{NodeServices, Threads};
 use crate::node::{MembershipCache, Node, NodeBuilder, NodeError, StopReason};
 use crate::persistence::{DiskStorage, DiskWriter};
+use headcount_game::lease::{NodeServices, Threads};
 use headcount_rpc::{ClusterTransport, Dispatcher};
 
 impl NodeBuilder {
@@ -174,7 +174,7 @@ async fn run(
         lease_timing,
     ));
     services.register();
-    crate::game::leaderboard::sweeper::start(&services);
+    headcount_game::leaderboard::sweeper::start(&services);
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {
         shared,

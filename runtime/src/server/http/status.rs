@@ -11,9 +11,9 @@ use serde::Serialize;
 
 use super::key_preview::{self, KeyPreview};
 use super::{members, warnings};
-use crate::game::actors::failed::{self, FailedActor};
-use crate::game::actors::stats::{self, KindStats};
 use crate::{Node, NodeStats};
+use headcount_game::actors::failed::{self, FailedActor};
+use headcount_game::actors::stats::{self, KindStats};
 
 /// The number of busiest keys and topics reported.
 const MAX_HOT_NAMES: usize = 10;

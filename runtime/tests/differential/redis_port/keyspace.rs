@@ -43,16 +43,66 @@ fn events(client: &RefCell<Client>, listener: &RefCell<Client>) -> Vec<String> {
 
 #[test]
 fn commands_in_several_databases_get_the_replies_and_cause_the_events_of_redis() {
-    let redis = Redis::start();
     let nodes = two_nodes();
-    let pair = clients(&nodes[0], &redis, "2");
-    let listeners = clients(&nodes[0], &redis, "2");
+    assert_same_replies_and_events(&nodes[0], templates::sequences);
+}
+
+#[test]
+fn commands_of_primary_mode_cause_the_events_of_redis() {
+    assert_same_replies_and_events(&primary(), templates::primary_sequences);
+}
+
+fn primary() -> Node {
+    let mut config = headcount::Config::default();
+    "127.0.0.1:0".clone_into(&mut config.listen);
+    config.resp.listen = Some("127.0.0.1:0".to_owned());
+    config.resp.mode = headcount::RespMode::Primary;
+    let node = block_on(headcount::NodeBuilder::from(config).start()).unwrap();
+    block_on(node.ready()).unwrap();
+    node
+}
+
+#[test]
+fn every_command_has_the_arity_and_the_acl_categories_of_redis() {
+    let (redis, node) = (Redis::start(), primary());
+    let mut pair = clients(&node, &redis, "2").map(RefCell::into_inner);
+    let names = pair[0].send_command("COMMAND LIST").read_frame().unwrap();
+    let mut differences = Vec::new();
+    for name in names.items().into_iter().map(Frame::text) {
+        let [ours, theirs] = pair.each_mut().map(|client| {
+            let info = client
+                .send_command(&format!("COMMAND INFO {name}"))
+                .read_frame()
+                .unwrap();
+            let Frame::Many(_, fields) = info.items()[0] else {
+                return None;
+            };
+            // Redis gives the categories of a command's subcommands only for each of those.
+            fields[9]
+                .items()
+                .is_empty()
+                .then(|| format!("{} {}", fields[1], fields[6]))
+        });
+        if theirs.is_some() && ours != theirs {
+            differences.push(format!("{name}: {ours:?} instead of {theirs:?}"));
+        }
+    }
+    assert!(differences.is_empty(), "{differences:#?}");
+}
+
+fn assert_same_replies_and_events<S: Strategy<Value = Vec<String>>>(
+    node: &Node,
+    sequences: fn() -> S,
+) {
+    let redis = Redis::start();
+    let pair = clients(node, &redis, "2");
+    let listeners = clients(node, &redis, "2");
     for (client, listener) in pair.iter().zip(&listeners) {
         let set = "CONFIG SET notify-keyspace-events KEg$lshzn";
         assert_eq!(client.borrow_mut().call(set), "+OK");
         listener.borrow_mut().call("PSUBSCRIBE __key*");
     }
-    let parts = [templates::sequences(), templates::sequences()];
+    let parts = [sequences(), sequences()];
     let outcome = runner(40).run(&(0..3_u8, parts), |(first, parts)| {
         let select = [first, 12].map(|number| vec![format!("SELECT {number}")]);
         let lines = [&select[0], &parts[0], &select[1], &parts[1]];

@@ -62,7 +62,9 @@ const TEMPLATES: &str = "
     ZRANGEBYLEX l - + WITHSCORES | SADD e v v | ZUNION 2 ze ze WITHSCORES | ZUNION i ze ze
     ZUNION 2 ze ze WEIGHTS weight weight AGGREGATE agg WITHSCORES | ZINTER 2 ze ze WEIGHTS weight
     ZINTER 2 ze ze WEIGHTS weight weight AGGREGATE agg WITHSCORES | ZDIFF 2 ze ze WITHSCORES
-    ZDIFF 3 ze ze ze | ZDIFF 1 z WEIGHTS 1 | ZINTERCARD 2 ze ze LIMIT i";
+    ZDIFF 3 ze ze ze | ZDIFF 1 z WEIGHTS 1 | ZINTERCARD 2 ze ze LIMIT i
+    GETBIT k offset | BITCOUNT k | BITCOUNT k i i | BITCOUNT k i i unit | BITPOS k bit | BITPOS k bit i
+    BITPOS k bit i i | BITPOS k bit i i unit | BITFIELD_RO k GET int offset";
 
 /// Commands and transactions that only primary mode accepts. Outside a transaction, a blocking
 /// command always follows a write that lets it return at once.
@@ -88,7 +90,11 @@ const PRIMARY_TEMPLATES: &str = "
     MULTI ; BZPOPMIN z z wait ; BZPOPMAX z wait ; BZMPOP wait 1 z extreme ; EXEC
     MULTI ; INCR c ; LPOP k i ; SPOP k 1000 ; LMPOP 2 k k end ; SETNX k v ; EXEC
     MULTI ; ZADD z add CH i v f v ; ZINCRBY z f v ; ZPOPMIN z i ; ZRANGE z 0 -1 WITHSCORES ; EXEC
-    MULTI ; ZADD z crowd ; ZPOPMAX z ; ZRANK z m7 ; RENAME z z ; ZRANGE z i i ; EXEC";
+    MULTI ; ZADD z crowd ; ZPOPMAX z ; ZRANK z m7 ; RENAME z z ; ZRANGE z i i ; EXEC
+    SETBIT k offset bit ; GET k | BITOP op k k k ; GET a | BITOP op k k ; GET a
+    BITFIELD k SET int offset wide GET int offset ; GET k | BITFIELD_RO k SET u8 0 1
+    BITFIELD k OVERFLOW mode INCRBY int offset wide INCRBY int offset wide ; GET k
+    BITFIELD k OVERFLOW mode SET int offset wide ; GET k | BITFIELD k | BITFIELD k GET u8";
 
 /// A placeholder's values, separated by `|`. Expiry times are minutes away or in the past.
 fn choices(word: &str) -> String {
@@ -122,6 +128,13 @@ fn choices(word: &str) -> String {
         // Binary fractions, because Redis prints the rounding errors of others.
         "step" => "1|-1|0.5|-2.25|1e3|.125|+3|0x10|x",
         "float" => "1|-1|0|0.5|-2.25|1e3|.125|3.|inf|x|",
+        "offset" => "0|0|1|7|8|13|64|#0|#1|#3|-1|x|4294967296",
+        "bit" => "0|0|0|1|1|1|2",
+        "unit" => "BIT|BIT|bit|BYTE|WORD",
+        "op" => "AND|OR|XOR|NOT|and|NAND",
+        "int" => "u1|u4|u8|u16|u63|i1|i5|i8|i32|i64|u64|i0",
+        "wide" => "0|1|-1|15|100|-128|255|65536|4611686018427387904|-4611686018427387904|x",
+        "mode" => "WRAP|SAT|SAT|FAIL|fail|STOP",
         "glob" => "*|[ab]|?|a*",
         "crowd" => {
             return (0..80)

@@ -7,8 +7,8 @@ use headcount_presence::{Error, Reply};
 
 use super::reply;
 use crate::Node;
-use crate::game::actors::failed::{self, FailedActor};
-use crate::game::actors::host_status::HostStatus;
+use headcount_game::actors::failed::{self, FailedActor};
+use headcount_game::actors::host_status::HostStatus;
 
 /// A form of the `ACTORS` command.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,0 +1,318 @@
+//! Actor cell: the thread-safe part of a local actor, which holds its mailbox and the state that
+//! its host wants it to be in (running, draining, moving or aborted).
+//!
+//! The `actix` mailbox is not used, because queued calls (*jobs*) that have not started must be
+//! returned to their callers when the actor moves.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Waker;
+
+use parking_lot::{Mutex, RwLock};
+use tokio::time::Instant;
+
+use super::actor_future::LayoutCache;
+use super::forwarding::HeldMessages;
+use super::kind::ActorKind;
+use super::placement_record::PlacementClaim;
+use super::supervision::Failure;
+use super::wire::CallStatus;
+use super::{Calls, Here, Hosted};
+use crate::lease::renewal::LeaseTerm;
+use crate::lease::watchdog::{ActorName, ActorThread};
+
+/// The limit on the total size of the messages in a mailbox. An empty mailbox accepts any message.
+pub(super) const MAX_MAILBOX_BYTES: usize = 16 << 20;
+
+/// The actors of one kind on this node.
+pub(super) struct ActorCells<A: Hosted> {
+    pub(super) calls: Calls<A>,
+    pub(super) layout: LayoutCache<A>,
+    pub(super) by_id: RwLock<BTreeMap<Arc<str>, Arc<ActorCell<A>>>>,
+    pub(super) held: Mutex<HeldMessages>,
+    /// The actors whose snapshot this host could not read, by id.
+    pub(super) unreadable: Mutex<BTreeMap<Arc<str>, UnreadableSnapshot>>,
+}
+
+pub(super) struct UnreadableSnapshot {
+    pub(super) hash: u64,
+    pub(super) error: Box<str>,
+    pub(super) tried_at: Instant,
+}
+
+impl<A: Hosted> ActorCells<A> {
+    pub(super) fn for_kind(kind: &ActorKind) -> Arc<Self> {
+        kind.services.shared_instance(&kind.name, || Self {
+            calls: Calls::for_actor(),
+            layout: LayoutCache::default(),
+            by_id: RwLock::default(),
+            held: Mutex::default(),
+            unreadable: Mutex::default(),
+        })
+    }
+
+    pub(super) fn get(&self, id: &str) -> Option<Arc<ActorCell<A>>> {
+        self.by_id.read().get(id).cloned()
+    }
+}
+
+/// A job's exclusive access to the actor.
+pub(super) struct ActorTurn<'a, A: Hosted> {
+    pub(super) actor: &'a mut A,
+    pub(super) ctx: &'a mut actix::Context<A>,
+    pub(super) here: &'a Here<A>,
+}
+
+/// A queued call. It is invoked with access to the actor, or with the reason why it was rejected.
+pub(super) type Job<A> = Box<dyn FnOnce(Result<ActorTurn<'_, A>, Rejection>) + Send>;
+
+/// Why a call was not delivered.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum Rejection {
+    #[error("it has ended")]
+    Ended,
+    #[error("it is moving to another node, or restarting")]
+    Moving,
+    #[error("its host has lost its lease")]
+    NoLease,
+    #[error("its mailbox has reached the limit of {0}")]
+    Full(String),
+}
+
+/// The state that the host requests. It only advances, in the order of the variants, except that
+/// `MoveWhenIdle` can be withdrawn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum DesiredState {
+    Run,
+    /// Keep running, and move as soon as no call is queued or unanswered.
+    MoveWhenIdle,
+    /// Start no more jobs, send the outstanding replies, then move.
+    Drain,
+    /// Take a snapshot and move.
+    Move,
+    /// Stop without a snapshot.
+    Abort,
+}
+
+/// How an actor exited on this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum ExitReason {
+    Ended,
+    Moved,
+    Aborted,
+    /// Its snapshot could not be deserialized, with this error.
+    Unreadable(Box<str>),
+    Failed(Box<Failure>),
+}
+
+pub(super) struct ActorCell<A: Hosted> {
+    pub(super) id: Arc<str>,
+    pub(super) kind: Arc<ActorKind>,
+    pub(super) thread: Arc<ActorThread>,
+    /// Whether the actor has called `ctx.stop()`. It is set before a reply can reveal that.
+    pub(super) is_stopping: AtomicBool,
+    state: Mutex<CellState<A>>,
+}
+
+struct CellState<A: Hosted> {
+    /// Each with the size of its message.
+    jobs: VecDeque<(Job<A>, usize)>,
+    queued_bytes: usize,
+    waker: Waker,
+    claim: PlacementClaim,
+    term: Arc<LeaseTerm>,
+    desired: DesiredState,
+    exit: Option<ExitReason>,
+}
+
+impl<A: Hosted> ActorCell<A> {
+    pub(super) fn new(
+        id: Arc<str>,
+        kind: Arc<ActorKind>,
+        claim: PlacementClaim,
+        term: Arc<LeaseTerm>,
+        thread: Option<Arc<ActorThread>>,
+    ) -> Self {
+        let state = CellState {
+            jobs: VecDeque::new(),
+            queued_bytes: 0,
+            waker: Waker::noop().clone(),
+            claim,
+            term,
+            desired: DesiredState::Run,
+            exit: None,
+        };
+        let services = &kind.services;
+        let thread = match thread {
+            Some(thread) => thread,
+            None if kind.is_matchmaker() => services.threads.for_matchmaker(&services.me),
+            None => services.threads.for_actor(&services.me, &kind.name, &id),
+        };
+        Self {
+            id,
+            kind,
+            thread,
+            is_stopping: AtomicBool::new(false),
+            state: Mutex::new(state),
+        }
+    }
+
+    /// Queues a job whose message has this size, or rejects it.
+    pub(super) fn push(&self, bytes: usize, job: Job<A>) {
+        let limit = self.kind.services.dispatcher.limits().max_handled_requests;
+        let mut state = self.state.lock();
+        let rejection = if !state.accepts_calls() {
+            state.rejection()
+        } else if state.jobs.len() >= limit {
+            Rejection::Full(format!("{limit} calls (max_handled_requests)"))
+        } else if !state.jobs.is_empty() && state.queued_bytes + bytes > MAX_MAILBOX_BYTES {
+            Rejection::Full(format!("{MAX_MAILBOX_BYTES} bytes"))
+        } else {
+            state.jobs.push_back((job, bytes));
+            state.queued_bytes += bytes;
+            self.kind.counters().queued.fetch_add(1, Ordering::Relaxed);
+            let waker = state.waker.clone();
+            drop(state);
+            return waker.wake();
+        };
+        drop(state);
+        // The queued jobs go first, so that forwarded messages keep their order.
+        if matches!(rejection, Rejection::Moving) {
+            self.reject_queued();
+        }
+        job(Err(rejection));
+    }
+
+    /// Returns the next job, if the actor may start one.
+    pub(super) fn pop(&self) -> Option<Job<A>> {
+        let mut state = self.state.lock();
+        let can_start = !state.jobs.is_empty() && state.accepts_calls() && state.term.is_valid();
+        let (job, bytes) = can_start.then(|| state.jobs.pop_front())??;
+        state.queued_bytes -= bytes;
+        self.kind.counters().queued.fetch_sub(1, Ordering::Relaxed);
+        Some(job)
+    }
+
+    pub(super) fn accepts_calls(&self) -> bool {
+        self.state.lock().accepts_calls()
+    }
+
+    /// Returns the requested state and the current epoch, or `None` while the actor must pause for
+    /// lack of a lease.
+    pub(super) fn poll_desired(&self, waker: &Waker) -> Option<(DesiredState, u64)> {
+        let mut state = self.state.lock();
+        state.waker.clone_from(waker);
+        let desired = if state.term.is_valid() {
+            Some(state.desired)
+        } else {
+            (state.desired >= DesiredState::Drain).then_some(DesiredState::Abort)
+        };
+        desired.map(|desired| (desired, state.claim.epoch))
+    }
+
+    /// Whether the actor may write snapshots and emit events.
+    pub(super) fn can_act(&self) -> bool {
+        let state = self.state.lock();
+        state.exit.is_none() && state.desired != DesiredState::Abort && state.term.is_valid()
+    }
+
+    pub(super) fn is_moving(&self) -> bool {
+        self.state.lock().desired >= DesiredState::Drain
+    }
+
+    /// Begins a requested `MoveWhenIdle`, unless a call has arrived.
+    pub(super) fn commit_move(&self) {
+        self.update(|state| {
+            if state.desired == DesiredState::MoveWhenIdle && state.jobs.is_empty() {
+                state.desired = DesiredState::Drain;
+            }
+        });
+    }
+
+    /// Withdraws a `MoveWhenIdle`. Returns false if the move has begun.
+    pub(super) fn cancel_move(&self) -> bool {
+        let mut state = self.state.lock();
+        if state.desired == DesiredState::MoveWhenIdle {
+            state.desired = DesiredState::Run;
+        }
+        state.desired == DesiredState::Run
+    }
+
+    pub(super) fn request_state(&self, desired: DesiredState) {
+        self.update(|state| state.desired = state.desired.max(desired));
+    }
+
+    /// Resumes the actor under a new claim and term.
+    pub(super) fn resume(&self, claim: PlacementClaim, term: Arc<LeaseTerm>) {
+        self.update(|state| (state.claim, state.term) = (claim, term));
+    }
+
+    pub(super) fn wake(&self) {
+        self.update(|_| ());
+    }
+
+    /// Returns the queued jobs to their callers, which can retry on the actor's new host.
+    pub(super) fn reject_queued(&self) {
+        let (jobs, rejection) = {
+            let mut state = self.state.lock();
+            state.queued_bytes = 0;
+            (std::mem::take(&mut state.jobs), state.rejection())
+        };
+        let queued = &self.kind.counters().queued;
+        queued.fetch_sub(jobs.len() as u64, Ordering::Relaxed);
+        for (job, _) in jobs {
+            job(Err(rejection.clone()));
+        }
+    }
+
+    pub(super) fn record_exit(&self, exit: ExitReason) {
+        self.state.lock().exit.get_or_insert(exit);
+        self.reject_queued();
+    }
+
+    pub(super) fn exit(&self) -> Option<ExitReason> {
+        self.state.lock().exit.clone()
+    }
+
+    pub(super) fn claim(&self) -> PlacementClaim {
+        self.state.lock().claim.clone()
+    }
+
+    fn update(&self, change: impl FnOnce(&mut CellState<A>)) {
+        let mut state = self.state.lock();
+        change(&mut state);
+        state.waker.wake_by_ref();
+    }
+}
+
+impl<A: Hosted> ActorName for ActorCell<A> {
+    fn name(&self) -> (&str, &str) {
+        (&self.kind.name, &self.id)
+    }
+}
+
+impl<A: Hosted> CellState<A> {
+    fn accepts_calls(&self) -> bool {
+        self.exit.is_none() && self.desired < DesiredState::Drain
+    }
+
+    fn rejection(&self) -> Rejection {
+        if self.exit == Some(ExitReason::Ended) {
+            Rejection::Ended
+        } else if self.term.is_valid() {
+            Rejection::Moving
+        } else {
+            Rejection::NoLease
+        }
+    }
+}
+
+impl Rejection {
+    pub(super) fn status(&self) -> CallStatus {
+        match self {
+            Self::Ended => CallStatus::Ended,
+            Self::Moving | Self::NoLease | Self::Full(_) => CallStatus::Retry(self.to_string()),
+        }
+    }
+}

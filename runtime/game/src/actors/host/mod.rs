@@ -1,0 +1,392 @@
+//! Actor host: a task on the node's thread that reconciles the local actors of one kind with their
+//! claims. A *claim* is the replicated record of which node runs an actor. To *reconcile* an actor
+//! is to start, resume or stop it, or to take it over, as its claim requires.
+//!
+//! The task only decides which actor ids to reconcile: those whose claim changed, those whose actor
+//! exited, or all of them after a lease has ended. An id is retried if reconciling it failed or had
+//! an unknown outcome.
+//!
+//! - `dispatch`: dispatches incoming calls; `placement`: reconciles one actor
+//! - `rebalance`: evens out the load; `sweep`: deletes what a crash left behind
+
+mod dispatch;
+mod placement;
+mod rebalance;
+mod sweep;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{FutureExt as _, StreamExt as _};
+use headcount_presence::{ClusterPresence, Error, Presence as _, Watch, WatchEvent};
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio_util::sync::CancellationToken;
+
+use self::dispatch::CreateRequest;
+use self::rebalance::{PlannedMove, REBALANCE_INTERVAL};
+use self::sweep::Sweep;
+use super::cell::{ActorCells, DesiredState};
+use super::cold_start::ColdStart;
+use super::context::HostData;
+use super::host_status::{HostStatus, Hosts};
+use super::kind::ActorKind;
+use super::task::ActorTask;
+use super::{ActorError, Hosted};
+use crate::lease::renewal::{LEASE_PREFIX, LeaseTerm};
+use crate::lease::watchdog::ActorThread;
+use headcount_rpc::{ServeError, Serving};
+
+/// The maximum number of claims that a host changes concurrently.
+pub(super) const MAX_CONCURRENT_CLAIMS: usize = 500;
+
+pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long a moving actor has for its final snapshot, once the time of its handlers is up.
+const FINAL_SNAPSHOT_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The minimum interval between updates of the status that change only its counts.
+const STATUS_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long other hosts avoid this one after an actor has kept panicking on it.
+const FAILING_WINDOW: Duration = Duration::from_mins(5);
+
+/// Capacity of the queue of claim changes. If it overflows, the host rereads all claims.
+pub(super) const MAX_QUEUED_CHANGES: usize = 1 << 17;
+
+#[derive(Clone, Copy)]
+pub(super) struct HostOptions {
+    pub(super) capacity: Option<usize>,
+    pub(super) handover_timeout: Duration,
+}
+
+/// How a host runs its actors. The default runs them in `actix`.
+pub(super) struct Runner<A: Hosted> {
+    pub(super) start: Box<dyn Fn(ActorTask<A>) + Send>,
+    /// The thread of all tasks, instead of the threads for actors.
+    pub(super) thread: Option<Arc<ActorThread>>,
+    /// When to try an unreadable snapshot again, although it has not changed.
+    pub(super) retry_unreadable_after: Option<Duration>,
+}
+
+/// The signals between a host and its guard.
+#[derive(Clone)]
+pub(super) struct HostSignals {
+    /// Makes the host hand over its actors.
+    pub(super) stop: CancellationToken,
+    /// Makes the host refuse new actors.
+    pub(super) drain: CancellationToken,
+    /// Cancelled by the host once it is draining and has no actors, or has stopped.
+    pub(super) drained: CancellationToken,
+}
+
+struct ActorHost<A: Hosted> {
+    kind: Arc<ActorKind>,
+    cells: Arc<ActorCells<A>>,
+    data: HostData,
+    runner: Runner<A>,
+    options: HostOptions,
+    stop: CancellationToken,
+    drain: CancellationToken,
+    drained: CancellationToken,
+    /// Owns the published status.
+    session: ClusterPresence,
+    status_published_at: Cell<Instant>,
+    /// All hosts, as read for the current batch.
+    hosts: RefCell<Option<Rc<Hosts>>>,
+    /// The number of claims being made for actors that are not here yet.
+    claims_in_flight: Cell<usize>,
+    moves: RefCell<BTreeMap<Arc<str>, PlannedMove>>,
+    /// The ended actors whose claims are kept because of a partition.
+    lingering: RefCell<BTreeSet<Arc<str>>>,
+    /// When an actor last kept panicking here.
+    failed_at: Cell<Option<Instant>>,
+    sweep: RefCell<Sweep>,
+    exits: mpsc::UnboundedSender<Arc<str>>,
+    /// The terms named by claims whose lease existed when last checked.
+    live_terms: RefCell<BTreeSet<Box<str>>>,
+    cold_start: ColdStart,
+    in_minority_at: Cell<Option<Instant>>,
+}
+
+/// The ids to reconcile, each with the time since which it has been pending.
+type PendingIds = BTreeMap<Arc<str>, Instant>;
+
+/// The event sources that wake a host.
+struct Inputs {
+    claims: Watch,
+    leases: Watch,
+    creations: mpsc::Receiver<CreateRequest>,
+    exits: mpsc::UnboundedReceiver<Arc<str>>,
+}
+
+impl Default for HostOptions {
+    fn default() -> Self {
+        Self {
+            capacity: None,
+            handover_timeout: Duration::from_secs(2),
+        }
+    }
+}
+
+impl<A: Hosted> Default for Runner<A> {
+    fn default() -> Self {
+        Self {
+            start: Box::new(ActorTask::start),
+            thread: None,
+            retry_unreadable_after: None,
+        }
+    }
+}
+
+impl HostSignals {
+    pub(super) fn new(stop: CancellationToken) -> Self {
+        Self {
+            stop,
+            drain: CancellationToken::new(),
+            drained: CancellationToken::new(),
+        }
+    }
+}
+
+/// Starts hosting a kind.
+pub(super) async fn start_host<A: Hosted>(
+    kind: Arc<ActorKind>,
+    data: HostData,
+    runner: Runner<A>,
+    options: HostOptions,
+    signals: HostSignals,
+) -> Result<(), ActorError> {
+    let (services, cells) = (Arc::clone(&kind.services), ActorCells::<A>::for_kind(&kind));
+    let (create, creations) =
+        mpsc::channel(services.dispatcher.limits().max_handled_requests.max(1));
+    let claims = services
+        .presence
+        .watch_prefix_with_queue(kind.key("actor", "").as_bytes(), MAX_QUEUED_CHANGES)?;
+    let leases =
+        (services.presence).watch_prefix_with_queue(LEASE_PREFIX.as_bytes(), MAX_QUEUED_CHANGES)?;
+    let serving = services
+        .dispatcher
+        .serve(
+            &kind.request_name,
+            dispatch::receiver(Arc::clone(&kind), Arc::clone(&cells), create),
+        )
+        .await;
+    let serving = serving.map_err(|error| match error {
+        ServeError::AlreadyServed { .. } => {
+            ActorError::invalid(format!("this node already hosts {:?}", kind.name))
+        }
+        ServeError::Closed => Error::Closed.into(),
+        other => ActorError::invalid(other),
+    })?;
+    let (hosting, host_lock) = (
+        services.hosts.token(),
+        services.shared_instance(&kind.name, || Mutex::new(())),
+    );
+    let mut longest_timeout = services.handover_timeout.lock();
+    *longest_timeout = options.handover_timeout.max(*longest_timeout);
+    drop(longest_timeout);
+    let drained = signals.drained.clone().drop_guard();
+    services.threads.node.spawn(async move || {
+        // An earlier host of this kind may still be handing over its actors.
+        let _guard = host_lock.lock().await;
+        let (exit, exits) = mpsc::unbounded_channel();
+        let host = ActorHost {
+            session: kind.services.presence.session(),
+            cold_start: ColdStart::begin(&kind.services, || kind.claim_terms()),
+            kind,
+            cells,
+            data,
+            runner,
+            options,
+            stop: signals.stop,
+            drain: signals.drain,
+            drained: signals.drained,
+            status_published_at: Cell::new(Instant::now()),
+            hosts: RefCell::default(),
+            claims_in_flight: Cell::default(),
+            moves: RefCell::default(),
+            lingering: RefCell::default(),
+            failed_at: Cell::default(),
+            sweep: RefCell::default(),
+            exits: exit,
+            live_terms: RefCell::default(),
+            in_minority_at: Cell::default(),
+        };
+        tokio::select! {
+            biased;
+            () = host.hand_over_on_stop(serving) => {}
+            () = host.run(Inputs { claims, leases, creations, exits }) => {}
+        }
+        host.cells.unreadable.lock().clear();
+        host.kind.counters().unreadable.store(0, Ordering::Relaxed);
+        drop((hosting, drained));
+    });
+    Ok(())
+}
+
+impl<A: Hosted> ActorHost<A> {
+    async fn hand_over_on_stop(&self, serving: Serving) {
+        self.stop.cancelled().await;
+        drop(serving);
+        for (desired, timeout) in [
+            (DesiredState::Drain, self.options.handover_timeout),
+            (DesiredState::Move, FINAL_SNAPSHOT_TIMEOUT),
+            (DesiredState::Abort, Duration::ZERO),
+        ] {
+            self.cells
+                .by_id
+                .read()
+                .values()
+                .for_each(|cell| cell.request_state(desired));
+            sleep(timeout).await;
+        }
+        std::future::pending::<()>().await;
+    }
+
+    async fn run(
+        &self,
+        Inputs {
+            mut claims,
+            mut leases,
+            mut creations,
+            mut exits,
+        }: Inputs,
+    ) {
+        let (mut pending, mut retry, mut requests) =
+            (PendingIds::new(), PendingIds::new(), Vec::new());
+        let (mut term, mut ticks) = (None, interval(TICK_INTERVAL));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut rebalanced_at = Instant::now();
+        let mut rebalance_cursor = Arc::from("");
+        let mut known_hosts = Vec::new();
+        while !(self.stop.is_cancelled()
+            && self.cells.by_id.read().is_empty()
+            && pending.is_empty()
+            && retry.is_empty())
+        {
+            tokio::select! {
+                biased;
+                _ = ticks.tick() => {
+                    pending.append(&mut retry);
+                    self.in_minority_at.update(|at| self.is_in_minority().then(Instant::now).or(at));
+                    if self.refresh_terms(&mut term) || self.cold_start.update(&self.kind.services) {
+                        self.mark_pending(None, &mut claims, &mut pending);
+                        self.schedule_sweep();
+                    }
+                    if rebalanced_at.elapsed() >= REBALANCE_INTERVAL {
+                        rebalanced_at = Instant::now();
+                        self.rebalance(&mut rebalance_cursor);
+                        let before = std::mem::replace(&mut known_hosts, self.kind.hosts());
+                        if before.iter().any(|host| !known_hosts.contains(host)) {
+                            self.schedule_sweep();
+                        }
+                    }
+                    self.report_status();
+                    self.sweep_if_due();
+                }
+                1.. = creations.recv_many(&mut requests, MAX_CONCURRENT_CLAIMS) => {}
+                Some(id) = exits.recv() => drop(pending.insert(id, Instant::now())),
+                Some(event) = claims.next() => self.mark_pending(Some(event), &mut claims, &mut pending),
+                // Players are waiting, so do not leave the end of a term to the next tick.
+                Some(event) = leases.next() => {
+                    if matches!(event, WatchEvent::Change(change) if change.new.is_none()) {
+                        ticks.reset_immediately();
+                    }
+                }
+                () = tokio::task::yield_now(), if !pending.is_empty() => {}
+            }
+            self.hosts.take();
+            // Finish creations first. Concurrent reconciliation would mistake a new claim for one
+            // without an actor.
+            join_all(requests.drain(..).map(|creation| self.create(creation))).await;
+            pending.extend(
+                std::iter::from_fn(|| exits.try_recv().ok()).map(|id| (id, Instant::now())),
+            );
+            while let Some(Some(event)) = claims.next().now_or_never() {
+                self.mark_pending(Some(event), &mut claims, &mut pending);
+            }
+            let batch = std::iter::from_fn(|| pending.pop_first()).take(MAX_CONCURRENT_CLAIMS);
+            let reconcile = async |(id, since): (Arc<str>, Instant)| {
+                (self.reconcile(&id, since).await != Ok(true)).then_some((id, since))
+            };
+            retry.extend(join_all(batch.map(reconcile)).await.into_iter().flatten());
+        }
+    }
+
+    fn status(&self) -> HostStatus {
+        HostStatus {
+            actors: self.cells.by_id.read().len() + self.claims_in_flight.get()
+                - self.lingering.borrow().len(),
+            capacity: self.options.capacity,
+            is_draining: self.drain.is_cancelled() || self.stop.is_cancelled(),
+            unreadable: self.cells.unreadable.lock().len(),
+            is_failing: self
+                .failed_at
+                .get()
+                .is_some_and(|at| at.elapsed() < FAILING_WINDOW),
+        }
+    }
+
+    /// Reports changes of the status to the other nodes, the metrics and the guard.
+    fn report_status(&self) {
+        let status = self.status();
+        let unreadable = &self.kind.counters().unreadable;
+        unreadable.store(status.unreadable as u64, Ordering::Relaxed);
+        if status.is_draining && status.actors == 0 {
+            self.drained.cancel();
+        }
+        if self.kind.is_matchmaker() {
+            return;
+        }
+        let suitability = |status: HostStatus| (status.room() > 0, status.is_healthy());
+        let published = HostStatus::read(&self.kind, &self.kind.services.me);
+        let is_urgent = published.map(suitability) != Some(suitability(status));
+        let is_due = self.status_published_at.get().elapsed() >= STATUS_INTERVAL;
+        if is_urgent || is_due && published != Some(status) {
+            status.publish(&self.kind, &self.session);
+            self.status_published_at.set(Instant::now());
+        }
+    }
+
+    fn hosts(&self) -> Rc<Hosts> {
+        let mut hosts = self.hosts.borrow_mut();
+        Rc::clone(hosts.get_or_insert_with(|| Rc::new(Hosts::read(&self.kind))))
+    }
+
+    /// Whether this node has a new term, or another node's term has ended.
+    fn refresh_terms(&self, own: &mut Option<Arc<LeaseTerm>>) -> bool {
+        let before = std::mem::replace(own, self.kind.services.term());
+        let is_new = own
+            .as_ref()
+            .is_some_and(|own| before.is_none_or(|before| before.name != own.name));
+        self.live_terms
+            .borrow_mut()
+            .extract_if(.., |term| !self.kind.services.is_lease_visible(term))
+            .count()
+            > 0
+            || is_new
+    }
+
+    /// Marks the id of a changed claim for reconciliation. Without a specific change, marks all
+    /// ids.
+    fn mark_pending(&self, event: Option<WatchEvent>, claims: &mut Watch, ids: &mut PendingIds) {
+        let mut mark = |id: Arc<str>| _ = ids.entry(id).or_insert_with(Instant::now);
+        let changes = if let Some(WatchEvent::Change(change)) = event {
+            vec![change]
+        } else {
+            self.cells.by_id.read().keys().cloned().for_each(&mut mark);
+            claims.current().unwrap_or_default()
+        };
+        let prefix = self.kind.key("actor", "").len();
+        changes
+            .iter()
+            .filter_map(|change| str::from_utf8(&change.key[prefix..]).ok())
+            .for_each(|id| mark(id.into()));
+    }
+}

@@ -1,0 +1,576 @@
+//! Actor placement and failover: reconciles one actor with its *claim*, the replicated record of
+//! which node runs it.
+//!
+//! Invariant: an actor starts or resumes only after the home node of the claim's key has accepted a
+//! claim that names this node's current *term* (the period for which the node has held its lease
+//! without interruption). A claim update with an unknown outcome is therefore safe. If the update
+//! takes effect later, the host finds a claim that names its term but has no running actor, and
+//! claims the actor again.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headcount_cluster::NodeId;
+use headcount_presence::{Error, Presence as _};
+use tokio::time::Instant;
+
+use super::ActorHost;
+use super::dispatch::CreateRequest;
+use crate::actors::cell::{ActorCell, DesiredState, ExitReason, Rejection, UnreadableSnapshot};
+use crate::actors::failed::FailureRecord;
+use crate::actors::placement_record::{PlacementClaim, RELEASED_TERM};
+use crate::actors::seat_assignment::Seating;
+use crate::actors::supervision::{Failure, PanicCounts};
+use crate::actors::task::{ActorTask, Startup};
+use crate::actors::wire::{CallStatus, EventHeader};
+use crate::actors::{ActorError, Hosted};
+use crate::lease::expect_ready;
+use crate::lease::renewal::LeaseTerm;
+
+/// How long other hosts wait for an actor's preferred host to take it over. Hosts without room
+/// wait twice as long.
+const PREFERRED_HOST_WAIT: Duration = Duration::from_secs(2);
+
+/// How long hosts may need to see each other's claims after a partition heals.
+const HEAL_WINDOW: Duration = Duration::from_secs(30);
+
+/// Whether reconciliation is complete. Anything but `Ok(true)` is retried.
+type ReconcileResult = Result<bool, Error>;
+
+impl<A: Hosted> ActorHost<A> {
+    pub(super) async fn create(
+        &self,
+        CreateRequest {
+            id,
+            snapshot,
+            responder,
+        }: CreateRequest,
+    ) {
+        let status = match self
+            .kind
+            .services
+            .term()
+            .filter(|_| !self.stop.is_cancelled())
+        {
+            None => CallStatus::Retry("its host has no lease".to_owned()),
+            Some(term) => match self.claim_and_start(id, snapshot, term).await {
+                Ok(status) => status,
+                Err(error @ Error::OutcomeUnknown) => CallStatus::Failed(error.to_string()),
+                Err(error) => CallStatus::Retry(error.to_string()),
+            },
+        };
+        status.send(responder, &[]);
+    }
+
+    async fn claim_and_start(
+        &self,
+        id: Arc<str>,
+        snapshot: Bytes,
+        term: Arc<LeaseTerm>,
+    ) -> Result<CallStatus, Error> {
+        let done_if = |is_done| {
+            if is_done {
+                CallStatus::Done
+            } else {
+                Rejection::Moving.status()
+            }
+        };
+        let old = self.kind.claim(&id)?;
+        if let Some(old) = old.as_ref().filter(|old| !self.kind.has_ended(old)) {
+            let cell = self.cells.get(&id);
+            let exists = match cell.filter(|cell| cell.claim().is_same_instance(old)) {
+                Some(cell) => !cell.is_stopping.load(Ordering::Acquire),
+                // The local replica may not show yet that the actor has ended.
+                None => self.kind.swap_claim(&id, Some(old), Some(old)).await?,
+            };
+            return Ok(done_if(exists));
+        }
+        if let Some(FailureRecord { reason, .. }) = FailureRecord::read(&self.kind, &id) {
+            let id = id.to_string();
+            let error = ActorError::Failed { id, reason };
+            return Ok(CallStatus::Invalid(error.to_string()));
+        }
+        if self.status().room() == 0 {
+            let reason = "its host is draining or at its capacity";
+            return Ok(CallStatus::Retry(reason.to_owned()));
+        }
+        let new = self.new_claim(&term, 1, self.kind.services.unique_token().into());
+        if !snapshot.is_empty() {
+            self.kind.write_snapshot(&new, &snapshot)?;
+        }
+        let swapped = self.acquire_claim(&id, old.as_ref(), &new).await;
+        match swapped {
+            Ok(true) => {
+                old.inspect(|old| self.delete_snapshots(old));
+                self.start_actor(id, new, term, snapshot, PanicCounts::default());
+            }
+            Err(Error::OutcomeUnknown | Error::NotConfirmed { .. }) => self.schedule_sweep(),
+            Ok(false) | Err(_) => self.delete_snapshots(&new),
+        }
+        swapped.map(done_if)
+    }
+
+    /// Replaces a claim with this host's. Meanwhile the actor counts towards the capacity.
+    async fn acquire_claim(
+        &self,
+        id: &str,
+        old: Option<&PlacementClaim>,
+        new: &PlacementClaim,
+    ) -> ReconcileResult {
+        self.claims_in_flight.update(|count| count + 1);
+        let swapped = self.kind.swap_claim(id, old, Some(new)).await;
+        self.claims_in_flight.update(|count| count - 1);
+        swapped
+    }
+
+    pub(super) async fn reconcile(&self, id: &Arc<str>, since: Instant) -> ReconcileResult {
+        let claim = self.kind.claim(id)?;
+        if let Some(cell) = self.cells.get(id) {
+            let own = cell.claim();
+            match &claim {
+                Some(claim) if claim.is_same_instance(&own) => {
+                    return self.reconcile_local(&cell, claim).await;
+                }
+                Some(claim) if own.outranks(claim) && cell.can_act() => {
+                    return self
+                        .reclaim(
+                            &cell,
+                            Some(claim),
+                            self.epoch_after(claim.epoch.max(own.epoch)),
+                        )
+                        .await;
+                }
+                // The minority side of a partition has ended its instance and removed the claim.
+                None if cell.can_act() && !self.was_recently_in_minority() => {
+                    return self.reclaim(&cell, None, self.epoch_after(own.epoch)).await;
+                }
+                Some(claim) if claim.creation_id == own.creation_id => self.remove(id),
+                // The removal of a failed actor's claim had an unknown outcome.
+                None if let Some(record) = FailureRecord::read(&self.kind, id)
+                    && record.creation_id == own.creation_id =>
+                {
+                    return self.report_failed(id, &own, &record.reason);
+                }
+                Some(_) | None => {
+                    self.remove(id);
+                    expect_ready(
+                        self.kind
+                            .services
+                            .presence
+                            .hdel(self.kind.key("saved", &own.creation_id), own.epoch),
+                    )?;
+                }
+            }
+        }
+        let Some(claim) = claim else {
+            // An operator has discarded an actor that no host could restore.
+            if self.cells.unreadable.lock().remove(id).is_some() {
+                self.schedule_sweep();
+            }
+            return Ok(true);
+        };
+        self.reconcile_remote(id, &claim, since).await
+    }
+
+    /// Reconciles a claim that belongs to a running or exited local instance.
+    async fn reconcile_local(
+        &self,
+        cell: &ActorCell<A>,
+        claim: &PlacementClaim,
+    ) -> ReconcileResult {
+        match cell.exit() {
+            None if cell.can_act() && *claim == cell.claim() => Ok(true),
+            None => self.reclaim(cell, Some(claim), claim.epoch).await,
+            // The actor may still run on the other side of a partition, whose host must find a
+            // claim to outrank.
+            Some(ExitReason::Ended) if claim.is_minority && self.was_recently_in_minority() => {
+                self.lingering.borrow_mut().insert(Arc::clone(&cell.id));
+                Ok(self.stop.is_cancelled()
+                    && self.release(&cell.id, claim, &claim.node, true).await?)
+            }
+            Some(ExitReason::Ended) => self.end_actor(&cell.id, claim).await,
+            Some(ExitReason::Unreadable(error)) => self.pass_on(&cell.id, claim, error).await,
+            Some(ExitReason::Failed(failure)) => self.supervise(&cell.id, claim, &failure).await,
+            Some(exit @ (ExitReason::Moved | ExitReason::Aborted)) => {
+                let is_saved = exit == ExitReason::Moved;
+                if self.stop.is_cancelled() {
+                    return self.release(&cell.id, claim, &claim.node, is_saved).await;
+                }
+                let target = self
+                    .moves
+                    .borrow()
+                    .get(&cell.id)
+                    .map(|it| it.target.clone());
+                let shared = self.kind.services.presence.shared();
+                match target {
+                    // Rebalancing is optional, so it must not risk the snapshot.
+                    Some(target) if shared.confirm_replication().await => {
+                        self.release(&cell.id, claim, &target, is_saved).await
+                    }
+                    Some(_) | None => {
+                        self.take_over(&cell.id, claim, PanicCounts::default())
+                            .await
+                    }
+                }
+            }
+        }
+    }
+
+    /// Restarts an actor that has panicked once its backoff is over, or stops it.
+    async fn supervise(
+        &self,
+        id: &Arc<str>,
+        claim: &PlacementClaim,
+        failure: &Failure,
+    ) -> ReconcileResult {
+        let Some(restart_at) = failure.restart_at else {
+            return self.end_failed(id, claim, &failure.reason).await;
+        };
+        if self.stop.is_cancelled() {
+            return self.release(id, claim, &claim.node, false).await;
+        }
+        if Instant::now() < restart_at || !self.take_over(id, claim, failure.counts).await? {
+            return Ok(false);
+        }
+        self.kind
+            .counters()
+            .restarts
+            .fetch_add(1, Ordering::Relaxed);
+        tracing::warn!(node = %claim.node, "the actor {id:?} of kind {:?} is restarting from its last snapshot, \
+            because {}", self.kind.name, failure.reason.escape_debug());
+        Ok(true)
+    }
+
+    /// Releases an actor whose snapshot this host cannot read. The host does not claim it again
+    /// until the snapshot has changed.
+    async fn pass_on(
+        &self,
+        id: &Arc<str>,
+        claim: &PlacementClaim,
+        error: Box<str>,
+    ) -> ReconcileResult {
+        if self.cells.unreadable.lock().is_empty() {
+            tracing::error!(node = %claim.node, "this node cannot read the snapshot of the actor {id:?} of kind \
+                {:?}, which waits for a host that can; further such actors are only counted: {:.300}",
+                self.kind.name, error.escape_debug().to_string());
+        }
+        let hash = self.snapshot_hash(claim);
+        let snapshot = UnreadableSnapshot {
+            hash,
+            error,
+            tried_at: Instant::now(),
+        };
+        self.cells
+            .unreadable
+            .lock()
+            .insert(Arc::clone(id), snapshot);
+        let hosts = self.hosts();
+        let next = hosts.for_existing(&self.kind.key("actor", id), Some(&claim.node));
+        self.release(id, claim, next.unwrap_or(&claim.node), true)
+            .await
+    }
+
+    fn snapshot_hash(&self, claim: &PlacementClaim) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&self.kind.latest_snapshot(claim).unwrap_or_default())
+    }
+
+    /// Reconciles a claim that has no local instance.
+    async fn reconcile_remote(
+        &self,
+        id: &Arc<str>,
+        claim: &PlacementClaim,
+        since: Instant,
+    ) -> ReconcileResult {
+        let services = &self.kind.services;
+        // The host rechecks all claims when it gets a new term.
+        let Some(term) = services.term() else {
+            return Ok(true);
+        };
+        if *claim.term == term.name {
+            return if self.stop.is_cancelled() {
+                self.release(id, claim, &claim.node, false).await
+            } else {
+                self.take_over(id, claim, PanicCounts::default()).await
+            };
+        }
+        if self.stop.is_cancelled() || self.live_terms.borrow().contains(&claim.term) {
+            return Ok(true);
+        }
+        if services.is_lease_visible(&claim.term) {
+            self.live_terms.borrow_mut().insert(claim.term.clone());
+            return Ok(true);
+        }
+        let text = claim.to_string();
+        if (self.cold_start.time_left(services, text.as_bytes())).is_some() {
+            return Ok(true);
+        }
+        let unreadable = (self.cells.unreadable.lock().get(id)).map(|it| (it.hash, it.tried_at));
+        if let Some((hash, tried_at)) = unreadable
+            && hash == self.snapshot_hash(claim)
+        {
+            match self.runner.retry_unreadable_after {
+                None => return Ok(true),
+                Some(delay) if tried_at.elapsed() < delay => return Ok(false),
+                Some(_) => {}
+            }
+        }
+        // The second check sees the claims that were begun while this one waited.
+        Ok(self.should_take_over(id, claim, since)
+            && (&*claim.term == RELEASED_TERM || services.has_term_ended(&claim.term).await?)
+            && self.should_take_over(id, claim, since)
+            && self.take_over(id, claim, PanicCounts::default()).await?)
+    }
+
+    /// Whether it is this host's turn to take over an actor that has had no host for a while.
+    fn should_take_over(&self, id: &str, claim: &PlacementClaim, since: Instant) -> bool {
+        let me = &self.kind.services.me;
+        let hosts = self.hosts();
+        let has_room = self.status().room() > 0;
+        if since.elapsed() >= PREFERRED_HOST_WAIT * if has_room { 1 } else { 2 } {
+            return true;
+        }
+        // A released claim names the host that is to take over. Otherwise its node has failed, but
+        // may still be listed as a host.
+        let preferred = if &*claim.term == RELEASED_TERM && hosts.has_room(|it| *it == claim.node) {
+            &claim.node
+        } else {
+            let key = self.kind.key("actor", id);
+            hosts.for_existing(&key, Some(&claim.node)).unwrap_or(me)
+        };
+        preferred == me && (has_room || !hosts.has_room(|node| node != me))
+    }
+
+    /// Resumes an in-memory instance under this node's current term.
+    async fn reclaim(
+        &self,
+        cell: &ActorCell<A>,
+        old: Option<&PlacementClaim>,
+        epoch: u64,
+    ) -> ReconcileResult {
+        let Some(term) = self.kind.services.term() else {
+            return Ok(true);
+        };
+        let mut new = self.new_claim(&term, epoch, cell.claim().creation_id);
+        // Prevents two hosts from outranking each other alternately.
+        new.is_minority &= epoch == cell.claim().epoch;
+        let is_claimed = self.kind.swap_claim(&cell.id, old, Some(&new)).await?;
+        if is_claimed {
+            // The other side may have ended the actor as failed and set an expiry on its snapshots.
+            drop(expect_ready(
+                self.kind
+                    .services
+                    .presence
+                    .persist(self.kind.key("saved", &new.creation_id)),
+            ));
+            drop(FailureRecord::remove(&self.kind, &cell.id));
+            cell.resume(new, term);
+        }
+        Ok(is_claimed)
+    }
+
+    /// Takes over an actor and restores it from its latest snapshot.
+    async fn take_over(
+        &self,
+        id: &Arc<str>,
+        old: &PlacementClaim,
+        failures: PanicCounts,
+    ) -> ReconcileResult {
+        if self.kind.has_ended(old) {
+            return self.end_actor(id, old).await;
+        }
+        let Some(term) = self.kind.services.term() else {
+            return Ok(false);
+        };
+        let new = self.new_claim(&term, self.epoch_after(old.epoch), old.creation_id.clone());
+        if !self.acquire_claim(id, Some(old), &new).await? {
+            return Ok(false);
+        }
+        // The previous host may have died while it was stopping the actor as failed.
+        let key = self.kind.key("saved", &new.creation_id);
+        drop(expect_ready(self.kind.services.presence.persist(key)));
+        let snapshot = self.kind.nearest_snapshot(old).unwrap_or_default();
+        // If this fails because the node is full, the old snapshot remains.
+        if !snapshot.is_empty() {
+            drop(self.kind.store_snapshot(&new, &snapshot, false));
+        }
+        if &*old.term != RELEASED_TERM {
+            drop(self.kind.publish(id, &EventHeader::Resumed, &[]));
+        }
+        self.start_actor(Arc::clone(id), new, term, snapshot, failures);
+        Ok(true)
+    }
+
+    fn start_actor(
+        &self,
+        id: Arc<str>,
+        claim: PlacementClaim,
+        term: Arc<LeaseTerm>,
+        snapshot: Bytes,
+        failures: PanicCounts,
+    ) {
+        if let Ok((seating, _)) = Seating::parse(&snapshot) {
+            self.kind.set_listed(&id, &seating, true);
+        }
+        self.remove(&id);
+        self.cells.unreadable.lock().remove(&id);
+        let cell = Arc::new(ActorCell::new(
+            Arc::clone(&id),
+            Arc::clone(&self.kind),
+            claim,
+            term,
+            self.runner.thread.clone(),
+        ));
+        if self.stop.is_cancelled() {
+            cell.request_state(DesiredState::Abort);
+        }
+        self.cells.by_id.write().insert(id, Arc::clone(&cell));
+        let startup = Startup {
+            cells: Arc::clone(&self.cells),
+            snapshot,
+            data: Arc::clone(&self.data),
+        };
+        (self.runner.start)(ActorTask::new(cell, startup, failures, self.exits.clone()));
+    }
+
+    /// Releases an actor's claim so that another host can take over, preferably `next`.
+    async fn release(
+        &self,
+        id: &str,
+        claim: &PlacementClaim,
+        next: &NodeId,
+        is_saved: bool,
+    ) -> ReconcileResult {
+        // The next host must have the snapshot before it sees the released claim.
+        self.kind
+            .services
+            .presence
+            .shared()
+            .wait_for_replication()
+            .await;
+        let is_released = self
+            .kind
+            .swap_claim(
+                id,
+                Some(claim),
+                Some(&PlacementClaim {
+                    node: next.clone(),
+                    term: RELEASED_TERM.into(),
+                    ..claim.clone()
+                }),
+            )
+            .await?;
+        if is_released {
+            self.remove(id);
+            if !is_saved {
+                drop(self.kind.publish(id, &EventHeader::Resumed, &[]));
+            }
+        }
+        Ok(is_released)
+    }
+
+    async fn end_actor(&self, id: &str, claim: &PlacementClaim) -> ReconcileResult {
+        let removed = self.kind.swap_claim(id, Some(claim), None).await;
+        let has_ended = removed.inspect_err(|_| self.schedule_sweep())?;
+        if has_ended {
+            self.remove(id);
+            self.delete_snapshots(claim);
+            drop(FailureRecord::remove(&self.kind, id));
+        }
+        Ok(has_ended)
+    }
+
+    /// Passes on an actor that keeps panicking, or stops it if that has been tried.
+    async fn end_failed(&self, id: &str, claim: &PlacementClaim, reason: &str) -> ReconcileResult {
+        let kind = &self.kind;
+        if kind.is_matchmaker() {
+            // It has no state, and the next player creates another.
+            return self.end_actor(id, claim).await;
+        }
+        if kind.restore_obstacle(claim).is_some() {
+            // No other host would do better, and this one is not at fault.
+            return Ok(FailureRecord::replace_claim(kind, id, claim, reason).await?
+                && self.report_failed(id, claim, reason)?);
+        }
+        self.failed_at.set(Some(Instant::now()));
+        let hosts = self.hosts();
+        let next = hosts.for_existing(&kind.key("actor", id), Some(&claim.node));
+        // A host of release 0.1.2 has no status, and would restart the actor without end.
+        if let Some(next) =
+            next.filter(|_| hosts.all_have_status() && !FailureRecord::is_final(kind, id, claim))
+        {
+            FailureRecord::write(kind, id, claim, reason, false)?;
+            let is_released = self.release(id, claim, next, false).await?;
+            if is_released {
+                tracing::warn!(node = %claim.node, "the actor {id:?} of kind {:?} keeps failing on this node and is \
+                    moving to {next}, because {}", kind.name, reason.escape_debug());
+            }
+            return Ok(is_released);
+        }
+        Ok(FailureRecord::replace_claim(kind, id, claim, reason).await?
+            && self.report_failed(id, claim, reason)?)
+    }
+
+    /// Completes the stop of a failed actor whose claim has been removed.
+    fn report_failed(&self, id: &str, claim: &PlacementClaim, reason: &str) -> ReconcileResult {
+        let kind = &self.kind;
+        tracing::error!(node = %claim.node, "the actor {id:?} of kind {:?} has failed and was \
+            stopped, because {}. Its last snapshot is kept for a week, and ACTORS RESTART starts it again",
+            kind.name, reason.escape_debug());
+        self.remove(id);
+        if let Some(seating) = kind.stored_seating(claim) {
+            kind.set_listed(id, &seating, false);
+        }
+        kind.publish(
+            id,
+            &EventHeader::Ended {
+                failure: Some(reason.to_owned()),
+            },
+            &[],
+        )
+        .map(|()| true)
+    }
+
+    fn new_claim(&self, term: &LeaseTerm, epoch: u64, creation_id: Box<str>) -> PlacementClaim {
+        PlacementClaim {
+            node: self.kind.services.me.clone(),
+            term: term.name.as_str().into(),
+            epoch,
+            creation_id,
+            is_minority: self.is_in_minority(),
+        }
+    }
+
+    /// Returns the next epoch: even in a minority and odd otherwise, so that the two sides of a
+    /// partition do not write snapshots to the same field.
+    fn epoch_after(&self, epoch: u64) -> u64 {
+        epoch + 1 + u64::from(epoch.is_multiple_of(2) == self.is_in_minority())
+    }
+
+    pub(super) fn was_recently_in_minority(&self) -> bool {
+        self.in_minority_at
+            .get()
+            .is_some_and(|at| at.elapsed() < HEAL_WINDOW)
+    }
+
+    pub(super) fn is_in_minority(&self) -> bool {
+        self.kind.services.is_in_minority()
+    }
+
+    fn remove(&self, id: &str) {
+        self.moves.borrow_mut().remove(id);
+        self.lingering.borrow_mut().remove(id);
+        let cell = self.cells.by_id.write().remove(id);
+        cell.inspect(|cell| cell.request_state(DesiredState::Abort));
+    }
+
+    fn delete_snapshots(&self, claim: &PlacementClaim) {
+        drop(expect_ready(
+            self.kind
+                .services
+                .presence
+                .del(self.kind.key("saved", &claim.creation_id)),
+        ));
+    }
+}

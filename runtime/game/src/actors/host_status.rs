@@ -1,0 +1,135 @@
+//! Host status: the load that each host publishes, and the choice of a host from it.
+//!
+//! A status is an ephemeral entry, so it disappears with its host. Hosts of release 0.1.2 publish
+//! none. They are given new actors, and there is no rebalancing while they run.
+
+use headcount_cluster::{NodeId, rendezvous};
+use headcount_presence::{ClusterPresence, Presence as _};
+use serde::{Deserialize, Serialize};
+
+use super::kind::{ActorKind, unescape};
+use crate::lease::{NodeServices, expect_ready};
+
+/// A hash with a field `KIND:NODE` for each host of each kind.
+const HOSTS_KEY: &str = "headcount:hosts:1";
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HostStatus {
+    pub actors: usize,
+    pub capacity: Option<usize>,
+    pub is_draining: bool,
+    /// The number of actors whose snapshot the host could not read.
+    pub unreadable: usize,
+    /// Whether an actor has recently kept panicking on the host.
+    pub(crate) is_failing: bool,
+}
+
+/// The reachable hosts of a kind.
+pub(super) struct Hosts(pub(super) Vec<(NodeId, Option<HostStatus>)>);
+
+impl HostStatus {
+    /// How many more actors the host accepts.
+    pub(super) fn room(&self) -> usize {
+        match self.capacity {
+            _ if self.is_draining => 0,
+            Some(capacity) => capacity.saturating_sub(self.actors),
+            None => usize::MAX,
+        }
+    }
+
+    /// Whether nothing suggests that the host runs a faulty version.
+    pub(super) fn is_healthy(&self) -> bool {
+        self.unreadable == 0 && !self.is_failing
+    }
+
+    pub(super) fn read(kind: &ActorKind, node: &NodeId) -> Option<Self> {
+        let json = expect_ready(kind.services.presence.hget(HOSTS_KEY, field(kind, node)));
+        serde_json::from_slice(&json.ok()??).ok()
+    }
+
+    /// Publishes this node's status for as long as `session` lives.
+    pub(super) fn publish(&self, kind: &ActorKind, session: &ClusterPresence) {
+        let json = serde_json::to_vec(self).expect("numbers always serialize to JSON");
+        // If memory is full, the host tries again and enforces its capacity by itself.
+        drop(expect_ready(session.hset(
+            HOSTS_KEY,
+            field(kind, &kind.services.me),
+            json,
+        )));
+    }
+
+    /// Returns the kind, node and status of all hosts, sorted.
+    pub fn all(services: &NodeServices) -> Vec<(String, String, Self)> {
+        let fields = expect_ready(services.presence.hgetall(HOSTS_KEY)).unwrap_or_default();
+        let parse = |field: &[u8], json: &[u8]| {
+            let (kind, node) = str::from_utf8(field).ok()?.split_once(':')?;
+            let status = serde_json::from_slice(json).ok()?;
+            Some((unescape(kind), node.to_owned(), status))
+        };
+        let mut all: Vec<_> = fields
+            .into_iter()
+            .filter_map(|(field, json)| parse(&field, &json))
+            .collect();
+        all.sort_by(|a, b| (&a.0, &a.1).cmp(&(&b.0, &b.1)));
+        all
+    }
+}
+
+impl Hosts {
+    pub(super) fn read(kind: &ActorKind) -> Self {
+        let with_status = |node: NodeId| {
+            let status = HostStatus::read(kind, &node);
+            (node, status)
+        };
+        Self(kind.hosts().into_iter().map(with_status).collect())
+    }
+
+    /// The host that should create an actor, if any has room.
+    pub(super) fn for_new(&self, key: &str) -> Option<&NodeId> {
+        self.choose(key, |_, status| status.room() > 0)
+    }
+
+    /// The host that should take over an actor, other than `excluded`. A host that is full or
+    /// draining is better than none.
+    pub(super) fn for_existing(&self, key: &str, excluded: Option<&NodeId>) -> Option<&NodeId> {
+        let among = |is_suitable: fn(&HostStatus) -> bool| {
+            self.choose(key, |node, status| {
+                Some(node) != excluded && is_suitable(status)
+            })
+        };
+        among(|status| status.room() > 0 && status.is_healthy())
+            .or_else(|| among(|status| status.room() > 0))
+            .or_else(|| among(|_| true))
+    }
+
+    pub(super) fn all_have_status(&self) -> bool {
+        self.0.iter().all(|(_, status)| status.is_some())
+    }
+
+    pub(super) fn contains(&self, node: &NodeId) -> bool {
+        self.0.iter().any(|(host, _)| host == node)
+    }
+
+    pub(super) fn has_room(&self, is_wanted: impl Fn(&NodeId) -> bool) -> bool {
+        self.0
+            .iter()
+            .any(|(node, status)| is_wanted(node) && status.unwrap_or_default().room() > 0)
+    }
+
+    fn choose(
+        &self,
+        key: &str,
+        is_suitable: impl Fn(&NodeId, &HostStatus) -> bool,
+    ) -> Option<&NodeId> {
+        let suitable = self
+            .0
+            .iter()
+            .filter(|(node, status)| is_suitable(node, &status.unwrap_or_default()));
+        rendezvous::home(key.as_bytes(), suitable.map(|(node, _)| node))
+    }
+}
+
+fn field(kind: &ActorKind, node: &NodeId) -> String {
+    [&kind.name, ":", node.as_str()].concat()
+}

@@ -1,0 +1,404 @@
+//! Actor kinds: the names of a kind's keys and topics, and access to the data stored there.
+//!
+//! The key names are part of the format of stored data, which is at version 1.
+//! `docs/internals/actors.md` lists them.
+
+use std::sync::{Arc, Once, OnceLock};
+
+use bytes::Bytes;
+use headcount_cluster::NodeId;
+use headcount_presence::core::Replica;
+use headcount_presence::{Error, Owner, Presence as _};
+
+use super::placement_record::PlacementClaim;
+use super::seat_assignment::Seating;
+use super::wire::{CallStatus, EventHeader, with_header};
+use crate::lease::counters::KindCounters;
+use crate::lease::{NodeServices, expect_ready};
+use headcount_rpc::transport::Recipients;
+use headcount_rpc::{Requests, Responder};
+
+/// The tombstone snapshot of an actor that has ended. It prevents the next host from restoring the
+/// actor.
+pub(super) const ENDED_TOMBSTONE: &[u8] = b"ended";
+
+/// A field beside an actor's snapshots that exists while saving fails, and holds the reason.
+/// Releases before 0.1.4 ignore it.
+const OUTDATED_FIELD: &str = "outdated";
+
+/// A field beside a durable room's snapshots that holds how many processes it has ended, a space,
+/// and the last exception.
+const CRASHES_FIELD: &str = "crashes";
+
+/// How many processes a durable room may end before it fails.
+const MAX_CRASHES: u32 = 2;
+
+const MAX_REASON_BYTES: usize = 500;
+
+pub(super) struct ActorKind {
+    pub(super) services: Arc<NodeServices>,
+    /// Escaped so that it contains no colon.
+    pub(super) name: String,
+    /// The request name that its hosts serve.
+    pub(super) request_name: String,
+    counters: OnceLock<Arc<KindCounters>>,
+    warn_once: Once,
+}
+
+impl ActorKind {
+    pub(super) fn new(services: &Arc<NodeServices>, name: &str) -> Arc<Self> {
+        Self::with_escaped_name(services, name.replace('%', "%25").replace(':', "%3A"))
+    }
+
+    /// The kind of this kind's matchmakers.
+    pub(super) fn matchmaker_kind(&self) -> Arc<Self> {
+        Self::with_escaped_name(&self.services, format!("{}%pools", self.name))
+    }
+
+    /// The kind for which these matchmakers create matches.
+    pub(super) fn match_kind(&self) -> Arc<Self> {
+        Self::with_escaped_name(
+            &self.services,
+            self.name.trim_end_matches("%pools").to_owned(),
+        )
+    }
+
+    pub(super) fn with_escaped_name(services: &Arc<NodeServices>, name: String) -> Arc<Self> {
+        Arc::new(Self {
+            services: Arc::clone(services),
+            request_name: format!("headcount:actors:{name}"),
+            name,
+            counters: OnceLock::new(),
+            warn_once: Once::new(),
+        })
+    }
+
+    /// The name that the program gave the kind.
+    pub(super) fn display_name(&self) -> String {
+        unescape(&self.name)
+    }
+
+    pub(super) fn is_matchmaker(&self) -> bool {
+        self.name.ends_with("%pools")
+    }
+
+    pub(super) fn counters(&self) -> &KindCounters {
+        self.counters.get_or_init(|| {
+            let mut all = self.services.kind_counters.lock();
+            Arc::clone(all.entry(self.name.clone()).or_default())
+        })
+    }
+
+    pub(super) fn key(&self, category: &str, name: &str) -> String {
+        ["headcount:", category, ":1:", &self.name, ":", name].concat()
+    }
+
+    /// The reachable nodes that host this kind.
+    pub(super) fn hosts(&self) -> Vec<NodeId> {
+        Requests::new(&self.services.dispatcher).nodes(&self.request_name)
+    }
+
+    /// Sends a request that gets no reply.
+    pub(super) fn send_one_way(&self, host: NodeId, request: Bytes) {
+        let dispatcher = &self.services.dispatcher;
+        if host == self.services.me {
+            dispatcher.send_to_self(&self.request_name, request);
+        } else {
+            let host = Recipients::Nodes(vec![host]);
+            dispatcher.send_one_way(&host, &self.request_name, &[&request]);
+        }
+    }
+
+    /// Reads an actor's claim from the local replica.
+    pub(super) fn claim(&self, id: &str) -> Result<Option<PlacementClaim>, Error> {
+        Ok(
+            expect_ready(self.services.presence.get(self.key("actor", id)))?
+                .and_then(|value| PlacementClaim::parse(&value)),
+        )
+    }
+
+    /// Reads all claims from the local replica, each with its actor's id.
+    pub(super) fn claims(&self) -> impl Iterator<Item = (String, PlacementClaim)> + use<> {
+        let prefix = self.key("actor", "");
+        let entries = self.services.entries_with_prefix(&prefix);
+        entries.into_iter().flatten().filter_map(move |entry| {
+            let id = String::from_utf8_lossy(&entry.key[prefix.len()..]).into_owned();
+            Some((id, PlacementClaim::parse(&entry.new?)?))
+        })
+    }
+
+    /// Returns the text and the term of each claim.
+    pub(super) fn claim_terms(&self) -> impl Iterator<Item = (Bytes, Box<str>)> + use<> {
+        (self.claims()).map(|(_, claim)| (claim.to_string().into(), claim.term))
+    }
+
+    /// Atomically replaces a claim if its home node has `old`.
+    pub(super) async fn swap_claim(
+        &self,
+        id: &str,
+        old: Option<&PlacementClaim>,
+        new: Option<&PlacementClaim>,
+    ) -> Result<bool, Error> {
+        let [old, new] = [old, new].map(|claim| claim.map(|claim| claim.to_string().into_bytes()));
+        self.services
+            .presence
+            .compare_and_set(self.key("actor", id), old.as_deref(), new.as_deref())
+            .await
+    }
+
+    /// The latest snapshot whose epoch is not above the claim's.
+    pub(super) fn latest_snapshot(&self, claim: &PlacementClaim) -> Option<Bytes> {
+        let stored = self
+            .snapshots(claim)
+            .filter(|(epoch, _)| *epoch <= claim.epoch);
+        stored
+            .max_by_key(|(epoch, _)| *epoch)
+            .map(|(_, snapshot)| snapshot)
+    }
+
+    /// The [latest](Self::latest_snapshot) snapshot, or else the one that has replaced it. A new
+    /// host's snapshot can reach a replica before its claim does.
+    pub(super) fn nearest_snapshot(&self, claim: &PlacementClaim) -> Option<Bytes> {
+        self.snapshots(claim)
+            .filter(|(epoch, snapshot)| *epoch <= claim.epoch || snapshot != ENDED_TOMBSTONE)
+            .min_by_key(|(epoch, _)| (*epoch > claim.epoch, epoch.abs_diff(claim.epoch)))
+            .map(|(_, snapshot)| snapshot)
+    }
+
+    pub(super) fn has_ended(&self, claim: &PlacementClaim) -> bool {
+        self.latest_snapshot(claim)
+            .is_some_and(|snapshot| snapshot == ENDED_TOMBSTONE)
+    }
+
+    /// Stores an actor's current state.
+    pub(super) fn write_snapshot(
+        &self,
+        claim: &PlacementClaim,
+        snapshot: &[u8],
+    ) -> Result<(), Error> {
+        self.store_snapshot(claim, snapshot, false)?;
+        self.remove_note(claim, OUTDATED_FIELD)
+    }
+
+    /// Writes the snapshot before a move. That also works at the memory limit, whose remedy is a
+    /// rolling restart.
+    pub(super) fn write_final_snapshot(
+        &self,
+        claim: &PlacementClaim,
+        snapshot: &[u8],
+    ) -> Result<(), Error> {
+        self.store_snapshot(claim, snapshot, true)?;
+        self.remove_note(claim, OUTDATED_FIELD)
+    }
+
+    /// Stores a snapshot under the claim's epoch, so that a late write by an earlier host cannot
+    /// overwrite it.
+    pub(super) fn store_snapshot(
+        &self,
+        claim: &PlacementClaim,
+        snapshot: &[u8],
+        is_final: bool,
+    ) -> Result<(), Error> {
+        let (presence, key) = (
+            &self.services.presence,
+            self.key("saved", &claim.creation_id),
+        );
+        let epoch = claim.epoch.to_string();
+        let added = presence.shared().write(|state, now| {
+            let pair = [epoch.as_bytes(), snapshot];
+            let write = |it: &mut Replica| it.hset(Owner::SHARED, key.as_bytes(), &pair, now);
+            let previous = state.hash(key.as_bytes(), now)?.get(epoch.as_bytes());
+            if is_final || previous.is_some_and(|previous| snapshot.len() <= previous.len()) {
+                state.replica.beyond_memory_limit(write)
+            } else {
+                write(&mut state.replica)
+            }
+        })?;
+        if added > 0 {
+            for (epoch, _) in self
+                .snapshots(claim)
+                .filter(|(epoch, _)| *epoch != claim.epoch)
+            {
+                expect_ready(presence.hdel(&key, epoch))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that an actor's state has changed since its snapshot, and why it cannot be saved.
+    pub(super) fn mark_outdated(&self, claim: &PlacementClaim, reason: &str) -> Result<(), Error> {
+        self.write_note(claim, OUTDATED_FIELD, reason)
+    }
+
+    /// Records that an exception of a durable room has ended a process.
+    pub(super) fn record_crash(&self, claim: &PlacementClaim, error: &str) -> Result<(), Error> {
+        let count = self.crashes(claim).map_or(0, |(count, _)| count) + 1;
+        self.write_note(claim, CRASHES_FIELD, &format!("{count} {error}"))
+    }
+
+    pub(super) fn forget_crashes(&self, claim: &PlacementClaim) -> Result<(), Error> {
+        self.remove_note(claim, CRASHES_FIELD)
+    }
+
+    /// Why an actor must fail instead of being restored, if it must.
+    pub(super) fn restore_obstacle(&self, claim: &PlacementClaim) -> Option<String> {
+        if let Some(reason) = self.note(claim, OUTDATED_FIELD) {
+            return Some(format!(
+                "its latest state could not be saved, and its snapshot is older: {reason}"
+            ));
+        }
+        let (count, error) = self.crashes(claim)?;
+        (count >= MAX_CRASHES)
+            .then(|| format!("its uncaught exceptions have ended {count} processes: {error}"))
+    }
+
+    fn crashes(&self, claim: &PlacementClaim) -> Option<(u32, String)> {
+        let note = self.note(claim, CRASHES_FIELD)?;
+        let (count, error) = note.split_once(' ')?;
+        Some((count.parse().ok()?, error.to_owned()))
+    }
+
+    /// Reads a *note*: a field beside an actor's snapshots that is not an epoch.
+    fn note(&self, claim: &PlacementClaim, field: &str) -> Option<String> {
+        let key = self.key("saved", &claim.creation_id);
+        let text = expect_ready(self.services.presence.hget(key, field)).ok()??;
+        Some(String::from_utf8_lossy(&text).into_owned())
+    }
+
+    fn write_note(&self, claim: &PlacementClaim, field: &str, text: &str) -> Result<(), Error> {
+        let key = self.key("saved", &claim.creation_id);
+        self.services.presence.shared().write(|state, now| {
+            let limit = state.limits().max_value_bytes.min(MAX_REASON_BYTES);
+            let pair = [field, &text[..text.floor_char_boundary(limit)]].map(str::as_bytes);
+            // Full memory may be the reason for the note.
+            let replica = &mut state.replica;
+            replica.beyond_memory_limit(|it| it.hset(Owner::SHARED, key.as_bytes(), &pair, now))?;
+            Ok(())
+        })
+    }
+
+    fn remove_note(&self, claim: &PlacementClaim, field: &str) -> Result<(), Error> {
+        let key = self.key("saved", &claim.creation_id);
+        expect_ready(self.services.presence.hdel(key, field)).map(drop)
+    }
+
+    fn snapshots(&self, claim: &PlacementClaim) -> impl Iterator<Item = (u64, Bytes)> + use<> {
+        let fields = expect_ready(
+            self.services
+                .presence
+                .hgetall(self.key("saved", &claim.creation_id)),
+        )
+        .unwrap_or_default();
+        fields.into_iter().filter_map(|(epoch, snapshot)| {
+            Some((str::from_utf8(&epoch).ok()?.parse().ok()?, snapshot))
+        })
+    }
+
+    /// Rejects an invalid message. The first one is logged, because the sender of a `tell` gets no
+    /// error.
+    pub(super) fn reject_invalid(&self, responder: Responder, reason: String) {
+        self.warn_once.call_once(|| {
+            tracing::warn!(node = %self.services.me, "a message to {:?} was rejected, and further rejections are not \
+                logged: {:.300}",
+                self.name, reason.escape_debug().to_string());
+        });
+        CallStatus::Invalid(reason).send(responder, &[]);
+    }
+
+    pub(super) fn publish(
+        &self,
+        id: &str,
+        header: &EventHeader,
+        value: &[u8],
+    ) -> Result<(), Error> {
+        expect_ready(
+            self.services
+                .presence
+                .publish(self.key("events", id), with_header(header, value)),
+        )
+        .map(drop)
+    }
+
+    /// Lists a match with its number of free seats, or unlists it if `seating` is `None`. Open
+    /// matches and those that want backfill have lists of their own, so that the matchmaker does
+    /// not read the full ones.
+    pub(super) fn update_listing(&self, pool: &str, id: &str, seating: Option<&Seating>) {
+        let presence = &self.services.presence;
+        let free = seating.map(Seating::free_seats);
+        let backfill = seating.map(Seating::backfill_seats);
+        for (list, free) in [
+            ("pool", free),
+            ("open", free.filter(|free| *free > 0)),
+            ("backfill", backfill.filter(|free| *free > 0)),
+        ] {
+            let key = self.key(list, pool);
+            // Errors are ignored here: a node that is full logs that itself.
+            match free {
+                Some(free) => drop(expect_ready(presence.hset(key, id, free))),
+                None => drop(expect_ready(presence.hdel(key, id))),
+            }
+        }
+    }
+
+    /// Adds a match to its pool's lists and its players' indexes, or removes it from them.
+    pub(super) fn set_listed(&self, id: &str, seating: &Seating, is_listed: bool) {
+        if let Some(pool) = &seating.pool {
+            self.update_listing(pool, id, is_listed.then_some(seating));
+        }
+        for player in seating.players() {
+            self.index_seat(id, &player, is_listed);
+        }
+    }
+
+    /// Adds a match to the index of a player's seats, or removes it.
+    pub(super) fn index_seat(&self, id: &str, player: &str, has_seat: bool) {
+        let presence = &self.services.presence;
+        let key = self.key("seats", player);
+        // Errors are ignored here: a node that is full logs that itself.
+        if has_seat {
+            drop(expect_ready(presence.sadd(key, id)));
+        } else {
+            drop(expect_ready(presence.srem(key, id)));
+        }
+    }
+
+    /// The ids of the actors in which a player has a seat, sorted. The index may be stale after a
+    /// crash, so each entry is checked against the actor's snapshot.
+    pub(super) fn seats_of(&self, player: &str) -> Vec<String> {
+        let indexed = expect_ready(self.services.presence.smembers(self.key("seats", player)));
+        let mut ids: Vec<String> = (indexed.unwrap_or_default().iter())
+            .map(|id| String::from_utf8_lossy(id).into_owned())
+            .filter(|id| self.has_seat(id, player))
+            .collect();
+        ids.sort();
+        ids
+    }
+
+    pub(super) fn has_seat(&self, id: &str, player: &str) -> bool {
+        let claim = self.claim(id).ok().flatten();
+        let seating = claim.and_then(|claim| self.stored_seating(&claim));
+        seating.is_some_and(|seating| seating.contains(player))
+    }
+
+    pub(super) fn stored_seating(&self, claim: &PlacementClaim) -> Option<Seating> {
+        Some(Seating::parse(&self.nearest_snapshot(claim)?).ok()?.0)
+    }
+
+    /// The matches on the list `"pool"`, `"open"` or `"backfill"`, with their free seats.
+    pub(super) fn listed_matches(&self, list: &str, pool: &str) -> Vec<(usize, String)> {
+        let fields =
+            expect_ready(self.services.presence.hgetall(self.key(list, pool))).unwrap_or_default();
+        let parse = |(id, free): (Bytes, Bytes)| {
+            Some((
+                str::from_utf8(&free).ok()?.parse().ok()?,
+                String::from_utf8(id.into()).ok()?,
+            ))
+        };
+        fields.into_iter().filter_map(parse).collect()
+    }
+}
+
+/// Reverses the escaping of a kind's name.
+pub(super) fn unescape(name: &str) -> String {
+    name.replace("%3A", ":").replace("%25", "%")
+}

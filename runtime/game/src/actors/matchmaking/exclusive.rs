@@ -1,0 +1,53 @@
+//! One ticket for each player across the pools of a kind.
+//!
+//! A last-writer-wins register holds the id of each player's latest exclusive ticket. A ticket
+//! enters its queue only once the other nodes have that write, and its call checks the registers
+//! before it returns a match. So an earlier call has either returned before the later ticket
+//! enters its queue, or fails with `Replaced`.
+
+use std::time::Duration;
+
+use headcount_presence::{Error, Presence as _};
+use tokio::time::sleep;
+
+use super::protocol::Enqueue;
+use crate::actors::kind::ActorKind;
+use crate::lease::expect_ready;
+
+/// The register outlives its ticket, so that a node that was paused or partitioned still learns
+/// that its own ticket was replaced.
+const REGISTER_TTL_SECS: i64 = 600;
+
+/// The registers are polled, because a watch for each ticket could exhaust `max_watches`.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Makes this the latest ticket of its players.
+pub(super) async fn register(kind: &ActorKind, request: &Enqueue) -> Result<(), Error> {
+    let presence = &kind.services.presence;
+    for player in &request.ticket.players {
+        let key = kind.key("ticket", player);
+        expect_ready(presence.setex(key, &request.id, REGISTER_TTL_SECS))?;
+    }
+    // If a node does not confirm in time, the matchmaker's own check covers its tickets.
+    presence.shared().confirm_replication().await;
+    Ok(())
+}
+
+/// Whether the local replica has a later ticket of one of the players.
+pub(super) fn is_replaced(kind: &ActorKind, request: &Enqueue) -> bool {
+    let has_other = |player: &String| {
+        let latest = expect_ready(kind.services.presence.get(kind.key("ticket", player)));
+        matches!(latest, Ok(Some(id)) if id != request.id)
+    };
+    request.is_exclusive && request.ticket.players.iter().any(has_other)
+}
+
+/// Completes when the ticket has been replaced.
+pub(super) async fn replaced(kind: &ActorKind, request: &Enqueue) {
+    if !request.is_exclusive {
+        return std::future::pending().await;
+    }
+    while !is_replaced(kind, request) {
+        sleep(POLL_INTERVAL).await;
+    }
+}

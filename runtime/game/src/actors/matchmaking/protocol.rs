@@ -1,0 +1,305 @@
+//! The messages between a player's node and a matchmaker, and the checks that both apply to them.
+//!
+//! Release 0.1.2 ignores fields that it does not know. A ticket that depends on such fields is
+//! therefore sent as [`EnqueueExtended`], which that release rejects.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::Message;
+use headcount_cluster::NodeId;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::Found;
+use super::grouping::{Criteria, Ticket};
+use crate::actors::error::check_name;
+use crate::actors::seat_assignment::MAX_SEATS;
+use crate::actors::{ActorError, json};
+
+/// The maximum size of a ticket's attributes as JSON.
+const MAX_ATTRIBUTE_BYTES: usize = 1024;
+
+/// The maximum size of the attributes of a whole match, which are part of each of its snapshots.
+const MAX_MATCH_ATTRIBUTE_BYTES: usize = 256 << 10;
+
+/// The maximum nesting of a ticket's attributes. JSON parsers refuse very deep values.
+const MAX_ATTRIBUTE_DEPTH: usize = 16;
+
+/// The maximum number of `equal` and `overlapping` attributes of a pool.
+const MAX_COMPARED_ATTRIBUTES: usize = 16;
+
+/// The maximum product of the lengths of a ticket's `overlapping` lists. The ticket is indexed once
+/// for each combination.
+const MAX_COMBINATIONS: usize = 64;
+
+/// Requests a seat. The reply is `None` if the caller should retry.
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "Option<Reservation>")]
+pub(super) struct Reserve {
+    pub(super) player: String,
+    pub(super) seats: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub(super) enum Reservation {
+    /// The id of a match that has reserved a seat for the player.
+    Match(String),
+    /// Release 0.1.2 cannot read this, and retries until its timeout.
+    Refused { reason: String },
+}
+
+/// Puts a ticket in the queue, or keeps it there.
+#[derive(Clone, Message, Serialize, Deserialize)]
+#[rtype(result = "Offer")]
+pub(super) struct Enqueue {
+    pub(super) id: String,
+    pub(super) node: NodeId,
+    #[serde(flatten)]
+    pub(super) ticket: Arc<Ticket>,
+    #[serde(flatten)]
+    pub(super) criteria: Criteria,
+    pub(super) widening: (u32, u32),
+    /// The part of the ticket's waiting time that it brought from an earlier call.
+    #[serde(default)]
+    pub(super) credit: Duration,
+    #[serde(default)]
+    pub(super) is_exclusive: bool,
+}
+
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "Offer")]
+pub(super) struct EnqueueExtended(pub(super) Enqueue);
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Offer {
+    Match(Found),
+    NotYet,
+    Replaced,
+    /// Release 0.1.2 cannot read this, and keeps resubmitting its ticket.
+    Refused(String),
+}
+
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "()")]
+pub(super) struct Cancel {
+    pub(super) ticket: String,
+}
+
+impl Enqueue {
+    /// Whether a matchmaker or host of release 0.1.2 would ignore a part of it.
+    pub(super) fn is_extended(&self) -> bool {
+        self.criteria != Criteria::new(self.criteria.seats) || !self.ticket.attributes.is_null()
+    }
+
+    pub(super) fn check(&self) -> Result<(), ActorError> {
+        check_party(&self.ticket.players, self.criteria.seats)?;
+        check_criteria(&self.criteria)?;
+        let size = self.ticket.players.len();
+        let team_size = self.criteria.team_size();
+        if size > team_size {
+            return Err(ActorError::invalid(format!(
+                "a party of {size} does not fit in a team of {team_size}"
+            )));
+        }
+        check_attributes(&self.ticket, &self.criteria).map_err(ActorError::invalid)
+    }
+}
+
+pub(super) fn check_party(party: &[String], seats: usize) -> Result<(), ActorError> {
+    let size = party.len();
+    if seats > MAX_SEATS || !(1..=seats).contains(&size) {
+        return Err(ActorError::invalid(format!(
+            "a party of {size} requested a match of {seats}; a match must have 1 to {MAX_SEATS} \
+             seats, and a party at least 1 player and no more players than seats"
+        )));
+    }
+    if (1..size).any(|at| party[..at].contains(&party[at])) {
+        return Err(ActorError::invalid("a player is listed twice in the party"));
+    }
+    party
+        .iter()
+        .try_for_each(|player| check_name("the player name", player))
+}
+
+fn check_criteria(criteria: &Criteria) -> Result<(), ActorError> {
+    let Criteria { seats, teams, .. } = criteria;
+    if !seats.is_multiple_of(*teams) {
+        return Err(ActorError::invalid(format!(
+            "{seats} seats cannot be divided into {teams} teams of equal size"
+        )));
+    }
+    let compared = criteria.equal.len() + criteria.overlapping.len();
+    if compared > MAX_COMPARED_ATTRIBUTES {
+        return Err(ActorError::invalid(format!(
+            "the pool compares {compared} attributes, but the limit is {MAX_COMPARED_ATTRIBUTES}"
+        )));
+    }
+    (criteria.rule.iter()).try_for_each(|rule| check_name("the rule name", rule))
+}
+
+fn check_attributes(ticket: &Ticket, criteria: &Criteria) -> Result<(), String> {
+    let attributes = &ticket.attributes;
+    if let Some(error) = &ticket.error {
+        return Err(error.clone());
+    }
+    if !attributes.is_null() && !attributes.is_object() {
+        return Err("a ticket's attributes must be a JSON object".to_owned());
+    }
+    if is_deeper_than(attributes, MAX_ATTRIBUTE_DEPTH) {
+        return Err(format!(
+            "the ticket's attributes are nested more than {MAX_ATTRIBUTE_DEPTH} levels deep"
+        ));
+    }
+    let bytes = json::encode(attributes)?.len();
+    let limit = MAX_ATTRIBUTE_BYTES.min(MAX_MATCH_ATTRIBUTE_BYTES / criteria.seats);
+    if bytes > limit {
+        return Err(format!(
+            "the ticket's attributes have {bytes} bytes as JSON, but the limit is {limit}"
+        ));
+    }
+    let mut equal = criteria.equal.iter();
+    let mut overlapping = criteria.overlapping.iter();
+    if let Some(name) = equal
+        .find(|name| attributes[name].is_null())
+        .or_else(|| overlapping.find(|name| ticket.elements(name).is_empty()))
+    {
+        return Err(format!(
+            "the pool compares the attribute {name:?}, but the ticket has no value for it"
+        ));
+    }
+    let lengths = (criteria.overlapping.iter()).map(|name| ticket.elements(name).len());
+    let combinations = lengths.fold(1, usize::saturating_mul);
+    if combinations > MAX_COMBINATIONS {
+        return Err(format!(
+            "the ticket's overlapping lists have {combinations} combinations, but the limit is \
+             {MAX_COMBINATIONS}"
+        ));
+    }
+    Ok(())
+}
+
+fn is_deeper_than(value: &Value, levels: usize) -> bool {
+    let is_deeper = |inner| is_deeper_than(inner, levels - 1);
+    match value {
+        Value::Array(elements) => levels == 0 || elements.iter().any(is_deeper),
+        Value::Object(fields) => levels == 0 || fields.values().any(is_deeper),
+        _ => false,
+    }
+}
+
+/// The error for a caller whose criteria differ from those in use.
+pub(super) fn disagreement(pool: &str, in_use: &Criteria, requested: &Criteria) -> String {
+    let describe = |criteria: &Criteria| match criteria {
+        Criteria { seats, .. } if *criteria == Criteria::new(*seats) => format!("{seats} seats"),
+        Criteria {
+            seats,
+            teams,
+            equal,
+            overlapping,
+            rule,
+        } => format!(
+            "{seats} seats (teams: {teams}, equal: {equal:?}, overlapping: {overlapping:?}, rule: \
+             {})",
+            rule.as_deref().unwrap_or("none")
+        ),
+    };
+    format!(
+        "the pool {pool:?} is in use with {}, but this call requested {}; use the same options in \
+         all callers, or another pool name",
+        describe(in_use),
+        describe(requested)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// What release 0.1.2 sends, and the fields that it requires.
+    fn released_ticket() -> Value {
+        json!({
+            "id": "1", "node": "a", "players": ["ann"], "seats": 2, "rating": 7,
+            "widening": [50, 25], "waited": { "secs": 3, "nanos": 0 },
+        })
+    }
+
+    fn check(criteria: Criteria, ticket: Ticket) -> Result<(), String> {
+        let request = Enqueue {
+            ticket: Arc::new(ticket),
+            criteria,
+            ..serde_json::from_value(released_ticket()).unwrap()
+        };
+        request.check().map_err(|error| error.to_string())
+    }
+
+    fn ann() -> Ticket {
+        Ticket::new("ann", 0)
+    }
+
+    #[test]
+    fn a_plain_ticket_and_its_replies_have_the_released_format() {
+        let request: Enqueue = serde_json::from_value(released_ticket()).unwrap();
+        assert!(request.check().is_ok() && !request.is_extended());
+        let sent = serde_json::to_value(&request).unwrap();
+        for (name, value) in released_ticket().as_object().unwrap() {
+            assert_eq!(&sent[name], value);
+        }
+        assert_eq!(json!(Some(Reservation::Match("m".into()))), json!("m"));
+        let offer = json!({ "Match": { "id": "m", "players": ["ann"] } });
+        assert!(matches!(serde_json::from_value(offer), Ok(Offer::Match(_))));
+    }
+
+    #[test]
+    fn each_limit_holds_at_its_bound_and_fails_just_beyond_it() {
+        let bytes = |seats, bytes: usize| {
+            let filler = "x".repeat(bytes - r#"{"a":""}"#.len());
+            check(Criteria::new(seats), ann().attribute("a", filler))
+        };
+        let depth = |levels| {
+            let value = (1..levels).fold(json!(1), |inner, _| json!([inner]));
+            check(Criteria::new(2), ann().attribute("a", value))
+        };
+        let compared = |count: usize| {
+            let mut criteria = Criteria::new(2);
+            criteria.equal = (0..count).map(|at| at.to_string()).collect();
+            let ticket = (criteria.equal.iter()).fold(ann(), |it, name| it.attribute(name, 1));
+            check(criteria, ticket)
+        };
+        let combinations = |a: u8, b: u8| {
+            let mut criteria = Criteria::new(2);
+            criteria.overlapping = vec!["a".into(), "b".into()];
+            let ticket = ann().attribute("a", (0..a).collect::<Vec<_>>());
+            check(criteria, ticket.attribute("b", (0..b).collect::<Vec<_>>()))
+        };
+        let teams = |teams, party: &[&str]| {
+            let mut criteria = Criteria::new(4);
+            criteria.teams = teams;
+            check(criteria, Ticket::new(party, 0))
+        };
+        let float = |value: f64| check(Criteria::new(2), ann().attribute("a", [value]));
+        for (within, beyond, expected) in [
+            (bytes(2, 1024), bytes(2, 1025), "the limit is 1024"),
+            (bytes(1000, 262), bytes(1000, 263), "the limit is 262"),
+            (depth(16), depth(17), "16 levels"),
+            (compared(16), compared(17), "17 attributes"),
+            (combinations(8, 8), combinations(5, 13), "65 combinations"),
+            (combinations(1, 1), combinations(1, 0), "no value"),
+            (teams(1, &["a"]), teams(0, &["a"]), "into 0 teams"),
+            (teams(4, &["a"]), teams(3, &["a"]), "into 3 teams"),
+            (teams(2, &["a", "b"]), teams(4, &["a", "b"]), "a team of 1"),
+            (float(f64::MAX), float(f64::NAN), "NaN"),
+        ] {
+            assert_eq!(within, Ok(()));
+            assert!(beyond.clone().unwrap_err().contains(expected), "{beyond:?}");
+        }
+    }
+
+    #[test]
+    fn a_whole_float_equals_its_integer() {
+        assert_eq!(ann().attribute("a", [2.0]), ann().attribute("a", [2]));
+    }
+}

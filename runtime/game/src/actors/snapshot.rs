@@ -1,0 +1,343 @@
+//! Snapshots, and the saves and awards that wait for them.
+//!
+//! Invariant: an award takes effect only after the other nodes have a snapshot that was taken after
+//! the actor made it. That snapshot lists the award until it is done. A host that restores the actor
+//! therefore sees the state that led to the award, and repeats the award, which is idempotent.
+//!
+//! A snapshot is one line of JSON with the seats and the [`Header`], then the actor's own JSON.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use headcount_presence::Error;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use super::seat_assignment::Seating;
+use super::{ActorError, Here, Hosted, json};
+use crate::leaderboard::award::award;
+use crate::lease::RETRY_BACKOFF;
+
+/// The minimum interval between snapshots, which are replicated to every node. Seat changes, awards
+/// and awaited saves bypass it.
+pub(super) const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the first line of a snapshot holds besides the seats. Release 0.1.2 ignores these fields.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Header {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) awards: Vec<Award>,
+    /// The number of the next event. Only the final snapshot before a move has it, because any
+    /// other restore is a gap.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) next_event: Option<u16>,
+    /// Whether the next host only has to complete the awards.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_stopped: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Award {
+    pub(super) leaderboard: String,
+    pub(super) player: String,
+    pub(super) points: i64,
+}
+
+/// The saves and awards that an actor has begun. It does not end before they are done.
+#[derive(Default)]
+pub(super) struct PendingWrites {
+    /// Each receives the result of the next snapshot.
+    waiters: Vec<oneshot::Sender<Result<(), ActorError>>>,
+    awards: Vec<Award>,
+    count: usize,
+}
+
+impl Header {
+    pub(super) fn parse(snapshot: &[u8]) -> serde_json::Result<Self> {
+        match snapshot.split(|byte| *byte == b'\n').next() {
+            None | Some([]) => Ok(Self::default()),
+            Some(line) => serde_json::from_slice(line),
+        }
+    }
+
+    fn encode(&self, seating: &Seating) -> Vec<u8> {
+        #[derive(Serialize)]
+        struct Line<'a> {
+            #[serde(flatten)]
+            seating: &'a Seating,
+            #[serde(flatten)]
+            header: &'a Header,
+        }
+
+        if self.awards.is_empty() && self.next_event.is_none() && !self.has_stopped {
+            return seating.encode();
+        }
+        let line = Line {
+            seating,
+            header: self,
+        };
+        serde_json::to_vec(&line).expect("strings and numbers always serialize to JSON")
+    }
+}
+
+impl<A: Hosted> Here<A> {
+    /// Whether a snapshot must be written now.
+    pub(super) fn is_snapshot_due(&self) -> bool {
+        let inner = &self.0;
+        inner.wants_snapshot.get()
+            && inner
+                .last_snapshot_at
+                .get()
+                .is_none_or(|at| at.elapsed() >= SNAPSHOT_INTERVAL)
+            || inner.seating.borrow().has_changed
+    }
+
+    pub(super) fn request_snapshot_now(&self) {
+        self.0.last_snapshot_at.set(None);
+        self.0.wants_snapshot.set(true);
+    }
+
+    /// When a requested snapshot will be due.
+    pub(super) fn next_snapshot_at(&self) -> Option<Instant> {
+        let last = self.0.last_snapshot_at.get();
+        last.filter(|_| self.0.wants_snapshot.get())
+            .map(|at| at + SNAPSHOT_INTERVAL)
+    }
+
+    /// Writes a snapshot, and returns whether that succeeded.
+    pub(super) fn write_snapshot(&self, actor: &A) -> bool {
+        let inner = &self.0;
+        let cell = &inner.cell;
+        if !cell.can_act() {
+            return false;
+        }
+        let saved = actor.save();
+        let (awards, waiters) = match inner.writes.borrow_mut().as_mut() {
+            Some(writes) => (writes.awards.clone(), std::mem::take(&mut writes.waiters)),
+            None => Default::default(),
+        };
+        let next_event = Some(inner.next_event_number.get());
+        let next_event = next_event.filter(|number| inner.has_moved.get() && *number > 0);
+        let header = Header {
+            awards,
+            next_event,
+            has_stopped: inner.has_stopped.get(),
+        };
+        let mut snapshot = header.encode(&inner.seating.borrow());
+        snapshot.push(b'\n');
+        let written = append_checked(&mut snapshot, &saved)
+            .map_err(ActorError::invalid)
+            .and_then(|()| {
+                Ok(if inner.has_moved.get() {
+                    cell.kind.write_final_snapshot(&cell.claim(), &snapshot)
+                } else {
+                    cell.kind.write_snapshot(&cell.claim(), &snapshot)
+                }?)
+            });
+        if let Err(error) = &written {
+            // This fails only if the node has closed.
+            drop(cell.kind.mark_outdated(&cell.claim(), &error.to_string()));
+        }
+        // Retry a failed snapshot.
+        inner.wants_snapshot.set(written.is_err());
+        inner.last_snapshot_at.set(Some(Instant::now()));
+        self.warn_once(
+            &inner.has_warned_of_snapshot,
+            "a snapshot could not be saved",
+            written.clone().map_err(|error| error.to_string()),
+        );
+        for waiter in waiters {
+            drop(waiter.send(written.clone()));
+        }
+        cell.kind
+            .services
+            .snapshot_bytes
+            .fetch_add(snapshot.len() as u64, Ordering::Relaxed);
+        let mut seating = inner.seating.borrow_mut();
+        if let (true, Some(pool)) = (std::mem::take(&mut seating.has_changed), &seating.pool) {
+            cell.kind.update_listing(pool, &cell.id, Some(&seating));
+        }
+        written.is_ok()
+    }
+
+    pub(super) fn has_pending_writes(&self) -> bool {
+        self.0.writes.borrow().is_some()
+    }
+
+    /// Fails the saves and awards that wait for a snapshot, because the instance has exited.
+    pub(super) fn abandon_writes(&self) {
+        if let Some(writes) = self.0.writes.borrow_mut().as_mut() {
+            writes.waiters.clear();
+        }
+    }
+
+    /// Begins a save. The receiver gets the result once the other nodes have the snapshot.
+    pub(super) fn begin_save(&self) -> oneshot::Receiver<Result<(), ActorError>> {
+        self.begin_write(None, async |here, written| {
+            written?;
+            let limits = here.0.cell.kind.services.dispatcher.limits();
+            let deadline = Instant::now() + limits.home_wait;
+            while !here.is_replicated().await? {
+                if Instant::now() >= deadline {
+                    let reason = "not all nodes have confirmed its snapshot";
+                    return Err(ActorError::unknown(here.id(), reason));
+                }
+            }
+            // When the partition heals, the other side's instance replaces this one.
+            let shared = here.0.cell.kind.services.presence.shared();
+            if shared.read(|state, _| state.may_be_cut_off()) {
+                let reason = "its snapshot is not confirmed, because half of the nodes or more are unreachable";
+                return Err(ActorError::unknown(here.id(), reason));
+            }
+            Ok(())
+        })
+    }
+
+    /// Begins an award. The receiver gets the player's new total.
+    pub(super) fn begin_award(&self, award: Award) -> oneshot::Receiver<Result<i64, Error>> {
+        self.begin_write(Some(award.clone()), async move |here, written| {
+            let outcome = here.apply_award(&award, written).await;
+            if let (Err(error), None) = (&outcome, here.0.cell.exit()) {
+                let kind = &here.0.cell.kind.name;
+                tracing::error!(node = %here.node(), "an award of the actor {:?} of kind {kind:?} failed, so {:?} \
+                    does not get {} points on {:?}: {error}", here.id(), award.player, award.points, award.leaderboard);
+            }
+            outcome
+        })
+    }
+
+    async fn apply_award(
+        &self,
+        pending: &Award,
+        written: Result<(), ActorError>,
+    ) -> Result<i64, Error> {
+        let not_saved = |error| match error {
+            ActorError::Node(error) => error,
+            ActorError::Invalid { reason } => Error::Backend {
+                backend: "the actor's snapshot could not be saved",
+                message: reason,
+            },
+            _ => Error::OutcomeUnknown,
+        };
+        written.map_err(not_saved)?;
+        while !self.is_replicated().await.map_err(not_saved)? {}
+        let presence = self.presence();
+        let creation_id = self.0.cell.claim().creation_id;
+        let Award {
+            leaderboard,
+            player,
+            points,
+        } = pending;
+        let mut backoff = RETRY_BACKOFF;
+        loop {
+            match award(&presence, leaderboard, player, &creation_id, *points).await {
+                Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. })
+                    if self.0.cell.exit().is_none() =>
+                {
+                    sleep(backoff.next_span()).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Waits a limited time for the other nodes to apply this node's writes. Fails if the instance
+    /// has exited.
+    async fn is_replicated(&self) -> Result<bool, ActorError> {
+        let cell = &self.0.cell;
+        let shared = cell.kind.services.presence.shared();
+        // Without a lease, another host may have restored an earlier snapshot.
+        if shared.confirm_replication().await && cell.can_act() {
+            return Ok(true);
+        }
+        if cell.exit().is_some() {
+            return Err(self.exited());
+        }
+        sleep(SNAPSHOT_INTERVAL / 10).await;
+        Ok(false)
+    }
+
+    /// Requests an immediate snapshot, and then runs `finish` with its result in a task that does
+    /// not depend on the caller.
+    fn begin_write<T: 'static>(
+        &self,
+        award: Option<Award>,
+        finish: impl AsyncFnOnce(&Self, Result<(), ActorError>) -> T + 'static,
+    ) -> oneshot::Receiver<T> {
+        let (waiter, written) = oneshot::channel();
+        let mut writes = self.0.writes.borrow_mut();
+        let writes = writes.get_or_insert_default();
+        writes.count += 1;
+        writes.awards.extend(award.clone());
+        writes
+            .waiters
+            .extend(self.0.cell.exit().is_none().then_some(waiter));
+        self.request_snapshot_now();
+        self.0.cell.wake();
+        let (sender, receiver) = oneshot::channel();
+        let here = self.clone();
+        tokio::task::spawn_local(async move {
+            let written = written.await.unwrap_or_else(|_| Err(here.exited()));
+            drop(sender.send(finish(&here, written).await));
+            here.end_write(award.as_ref());
+        });
+        receiver
+    }
+
+    fn end_write(&self, award: Option<&Award>) {
+        let mut slot = self.0.writes.borrow_mut();
+        let Some(writes) = slot.as_mut() else { return };
+        if let Some(at) = writes.awards.iter().position(|other| Some(other) == award) {
+            writes.awards.remove(at);
+            // The stored snapshot still lists the award, and a leaderboard recognizes a repeat only
+            // for a limited time.
+            if writes.awards.is_empty() {
+                self.0.last_snapshot_at.set(None);
+            }
+            self.0.wants_snapshot.set(true);
+            self.0.cell.wake();
+        }
+        writes.count -= 1;
+        if writes.count == 0 {
+            *slot = None;
+            self.0.cell.wake();
+        }
+    }
+
+    fn exited(&self) -> ActorError {
+        ActorError::unknown(
+            self.id(),
+            "it stopped on this host before its snapshot was confirmed",
+        )
+    }
+}
+
+/// Appends an actor's JSON and checks that it can be decoded, so that an unreadable snapshot never
+/// replaces a valid one.
+fn append_checked<T: Serialize + DeserializeOwned>(
+    snapshot: &mut Vec<u8>,
+    saved: &T,
+) -> Result<(), String> {
+    let start = snapshot.len();
+    json::append(snapshot, saved)?;
+    serde_json::from_slice::<T>(&snapshot[start..])
+        .map(drop)
+        .map_err(|error| format!("it cannot be deserialized: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_cannot_be_decoded_is_rejected() {
+        #[derive(Serialize, Deserialize)]
+        struct Lossy(#[serde(skip_serializing_if = "Vec::is_empty")] Vec<u8>, u8);
+
+        let is_accepted = |list| append_checked(&mut vec![b'x'], &Lossy(list, 1)).is_ok();
+        assert_eq!([vec![1], vec![]].map(is_accepted), [true, false]);
+    }
+}

@@ -1,0 +1,331 @@
+//! Leaderboards: the fields of a hash, sorted by their numeric values.
+//!
+//! The sorted index is built only on nodes that use it.
+//!
+//! - `award`: idempotent awards, which are stored in a `record` for each player and in `receipts`
+//! - `sweeper`: deletes the records and receipts of deleted players and leaderboards
+
+pub(crate) mod award;
+mod receipts;
+mod record;
+pub mod sweeper;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+use headcount_presence::internal::{Isolation, LiveIndex, Score, SortedScores};
+use headcount_presence::{Error, Presence as _};
+use tokio::sync::OnceCell;
+
+use self::award::Operator;
+use self::receipts::Receipts;
+use self::record::{Record, Salt, record_key, rounded};
+use crate::lease::{NodeServices, expect_ready};
+
+/// A leaderboard: the players in a hash, sorted by score. The highest score is first, unless the
+/// handle is [`lowest_first`](Self::lowest_first). Reads use the local replica.
+///
+/// To end a season, delete the key or let it expire.
+///
+/// Fields whose values are not numbers are ignored. Clones are cheap. The node maintains the
+/// sorted index until the last clone is dropped.
+///
+/// # Examples
+/// Award points once for each match, and read the ranks:
+///
+/// ```
+/// use headcount::Node;
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+/// node.ready().await?;
+///
+/// let wins = node.leaderboard("wins").await?;
+/// wins.award("alice", "match-1", 3).await?;
+/// wins.award("bob", "match-2", 5).await?;
+/// assert_eq!(wins.award("bob", "match-2", 5).await?, 5, "a retry adds nothing");
+///
+/// assert_eq!(wins.top(1)[0].player, "bob");
+/// assert_eq!(wins.place("alice").map(|alice| alice.place), Some(2));
+/// # node.leave().await;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+#[doc(alias("Ranking", "sorted_set"))]
+pub struct Leaderboard {
+    services: Arc<NodeServices>,
+    key: Arc<str>,
+    index: Arc<OnceCell<LiveIndex>>,
+    is_lowest_first: bool,
+}
+
+/// A player in a [`Leaderboard`].
+#[derive(Debug, Clone, PartialEq, serde::Serialize)]
+#[non_exhaustive]
+#[doc(alias = "Ranked")]
+pub struct LeaderboardEntry {
+    /// The rank, starting at 1. Players with equal scores share a rank and are listed by name.
+    #[doc(alias = "rank")]
+    pub place: usize,
+    /// The player's name, which is the hash field.
+    pub player: String,
+    /// The score, rounded to the nearest integer. Unlike `score`, it is exact beyond 2^53.
+    pub points: i64,
+    /// The player's score, which is the field's value. It is never NaN.
+    pub score: f64,
+}
+
+impl Eq for LeaderboardEntry {}
+
+impl LeaderboardEntry {
+    fn new(place: usize, player: &[u8], score: Score) -> Self {
+        Self {
+            place,
+            player: String::from_utf8_lossy(player).into_owned(),
+            points: rounded(score),
+            score: score.to_f64(),
+        }
+    }
+}
+
+impl Leaderboard {
+    #[doc(hidden)]
+    pub async fn open(services: &Arc<NodeServices>, key: &str) -> Result<Self, Error> {
+        expect_ready(services.presence.hlen(key))?;
+        let index = services.shared_instance(key, OnceCell::new);
+        index
+            .get_or_try_init(async || {
+                LiveIndex::start(&services.presence, key.as_bytes(), Isolation::Committed)
+            })
+            .await?
+            .wait_until_built()
+            .await;
+        Ok(Self {
+            services: Arc::clone(services),
+            key: key.into(),
+            index,
+            is_lowest_first: false,
+        })
+    }
+
+    /// Makes this handle rank the lowest score first, as for lap times. The order is not stored, so
+    /// set it wherever you open the leaderboard.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = headcount::Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+    /// let laps = node.leaderboard("laps").await?.lowest_first();
+    /// laps.keep_best("alice", "race-1", 61.25).await?;
+    /// assert_eq!(laps.keep_best("alice", "race-2", 63.5).await?, 61.25);
+    /// # node.leave().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    #[doc(alias = "ascending")]
+    pub fn lowest_first(mut self) -> Self {
+        self.is_lowest_first = true;
+        self
+    }
+
+    /// Returns up to `count` players with the best scores, best first.
+    pub fn top(&self, count: usize) -> Vec<LeaderboardEntry> {
+        self.read(|scores| self.entries(scores, 0..count))
+    }
+
+    /// Returns a player's rank and score, or `None` if the player is not on the leaderboard.
+    #[doc(alias = "rank")]
+    pub fn place(&self, player: &str) -> Option<LeaderboardEntry> {
+        let score = self.score(player)?;
+        let better = self.read(|scores| self.count_better(scores, score));
+        Some(LeaderboardEntry::new(better + 1, player.as_bytes(), score))
+    }
+
+    /// Returns a player and up to `count` neighbours on each side. Empty if the player is not on
+    /// the leaderboard.
+    pub fn around(&self, player: &str, count: usize) -> Vec<LeaderboardEntry> {
+        let around = |scores: &SortedScores, score| {
+            let rank = scores.rank(score, player.as_bytes());
+            scores
+                .get(rank)
+                .filter(|entry| entry.0 == score && *entry.1 == *player.as_bytes())?;
+            let at = self.count_better(scores, score) + rank - scores.count_below(score);
+            Some(self.entries(
+                scores,
+                at.saturating_sub(count)..count.saturating_add(at + 1),
+            ))
+        };
+        // Retry, because the player's score may change between reading the hash and reading the
+        // index.
+        (0..16)
+            .map_while(|_| self.score(player))
+            .find_map(|score| self.read(|scores| around(scores, score)))
+            .unwrap_or_default()
+    }
+
+    /// Ranks the given players among themselves, such as a player and the player's friends. Players
+    /// without a score are left out. The cost does not depend on the size of the leaderboard.
+    #[doc(alias = "friends")]
+    pub fn among(
+        &self,
+        players: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Vec<LeaderboardEntry> {
+        let players: Vec<_> = players.into_iter().collect();
+        let distinct: BTreeSet<&str> = players.iter().map(AsRef::as_ref).collect();
+        let scores = distinct
+            .into_iter()
+            .filter_map(|player| Some((self.score(player)?, player.as_bytes().into())));
+        self.entries(&scores.collect(), 0..usize::MAX)
+    }
+
+    /// Returns the number of players on the leaderboard.
+    pub fn players(&self) -> usize {
+        self.read(SortedScores::len)
+    }
+
+    /// Adds points for a match and returns the player's total. The call is idempotent: it adds
+    /// nothing if `for_match` was awarded to the player in the last 15 minutes, or is among the
+    /// player's last 64 awarded matches.
+    ///
+    /// After the first award, change a player's score only with the methods of this type. Deleting
+    /// the player or the key with any command resets the score.
+    ///
+    /// # Errors
+    /// The errors of [`compare_and_set`](headcount_presence::Presence::compare_and_set). It is safe
+    /// to retry. [`Error::Overflow`] if the total would not fit into an `i64`.
+    pub async fn award(&self, player: &str, for_match: &str, points: i64) -> Result<i64, Error> {
+        award::award(
+            &self.services.presence,
+            &self.key,
+            player,
+            for_match,
+            points,
+        )
+        .await
+    }
+
+    /// Adds to a player's score, which starts at zero, and returns the sum. Like
+    /// [`award`](Self::award), it takes effect once for each player and match.
+    ///
+    /// # Errors
+    /// [`Error::NotANumber`] if the score or the sum is NaN, and the errors of
+    /// [`compare_and_set`](headcount_presence::Presence::compare_and_set). It is safe to retry.
+    #[doc(alias("incr", "sum"))]
+    pub async fn add(&self, player: &str, for_match: &str, score: f64) -> Result<f64, Error> {
+        self.commit(player, for_match, Operator::Add(Score::from_f64(score)?))
+            .await
+    }
+
+    /// Replaces a player's score, and returns the current one. It takes effect once for each player
+    /// and match, so a retry does not overwrite the score of a later match.
+    ///
+    /// # Errors
+    /// As [`add`](Self::add).
+    #[doc(alias = "latest")]
+    pub async fn set(&self, player: &str, for_match: &str, score: f64) -> Result<f64, Error> {
+        self.commit(player, for_match, Operator::Set(Score::from_f64(score)?))
+            .await
+    }
+
+    /// Replaces a player's score if the new one ranks better in this handle's order, and returns the
+    /// player's best score. It takes effect once for each player and match.
+    ///
+    /// # Errors
+    /// As [`add`](Self::add).
+    #[doc(alias = "best")]
+    pub async fn keep_best(&self, player: &str, for_match: &str, score: f64) -> Result<f64, Error> {
+        let score = Score::from_f64(score)?;
+        let operator = if self.is_lowest_first {
+            Operator::KeepLowest(score)
+        } else {
+            Operator::KeepHighest(score)
+        };
+        self.commit(player, for_match, operator).await
+    }
+
+    /// Removes a player and the player's award history.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    pub async fn remove(&self, player: &str) -> Result<(), Error> {
+        let presence = &self.services.presence;
+        let key = record_key(&self.key, player);
+        let stored = presence.get(&key).await?;
+        presence.del(&key).await?;
+        presence.hdel(&*self.key, player).await?;
+        let record = Record::parse(stored.as_deref());
+        // No later record has the same salt, unless that is the one of release 0.1.2.
+        if record.salt == Salt::default() {
+            Receipts::new(presence, &self.key, player, record.salt).remove_all(record)?;
+        }
+        Ok(())
+    }
+
+    async fn commit(
+        &self,
+        player: &str,
+        for_match: &str,
+        operator: Operator,
+    ) -> Result<f64, Error> {
+        let presence = &self.services.presence;
+        let score = award::commit(presence, &self.key, player, for_match, operator);
+        score.await.map(Score::to_f64)
+    }
+
+    fn score(&self, player: &str) -> Option<Score> {
+        Score::parse(&expect_ready(self.services.presence.hget(&*self.key, player)).ok()??).ok()
+    }
+
+    fn count_better(&self, scores: &SortedScores, score: Score) -> usize {
+        if self.is_lowest_first {
+            scores.count_below(score)
+        } else {
+            scores.len() - scores.count_up_to(score)
+        }
+    }
+
+    /// The entries at these positions, counted from the best. In both orders, players with equal
+    /// scores are listed in ascending order of their names.
+    fn entries(&self, scores: &SortedScores, positions: Range<usize>) -> Vec<LeaderboardEntry> {
+        let mut entries = Vec::new();
+        let mut at = positions.start;
+        while at < positions.end.min(scores.len()) {
+            let rank = if self.is_lowest_first {
+                at
+            } else {
+                scores.len() - 1 - at
+            };
+            let Some(&(score, _)) = scores.get(rank) else {
+                break;
+            };
+            let better = self.count_better(scores, score);
+            let tied =
+                scores.range(scores.count_below(score) + at - better..scores.count_up_to(score));
+            let tied = tied.take(positions.end - at);
+            entries
+                .extend(tied.map(|(_, player)| LeaderboardEntry::new(better + 1, player, score)));
+            at = positions.start + entries.len();
+        }
+        entries
+    }
+
+    fn read<T>(&self, read: impl Fn(&SortedScores) -> T) -> T {
+        self.index
+            .get()
+            .expect("`open` initializes the index")
+            .read(read)
+    }
+}
+
+impl fmt::Debug for Leaderboard {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Leaderboard")
+            .field("key", &self.key)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,162 @@
+//! Garbage collection of the award records and receipts of deleted players and leaderboards.
+//!
+//! Any client can delete, trim or expire a leaderboard's hash, while no node has it open. Each node
+//! therefore scans its keys slowly and continuously, and deletes the leftovers whose home node it is.
+//! No result depends on the scan, because an award checks its own record in the same way.
+
+use std::mem::take;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use headcount_cluster::WallMs;
+use headcount_presence::core::State;
+use headcount_presence::{ClusterPresence, Error, Presence as _};
+use tokio::time::sleep;
+
+use super::receipts::RECEIPTS_PREFIX;
+use super::record::{RECORD_PREFIX, Record, record_key, split_key};
+use crate::lease::NodeServices;
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A round scans this many slices in which it deletes nothing: about 10,000 keys.
+const IDLE_SLICES_PER_ROUND: usize = 40;
+
+/// The segments of the key table in a slice. A segment has up to 32 keys.
+const SEGMENTS_PER_SLICE: usize = 12;
+
+/// The pause after deletions, which leaves time for replicating them.
+const SLICE_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Whether a record belongs to a player who was deleted, as far as the local replica shows.
+///
+/// Never true next to a node of release 0.1.2, which does not mark a record as not yet copied.
+pub(super) fn seems_deleted(
+    state: &State,
+    now: WallMs,
+    (leaderboard, player): (&str, &str),
+    record: Record<'_>,
+) -> bool {
+    record.is_copied
+        && matches!(
+            state.hexists(leaderboard.as_bytes(), player.as_bytes(), now),
+            Ok(false) | Err(Error::WrongType { .. } | Error::ForeignType { .. })
+        )
+        && !state.has_older_member()
+}
+
+/// Deletes a record if it still has this value and its player was deleted. Returns whether it did.
+pub(super) async fn delete_record(
+    presence: &ClusterPresence,
+    (leaderboard, player): (&str, &str),
+    stored: Option<&[u8]>,
+) -> Result<bool, Error> {
+    let key = record_key(leaderboard, player);
+    let is_deleted = |state: &State, now| {
+        seems_deleted(state, now, (leaderboard, player), Record::parse(stored))
+    };
+    // The reply to an atomic command arrives after the field that the record's writers wrote.
+    Ok(presence.compare_and_set(&key, stored, stored).await?
+        && presence.shared().read(is_deleted)
+        && presence.compare_and_set(&key, stored, None).await?)
+}
+
+/// Starts this node's sweeper, which runs until the node leaves.
+pub fn start(services: &Arc<NodeServices>) {
+    let leaving = services.leaving.clone();
+    let mut sweeper = Sweeper {
+        presence: services.presence.clone(),
+        cursor: 0,
+        unused_receipts: Vec::new(),
+    };
+    services.threads.node.spawn(async move || {
+        let sweep = async {
+            loop {
+                sleep(ROUND_INTERVAL).await;
+                sweeper.round().await;
+            }
+        };
+        leaving.run_until_cancelled(sweep).await;
+    });
+}
+
+struct Sweeper {
+    presence: ClusterPresence,
+    cursor: u32,
+    /// Keys of receipts whose leaderboard was missing in the previous round. Waiting a round spares
+    /// those of a new leaderboard whose hash has yet to replicate.
+    unused_receipts: Vec<Vec<u8>>,
+}
+
+impl Sweeper {
+    async fn round(&mut self) {
+        let shared = Arc::clone(self.presence.shared());
+        if shared.read(|state, _| state.ready().is_none()) {
+            return;
+        }
+        for key in take(&mut self.unused_receipts) {
+            if shared.read(|state, now| is_unused_receipts(state, now, &key)) {
+                // After an error, the next pass finds the key again.
+                drop(self.presence.del(&key[..]).await);
+                sleep(SLICE_INTERVAL).await;
+            }
+        }
+        let mut idle_slices = 0;
+        while idle_slices < IDLE_SLICES_PER_ROUND {
+            let records = shared.read(|state, now| self.scan_slice(state, now));
+            let deletions = records.iter().map(|(leaderboard, player, stored)| {
+                delete_record(&self.presence, (leaderboard, player), Some(stored))
+            });
+            if join_all(deletions).await.contains(&Ok(true)) {
+                sleep(SLICE_INTERVAL).await;
+            } else {
+                idle_slices += 1;
+            }
+            if self.cursor == 0 {
+                break;
+            }
+        }
+    }
+
+    /// Returns the leaderboard, player and value of each record that seems to be left over.
+    fn scan_slice(&mut self, state: &State, now: WallMs) -> Vec<(String, String, Vec<u8>)> {
+        let mut records = Vec::new();
+        for _ in 0..SEGMENTS_PER_SLICE {
+            self.cursor = state.scan_stored_keys(self.cursor, |key| {
+                if let Some((leaderboard, rest)) = split_key(key, RECORD_PREFIX)
+                    && let Some(player) = rest.strip_prefix(':')
+                    && state.hexists(leaderboard.as_bytes(), player.as_bytes(), now) != Ok(true)
+                    && state.is_home(key)
+                    && let Ok(Some(stored)) = state.get(key, now)
+                    && seems_deleted(
+                        state,
+                        now,
+                        (leaderboard, player),
+                        Record::parse(Some(&stored)),
+                    )
+                {
+                    records.push((leaderboard.to_owned(), player.to_owned(), stored.to_vec()));
+                } else if is_unused_receipts(state, now, key) {
+                    self.unused_receipts.push(key.to_vec());
+                }
+            });
+            if self.cursor == 0 {
+                break;
+            }
+        }
+        records
+    }
+}
+
+/// Whether a key holds receipts of a missing leaderboard, and this node is its home.
+fn is_unused_receipts(state: &State, now: WallMs, key: &[u8]) -> bool {
+    split_key(key, RECEIPTS_PREFIX).is_some_and(|(leaderboard, _)| {
+        !state
+            .hlen(leaderboard.as_bytes(), now)
+            .is_ok_and(|players| players > 0)
+            && state.is_home(key)
+            && !state.is_incomplete()
+            && !state.has_older_member()
+    })
+}

@@ -1,0 +1,198 @@
+//! Node leases and other services shared by hosted actors, locks and leaderboards.
+//!
+//! These features are built on presence commands, on requests, and on internals of the presence
+//! crate: its shared state (readiness, links, limits), waiting for replication, and watches with
+//! larger queues. This module adds:
+//!
+//! - `renewal`: the node's lease, which bounds how long it may hold actors and locks without
+//!   renewal
+//! - `threads`: the threads that run their tasks; `watchdog`: reports a blocked actor thread
+//! - `counters`: the metrics of hosted actors
+
+pub(crate) mod counters;
+pub mod renewal;
+mod threads;
+pub(crate) mod watchdog;
+
+use std::any::{Any, TypeId};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+pub(crate) use headcount_cluster::backoff::RETRY_BACKOFF;
+use headcount_cluster::{Member, NodeId, Origin};
+use headcount_presence::{Change, ClusterPresence, Error};
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::counters::KindCounters;
+use self::renewal::{LeaseState, LeaseTiming};
+pub use self::threads::Threads;
+use headcount_rpc::Dispatcher;
+
+/// How long a leaving node waits for its actors to move, beyond the time that their handlers get.
+/// `RELEASE_TIMEOUT` then bounds the lease release.
+const HANDOVER_MARGIN: Duration = Duration::from_secs(1);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
+type SharedInstances = BTreeMap<(TypeId, String), Weak<dyn Any + Send + Sync>>;
+
+pub struct NodeServices {
+    pub(crate) me: NodeId,
+    pub(crate) presence: ClusterPresence,
+    pub(crate) dispatcher: Arc<Dispatcher>,
+    pub(crate) threads: Threads,
+    pub leases: LeaseState,
+    /// Cancelled to make the hosts hand over their actors.
+    pub(crate) leaving: CancellationToken,
+    /// Tracks the hosts that have not finished handing over.
+    pub(crate) hosts: TaskTracker,
+    /// The longest time that a host on this node gives its handlers when it stops.
+    pub(crate) handover_timeout: Mutex<Duration>,
+    /// By escaped kind name.
+    pub(crate) kind_counters: Mutex<BTreeMap<String, Arc<KindCounters>>>,
+    pub actor_count: AtomicUsize,
+    pub snapshot_bytes: AtomicU64,
+    initial_origin: Origin,
+    next_token: AtomicU64,
+    instances: Mutex<SharedInstances>,
+}
+
+impl NodeServices {
+    pub fn new(
+        me: &Member,
+        presence: ClusterPresence,
+        dispatcher: Arc<Dispatcher>,
+        threads: Threads,
+        timing: LeaseTiming,
+    ) -> Self {
+        Self {
+            me: me.node.clone(),
+            presence,
+            dispatcher,
+            threads,
+            leases: LeaseState::new(timing),
+            leaving: CancellationToken::new(),
+            hosts: TaskTracker::new(),
+            handover_timeout: Mutex::default(),
+            kind_counters: Mutex::default(),
+            actor_count: AtomicUsize::new(0),
+            snapshot_bytes: AtomicU64::new(0),
+            initial_origin: me.origin(),
+            next_token: AtomicU64::new(1),
+            instances: Mutex::default(),
+        }
+    }
+
+    /// Makes these services available through [`of`](Self::of).
+    pub fn register(self: &Arc<Self>) {
+        let services = &self.presence.shared().services;
+        services.get_or_init(|| Arc::downgrade(self) as _);
+    }
+
+    /// Returns the services of a handle's node, or `None` if the node is gone.
+    pub(crate) fn of(presence: &ClusterPresence) -> Option<Arc<Self>> {
+        presence.shared().services.get()?.upgrade()?.downcast().ok()
+    }
+
+    /// Returns a token that is unique across all nodes and restarts.
+    pub(crate) fn unique_token(&self) -> String {
+        self.token_of(self.initial_origin)
+    }
+
+    /// Returns a unique token that begins with an origin of this node.
+    fn token_of(&self, origin: Origin) -> String {
+        format!(
+            "{:016x}{:x}",
+            origin.0,
+            self.next_token.fetch_add(1, Ordering::Relaxed)
+        )
+    }
+
+    /// Returns this node's shared instance of `T` for `name`, creating it if needed. It lives while
+    /// it is referenced.
+    pub(crate) fn shared_instance<T: Any + Send + Sync>(
+        &self,
+        name: &str,
+        make: impl FnOnce() -> T,
+    ) -> Arc<T> {
+        let (mut instances, key) = (self.instances.lock(), (TypeId::of::<T>(), name.to_owned()));
+        instances
+            .get(&key)
+            .and_then(|instance| instance.upgrade()?.downcast().ok())
+            .unwrap_or_else(|| {
+                let instance = Arc::new(make());
+                let replaced = instances.insert(key, Arc::downgrade(&instance) as _);
+                if replaced.is_none() {
+                    instances.retain(|_, instance| instance.strong_count() > 0);
+                }
+                instance
+            })
+    }
+
+    /// Waits until the node has loaded the cluster's data. Returns false if it leaves or stops
+    /// first.
+    pub(crate) async fn wait_until_ready(&self) -> bool {
+        let mut backoff = RETRY_BACKOFF;
+        while !self.leaving.is_cancelled()
+            && self
+                .presence
+                .shared()
+                .read(|state, _| state.ready().is_none())
+        {
+            sleep(backoff.next_span()).await;
+        }
+        !self.leaving.is_cancelled()
+    }
+
+    /// Whether this node can reach at most half of the nodes.
+    pub(crate) fn is_in_minority(&self) -> bool {
+        let shared = self.presence.shared();
+        shared.read(|state, _| !state.sees_majority())
+    }
+
+    /// Whether a persistent node is absent, whose data file may be newer than the cluster's data.
+    pub(crate) fn is_missing_files(&self) -> bool {
+        let shared = self.presence.shared();
+        shared.read(|state, _| state.is_missing_files())
+    }
+
+    /// Returns the entries of all keys with a prefix. It reads all key names.
+    pub(crate) fn entries_with_prefix(&self, prefix: &str) -> Result<Vec<Change>, Error> {
+        let watch = self.presence.watch_prefix_with_queue(prefix.as_bytes(), 1);
+        watch?.current()
+    }
+
+    /// Hands over all actors, then releases the lease so that other nodes need not wait for it to
+    /// expire.
+    pub async fn leave(&self) {
+        self.leaving.cancel();
+        self.hosts.close();
+        let handover_timeout = *self.handover_timeout.lock() + HANDOVER_MARGIN;
+        let _ = timeout(handover_timeout, self.hosts.wait()).await;
+        // Keep the lease while any actor remains: a handler that is blocking its thread may still
+        // act.
+        if self.actor_count.load(Ordering::Acquire) == 0 {
+            let _ = timeout(RELEASE_TIMEOUT, self.release_lease()).await;
+        }
+    }
+
+    /// Stops the lease and all tasks. Called when the node has stopped.
+    pub fn close(&self) {
+        self.leaving.cancel();
+        self.leases.close();
+        self.threads.close();
+    }
+}
+
+/// Returns the result of a command that completes synchronously on the local replica. Panics if it
+/// would wait.
+pub(crate) fn expect_ready<T>(command: impl Future<Output = T>) -> T {
+    command
+        .now_or_never()
+        .expect("a local command without acknowledgement completes immediately")
+}

@@ -1,0 +1,363 @@
+//! Socket directory: reads and writes the entries that describe the sockets of all nodes. See
+//! `keys` for the layout.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use headcount_cluster::NodeId;
+use headcount_presence::{ClusterPresence, Error, Presence as _};
+
+use super::SocketInfo;
+use super::command::SocketFilter;
+use super::keys::{NamespaceKeys, SocketChange};
+use super::session::{ExpectReady as _, SocketSession, SocketWrite};
+#[cfg(feature = "redis")]
+use headcount_redis::RedisPresence;
+use headcount_rpc::transport::Recipients;
+
+/// How many sockets are queried concurrently, and how many keys or members go into one command.
+const BATCH_SIZE: usize = 256;
+
+/// Where the entries are stored.
+#[derive(Debug)]
+pub enum DirectoryStore {
+    /// In the replica of each node.
+    Cluster(ClusterPresence),
+    /// In Redis, under the given key prefix.
+    #[cfg(feature = "redis")]
+    Redis(RedisPresence, String),
+}
+
+/// One node's access to a namespace's entries.
+#[derive(Debug)]
+pub(super) struct Directory {
+    pub(super) me: NodeId,
+    pub(super) store: DirectoryStore,
+    pub(super) keys: Arc<NamespaceKeys>,
+    /// Records the rooms in which this node has sockets. `None` with Redis, where packets go to all
+    /// nodes.
+    node_rooms: Option<ClusterPresence>,
+}
+
+/// Runs a query on the directory's store, whichever type it has.
+macro_rules! query {
+    ($directory:expr, $presence:ident => $query:expr) => {
+        match &$directory.store {
+            DirectoryStore::Cluster($presence) => $query.await,
+            #[cfg(feature = "redis")]
+            DirectoryStore::Redis($presence, _) => $query.await,
+        }
+    };
+}
+
+impl Directory {
+    pub(super) fn new(store: DirectoryStore, me: NodeId, namespace: &str) -> Self {
+        let (keys, node_rooms) = match &store {
+            DirectoryStore::Cluster(presence) => (
+                NamespaceKeys::for_cluster(namespace),
+                Some(presence.owned()),
+            ),
+            #[cfg(feature = "redis")]
+            DirectoryStore::Redis(_, key) => (NamespaceKeys::for_redis(key, namespace), None),
+        };
+        Self {
+            me,
+            store,
+            keys: Arc::new(keys),
+            node_rooms,
+        }
+    }
+
+    /// Waits until all reachable nodes have this node's entries, and therefore route packets here.
+    /// Not needed with Redis, where packets go to all nodes.
+    pub(super) async fn wait_for_replication(&self) {
+        if let Some(presence) = &self.node_rooms {
+            presence.shared().wait_for_replication().await;
+        }
+    }
+
+    // ---- writes
+
+    /// Creates the session that owns a socket's entries.
+    #[cfg_attr(not(feature = "redis"), allow(unused_variables))]
+    pub(super) fn session(&self, id: &Arc<str>) -> SocketSession {
+        match &self.store {
+            DirectoryStore::Cluster(presence) => SocketSession::Cluster(presence.session()),
+            #[cfg(feature = "redis")]
+            DirectoryStore::Redis(presence, _) => {
+                SocketSession::for_redis(presence.session(), Arc::clone(&self.keys), Arc::clone(id))
+            }
+        }
+    }
+
+    /// Writes a socket's node and data.
+    pub(super) fn write_socket(
+        &self,
+        session: &SocketSession,
+        id: &str,
+        data: &[u8],
+    ) -> Result<SocketWrite, Error> {
+        let value = [self.me.as_str().as_bytes(), b"\0", data].concat();
+        session.write(&self.keys, id, SocketChange::Entry(value))
+    }
+
+    /// Rejects room names that are too long for a key, before any part of the join becomes visible.
+    /// Not needed with Redis, where nothing is visible until all checks have passed.
+    #[cfg_attr(not(feature = "redis"), allow(irrefutable_let_patterns))]
+    pub(super) fn check_rooms(&self, rooms: &[String]) -> Result<(), Error> {
+        let DirectoryStore::Cluster(presence) = &self.store else {
+            return Ok(());
+        };
+        let check = |room: &String| {
+            presence
+                .shared()
+                .read(|state, _| state.limits().check_key(self.keys.room(room).as_bytes()))
+        };
+        rooms.iter().try_for_each(check)
+    }
+
+    /// Records that this node has sockets in these rooms.
+    pub(super) fn add_node_rooms(&self, rooms: &[Arc<str>]) -> Result<(), Error> {
+        self.write_in_batches(rooms, |owned, node_rooms| {
+            owned
+                .sadd(&self.keys.node_rooms, node_rooms)
+                .expect_ready()
+                .map(drop)
+        })
+    }
+
+    /// Records that this node no longer has sockets in these rooms.
+    pub(super) fn remove_node_rooms(&self, rooms: &[Arc<str>]) -> Result<(), Error> {
+        self.write_in_batches(rooms, |owned, node_rooms| {
+            owned
+                .srem(&self.keys.node_rooms, node_rooms)
+                .expect_ready()
+                .map(drop)
+        })
+    }
+
+    /// Writes the node's room entries in batches, because a command's number of arguments is
+    /// limited.
+    fn write_in_batches(
+        &self,
+        rooms: &[Arc<str>],
+        write: impl Fn(&ClusterPresence, Vec<String>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let Some(owned) = &self.node_rooms else {
+            return Ok(());
+        };
+        rooms.chunks(BATCH_SIZE).try_for_each(|rooms| {
+            write(
+                owned,
+                rooms
+                    .iter()
+                    .map(|room| node_room_entry(&self.me, room))
+                    .collect(),
+            )
+        })
+    }
+
+    // ---- queries
+
+    /// Returns the recipients of a command. In a cluster, these are the `servers` that have a
+    /// selected socket. With Redis they are all nodes, because the lookup would take as long as the
+    /// broadcast.
+    pub(super) fn recipients(
+        &self,
+        filter: &SocketFilter,
+        servers: Vec<NodeId>,
+    ) -> Result<Recipients, Error> {
+        match &self.store {
+            DirectoryStore::Cluster(presence) => self
+                .matching_nodes(presence, filter, servers)
+                .map(Recipients::Nodes),
+            #[cfg(feature = "redis")]
+            DirectoryStore::Redis(presence, _) => presence.check_open().map(|()| Recipients::All),
+        }
+    }
+
+    fn matching_nodes(
+        &self,
+        presence: &ClusterPresence,
+        filter: &SocketFilter,
+        nodes: Vec<NodeId>,
+    ) -> Result<Vec<NodeId>, Error> {
+        let mut named = BTreeSet::new();
+        for room in filter.to.iter().flatten() {
+            named.extend(self.node_of(room).expect_ready()?);
+        }
+        let anywhere = [String::new()];
+        let rooms = filter.to.as_deref().unwrap_or(&anywhere);
+        let mut selected = Vec::new();
+        for node in nodes {
+            let mut has_match = named.contains(node.as_str());
+            for room in rooms {
+                has_match = has_match
+                    || presence
+                        .sismember(&self.keys.node_rooms, node_room_entry(&node, room))
+                        .expect_ready()?;
+            }
+            if has_match {
+                selected.push(node);
+            }
+        }
+        Ok(selected)
+    }
+
+    /// The node that a socket is connected to.
+    pub(super) async fn node_of(&self, id: &str) -> Result<Option<String>, Error> {
+        let entry = query!(self, presence => presence.hget(&self.keys.sockets, id))?;
+        Ok(entry.map(|value| split_node(&value).0))
+    }
+
+    /// The ids of the selected sockets.
+    pub(super) async fn ids(&self, filter: &SocketFilter) -> Result<BTreeSet<String>, Error> {
+        let mut ids = BTreeSet::new();
+        match &filter.to {
+            None => ids = self.all_ids().await?,
+            Some(rooms) => {
+                for room in rooms {
+                    ids.extend(self.members(room).await?);
+                }
+            }
+        }
+        for room in &filter.except {
+            for id in self.members(room).await? {
+                ids.remove(&id);
+            }
+        }
+        Ok(ids)
+    }
+
+    async fn all_ids(&self) -> Result<BTreeSet<String>, Error> {
+        let entries = query!(self, presence => presence.hgetall(&self.keys.sockets))?;
+        Ok(entries.iter().map(|(id, _)| lossy_string(id)).collect())
+    }
+
+    /// The sockets in a room, including the socket whose id is the room's name.
+    async fn members(&self, room: &str) -> Result<Vec<String>, Error> {
+        let is_socket = self.node_of(room).await?.is_some();
+        let mut members = Vec::new();
+        if !(is_socket && self.keys.has_shared_prefix()) {
+            members = self.read_set(self.keys.room(room)).await?;
+        }
+        if is_socket {
+            members.push(room.to_owned());
+        }
+        Ok(members)
+    }
+
+    async fn read_set(&self, key: String) -> Result<Vec<String>, Error> {
+        let members = query!(self, presence => presence.smembers(&key))?;
+        Ok(members.iter().map(|member| lossy_string(member)).collect())
+    }
+
+    /// How many sockets are in a room.
+    pub(super) async fn size(&self, room: &str) -> Result<usize, Error> {
+        let key = self.keys.room(room);
+        let is_socket = self.node_of(room).await?.is_some();
+        if is_socket && self.keys.has_shared_prefix() {
+            return Ok(1);
+        }
+        let joined = query!(self, presence => presence.scard(&key))?;
+        // A socket is in its own room without an entry, but may also have joined it explicitly.
+        let is_implicit = is_socket && !query!(self, presence => presence.sismember(&key, room))?;
+        Ok(joined + usize::from(is_implicit))
+    }
+
+    /// The rooms that a socket has joined, in byte order.
+    pub(super) async fn rooms_of(&self, id: &str) -> Result<Vec<String>, Error> {
+        if self.keys.has_shared_prefix() && self.node_of(id).await?.is_none() {
+            return Ok(Vec::new());
+        }
+        let mut rooms = self.read_set(self.keys.rooms_of(id)).await?;
+        rooms.sort();
+        Ok(rooms)
+    }
+
+    pub(super) async fn all_rooms(&self) -> Result<Vec<String>, Error> {
+        let mut all = BTreeSet::new();
+        match &self.store {
+            DirectoryStore::Cluster(presence) => {
+                let node_rooms = presence.smembers(&self.keys.node_rooms).await?;
+                all.extend(
+                    node_rooms
+                        .iter()
+                        .map(|entry| lossy_string(&split_node(entry).1))
+                        .filter(|room| !room.is_empty()),
+                );
+            }
+            #[cfg(feature = "redis")]
+            DirectoryStore::Redis(presence, _) => {
+                let sets: Vec<String> = self
+                    .all_ids()
+                    .await?
+                    .iter()
+                    .map(|id| self.keys.rooms_of(id))
+                    .collect();
+                for sets in sets.chunks(BATCH_SIZE) {
+                    all.extend(
+                        presence
+                            .union(sets)
+                            .await?
+                            .iter()
+                            .map(|room| lossy_string(room)),
+                    );
+                }
+            }
+        }
+        Ok(all.into_iter().collect())
+    }
+
+    /// The details of these sockets.
+    pub(super) async fn infos(&self, ids: &[String]) -> Result<Vec<SocketInfo>, Error> {
+        let mut infos = Vec::new();
+        for ids in ids.chunks(BATCH_SIZE) {
+            infos.extend(
+                try_join_all(ids.iter().map(|id| self.info(id)))
+                    .await?
+                    .into_iter()
+                    .flatten(),
+            );
+        }
+        Ok(infos)
+    }
+
+    async fn info(&self, id: &str) -> Result<Option<SocketInfo>, Error> {
+        let Some(value) = query!(self, presence => presence.hget(&self.keys.sockets, id))? else {
+            return Ok(None);
+        };
+        let (node, data) = split_node(&value);
+        Ok(Some(SocketInfo {
+            rooms: self.rooms_of(id).await?,
+            id: id.to_owned(),
+            node,
+            data,
+        }))
+    }
+}
+
+/// The entry which records that `node` has a socket in `room`.
+fn node_room_entry(node: &NodeId, room: &str) -> String {
+    // Use the name as peers know it.
+    format!("{}\0{room}", node.as_str())
+}
+
+/// Splits a value at its first zero byte into a node name and the rest.
+fn split_node(value: &Bytes) -> (String, Bytes) {
+    let end = value
+        .iter()
+        .position(|byte| *byte == 0)
+        .unwrap_or(value.len());
+    (
+        lossy_string(&value[..end]),
+        value.slice((end + 1).min(value.len())..),
+    )
+}
+
+/// Decodes a stored name. This module writes only valid UTF-8.
+pub(super) fn lossy_string(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}

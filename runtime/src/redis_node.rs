@@ -1,0 +1,171 @@
+//! Redis-backed node: the equivalent of a [`Node`](crate::Node) that uses Redis instead of a
+//! cluster.
+//!
+//! It combines a `RedisPresence`, which holds a lease, with the list of the other nodes that hold
+//! one. `RedisPresence` is a different type from a cluster node's presence handle because it
+//! supports neither `track` nor `watch`. The node has no links and no digest for comparing
+//! replicas, because Redis holds the only copy of the data. As with a cluster node, dropping the
+//! last handle is equivalent to a crash, and [`RedisNode::leave`] leaves gracefully.
+
+use std::fmt;
+use std::sync::Arc;
+
+use headcount_cluster::MemberState;
+use headcount_game::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
+use headcount_presence::Error;
+use headcount_redis::{
+    Membership, RedisBuilder, RedisMember, RedisMembers, RedisPresence, RedisStats,
+};
+use headcount_rpc::Requests;
+
+use crate::config::Config;
+use crate::node::{NodeBuilder, NodeError};
+
+impl NodeBuilder {
+    /// Uses Redis instead of a cluster. Accepts a URL such as `redis://127.0.0.1:6379/0`, or a
+    /// [`RedisBuilder`]. Of this builder's settings, only the name and the limits listed at
+    /// [`RedisBuilder::limits`] apply.
+    ///
+    /// ```no_run
+    /// use headcount::{Node, Presence};
+    ///
+    /// # async fn start() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("game-1").redis("redis://127.0.0.1:6379/0").start().await?;
+    /// node.presence().owned().sadd("lobby", "alice").await?; // removed when the lease expires
+    /// node.leave().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn redis(self, redis: impl Into<RedisBuilder>) -> RedisNodeBuilder {
+        RedisNodeBuilder {
+            config: self.config,
+            options: redis.into(),
+        }
+    }
+}
+
+/// A builder for a [`RedisNode`].
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct RedisNodeBuilder {
+    config: Config,
+    options: RedisBuilder,
+}
+
+impl RedisNodeBuilder {
+    /// Connects and acquires the node's lease. Must be called within a tokio runtime, which then
+    /// runs the connections.
+    ///
+    /// # Errors
+    /// [`NodeError::Config`], and [`NodeError::Backend`] with the errors of
+    /// [`RedisBuilder::connect`].
+    pub async fn start(self) -> Result<RedisNode, NodeError> {
+        let me = self.config.redis_node_name(headcount_redis::random())?;
+        let membership = Membership::start(me, self.options, self.config.presence_limits()).await?;
+        Ok(RedisNode {
+            inner: Arc::new(membership),
+            namespaces: Arc::default(),
+        })
+    }
+}
+
+/// A node backed by Redis. Clones are handles to the same node, which stops when the last one is
+/// dropped.
+#[derive(Clone)]
+pub struct RedisNode {
+    inner: Arc<Membership>,
+    namespaces: Arc<Namespaces>,
+}
+
+impl fmt::Debug for RedisNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RedisNode")
+            .field("presence", &self.inner.presence)
+            .finish_non_exhaustive()
+    }
+}
+
+impl RedisNode {
+    /// Returns a handle to the data and pub/sub. Clones are cheap.
+    pub fn presence(&self) -> RedisPresence {
+        self.inner.presence.clone()
+    }
+
+    /// Returns a handle for sending and serving requests. Clones are cheap and can be used from any
+    /// thread.
+    pub fn requests(&self) -> Requests {
+        Requests::new(&self.inner.dispatcher)
+    }
+
+    /// Opens the rooms of a namespace, such as `"/"`. Must be called within a tokio runtime, which
+    /// then delivers other nodes' packets to the local sockets. Rooms are stored in the layout of
+    /// socket.io-redis, under [`RedisBuilder::key`].
+    ///
+    /// # Errors
+    /// [`RoomsError::BadName`], [`RoomsError::Serve`].
+    pub async fn rooms(&self, namespace: impl AsRef<str>) -> Result<Rooms, RoomsError> {
+        let inner = &*self.inner;
+        let store = DirectoryStore::Redis(self.presence(), inner.rooms_prefix.clone());
+        (self.namespaces)
+            .open(
+                namespace.as_ref(),
+                inner.me.clone(),
+                store,
+                &inner.dispatcher,
+            )
+            .await
+    }
+
+    /// This node's name.
+    pub fn name(&self) -> &str {
+        self.inner.presence.name()
+    }
+
+    /// Returns the Redis address, without user and password.
+    pub fn redis(&self) -> &str {
+        self.inner.endpoint()
+    }
+
+    /// Returns the current members and a stream of later changes.
+    pub fn members(&self) -> RedisMembers {
+        self.inner.members()
+    }
+
+    /// Queries Redis for the nodes that currently have a lease.
+    ///
+    /// # Errors
+    /// [`Error::Backend`] if Redis does not respond.
+    pub async fn ask_members(&self) -> Result<Vec<(RedisMember, MemberState)>, Error> {
+        self.inner.ask_members().await
+    }
+
+    /// Waits until this node holds its lease. A node holds it after starting, but can lose it if
+    /// Redis loses its data or the process pauses for longer than the lease duration.
+    ///
+    /// # Errors
+    /// [`Error::Closed`] if the node has left.
+    pub async fn ready(&self) -> Result<(), Error> {
+        self.inner.ready().await
+    }
+
+    /// Leaves gracefully. Further commands are rejected, subscriptions end, and the node's
+    /// ephemeral entries are removed before this returns.
+    ///
+    /// # Errors
+    /// [`Error::Backend`] if this did not finish within five command timeouts. The message says
+    /// what remains and when it will be removed.
+    pub async fn leave(self) -> Result<(), Error> {
+        self.inner.leave().await
+    }
+
+    /// Stops immediately without notifying anyone, like a crash. Dropping all handles has the same
+    /// effect. The node's ephemeral entries are removed when its lease expires.
+    pub fn kill(self) {
+        self.inner.stop();
+    }
+
+    /// Returns the node's metrics.
+    pub fn stats(&self) -> RedisStats {
+        self.inner.stats()
+    }
+}
