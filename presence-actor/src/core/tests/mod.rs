@@ -30,6 +30,7 @@ mod slices;
 mod slow_network;
 mod small_batches;
 mod stale_deadlines;
+mod stored_bytes;
 mod tombstones;
 mod tracking;
 mod watching;
