@@ -30,12 +30,6 @@ pub(crate) const LINK_PROTOCOL_WITH_PARTS: u16 = 3;
 /// them.
 pub(crate) const LINK_PROTOCOL_WITH_AWAITS: u16 = 4;
 
-/// The first link protocol version in which home nodes update scores with fractions.
-pub(crate) const LINK_PROTOCOL_WITH_SCORES: u16 = 6;
-
-/// The first link protocol version in which home nodes execute [`Edit`](crate::atomic::Edit)s.
-pub(crate) const LINK_PROTOCOL_WITH_EDITS: u16 = 5;
-
 /// The first link protocol version in which atomic commands and their replies list their causal
 /// dependencies.
 pub(crate) const LINK_PROTOCOL_WITH_CAUSALITY: u16 = 6;
@@ -43,8 +37,6 @@ pub(crate) const LINK_PROTOCOL_WITH_CAUSALITY: u16 = 6;
 /// How many operations of other homes a call may name. A caller that depends on more writes a fence
 /// instead.
 pub(crate) const MAX_DEPENDENCIES: usize = 4;
-/// The first link protocol version in which home nodes append to topic histories and streams.
-pub(crate) const LINK_PROTOCOL_WITH_HISTORY: u16 = 6;
 
 /// The first link protocol version in which nodes compare their replicas.
 pub(crate) const LINK_PROTOCOL_WITH_DIGESTS: u16 = 6;

@@ -41,7 +41,7 @@ pub enum AtomicCommand {
         by: i64,
         seconds: Option<i64>,
     },
-    /// Only sent to nodes that support version 5 of the link protocol.
+    /// Only sent to nodes that support the edit's link protocol version.
     Edit {
         key: Blob,
         edit: Edit,

@@ -46,11 +46,10 @@ pub enum Edit {
     /// Removes all messages of a topic's history.
     ClearHistory,
     /// Updates the score in a field, unless the field is not a number or the result is NaN. Returns
-    /// its previous value. Since link protocol 6.
+    /// its previous value.
     UpdateScore { field: Blob, update: ScoreUpdate },
     /// Appends an entry to a stream and trims it. Returns the entry's id as a number, nil if the
     /// stream is missing and may not be created, or false if the id is too small or none is left.
-    /// Since link protocol 6.
     AppendEntry(Box<NewEntry>),
 }
 
@@ -88,12 +87,19 @@ impl Edit {
         self.values().map(|value| value.len()).sum()
     }
 
-    /// Whether it changes a topic's history or a stream.
-    pub(crate) fn is_for_history(&self) -> bool {
-        matches!(
-            self,
-            Self::AppendMessage { .. } | Self::ClearHistory | Self::AppendEntry(_)
-        )
+    /// The first link protocol version in which a home node executes it.
+    pub(crate) fn protocol_version(&self) -> u16 {
+        match self {
+            Self::Set { .. }
+            | Self::GetDel
+            | Self::Splice { .. }
+            | Self::SetField { .. }
+            | Self::PopMember { .. } => 5,
+            Self::AppendMessage { .. }
+            | Self::ClearHistory
+            | Self::UpdateScore { .. }
+            | Self::AppendEntry(_) => 6,
+        }
     }
 
     /// The fields and values that it names.

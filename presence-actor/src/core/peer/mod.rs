@@ -31,14 +31,13 @@ use self::anti_entropy::Repair;
 use self::comparison::CompareRequest;
 use self::fragments::Fragments;
 use self::snapshot_send::OutgoingSnapshot;
-use crate::atomic::{AtomicCommand, Dot, Edit};
+use crate::atomic::{AtomicCommand, Dot};
 use crate::core::State;
 use crate::core::atomic::quorum::PeerVote;
 use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::pubsub::interest::SubscriptionKind;
 use crate::wire::{
-    Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_EDITS,
-    LINK_PROTOCOL_WITH_HISTORY, LINK_PROTOCOL_WITH_PARTS, LINK_PROTOCOL_WITH_SCORES, RedisRole,
+    Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_PARTS, RedisRole,
     WireVector,
 };
 
@@ -128,15 +127,13 @@ pub(crate) struct PeerLink {
 impl PeerLink {
     /// Whether the peer can execute a command as its home node.
     pub(crate) fn supports(&self, command: &AtomicCommand) -> bool {
-        let AtomicCommand::Edit { edit, .. } = command else {
-            return true;
-        };
-        if edit.is_for_history() {
-            self.version >= LINK_PROTOCOL_WITH_HISTORY
-        } else if matches!(edit, Edit::UpdateScore { .. }) {
-            self.version >= LINK_PROTOCOL_WITH_SCORES
-        } else {
-            self.version >= LINK_PROTOCOL_WITH_EDITS
+        match command {
+            AtomicCommand::Edit { edit, .. } => self.version >= edit.protocol_version(),
+            AtomicCommand::Pop { .. }
+            | AtomicCommand::SetNx { .. }
+            | AtomicCommand::Getset { .. }
+            | AtomicCommand::CompareAndSet { .. }
+            | AtomicCommand::Increment { .. } => true,
         }
     }
 

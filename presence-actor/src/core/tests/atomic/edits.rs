@@ -3,7 +3,6 @@
 use super::*;
 use crate::atomic::{Edit, WriteCondition};
 use crate::core::tests::world::drain;
-use crate::wire::LINK_PROTOCOL_WITH_EDITS;
 
 type Prepare = fn(&mut World, &str);
 
@@ -21,7 +20,7 @@ fn append(name: &str) -> AtomicCommand {
 fn an_edit_for_a_home_of_an_older_release_fails_with_a_reason() {
     let mut world = World::new(2);
     world.cut(0, 1);
-    world.link_with_version(LINK_PROTOCOL_WITH_EDITS - 1, 0, 1);
+    world.link_with_version(PROTOCOL_OF_0_1_2 - 1, 0, 1);
     world.settle_and_prune();
     let name = world.key_with_home(1);
     let (mut edit, mut counted) = (world.call(0, append(&name)), world.call(0, incr(&name)));
@@ -39,7 +38,7 @@ fn an_edit_for_a_home_of_an_older_release_fails_with_a_reason() {
 fn a_history_whose_home_runs_0_1_2_fails_with_a_reason() {
     let mut world = World::new(2);
     world.cut(0, 1);
-    world.link_with_version(LINK_PROTOCOL_WITH_EDITS, 0, 1);
+    world.link_with_version(PROTOCOL_OF_0_1_2, 0, 1);
     world.settle_and_prune();
     let publish = Edit::AppendMessage {
         payload: key("hello"),

@@ -31,6 +31,9 @@ use crate::home_requires::HomeRequires;
 use crate::limits::Limits;
 use crate::reply::Type;
 
+/// The link protocol version of release 0.1.2, the first with edits.
+const PROTOCOL_OF_0_1_2: u16 = 5;
+
 /// A pending call, or its outcome.
 #[derive(Debug)]
 enum CallHandle {

@@ -3,7 +3,6 @@
 use super::*;
 use crate::atomic::{Edit, NewEntry, NewEntryId, StreamTrim, TrimThreshold};
 use crate::stream_format::{StreamEntry, StreamId};
-use crate::wire::LINK_PROTOCOL_WITH_EDITS;
 
 fn max_len(len: u64) -> StreamTrim {
     StreamTrim {
@@ -198,7 +197,7 @@ fn a_remote_home_reports_wrong_types_by_name() {
 fn a_stream_whose_home_runs_0_1_2_fails_with_a_reason() {
     let mut world = World::new(2);
     world.cut(0, 1);
-    world.link_with_version(LINK_PROTOCOL_WITH_EDITS, 0, 1);
+    world.link_with_version(PROTOCOL_OF_0_1_2, 0, 1);
     world.settle_and_prune();
     let mut call = world.call(0, xadd(&world.key_with_home(1), None));
     world.flush();
