@@ -16,10 +16,10 @@
 //! - `hot_names`: the most frequently used names
 //! - `database`: the numbered databases of the Redis protocol; `notification_flags`: which keyspace
 //!   notifications are enabled
-//! - `stored_message`: message ids, and how a topic's history is stored; `stream_format`: the same
-//!   for Redis streams
+//! - `message_id`: ids of history messages and stream entries
 //! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
-//!   they may carry; `transaction_marker`: the operations that enclose a transaction
+//!   they may carry
+//! - `stored/`: how transaction markers, fences, expiries, histories and streams are encoded
 //! - [`pubsub`]: topics, patterns, interest, subscriptions
 //! - [`checks`]: command validation that needs no stored data
 //! - `wire`: frames; `chunking`: chunking of large messages; `outbox`: the send queue for each peer
@@ -57,6 +57,7 @@ mod journal;
 pub mod limits;
 pub mod local;
 mod log;
+mod message_id;
 mod notification_flags;
 mod op;
 mod origin;
@@ -71,10 +72,8 @@ mod session_numbers;
 mod small_map;
 pub mod stats;
 mod store;
-mod stored_message;
-mod stream_format;
+mod stored;
 pub mod track;
-mod transaction_marker;
 mod uptime;
 pub mod values;
 pub mod watch;
@@ -97,6 +96,7 @@ pub mod internal {
     pub use crate::core::replica::table_view::{NamedValue, Table};
     pub use crate::database::Database;
     pub use crate::element::{ElementKey, End};
+    pub use crate::message_id::StreamId;
     pub use crate::notification_flags::NotificationFlags;
     pub use crate::presences::keys::client_presence_location;
     pub use crate::pubsub::glob::matches;
@@ -106,7 +106,7 @@ pub mod internal {
     pub use crate::session_numbers::SessionNumbers;
     pub use crate::store::index_memory::IndexMemory;
     pub use crate::store::watches::Isolation;
-    pub use crate::stream_format::{StreamEntry, StreamId, StreamTotals};
+    pub use crate::stored::stream::{StreamEntry, StreamTotals};
 }
 
 pub use crate::core::atomic::quorum::ForgetError;
@@ -123,11 +123,11 @@ pub use history::{History, HistoryEvent, HistoryMessage, HistorySubscription};
 pub use home_requires::{HomeRequires, UnknownRequirement};
 pub use limits::Limits;
 pub use local::LocalPresence;
+pub use message_id::MessageId;
 pub use parsed_command::Command;
 pub use pubsub::{Event, Subscribers, Subscription};
 pub use reply::{Reply, Ttl, Type};
 pub use stats::Stats;
-pub use stored_message::MessageId;
 pub use track::{Diff, PresenceDiffs, PresenceRef, Presences, Present, Tracked, Tracking};
 pub use values::Values;
 pub use watch::{Author, Change, ChangeKind, Watch, WatchEvent, Watching};

@@ -7,12 +7,12 @@
 //! earlier entries, and never lists them.
 //!
 //! Variants are numbered on the wire in declaration order: append only, and never reorder or reuse
-//! a number.
+//! a number. [`crate::stored::op`] gives some of their values a further meaning.
 
 use headcount_cluster::{Hlc, Origin, WallMs};
 use serde::{Deserialize, Serialize};
 
-use crate::atomic::{CallReply, PoppedElement};
+use crate::atomic::CallReply;
 use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
 use crate::element::ElementKey;
@@ -25,27 +25,6 @@ pub(crate) struct Op<'a> {
     pub(crate) result: Option<Box<CallReply>>,
     #[serde(borrow)]
     pub(crate) action: Action<'a>,
-}
-
-impl<'a> Op<'a> {
-    /// The removal of a key whose deadline has passed. It is a `Del` without a timestamp, which all
-    /// releases apply. A removal adds no entry, so its timestamp orders nothing.
-    pub(crate) fn expiry(key: &'a [u8], observed: ObservedEntries<'a>) -> Self {
-        Self {
-            stamp: Hlc::default(),
-            result: None,
-            action: Action::Del {
-                key: Raw(key),
-                observed,
-            },
-        }
-    }
-
-    /// The key that it removes, if it is an [expiry](Self::expiry).
-    pub(crate) fn expired_key(&self) -> Option<&'a [u8]> {
-        let is_expiry = matches!(self.action, Action::Del { .. }) && self.stamp == Hlc::default();
-        self.action.key().filter(|_| is_expiry)
-    }
 }
 
 /// What an operation does.
@@ -165,32 +144,6 @@ pub(crate) struct ObservedEntries<'a> {
 }
 
 impl ObservedEntries<'_> {
-    /// Restricts a removal to the entries of one of its author's owners. This is encoded as a
-    /// contribution of the author without steps, which no other operation lists. Releases before
-    /// 0.1.4 ignore it, and remove the entries of all the author's owners.
-    pub(crate) fn only_of(author: Origin, owner: Owner) -> Self {
-        let restriction = ObservedContribution {
-            field: None,
-            origin: author,
-            owner,
-            epoch: 0,
-            seq: 0,
-            total: 0,
-        };
-        Self {
-            dots: Vec::new(),
-            counts: vec![restriction],
-        }
-    }
-
-    /// The owner to which the removal is [restricted](Self::only_of).
-    pub(crate) fn only_owner(&self, author: Origin) -> Option<Owner> {
-        let first = self.counts.first();
-        first
-            .filter(|it| it.origin == author && it.epoch == 0)
-            .map(|it| it.owner)
-    }
-
     /// The operations that a node must have applied first. Only a fold lists contributions beyond
     /// its dots.
     pub(crate) fn dependencies(&self) -> impl Iterator<Item = (Origin, u64)> {
@@ -286,27 +239,6 @@ impl<'a> Action<'a> {
             | Self::EndSession { .. }
             | Self::Push { .. }
             | Self::ResultsAcked { .. } => None,
-        }
-    }
-
-    /// Whether it changes nothing, and only orders its stream behind what it has observed.
-    pub(crate) fn is_fence(&self) -> bool {
-        matches!(self, Self::Srem { members, .. } if members.0.is_empty())
-    }
-
-    /// The element that it pops. What is removed from a history or a stream is never requeued, so it
-    /// does not count.
-    pub(crate) fn popped(&self) -> Option<PoppedElement> {
-        if let Self::Pop { key, element, .. } = self
-            && !key.0.starts_with(crate::stored_message::KEY_PREFIX)
-            && crate::stream_format::LIST_POSITIONS.contains(&element.position)
-        {
-            Some(PoppedElement {
-                key: key.0.into(),
-                element: *element,
-            })
-        } else {
-            None
         }
     }
 }

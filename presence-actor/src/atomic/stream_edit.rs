@@ -5,14 +5,14 @@
 use serde::{Deserialize, Serialize};
 
 use crate::blob::Blob;
-use crate::stream_format::StreamId;
+use crate::message_id::StreamId;
 
 /// An entry to append to a stream.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewEntry {
     /// The id that the client asks for.
     pub id: NewEntryId,
-    /// The result of [`StreamEntry::encode_fields`](crate::stream_format::StreamEntry::encode_fields).
+    /// The result of [`StreamEntry::encode_fields`](crate::internal::StreamEntry::encode_fields).
     pub fields: Blob,
     /// Whether a missing stream is created.
     pub creates_stream: bool,

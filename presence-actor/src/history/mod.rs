@@ -21,7 +21,8 @@ use crate::error::{Error, Result};
 use crate::handle::{ClusterPresence, HasHandle as _};
 use crate::limits::{MAX_HISTORY_AGE, MAX_HISTORY_LEN};
 use crate::local::LocalPresence;
-use crate::stored_message::{KEY_PREFIX, MessageId, StoredMessage};
+use crate::message_id::MessageId;
+use crate::stored::history::{KEY_PREFIX, StoredMessage};
 
 const DEFAULT_MAX_LEN: usize = 1000;
 
@@ -144,7 +145,7 @@ impl History {
         let now = self.presence.shared().now();
         let mut messages: Vec<HistoryMessage> = self.presence.read(|state, _| {
             let stored = state.messages_newest_first(&self.key, now)?;
-            let live = stored.filter(|message| message.expires_at > now);
+            let live = stored.filter(|message| message.lifetime.is_live(now));
             Ok::<_, Error>(live.take(count).map(|message| (&message).into()).collect())
         })?;
         messages.reverse();

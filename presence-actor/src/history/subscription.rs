@@ -19,8 +19,9 @@ use crate::core::State;
 use crate::error::Result;
 use crate::handle::ClusterPresence;
 use crate::limits::{HISTORY_LINGER, MAX_OP_BATCH_BYTES};
+use crate::message_id::MessageId;
 use crate::store::change::{ChangeKind, WatchEvent};
-use crate::stored_message::{MessageId, StoredMessage};
+use crate::stored::history::{Lifetime, StoredMessage};
 use crate::watch::{Watch, Watching as _};
 
 /// The most messages that are copied under one acquisition of the state lock.
@@ -166,7 +167,7 @@ impl Cursor {
         let stored = || state.messages_newest_first(&self.key, now);
         let newest = stored()?.next().map_or(MessageId::ZERO, |it| it.id);
         let before_oldest = || {
-            let oldest = stored()?.filter(|it| it.expires_at > now).last();
+            let oldest = stored()?.filter(|it| it.lifetime.is_live(now)).last();
             Ok::<_, crate::Error>(oldest.map_or(newest, |it| it.previous))
         };
         let skew_ms = state.limits().max_clock_skew.as_millis() as u64;
@@ -203,7 +204,7 @@ impl Cursor {
         let Some(message) = element.and_then(|element| StoredMessage::decode(element)) else {
             return;
         };
-        if message.expires_at == StoredMessage::CLEARED {
+        if message.lifetime == Lifetime::Cleared {
             return;
         }
         let is_missed = if change.kind == ChangeKind::Pushed {
@@ -243,11 +244,11 @@ impl Cursor {
             }
             self.position = stored.id;
             let message = HistoryMessage::from(&stored);
-            if stored.expires_at > now {
+            if stored.lifetime.is_live(now) {
                 self.events
                     .push_back(HistoryEvent::Message(message.clone()));
                 self.ends_with_gap = false;
-            } else if stored.expires_at != StoredMessage::CLEARED {
+            } else if stored.lifetime != Lifetime::Cleared {
                 self.report_gap();
             }
             bytes += message.payload.len();

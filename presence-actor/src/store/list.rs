@@ -17,7 +17,7 @@ use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::{ElementKey, End};
 use crate::limits::MAX_POSITION;
 use crate::small_map::SmallMap;
-use crate::stream_format::LIST_POSITIONS;
+use crate::stored::stream::ElementKind;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Element {
@@ -75,9 +75,9 @@ impl List {
             .filter(|(key, element)| authors.is_visible(&element.tag(key)))
     }
 
-    /// Whether it stores a [stream](crate::stream_format).
+    /// Whether it stores a [stream](crate::stored::stream).
     pub(crate) fn is_stream(&self) -> bool {
-        let is_of_stream = |(key, _): (&ElementKey, _)| !LIST_POSITIONS.contains(&key.position);
+        let is_of_stream = |(key, _): (&ElementKey, _)| ElementKind::of(key) != ElementKind::List;
         self.elements.first_key_value().is_some_and(is_of_stream)
             || self.elements.last_key_value().is_some_and(is_of_stream)
     }

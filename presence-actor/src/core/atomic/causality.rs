@@ -21,7 +21,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::atomic::{AtomicReply, Dot, Rejection};
 use crate::core::State;
 use crate::core::replica::fence::advance_vector;
-use crate::op::Action;
+use crate::op::{Action, Op};
+use crate::stored::op::OpKind;
 use crate::wire::{Frame, WireVector};
 
 /// Keys share this many records, by hash. A collision costs a needless fence, and never omits one.
@@ -196,14 +197,17 @@ impl State {
     }
 
     /// A peer's operation was applied. It may be the `DEL` that releases a lock.
-    pub(crate) fn record_remote_write(&mut self, dot: Dot, action: &Action<'_>) {
+    pub(crate) fn record_remote_write(&mut self, dot: Dot, op: &Op<'_>) {
         let Some(history) = &mut self.atomic.causality.history else {
             return;
         };
         // A pop names the addition that it removes, and so waits for that one and not for the
         // latest.
-        let is_addition = matches!(action, Action::Push { .. } | Action::Sadd { .. });
-        if let Some(key) = action.key().filter(|_| !is_addition && !action.is_fence()) {
+        let is_addition = matches!(op.action, Action::Push { .. } | Action::Sadd { .. });
+        if let Some(key) = op.action.key()
+            && !is_addition
+            && OpKind::of(op) != OpKind::Fence
+        {
             history.record(key, dot.origin, std::iter::once(dot));
         }
     }

@@ -18,7 +18,7 @@ use crate::limits::Limits;
 use crate::op::{Action, Op};
 use crate::stats::Stats;
 use crate::store::authors::OriginStatus;
-use crate::transaction_marker::TransactionMarker::{Begin, Commit};
+use crate::stored::op::TransactionMarker::{Begin, Commit};
 use crate::wire;
 
 /// Rebuilds a node's state from its data file.

@@ -28,9 +28,9 @@ use crate::core::State;
 use crate::dot::OriginIx;
 use crate::journal::JournalRecord;
 use crate::limits::{MAX_FORGOTTEN_ORIGINS, MAX_FORGOTTEN_WITH_PERSISTENCE, TOMBSTONE_RETENTION};
-use crate::op::Action;
 use crate::origin::OriginState;
 use crate::store::authors::OriginStatus;
+use crate::stored;
 use crate::uptime::Uptime;
 use crate::wire::{KnownVersions, WireVector};
 
@@ -166,12 +166,8 @@ impl State {
             return;
         }
         if self.has_persistence() {
-            self.replica.commit(
-                now,
-                Action::ResultsAcked {
-                    through: self.atomic.calls.announced_through,
-                },
-            );
+            let witness = stored::op::witness(self.atomic.calls.announced_through);
+            self.replica.commit(now, witness);
         }
         for ix in self.origins.indices() {
             self.replica.origins.get_mut(ix).log.close_segment();

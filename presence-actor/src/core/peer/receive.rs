@@ -22,7 +22,7 @@ use crate::origin::op_buffer::OpBuffer;
 use crate::pubsub::direct;
 use crate::pubsub::interest::SubscriptionKind;
 use crate::store::authors::OriginStatus;
-use crate::transaction_marker::TransactionMarker;
+use crate::stored::op::{OpKind, TransactionMarker};
 use crate::wire;
 use crate::wire::{Frame, KnownVersions, SubscriberCount};
 
@@ -601,7 +601,7 @@ impl State {
         if let Some(seen) = op
             .action
             .observed()
-            .filter(|_| op.result.is_some() || op.action.is_fence())
+            .filter(|_| op.result.is_some() || OpKind::of(op) == OpKind::Fence)
         {
             return self.record_needed(&seen.dots, from); // a caller may be waiting
         }
@@ -615,7 +615,7 @@ impl State {
     }
 
     fn apply_remote(&mut self, author: OriginIx, seq: u64, op: &Op<'_>, raw: &[u8], now: WallMs) {
-        if let Some(key) = op.expired_key() {
+        if let OpKind::Expiry { key } = OpKind::of(op) {
             self.restore_if_renewed(key, &self.resolve(author, seq, &op.action), now);
         }
         self.replica.apply(author, seq, op, raw, now);
@@ -626,7 +626,7 @@ impl State {
                 origin: self.origins.name(author),
                 seq,
             },
-            &op.action,
+            op,
         );
         if let Action::ResultsAcked { through } = op.action {
             self.handle_replies_acked(self.origins.name(author), through);

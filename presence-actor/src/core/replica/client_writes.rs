@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::op::{Action, ObservedEntries};
 use crate::reply::Type;
 use crate::store::register::Register;
+use crate::stored::op::OwnerRestriction;
 
 /// The part of a key that a client can own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -163,7 +164,7 @@ impl Replica {
         let observed = if self.limits.has_peer_before_0_1_4 {
             ObservedEntries::default()
         } else {
-            ObservedEntries::only_of(self.origin(), owner)
+            OwnerRestriction(owner).encode(self.origin())
         };
         let action = Action::Srem {
             key: Raw(key),

@@ -6,16 +6,13 @@
 //! those operations do. The caller therefore records the operations, and writes a fence that names
 //! them before its next write or message. A node that only sends atomic commands writes one fence
 //! per gossip round.
-//!
-//! On the wire, a fence is a set removal with no members, which all releases understand.
 
-use headcount_cluster::{Hlc, codec};
+use headcount_cluster::codec;
 
 use super::Replica;
 use crate::atomic::Dot;
-use crate::borrowed_bytes::{Raw, RawList};
-use crate::op::{Action, ObservedEntries, Op};
 use crate::store::authors::OriginStatus;
+use crate::stored;
 use crate::wire::WireVector;
 
 impl Replica {
@@ -50,25 +47,9 @@ impl Replica {
 
     /// Orders the rest of this node's stream behind operations that it has applied.
     pub(crate) fn write_fence(&mut self, dots: WireVector) {
-        if dots.is_empty() {
-            return;
+        if !dots.is_empty() {
+            self.append_op(|bytes| codec::append(&stored::op::fence(dots), bytes));
         }
-        let observed = ObservedEntries {
-            dots,
-            counts: Vec::new(),
-        };
-        let action = Action::Srem {
-            key: Raw(&[]),
-            members: RawList(std::iter::empty().collect()),
-            observed,
-        };
-        // A fence adds no entry, so its timestamp orders nothing.
-        let op = Op {
-            stamp: Hlc::default(),
-            result: None,
-            action,
-        };
-        self.append_op(|bytes| codec::append(&op, bytes));
     }
 }
 

@@ -23,6 +23,7 @@ use crate::dot::Tag;
 use crate::op::{Action, ObservedContribution, ObservedEntries};
 use crate::store::authors::OriginStatus;
 use crate::store::register::{Contribution, Register, write_order};
+use crate::stored::op::fold_dependency;
 
 /// The maximum number of contributions in one fold. Each repeats its field name, and an operation
 /// must fit into a frame.
@@ -138,12 +139,11 @@ impl Replica {
             .map(|count| (count.origin, count.seq))
             .collect();
         counts.push(erasure(target, target.1.erased_through + 1, erased));
-        // These erase nothing. They make peers wait for the folds that this one builds on.
+        // Peers must wait for the folds that this one builds on.
         let recent =
             contributions(register).filter(|(tag, _)| !self.origins.is_dormant(tag.origin));
-        counts.extend(recent.map(|entry| ObservedContribution {
-            field: None,
-            ..erasure(entry, 0, 0)
+        counts.extend(recent.map(|(tag, count)| {
+            fold_dependency(self.origins.name(tag.origin), tag.owner, count.epoch)
         }));
         Some(ObservedEntries { dots, counts })
     }

@@ -14,8 +14,10 @@ use crate::element::ElementKey;
 use crate::error::{Error, Result};
 use crate::home_requires::HomeRequires;
 use crate::limits::{HISTORY_LINGER, MAX_TRIMMED_PER_PUBLISH};
+use crate::message_id::MessageId;
 use crate::op::Action;
-use crate::stored_message::{MessageId, StoredMessage};
+use crate::stored::EncodedElement;
+use crate::stored::history::{Lifetime, StoredMessage};
 
 impl Replica {
     /// Appends a message and trims the history. Returns the message's id.
@@ -29,9 +31,8 @@ impl Replica {
         now: WallMs,
     ) -> Result<AtomicReply> {
         self.check_key_and_memory(key)?;
-        let expires_at = max_age_ms.map_or(StoredMessage::NEVER, |age| now.plus_ms(age));
-        let message = self.next_message(key, payload, expires_at, now)?;
-        let reply = self.push_message(key, &message, call, now)?;
+        let message = self.next_message(key, payload, Lifetime::new(max_age_ms, now), now)?;
+        let reply = self.push_message(key, &message, call, now);
         self.trim_history(key, max_len.max(1) as usize, now);
         Ok(reply)
     }
@@ -46,9 +47,9 @@ impl Replica {
         if self.list(key, now)?.is_none() {
             return Ok(AtomicReply::Nil);
         }
-        let marker = self.next_message(key, &[], StoredMessage::CLEARED, now)?;
+        let marker = self.next_message(key, &[], Lifetime::Cleared, now)?;
         self.remove_observed(key, now);
-        self.push_message(key, &marker, call, now)
+        Ok(self.push_message(key, &marker, call, now))
     }
 
     /// Assigns the next id.
@@ -56,24 +57,26 @@ impl Replica {
         &mut self,
         key: &[u8],
         payload: &'a [u8],
-        expires_at: WallMs,
+        lifetime: Lifetime,
         now: WallMs,
     ) -> Result<StoredMessage<'a>> {
         self.purge_expired(key, now)?;
         let (last, element) = self.elements(key, now)?.next_back().unzip();
-        let last_id = MessageId(last.map_or(0, |last| last.position.max(0) as u64));
+        let last_id = last.map_or(MessageId::ZERO, StoredMessage::id_at);
         // The marker of a cleared history is not a message, so missing it is no gap.
         let previous = element
             .and_then(StoredMessage::decode)
-            .filter(|last| last.expires_at == StoredMessage::CLEARED)
+            .filter(|last| last.lifetime == Lifetime::Cleared)
             .map_or(last_id, |marker| marker.previous);
         let id = self.generate_id(last_id, last, now);
         self.write_fence_after(last);
-        id.position().ok_or(Error::Overflow)?;
+        if !id.is_storable() {
+            return Err(Error::Overflow);
+        }
         Ok(StoredMessage {
             id,
             previous,
-            expires_at,
+            lifetime,
             payload,
         })
     }
@@ -105,19 +108,18 @@ impl Replica {
         }
     }
 
-    /// Adds one shared element at a position.
-    pub(super) fn push_at(
+    /// Adds one shared element.
+    pub(super) fn push_element(
         &mut self,
         key: &[u8],
-        position: i64,
-        element: &[u8],
+        element: &EncodedElement,
         reply_to: Option<(CallContext, &AtomicReply)>,
         now: WallMs,
     ) {
         let action = Action::Push {
             key: Raw(key),
-            position,
-            values: RawList([Raw(element)].as_slice().into()),
+            position: element.position,
+            values: RawList([Raw(&element.value)].as_slice().into()),
             owner: Owner::SHARED,
         };
         self.commit_with_reply(now, action, reply_to);
@@ -129,32 +131,25 @@ impl Replica {
         message: &StoredMessage<'_>,
         call: Option<CallContext>,
         now: WallMs,
-    ) -> Result<AtomicReply> {
-        let position = message.id.position().ok_or(Error::Overflow)?;
-        let reply = AtomicReply::Number(position);
-        self.push_at(
-            key,
-            position,
-            &message.encode(),
-            call.zip(Some(&reply)),
-            now,
-        );
+    ) -> AtomicReply {
+        let reply = AtomicReply::Number(message.id.0 as i64);
+        self.push_element(key, &message.encode(), call.zip(Some(&reply)), now);
         self.update_history_deadline(key, message, now);
-        Ok(reply)
+        reply
     }
 
     /// Makes the key expire between one and two [`HISTORY_LINGER`] after its newest message, so
     /// that most messages need no write for it.
     fn update_history_deadline(&mut self, key: &[u8], newest: &StoredMessage<'_>, now: WallMs) {
         let deadline = self.expires_at(key, now).flatten();
-        if newest.expires_at == StoredMessage::NEVER {
-            if deadline.is_some() {
-                self.write_expiry(key, None, now);
-            }
-            return;
-        }
+        let needed_until = match newest.lifetime {
+            Lifetime::Until(expiry) => expiry.max(newest.id.time()),
+            Lifetime::Cleared => newest.id.time(),
+            Lifetime::Unlimited if deadline.is_some() => return self.write_expiry(key, None, now),
+            Lifetime::Unlimited => return,
+        };
         let linger_ms = HISTORY_LINGER.as_millis() as u64;
-        let earliest = newest.expires_at.max(newest.id.time()).plus_ms(linger_ms);
+        let earliest = needed_until.plus_ms(linger_ms);
         let latest = earliest.plus_ms(linger_ms);
         if !deadline.is_some_and(|at| (earliest..=latest).contains(&at)) {
             self.write_expiry(key, Some(latest), now);
@@ -172,7 +167,7 @@ impl Replica {
             };
             let len = list.elements.len();
             let is_live =
-                StoredMessage::decode(&oldest.value).is_some_and(|it| it.expires_at > now);
+                StoredMessage::decode(&oldest.value).is_some_and(|it| it.lifetime.is_live(now));
             if len == 1 || len <= max_len && is_live {
                 return;
             }

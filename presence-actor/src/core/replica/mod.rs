@@ -55,12 +55,12 @@ use crate::dot::{OriginIx, Owner};
 use crate::hot_names::HotNames;
 use crate::journal::{Journal, JournalRecord};
 use crate::limits::Limits;
+use crate::message_id::MessageId;
 use crate::origin::Origins;
 use crate::session_numbers::SessionNumbers;
 use crate::store::index_memory::IndexMemory;
 use crate::store::key_state::KeyState;
 use crate::store::keyspace::Keyspace;
-use crate::stored_message::MessageId;
 use crate::uptime::UptimeClock;
 use crate::wire::WireVector;
 

@@ -2,9 +2,9 @@
 //!
 //! Invariants: an id is greater than all that the stream has had, and no node applies an entry
 //! before its predecessor. Removing the last entry first writes a marker, which keeps its id
-//! and the key's expiry. See [`crate::stream_format`] for the stored form.
+//! and the key's expiry. See [`crate::stored::stream`] for the stored form.
 
-use std::ops::{Range, RangeInclusive};
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use headcount_cluster::WallMs;
@@ -14,11 +14,10 @@ use crate::atomic::{AtomicReply, NewEntry, NewEntryId, StreamTrim, TrimThreshold
 use crate::element::ElementKey;
 use crate::error::{Error, Result};
 use crate::limits::MAX_WATCHED_ENTRIES;
+use crate::message_id::StreamId;
 use crate::store::authors::Authors;
 use crate::store::list::List;
-use crate::stream_format::{
-    END_POSITION, LIST_POSITIONS, MARKER_POSITION, StreamEntry, StreamId, StreamTotals,
-};
+use crate::stored::stream::{ElementKind, Section, StreamEntry, StreamTotals};
 
 /// A read-only view of a stream.
 #[derive(Debug, Clone, Copy)]
@@ -81,8 +80,8 @@ impl Replica {
             ..before
         };
         if is_kept {
-            let element = StreamEntry::encode(totals.entries_added, &entry.fields);
-            self.push_at(key, id.position(), &element, reply_to, now);
+            let element = StreamEntry::encode(id, totals.entries_added, &entry.fields);
+            self.push_element(key, &element, reply_to, now);
         } else {
             self.write_marker(key, totals, reply_to, now)?;
         }
@@ -144,7 +143,7 @@ impl Replica {
         let mut names: Vec<ElementKey> = found.map(|(name, _)| name).collect();
         names.sort_unstable();
         names.dedup();
-        let Some(highest) = names.last().and_then(|name| StreamId::at(name.position)) else {
+        let Some(ElementKind::StreamEntry(highest)) = names.last().map(ElementKind::of) else {
             return Ok(0);
         };
         let mut totals = stream.totals();
@@ -165,7 +164,7 @@ impl Replica {
         let markers = self.stream(key, now)?.into_iter();
         let markers = markers.flat_map(StreamView::markers);
         let replaced: Vec<ElementKey> = markers.map(|(name, _)| name).collect();
-        self.push_at(key, MARKER_POSITION, &totals.encode_marker(), reply_to, now);
+        self.push_element(key, &totals.encode_marker(), reply_to, now);
         self.remove_stream_elements(key, &replaced, now);
         Ok(())
     }
@@ -185,8 +184,7 @@ impl<'a> StreamView<'a> {
     /// The number of entries.
     #[allow(clippy::len_without_is_empty)] // no command asks that
     pub fn len(self) -> usize {
-        // A push onto a list at the same key may have been concurrent with the first append.
-        let list_elements = self.elements(LIST_POSITIONS).count();
+        let list_elements = self.elements(Section::List).count();
         self.list.len(self.authors) - self.markers().count() - list_elements
     }
 
@@ -207,37 +205,27 @@ impl<'a> StreamView<'a> {
     }
 
     fn all(self) -> impl DoubleEndedIterator<Item = (ElementKey, StreamEntry<'a>)> {
-        self.entries(MARKER_POSITION..END_POSITION)
+        self.named_range(StreamId::MIN..=StreamId::MAX)
     }
 
     fn named_range(
         self,
         ids: RangeInclusive<StreamId>,
     ) -> impl DoubleEndedIterator<Item = (ElementKey, StreamEntry<'a>)> {
-        self.entries(ids.start().position()..ids.end().position_after())
-    }
-
-    fn entries(
-        self,
-        positions: Range<i64>,
-    ) -> impl DoubleEndedIterator<Item = (ElementKey, StreamEntry<'a>)> {
-        let elements = self.elements(positions.start.max(MARKER_POSITION + 1)..positions.end);
-        elements.filter_map(|(name, element)| {
-            let id = StreamId::at(name.position)?;
-            Some((name, StreamEntry { id, element }))
+        let elements = self.elements(Section::Entries(ids));
+        elements.filter_map(|(name, element)| match ElementKind::of(&name) {
+            ElementKind::StreamEntry(id) => Some((name, StreamEntry { id, element })),
+            ElementKind::List | ElementKind::StreamMarker => None,
         })
     }
 
     /// There are several if nodes have removed entries concurrently.
     fn markers(self) -> impl Iterator<Item = (ElementKey, &'a [u8])> {
-        self.elements(MARKER_POSITION..MARKER_POSITION + 1)
+        self.elements(Section::Markers)
     }
 
-    fn elements(
-        self,
-        positions: Range<i64>,
-    ) -> impl DoubleEndedIterator<Item = (ElementKey, &'a [u8])> {
-        let elements = self.list.range(positions, self.authors);
+    fn elements(self, section: Section) -> impl DoubleEndedIterator<Item = (ElementKey, &'a [u8])> {
+        let elements = self.list.range(section.positions(), self.authors);
         elements.map(|(name, element)| (*name, &*element.value))
     }
 }

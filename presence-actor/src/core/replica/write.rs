@@ -14,6 +14,7 @@ use crate::op::{Action, ObservedEntries, Op};
 use crate::origin::Origins;
 use crate::store::erase::{ErasedCount, Erasure};
 use crate::store::keyspace::ApplyMode;
+use crate::stored::op::{OpKind, OwnerRestriction};
 
 /// The call for which a home node executes a command, and the range of timestamps that it may
 /// write.
@@ -207,7 +208,13 @@ impl Replica {
 
     /// Notifies watchers of an applied operation, and records any pop or reply that it carries.
     fn publish_applied(&mut self, dot: Dot, op: &Op<'_>, is_absent: bool, now: WallMs) {
-        let popped = op.action.popped();
+        let popped = match OpKind::of(op) {
+            OpKind::ListPop { key, element } => Some(PoppedElement {
+                key: key.into(),
+                element: *element,
+            }),
+            OpKind::Fence | OpKind::Expiry { .. } | OpKind::Plain => None,
+        };
         if popped.is_some() || op.result.is_some() {
             self.atomic_write = Some(AtomicWrite {
                 dot,
@@ -290,7 +297,8 @@ impl Replica {
             counts: Vec::new(),
         };
         if let Some(observed @ ObservedEntries { dots, counts }) = action.observed() {
-            erase.only_owner = observed.only_owner(self.origins.name(author));
+            let restriction = OwnerRestriction::decode(observed, self.origins.name(author));
+            erase.only_owner = restriction.map(|OwnerRestriction(owner)| owner);
             for (origin, seq) in dots {
                 erase
                     .dots

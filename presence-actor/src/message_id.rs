@@ -1,11 +1,7 @@
-//! The stored form of a topic's history, format version 1.
+//! Ids of history messages and of stream entries: a time in milliseconds and a sequence number.
 //!
-//! A history is a list with one element for each message. An element's position is the message's
-//! id, so the list is ordered by id on every node, and merging keeps the messages of all home nodes.
-//! Only ordinary list operations are replicated and persisted.
-//!
-//! An element is a header of three big-endian `u64`, followed by the payload: the id, the id of the
-//! preceding message or zero, and the expiry time in Unix milliseconds.
+//! A [`MessageId`] packs both into 61 bits. A [`StreamId`] has the 128 bits of the Redis protocol,
+//! and can be stored only if it fits into a `MessageId`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,13 +12,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::error::Error;
 use crate::limits::MAX_POSITION;
 
-/// The prefix of every history's key.
-pub(crate) const KEY_PREFIX: &[u8] = b"headcount:history:1:";
-
 /// The low bits of an id that hold its sequence number, as in a hybrid logical clock.
-pub(crate) const SEQUENCE_BITS: u32 = 16;
-
-const HEADER_BYTES: usize = 24;
+const SEQUENCE_BITS: u32 = 16;
 
 /// The id of a message in a [`History`](crate::History). A later message has a greater id.
 ///
@@ -42,6 +33,8 @@ impl MessageId {
     /// The id before all messages, `0-0`.
     pub(crate) const ZERO: Self = Self(0);
 
+    const MAX_STORABLE: Self = Self(MAX_POSITION as u64);
+
     /// The lowest id of a millisecond.
     pub(crate) fn first_at(time: WallMs) -> Self {
         Self(time.0.saturating_mul(1 << SEQUENCE_BITS))
@@ -55,9 +48,8 @@ impl MessageId {
         Self(self.0.saturating_add(1))
     }
 
-    /// The list position for this id, if it is in range.
-    pub(crate) fn position(self) -> Option<i64> {
-        i64::try_from(self.0).ok().filter(|it| *it <= MAX_POSITION)
+    pub(crate) fn is_storable(self) -> bool {
+        self <= Self::MAX_STORABLE
     }
 }
 
@@ -81,7 +73,7 @@ impl FromStr for MessageId {
             let (ms, sequence) = text.split_once('-')?;
             let first = Self::first_at(WallMs(ms.parse().ok()?));
             let id = Self(first.0 | u64::from(sequence.parse::<u16>().ok()?));
-            id.position().map(|_| id)
+            id.is_storable().then_some(id)
         };
         parse().ok_or(Error::InvalidHistory {
             reason: "a message id has the form 1798267644000-0; pass the id of a message that you \
@@ -103,64 +95,89 @@ impl<'de> Deserialize<'de> for MessageId {
     }
 }
 
-/// An element of a history's list.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct StoredMessage<'a> {
-    pub(crate) id: MessageId,
-    /// The home node's last message when it wrote this one. Readers detect gaps with it.
-    pub(crate) previous: MessageId,
-    pub(crate) expires_at: WallMs,
-    pub(crate) payload: &'a [u8],
+/// A stream id as a client may write it. Only some of them [can be stored](Self::is_storable).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct StreamId {
+    /// Usually a Unix time in milliseconds.
+    pub ms: u64,
+    /// Orders the entries of one millisecond.
+    pub sequence: u64,
 }
 
-impl<'a> StoredMessage<'a> {
-    /// The expiry time of a message without an age limit.
-    pub(crate) const NEVER: WallMs = WallMs(u64::MAX);
+impl StreamId {
+    /// The lowest id, `0-0`.
+    pub const MIN: Self = Self { ms: 0, sequence: 0 };
 
-    /// The expiry time of the element that remains when a history is cleared. It is not a message,
-    /// and only keeps the last id.
-    pub(crate) const CLEARED: WallMs = WallMs(0);
+    /// The highest id.
+    pub const MAX: Self = Self {
+        ms: u64::MAX,
+        sequence: u64::MAX,
+    };
 
-    /// Returns `None` for an element that another command has put into the list.
-    pub(crate) fn decode(element: &'a [u8]) -> Option<Self> {
-        let (id, rest) = element.split_first_chunk()?;
-        let (previous, rest) = rest.split_first_chunk()?;
-        let (expires_at, payload) = rest.split_first_chunk()?;
-        let id = MessageId(u64::from_be_bytes(*id));
-        id.position()?;
-        Some(Self {
-            id,
-            previous: MessageId(u64::from_be_bytes(*previous)),
-            expires_at: WallMs(u64::from_be_bytes(*expires_at)),
-            payload,
-        })
+    /// The highest values that the two parts of an entry's id can have.
+    pub const MAX_STORABLE: Self = Self {
+        ms: MessageId::MAX_STORABLE.0 >> SEQUENCE_BITS,
+        sequence: (1 << SEQUENCE_BITS) - 1,
+    };
+
+    /// Whether neither part exceeds that of [`MAX_STORABLE`](Self::MAX_STORABLE).
+    pub fn is_storable(self) -> bool {
+        self.ms <= Self::MAX_STORABLE.ms && self.sequence <= Self::MAX_STORABLE.sequence
     }
 
-    pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut element = Vec::with_capacity(HEADER_BYTES + self.payload.len());
-        for number in [self.id.0, self.previous.0, self.expires_at.0] {
-            element.extend_from_slice(&number.to_be_bytes());
+    /// The next higher id.
+    pub fn next(self) -> Option<Self> {
+        self.to_number().checked_add(1).map(Self::from_number)
+    }
+
+    /// The next lower id.
+    pub fn previous(self) -> Option<Self> {
+        self.to_number().checked_sub(1).map(Self::from_number)
+    }
+
+    /// Decodes the reply to `Edit::AppendEntry`.
+    pub fn from_reply(number: i64) -> Self {
+        MessageId(number as u64).into()
+    }
+
+    /// The lowest storable id that is not below this one, or the number after the highest.
+    pub(crate) fn round_up(self) -> MessageId {
+        if self.ms > Self::MAX_STORABLE.ms {
+            return MessageId::MAX_STORABLE.next();
         }
-        element.extend_from_slice(self.payload);
-        element
+        MessageId((self.ms << SEQUENCE_BITS) + self.sequence.min(1 << SEQUENCE_BITS))
+    }
+
+    fn to_number(self) -> u128 {
+        u128::from(self.ms) << u64::BITS | u128::from(self.sequence)
+    }
+
+    fn from_number(number: u128) -> Self {
+        Self {
+            ms: (number >> u64::BITS) as u64,
+            sequence: number as u64,
+        }
+    }
+}
+
+impl From<MessageId> for StreamId {
+    fn from(id: MessageId) -> Self {
+        Self {
+            ms: id.time().0,
+            sequence: id.0 % (1 << SEQUENCE_BITS),
+        }
+    }
+}
+
+impl fmt::Display for StreamId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.ms, self.sequence)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_stored_format_is_version_1() {
-        let element = b"\0\0\0\0\0\x05\0\x02\0\0\0\0\0\x05\0\x01\0\0\0\0\0\0\0\x09hi";
-        let message = StoredMessage::decode(element).unwrap();
-        assert_eq!(message.id.to_string(), "5-2");
-        assert_eq!(message.previous.to_string(), "5-1");
-        assert_eq!(message.expires_at, WallMs(9));
-        assert_eq!(message.payload, b"hi");
-        assert_eq!(message.encode(), element);
-        assert!(StoredMessage::decode(&element[..HEADER_BYTES - 1]).is_none());
-    }
 
     #[test]
     fn ids_are_parsed_up_to_their_bounds() {

@@ -11,14 +11,13 @@
 //! - A *marker* keeps the [`StreamTotals`] of removed entries as three `u64`, and keeps an empty
 //!   stream in existence. It has the position of `0-0`, which is never the id of an entry.
 
-use std::fmt;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
-use serde::{Deserialize, Serialize};
-
+use super::EncodedElement;
 use crate::blob::Blob;
+use crate::element::ElementKey;
 use crate::limits::MAX_POSITION;
-use crate::stored_message::{MessageId, SEQUENCE_BITS};
+use crate::message_id::{MessageId, StreamId};
 
 const VERSION: u8 = 1;
 
@@ -26,115 +25,66 @@ const VERSION: u8 = 1;
 const UPPER_IDS: i64 = 1 << 60;
 
 /// The positions that do not belong to a stream.
-pub(crate) const LIST_POSITIONS: Range<i64> = UPPER_IDS - MAX_POSITION..UPPER_IDS;
+const LIST_POSITIONS: Range<i64> = UPPER_IDS - MAX_POSITION..UPPER_IDS;
 
-pub(crate) const MARKER_POSITION: i64 = -MAX_POSITION;
+const MARKER_POSITION: i64 = -MAX_POSITION;
 
 /// The position after the highest id.
-pub(crate) const END_POSITION: i64 = MAX_POSITION + 1;
+const END_POSITION: i64 = MAX_POSITION + 1;
 
-/// A stream id as a client may write it. Only some of them [can be stored](Self::is_storable).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct StreamId {
-    /// Usually a Unix time in milliseconds.
-    pub ms: u64,
-    /// Orders the entries of one millisecond.
-    pub sequence: u64,
+/// What an element of a list stores.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ElementKind {
+    /// An ordinary element, or a message of a history.
+    List,
+    StreamMarker,
+    StreamEntry(StreamId),
 }
 
-impl StreamId {
-    /// The lowest id, `0-0`.
-    pub const MIN: Self = Self { ms: 0, sequence: 0 };
-
-    /// The highest id.
-    pub const MAX: Self = Self {
-        ms: u64::MAX,
-        sequence: u64::MAX,
-    };
-
-    /// The highest values that the two parts of an entry's id can have.
-    pub const MAX_STORABLE: Self = Self {
-        ms: MAX_POSITION as u64 >> SEQUENCE_BITS,
-        sequence: (1 << SEQUENCE_BITS) - 1,
-    };
-
-    /// Whether neither part exceeds that of [`MAX_STORABLE`](Self::MAX_STORABLE).
-    pub fn is_storable(self) -> bool {
-        self.ms <= Self::MAX_STORABLE.ms && self.sequence <= Self::MAX_STORABLE.sequence
-    }
-
-    /// The next higher id.
-    pub fn next(self) -> Option<Self> {
-        self.to_number().checked_add(1).map(Self::from_number)
-    }
-
-    /// The next lower id.
-    pub fn previous(self) -> Option<Self> {
-        self.to_number().checked_sub(1).map(Self::from_number)
-    }
-
-    /// Decodes the reply to `Edit::AppendEntry`.
-    pub fn from_reply(number: i64) -> Self {
-        MessageId(number as u64).into()
-    }
-
-    /// The position of the lowest storable id that is not below this one, or [`END_POSITION`].
-    pub(crate) fn position(self) -> i64 {
-        let number = self.round_up().0 as i64;
-        if number < UPPER_IDS {
-            number - MAX_POSITION
-        } else {
-            number
-        }
-    }
-
-    /// The position of the lowest storable id above this one, or [`END_POSITION`].
-    pub(crate) fn position_after(self) -> i64 {
-        self.next().map_or(END_POSITION, Self::position)
-    }
-
-    /// The id at a position, unless that is one of the [`LIST_POSITIONS`].
-    pub(crate) fn at(position: i64) -> Option<Self> {
-        let number = if position < 0 {
-            position + MAX_POSITION
-        } else {
-            position
+impl ElementKind {
+    #[inline]
+    pub(crate) fn of(element: &ElementKey) -> Self {
+        let number = match element.position {
+            position if LIST_POSITIONS.contains(&position) => return Self::List,
+            MARKER_POSITION => return Self::StreamMarker,
+            position @ ..0 => position + MAX_POSITION,
+            position => position,
         };
-        (!LIST_POSITIONS.contains(&position)).then(|| MessageId(number as u64).into())
+        Self::StreamEntry(MessageId(number as u64).into())
     }
+}
 
-    /// The lowest storable id that is not below this one, or the number after the highest.
-    pub(crate) fn round_up(self) -> MessageId {
-        if self.ms > Self::MAX_STORABLE.ms {
-            return MessageId(END_POSITION as u64);
-        }
-        MessageId((self.ms << SEQUENCE_BITS) + self.sequence.min(1 << SEQUENCE_BITS))
-    }
+/// A part of the list that stores a stream.
+#[derive(Debug)]
+pub(crate) enum Section {
+    /// Ordinary elements, whose push was concurrent with the stream's first append.
+    List,
+    Markers,
+    /// The entries with these ids. Ordinary elements may lie between them.
+    Entries(RangeInclusive<StreamId>),
+}
 
-    fn to_number(self) -> u128 {
-        u128::from(self.ms) << u64::BITS | u128::from(self.sequence)
-    }
-
-    fn from_number(number: u128) -> Self {
-        Self {
-            ms: (number >> u64::BITS) as u64,
-            sequence: number as u64,
+impl Section {
+    #[inline]
+    pub(crate) fn positions(self) -> Range<i64> {
+        match self {
+            Self::List => LIST_POSITIONS,
+            Self::Markers => MARKER_POSITION..MARKER_POSITION + 1,
+            Self::Entries(ids) => {
+                let end = ids.end().next().map_or(END_POSITION, position_of);
+                position_of(*ids.start()).max(MARKER_POSITION + 1)..end
+            }
         }
     }
 }
 
-impl From<MessageId> for StreamId {
-    fn from(id: MessageId) -> Self {
-        Self {
-            ms: id.time().0,
-            sequence: id.0 % (1 << SEQUENCE_BITS),
-        }
-    }
-}
-
-impl fmt::Display for StreamId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}", self.ms, self.sequence)
+/// The position of the lowest storable id that is not below `id`, or [`END_POSITION`].
+fn position_of(id: StreamId) -> i64 {
+    let number = id.round_up().0 as i64;
+    if number < UPPER_IDS {
+        number - MAX_POSITION
+    } else {
+        number
     }
 }
 
@@ -169,14 +119,17 @@ impl StreamTotals {
         })
     }
 
-    pub(crate) fn encode_marker(self) -> Vec<u8> {
+    pub(crate) fn encode_marker(self) -> EncodedElement {
         let numbers = [
             self.last_id.round_up().0,
             self.max_deleted_id.round_up().0,
             self.entries_added,
         ];
         let bytes = numbers.into_iter().flat_map(u64::to_be_bytes);
-        std::iter::once(VERSION).chain(bytes).collect()
+        EncodedElement {
+            position: MARKER_POSITION,
+            value: std::iter::once(VERSION).chain(bytes).collect(),
+        }
     }
 }
 
@@ -200,8 +153,15 @@ impl<'a> StreamEntry<'a> {
         encoded[..].into()
     }
 
-    pub(crate) fn encode(entries_added: u64, encoded_fields: &[u8]) -> Vec<u8> {
-        [&[VERSION][..], &entries_added.to_be_bytes(), encoded_fields].concat()
+    pub(crate) fn encode(
+        id: StreamId,
+        entries_added: u64,
+        encoded_fields: &[u8],
+    ) -> EncodedElement {
+        EncodedElement {
+            position: position_of(id),
+            value: [&[VERSION][..], &entries_added.to_be_bytes(), encoded_fields].concat(),
+        }
     }
 
     /// Its alternating fields and values, or `None` if it is not in this format.
@@ -248,8 +208,8 @@ mod tests {
     fn the_stored_format_is_version_1() {
         let element = b"\x01\0\0\0\0\0\0\0\x07\0\0\0\x01f\0\0\0\x02hi";
         let fields = [&b"f"[..], b"hi"];
-        let encoded = StreamEntry::encode(7, &StreamEntry::encode_fields(&fields));
-        assert_eq!(encoded, element);
+        let encoded = StreamEntry::encode(id(5, 2), 7, &StreamEntry::encode_fields(&fields));
+        assert_eq!(encoded.value, element);
         let entry = |element| StreamEntry {
             id: id(5, 2),
             element,
@@ -258,7 +218,7 @@ mod tests {
         assert_eq!(entry(element).totals().entries_added, 7);
         assert_eq!(entry(&element[..element.len() - 1]).fields(), None);
         assert_eq!(entry(b"\x02\0\0\0\0\0\0\0\x07").fields(), None);
-        assert_eq!(id(5, 2).position(), 0x5_0002 - (1 << 61) + 1);
+        assert_eq!(encoded.position, 0x5_0002 - (1 << 61) + 1);
 
         let marker = b"\x01\0\0\0\0\0\x05\0\x02\0\0\0\0\0\x05\0\x01\0\0\0\0\0\0\0\x07";
         let totals = StreamTotals {
@@ -266,29 +226,42 @@ mod tests {
             max_deleted_id: id(5, 1),
             entries_added: 7,
         };
-        assert_eq!(totals.encode_marker(), marker);
+        assert_eq!(totals.encode_marker().value, marker);
+        assert_eq!(totals.encode_marker().position, 1 - (1 << 61));
         assert_eq!(StreamTotals::decode_marker(marker), Some(totals));
     }
 
     #[test]
     fn positions_keep_the_order_of_ids_and_avoid_those_of_lists() {
+        let kind_at = |position| ElementKind::of(&ElementKey::first_at(position));
         let ids = [
-            StreamId::MIN,
             id(0, 1),
             id((1 << 44) - 1, 65_535),
             id(1 << 44, 0),
             StreamId::MAX_STORABLE,
         ];
-        assert!(ids.map(StreamId::position).is_sorted_by(|a, b| a < b));
+        assert!(ids.map(position_of).is_sorted_by(|a, b| a < b));
         for id in ids {
-            assert_eq!(StreamId::at(id.position()), Some(id));
+            assert_eq!(kind_at(position_of(id)), ElementKind::StreamEntry(id));
+            assert!(
+                Section::Entries(id..=id)
+                    .positions()
+                    .contains(&position_of(id))
+            );
         }
+        assert_eq!(Section::List.positions(), 1 - (1 << 60)..1 << 60);
         for position in [LIST_POSITIONS.start, -1, 1, LIST_POSITIONS.end - 1] {
-            assert_eq!(StreamId::at(position), None);
+            assert_eq!(kind_at(position), ElementKind::List);
         }
-        assert_eq!(StreamId::MIN.position(), MARKER_POSITION);
-        assert_eq!(id(1, u64::MAX).position(), id(2, 0).position());
-        assert_eq!(id(1 << 45, 0).position(), END_POSITION);
-        assert_eq!(StreamId::MAX_STORABLE.position_after(), END_POSITION);
+        assert_eq!(
+            kind_at(position_of(StreamId::MIN)),
+            ElementKind::StreamMarker
+        );
+        assert_eq!(position_of(id(1, u64::MAX)), position_of(id(2, 0)));
+        assert_eq!(position_of(id(1 << 45, 0)), END_POSITION);
+        for last in [StreamId::MAX_STORABLE, StreamId::MAX] {
+            let positions = Section::Entries(StreamId::MIN..=last).positions();
+            assert_eq!(positions, Section::Markers.positions().end..END_POSITION);
+        }
     }
 }
