@@ -26,10 +26,27 @@ pub(crate) struct PopRecord {
 }
 
 impl PopRecord {
+    /// The call number of a pop that belongs to no call. Calls are numbered from one.
+    const NO_CALL: u64 = 0;
+
+    /// A pop that belongs to no call. Its author has received the element, or discarded it.
+    pub(crate) fn without_call(dot: Dot) -> Self {
+        Self {
+            dot,
+            call: (dot.origin, Self::NO_CALL),
+            outcome: Some(PopOutcome::Accepted),
+        }
+    }
+
+    /// A substitute for a record that `origin` has evicted. Its dot is that of no operation.
+    pub(crate) fn evicted(origin: Origin) -> Self {
+        Self::without_call(Dot { origin, seq: 0 })
+    }
+
     /// Whether the element was removed without a call: by `LTRIM` or `LREM`, or by a pop that
     /// needed no confirmation.
     fn is_without_call(&self) -> bool {
-        self.call.1 == 0
+        self.call.1 == Self::NO_CALL
     }
 }
 

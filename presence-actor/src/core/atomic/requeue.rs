@@ -146,7 +146,11 @@ impl State {
         if call.is_none() && element.origin == dot.origin && !self.keyspace.keep_tombstones {
             return RequeueAt::Position(element); // this node never had a peer, so no other node had the element
         }
-        let (call, is_accepted) = (call.unwrap_or((dot.origin, 0)), call.is_none());
+        let mut pop = call.map_or(PopRecord::without_call(dot), |call| PopRecord {
+            dot,
+            call,
+            outcome: None,
+        });
         let known = self
             .atomic
             .requeue
@@ -155,23 +159,18 @@ impl State {
             .iter()
             .filter(|known| known.dot != dot);
         let (same, others): (Vec<&PopRecord>, Vec<&PopRecord>) =
-            known.partition(|known| self.is_same_call(known.call, call));
-        let has_ended = !same.is_empty() && !self.is_call_pending(call.1);
+            known.partition(|known| self.is_same_call(known.call, pop.call));
+        let has_ended = !same.is_empty() && !self.is_call_pending(pop.call.1);
         let is_theirs = !others.is_empty() && !self.needs_confirmation();
         let requeue_at = if has_ended || is_theirs {
             RequeueAt::Nowhere
         } else {
             RequeueAt::Position(element)
         };
-        // A node that pops for itself without a call receives the element immediately.
-        let outcome = if is_accepted {
-            Some(PopOutcome::Accepted)
-        } else {
-            same.iter().find_map(|pop| pop.outcome)
-        };
-        self.atomic
-            .requeue
-            .record(element, PopRecord { dot, call, outcome });
+        pop.outcome = pop
+            .outcome
+            .or_else(|| same.iter().find_map(|same| same.outcome));
+        self.atomic.requeue.record(element, pop);
         requeue_at
     }
 
@@ -184,12 +183,7 @@ impl State {
             && self.needs_confirmation()
             && self.atomic.requeue.pops.may_have_evicted(element)
         {
-            let origin = self.origin();
-            let pop = PopRecord {
-                dot: Dot { origin, seq: 0 },
-                call: (origin, 0),
-                outcome: Some(PopOutcome::Accepted),
-            };
+            let pop = PopRecord::evicted(self.origin());
             self.atomic.requeue.record(element, pop);
         }
     }

@@ -7,6 +7,10 @@ use crate::error::{Error, Result, TryAgain};
 use crate::reply::Type;
 use crate::store::key_state::KeyState;
 
+/// The prefix of the keys that store leases. They are exempt from the memory limit: without them
+/// all hosted actors would pause, and none could stop and free its snapshot.
+const LEASE_KEY_PREFIX: &[u8] = b"headcount:lease";
+
 impl Replica {
     pub(crate) fn check_open(&self) -> Result<()> {
         if self.closed {
@@ -24,9 +28,7 @@ impl Replica {
     /// Checks the key of a command that may add data.
     pub(super) fn check_key_and_memory(&self, key: &[u8]) -> Result<()> {
         self.check_key(key)?;
-        // Exempt leases: without them all hosted actors would pause, and none could stop and free
-        // its snapshot.
-        if key.starts_with(b"headcount:lease") {
+        if key.starts_with(LEASE_KEY_PREFIX) {
             return Ok(());
         }
         self.check_memory()
