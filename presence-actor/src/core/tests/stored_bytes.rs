@@ -14,7 +14,7 @@ use crate::stored::stream::StreamEntry;
 /// The operations that `write` adds to a node's log, in hexadecimal. The node's own origin appears
 /// as `<me>`.
 fn written_by(write: impl FnOnce(&mut Replica, WallMs)) -> Vec<String> {
-    let hex = |bytes: &[u8]| -> String { bytes.iter().map(|it| format!("{it:02x}")).collect() };
+    let hex = |bytes: &[u8]| format!("{bytes:02x?}").replace(['[', ',', ' ', ']'], "");
     let mut world = World::new(2);
     let me = hex(&headcount_cluster::codec::encode(&world.origin(0))[1..]);
     let replica = &mut world.nodes[0].replica;
