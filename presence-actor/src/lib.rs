@@ -19,7 +19,7 @@
 //! - `message_id`: ids of history messages and stream entries
 //! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
 //!   they may carry
-//! - `stored/`: how transaction markers, fences, expiries, histories and streams are encoded
+//! - `encoding/`: how transaction markers, fences, expiries, histories and streams are encoded
 //! - [`pubsub`]: topics, patterns, interest, subscriptions
 //! - [`checks`]: command validation that needs no stored data
 //! - `wire`: frames; `chunking`: chunking of large messages; `outbox`: the send queue for each peer
@@ -46,6 +46,7 @@ pub mod core;
 mod database;
 mod dot;
 mod element;
+mod encoding;
 pub mod error;
 pub mod handle;
 mod history;
@@ -72,7 +73,6 @@ mod session_numbers;
 mod small_map;
 pub mod stats;
 mod store;
-mod stored;
 pub mod track;
 mod uptime;
 pub mod values;
@@ -96,6 +96,7 @@ pub mod internal {
     pub use crate::core::replica::table_view::{NamedValue, Table};
     pub use crate::database::Database;
     pub use crate::element::{ElementKey, End};
+    pub use crate::encoding::stream::{StreamEntry, StreamTotals};
     pub use crate::message_id::StreamId;
     pub use crate::notification_flags::NotificationFlags;
     pub use crate::presences::keys::client_presence_location;
@@ -106,7 +107,6 @@ pub mod internal {
     pub use crate::session_numbers::SessionNumbers;
     pub use crate::store::index_memory::IndexMemory;
     pub use crate::store::watches::Isolation;
-    pub use crate::stored::stream::{StreamEntry, StreamTotals};
 }
 
 pub use crate::core::atomic::quorum::ForgetError;

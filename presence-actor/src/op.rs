@@ -7,7 +7,7 @@
 //! earlier entries, and never lists them.
 //!
 //! Variants are numbered on the wire in declaration order: append only, and never reorder or reuse
-//! a number. [`crate::stored::op`] gives some of their values a further meaning.
+//! a number. [`crate::encoding::op`] gives some of their values a further meaning.
 
 use headcount_cluster::{Hlc, Origin, WallMs};
 use serde::{Deserialize, Serialize};

@@ -17,12 +17,12 @@ pub use self::subscription::{HistoryEvent, HistorySubscription};
 use crate::args::Arg;
 use crate::atomic::{AtomicCommand, AtomicReply, Edit};
 use crate::blob::Blob;
+use crate::encoding::history::{KEY_PREFIX, StoredMessage};
 use crate::error::{Error, Result};
 use crate::handle::{ClusterPresence, HasHandle as _};
 use crate::limits::{MAX_HISTORY_AGE, MAX_HISTORY_LEN};
 use crate::local::LocalPresence;
 use crate::message_id::MessageId;
-use crate::stored::history::{KEY_PREFIX, StoredMessage};
 
 const DEFAULT_MAX_LEN: usize = 1000;
 

@@ -16,12 +16,12 @@ use headcount_cluster::WallMs;
 use super::HistoryMessage;
 use crate::blob::Blob;
 use crate::core::State;
+use crate::encoding::history::{Lifetime, StoredMessage};
 use crate::error::Result;
 use crate::handle::ClusterPresence;
 use crate::limits::{HISTORY_LINGER, MAX_OP_BATCH_BYTES};
 use crate::message_id::MessageId;
 use crate::store::change::{ChangeKind, WatchEvent};
-use crate::stored::history::{Lifetime, StoredMessage};
 use crate::watch::{Watch, Watching as _};
 
 /// The most messages that are copied under one acquisition of the state lock.

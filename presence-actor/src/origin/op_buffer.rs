@@ -6,15 +6,15 @@
 //! buffer is bounded: operations that do not fit are dropped, and anti-entropy fetches them again
 //! because the origin's applied sequence number has not advanced.
 //!
-//! The operations of a [transaction](crate::stored::op::TransactionMarker) also wait here, until
-//! its last one has arrived.
+//! The operations of a [transaction](crate::encoding::op::TransactionMarker) also wait here,
+//! until its last one has arrived.
 
 use std::collections::VecDeque;
 
 use headcount_cluster::knobs::Knob;
 
+use crate::encoding::op::TransactionMarker::{Begin, Commit};
 use crate::limits::{MAX_OP_BUFFER_BYTES, MAX_TRANSACTION_BUFFER_BYTES};
-use crate::stored::op::TransactionMarker::{Begin, Commit};
 
 /// The buffered operations of one origin.
 #[derive(Debug, Default)]

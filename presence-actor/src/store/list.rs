@@ -15,9 +15,9 @@ use super::owner_counts::{OwnerCounts, Owners};
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::{ElementKey, End};
+use crate::encoding::stream::ElementKind;
 use crate::limits::MAX_POSITION;
 use crate::small_map::SmallMap;
-use crate::stored::stream::ElementKind;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Element {
@@ -75,7 +75,7 @@ impl List {
             .filter(|(key, element)| authors.is_visible(&element.tag(key)))
     }
 
-    /// Whether it stores a [stream](crate::stored::stream).
+    /// Whether it stores a [stream](crate::encoding::stream).
     pub(crate) fn is_stream(&self) -> bool {
         let is_of_stream = |(key, _): (&ElementKey, _)| ElementKind::of(key) != ElementKind::List;
         self.elements.first_key_value().is_some_and(is_of_stream)

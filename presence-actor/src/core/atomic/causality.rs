@@ -21,8 +21,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::atomic::{AtomicReply, Dot, Rejection};
 use crate::core::State;
 use crate::core::replica::fence::advance_vector;
+use crate::encoding::op::OpKind;
 use crate::op::{Action, Op};
-use crate::stored::op::OpKind;
 use crate::wire::{Frame, WireVector};
 
 /// Keys share this many records, by hash. A collision costs a needless fence, and never omits one.

@@ -13,12 +13,12 @@ use headcount_cluster::codec::{self, CodecError};
 use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
 
 use crate::core::State;
+use crate::encoding::op::TransactionMarker::{Begin, Commit};
 use crate::journal::{Journal, JournalRecord};
 use crate::limits::Limits;
 use crate::op::{Action, Op};
 use crate::stats::Stats;
 use crate::store::authors::OriginStatus;
-use crate::stored::op::TransactionMarker::{Begin, Commit};
 use crate::wire;
 
 /// Rebuilds a node's state from its data file.

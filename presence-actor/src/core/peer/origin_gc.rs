@@ -26,11 +26,11 @@ use headcount_cluster::{Origin, WallMs};
 use crate::atomic::Dot;
 use crate::core::State;
 use crate::dot::OriginIx;
+use crate::encoding;
 use crate::journal::JournalRecord;
 use crate::limits::{MAX_FORGOTTEN_ORIGINS, MAX_FORGOTTEN_WITH_PERSISTENCE, TOMBSTONE_RETENTION};
 use crate::origin::OriginState;
 use crate::store::authors::OriginStatus;
-use crate::stored;
 use crate::uptime::Uptime;
 use crate::wire::{KnownVersions, WireVector};
 
@@ -166,7 +166,7 @@ impl State {
             return;
         }
         if self.has_persistence() {
-            let witness = stored::op::witness(self.atomic.calls.announced_through);
+            let witness = encoding::op::witness(self.atomic.calls.announced_through);
             self.replica.commit(now, witness);
         }
         for ix in self.origins.indices() {

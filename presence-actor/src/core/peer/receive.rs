@@ -17,12 +17,12 @@ use crate::borrowed_bytes::Raw;
 use crate::core::atomic::{CallRequest, ConfirmStatus};
 use crate::core::{State, StateEvent};
 use crate::dot::OriginIx;
+use crate::encoding::op::{OpKind, TransactionMarker};
 use crate::op::{Action, Op};
 use crate::origin::op_buffer::OpBuffer;
 use crate::pubsub::direct;
 use crate::pubsub::interest::SubscriptionKind;
 use crate::store::authors::OriginStatus;
-use crate::stored::op::{OpKind, TransactionMarker};
 use crate::wire;
 use crate::wire::{Frame, KnownVersions, SubscriberCount};
 

@@ -9,11 +9,11 @@ use super::Replica;
 use super::observe::Observed;
 use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::{Owner, Tag};
+use crate::encoding::op::OwnerRestriction;
 use crate::error::{Error, Result};
 use crate::op::{Action, ObservedEntries};
 use crate::reply::Type;
 use crate::store::register::Register;
-use crate::stored::op::OwnerRestriction;
 
 /// The part of a key that a client can own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -11,8 +11,8 @@ use headcount_cluster::codec;
 
 use super::Replica;
 use crate::atomic::Dot;
+use crate::encoding;
 use crate::store::authors::OriginStatus;
-use crate::stored;
 use crate::wire::WireVector;
 
 impl Replica {
@@ -48,7 +48,7 @@ impl Replica {
     /// Orders the rest of this node's stream behind operations that it has applied.
     pub(crate) fn write_fence(&mut self, dots: WireVector) {
         if !dots.is_empty() {
-            self.append_op(|bytes| codec::append(&stored::op::fence(dots), bytes));
+            self.append_op(|bytes| codec::append(&encoding::op::fence(dots), bytes));
         }
     }
 }

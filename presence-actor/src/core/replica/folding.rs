@@ -20,10 +20,10 @@ use super::observe::Observed;
 use super::{Freshness, Replica};
 use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Tag;
+use crate::encoding::op::fold_dependency;
 use crate::op::{Action, ObservedContribution, ObservedEntries};
 use crate::store::authors::OriginStatus;
 use crate::store::register::{Contribution, Register, write_order};
-use crate::stored::op::fold_dependency;
 
 /// The maximum number of contributions in one fold. Each repeats its field name, and an operation
 /// must fit into a frame.

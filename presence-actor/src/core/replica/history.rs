@@ -11,13 +11,13 @@ use crate::atomic::AtomicReply;
 use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
 use crate::element::ElementKey;
+use crate::encoding::EncodedElement;
+use crate::encoding::history::{Lifetime, StoredMessage};
 use crate::error::{Error, Result};
 use crate::home_requires::HomeRequires;
 use crate::limits::{HISTORY_LINGER, MAX_TRIMMED_PER_PUBLISH};
 use crate::message_id::MessageId;
 use crate::op::Action;
-use crate::stored::EncodedElement;
-use crate::stored::history::{Lifetime, StoredMessage};
 
 impl Replica {
     /// Appends a message and trims the history. Returns the message's id.

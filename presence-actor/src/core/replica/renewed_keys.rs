@@ -13,11 +13,11 @@ use super::observe::Observed;
 use crate::blob::Blob;
 use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Tag;
+use crate::encoding;
 use crate::op::{Action, Op};
 use crate::store::erase::Erasure;
 use crate::store::key_state::KeyState;
 use crate::store::register::{Register, write_order};
-use crate::stored;
 
 impl Replica {
     /// The author of a renewal that keeps a key alive here, if a removal has not observed it but
@@ -163,7 +163,7 @@ impl Replica {
             self.fence_on_applied();
         }
         let observed = self.observe_key(key, now);
-        let Op { stamp, action, .. } = stored::op::expiry(key, observed.seen(&self.origins));
+        let Op { stamp, action, .. } = encoding::op::expiry(key, observed.seen(&self.origins));
         self.commit_with_stamp(stamp, action, now);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariants: an id is greater than all that the stream has had, and no node applies an entry
 //! before its predecessor. Removing the last entry first writes a marker, which keeps its id
-//! and the key's expiry. See [`crate::stored::stream`] for the stored form.
+//! and the key's expiry. See [`crate::encoding::stream`] for the stored form.
 
 use std::ops::RangeInclusive;
 
@@ -12,12 +12,12 @@ use headcount_cluster::WallMs;
 use super::{CallContext, Replica};
 use crate::atomic::{AtomicReply, NewEntry, NewEntryId, StreamTrim, TrimThreshold};
 use crate::element::ElementKey;
+use crate::encoding::stream::{ElementKind, Section, StreamEntry, StreamTotals};
 use crate::error::{Error, Result};
 use crate::limits::MAX_WATCHED_ENTRIES;
 use crate::message_id::StreamId;
 use crate::store::authors::Authors;
 use crate::store::list::List;
-use crate::stored::stream::{ElementKind, Section, StreamEntry, StreamTotals};
 
 /// A read-only view of a stream.
 #[derive(Debug, Clone, Copy)]

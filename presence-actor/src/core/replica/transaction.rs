@@ -7,8 +7,8 @@
 use headcount_cluster::WallMs;
 
 use super::Replica;
+use crate::encoding::op::TransactionMarker;
 use crate::journal::{Journal, JournalMark};
-use crate::stored::op::TransactionMarker;
 use crate::wire::WireVector;
 
 /// The progress of the local transaction. It exists only while the state lock is held.

@@ -9,12 +9,12 @@ use super::Replica;
 use super::transaction::TransactionStage;
 use crate::atomic::{AtomicReply, CallReply, Dot, PoppedElement};
 use crate::dot::OriginIx;
+use crate::encoding::op::{OpKind, OwnerRestriction};
 use crate::limits::MAX_OP_BATCH_BYTES;
 use crate::op::{Action, ObservedEntries, Op};
 use crate::origin::Origins;
 use crate::store::erase::{ErasedCount, Erasure};
 use crate::store::keyspace::ApplyMode;
-use crate::stored::op::{OpKind, OwnerRestriction};
 
 /// The call for which a home node executes a command, and the range of timestamps that it may
 /// write.

@@ -8,8 +8,8 @@ use crate::atomic::{AtomicCommand, Edit, NewEntry, NewEntryId};
 use crate::core::Replica;
 use crate::core::replica::client_writes::ClientSlot;
 use crate::dot::Owner;
+use crate::encoding::stream::StreamEntry;
 use crate::message_id::StreamId;
-use crate::stored::stream::StreamEntry;
 
 /// The operations that `write` adds to a node's log, in hexadecimal. The node's own origin appears
 /// as `<me>`.

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::atomic::{Edit, NewEntry, NewEntryId, StreamTrim, TrimThreshold};
+use crate::encoding::stream::StreamEntry;
 use crate::message_id::StreamId;
-use crate::stored::stream::StreamEntry;
 
 fn max_len(len: u64) -> StreamTrim {
     StreamTrim {
