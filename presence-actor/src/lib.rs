@@ -16,10 +16,10 @@
 //! - `hot_names`: the most frequently used names
 //! - `database`: the numbered databases of the Redis protocol; `notification_flags`: which keyspace
 //!   notifications are enabled
-//! - `stored_message`: message ids, and how a topic's history is stored; `stream_format`: the same
-//!   for Redis streams
+//! - `message_id`: ids of history messages and stream entries
 //! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
-//!   they may carry; `transaction_marker`: the operations that enclose a transaction
+//!   they may carry
+//! - `encoding/`: how transaction markers, fences, expiries, histories and streams are encoded
 //! - [`pubsub`]: topics, patterns, interest, subscriptions
 //! - [`checks`]: command validation that needs no stored data
 //! - `wire`: frames; `chunking`: chunking of large messages; `outbox`: the send queue for each peer
@@ -47,6 +47,7 @@ pub mod core;
 mod database;
 mod dot;
 mod element;
+mod encoding;
 pub mod error;
 pub mod handle;
 mod history;
@@ -58,6 +59,7 @@ mod journal;
 pub mod limits;
 pub mod local;
 mod log;
+mod message_id;
 mod notification_flags;
 mod op;
 mod origin;
@@ -73,11 +75,8 @@ mod small_map;
 mod sorted_index;
 pub mod stats;
 mod store;
-mod stored_message;
-mod stream_format;
 pub mod tokenizer;
 pub mod track;
-mod transaction_marker;
 mod uptime;
 pub mod values;
 pub mod watch;
@@ -101,6 +100,8 @@ pub mod internal {
     pub use crate::core::write_mark::WriteMark;
     pub use crate::database::Database;
     pub use crate::element::{ElementKey, End};
+    pub use crate::encoding::stream::{StreamEntry, StreamTotals};
+    pub use crate::message_id::StreamId;
     pub use crate::notification_flags::NotificationFlags;
     pub use crate::presences::keys::client_presence_location;
     pub use crate::pubsub::glob::matches;
@@ -110,7 +111,6 @@ pub mod internal {
     pub use crate::session_numbers::SessionNumbers;
     pub use crate::sorted_index::{LiveIndex, SortedScores};
     pub use crate::store::watches::Isolation;
-    pub use crate::stream_format::{StreamEntry, StreamId, StreamTotals};
 }
 
 pub use crate::core::atomic::quorum::ForgetError;
@@ -127,11 +127,11 @@ pub use history::{History, HistoryEvent, HistoryMessage, HistorySubscription};
 pub use home_requires::{HomeRequires, UnknownRequirement};
 pub use limits::Limits;
 pub use local::LocalPresence;
+pub use message_id::MessageId;
 pub use parsed_command::Command;
 pub use pubsub::{Event, Subscribers, Subscription};
 pub use reply::{Reply, Ttl, Type};
 pub use stats::Stats;
-pub use stored_message::MessageId;
 pub use track::{Diff, PresenceDiffs, PresenceRef, Presences, Present, Tracked, Tracking};
 pub use values::Values;
 pub use watch::{Author, Change, ChangeKind, Watch, WatchEvent, Watching};

@@ -26,9 +26,9 @@ use headcount_cluster::{Origin, WallMs};
 use crate::atomic::Dot;
 use crate::core::State;
 use crate::dot::OriginIx;
+use crate::encoding;
 use crate::journal::JournalRecord;
 use crate::limits::{MAX_FORGOTTEN_ORIGINS, MAX_FORGOTTEN_WITH_PERSISTENCE, TOMBSTONE_RETENTION};
-use crate::op::Action;
 use crate::origin::OriginState;
 use crate::store::authors::OriginStatus;
 use crate::uptime::Uptime;
@@ -166,12 +166,8 @@ impl State {
             return;
         }
         if self.has_persistence() {
-            self.replica.commit(
-                now,
-                Action::ResultsAcked {
-                    through: self.atomic.calls.announced_through,
-                },
-            );
+            let witness = encoding::op::witness(self.atomic.calls.announced_through);
+            self.replica.commit(now, witness);
         }
         for ix in self.origins.indices() {
             self.replica.origins.get_mut(ix).log.close_segment();

@@ -9,6 +9,7 @@ use super::Replica;
 use super::observe::Observed;
 use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::{Owner, Tag};
+use crate::encoding::op::OwnerRestriction;
 use crate::error::{Error, Result};
 use crate::op::{Action, ObservedEntries};
 use crate::reply::Type;
@@ -163,7 +164,7 @@ impl Replica {
         let observed = if self.limits.has_peer_before_0_1_4 {
             ObservedEntries::default()
         } else {
-            ObservedEntries::only_of(self.origin(), owner)
+            OwnerRestriction(owner).encode(self.origin())
         };
         let action = Action::Srem {
             key: Raw(key),

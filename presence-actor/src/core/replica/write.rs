@@ -9,6 +9,7 @@ use super::Replica;
 use super::transaction::TransactionStage;
 use crate::atomic::{AtomicReply, CallReply, Dot, PoppedElement};
 use crate::dot::OriginIx;
+use crate::encoding::op::{OpKind, OwnerRestriction};
 use crate::limits::MAX_OP_BATCH_BYTES;
 use crate::op::{Action, ObservedEntries, Op};
 use crate::origin::Origins;
@@ -207,7 +208,13 @@ impl Replica {
 
     /// Notifies watchers of an applied operation, and records any pop or reply that it carries.
     fn publish_applied(&mut self, dot: Dot, op: &Op<'_>, is_absent: bool, now: WallMs) {
-        let popped = op.action.popped();
+        let popped = match OpKind::of(op) {
+            OpKind::ListPop { key, element } => Some(PoppedElement {
+                key: key.into(),
+                element: *element,
+            }),
+            OpKind::Fence | OpKind::Expiry { .. } | OpKind::Plain => None,
+        };
         if popped.is_some() || op.result.is_some() {
             self.atomic_write = Some(AtomicWrite {
                 dot,
@@ -290,7 +297,8 @@ impl Replica {
             counts: Vec::new(),
         };
         if let Some(observed @ ObservedEntries { dots, counts }) = action.observed() {
-            erase.only_owner = observed.only_owner(self.origins.name(author));
+            let restriction = OwnerRestriction::decode(observed, self.origins.name(author));
+            erase.only_owner = restriction.map(|OwnerRestriction(owner)| owner);
             for (origin, seq) in dots {
                 erase
                     .dots

@@ -74,7 +74,7 @@ fn every_command_has_the_arity_and_the_acl_categories_of_redis() {
                 .send_command(&format!("COMMAND INFO {name}"))
                 .read_frame()
                 .unwrap();
-            let Frame::Many(_, fields) = info.items()[0] else {
+            let Frame::Aggregate(_, fields) = info.items()[0] else {
                 return None;
             };
             // Redis gives the categories of a command's subcommands only for each of those.
