@@ -139,3 +139,21 @@ fn a_restart_loop_raises_no_clock_warning() {
             assert!(!warnings_with("the clock of n2 is 5.0 s ahead").is_empty());
         });
 }
+
+#[test]
+fn a_node_that_leaves_between_two_checks_of_its_lease_does_not_report_losing_it() {
+    capture_warnings();
+    for delay_ms in 0..100 {
+        let simulation = Simulation::new(1).node(|server| async move {
+            let _lock = server.node().lock("held").await?;
+            std::future::pending().await
+        });
+        simulation.run(|world| {
+            world.start("n0");
+            world.run_for(3 * SECOND + Duration::from_millis(delay_ms));
+            world.leave("n0");
+            world.run_for(SECOND);
+        });
+    }
+    assert_eq!(warnings_with("could not renew"), [""; 0]);
+}

@@ -224,6 +224,10 @@ impl NodeServices {
             *self.leases.current.lock() = Some(Arc::clone(&term));
             let term = EndOnDrop(term);
             self.renew(&term.0, deadline).await;
+            // A leaving node has ended the term itself.
+            if self.leases.closed.is_cancelled() {
+                return;
+            }
             tracing::warn!(node = %self.me, "this node could not renew its lease within {:?}: it was paused, \
                 suspended or partitioned, or its clock was set ahead. Its locks are released, and its actors are \
                 suspended or fail over to other nodes", self.leases.duration);
