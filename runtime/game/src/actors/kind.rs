@@ -248,8 +248,24 @@ impl ActorKind {
             ));
         }
         let (count, error) = self.crashes(claim)?;
-        (count >= MAX_CRASHES)
-            .then(|| format!("its uncaught exceptions have ended {count} processes: {error}"))
+        if count >= MAX_CRASHES {
+            return Some(format!(
+                "its uncaught exceptions have ended {count} processes: {error}"
+            ));
+        }
+        self.is_last_replica().then(|| {
+            format!(
+                "its uncaught exception has ended a process, and all rooms would be lost if it \
+                 ended this last one, which has no data_dir: {error}"
+            )
+        })
+    }
+
+    /// Whether no other host and no disk has the cluster's data.
+    fn is_last_replica(&self) -> bool {
+        let shared = self.services.presence.shared();
+        self.hosts().iter().all(|host| *host == self.services.me)
+            && !shared.read(|state, _| state.has_persistence())
     }
 
     fn crashes(&self, claim: &PlacementClaim) -> Option<(u32, String)> {

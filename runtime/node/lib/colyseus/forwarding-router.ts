@@ -113,7 +113,7 @@ export class ForwardingRouter {
       if (!routes.has(processId)) routes.set(processId, findRoute(node, processId));
       const route = routes.get(processId);
       if (route) connection.attempt(route, now);
-      else connection.obstacle = `its process ${processId} is down, or has not called forwardWebSockets`;
+      else connection.obstacle = `its process ${processId} is down, or has not called forwardWebSockets, and no other has restored it`;
     }
   }
 

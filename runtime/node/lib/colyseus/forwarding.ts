@@ -2,8 +2,6 @@
 import type { IncomingMessage } from "node:http";
 import net from "node:net";
 
-import type { Server, Transport } from "@colyseus/core" with { "resolution-mode": "import" };
-
 import { createError } from "../errors.js";
 import { HeadcountDriver } from "./driver.js";
 import { ForwardingListener, parseListenAddress } from "./forwarding-listener.js";
@@ -12,6 +10,7 @@ import { ForwardingRouter } from "./forwarding-router.js";
 import { announce, withdraw } from "./forwarding-routes.js";
 import { unsupportedBuild } from "./peers.js";
 import { HeadcountPresence } from "./presence.js";
+import { isLegacyColyseus } from "./version.js";
 import { warn } from "./warnings.js";
 
 export interface ForwardingOptions {
@@ -33,10 +32,11 @@ const DEFAULTS = { timeout: 10_000, maxWaiting: 10_000, drainTimeout: 5_000 };
 /** The longest delay of a timer. */
 const MAX_OPTION = 2 ** 31 - 1;
 
-/** The members of a Colyseus server that its declaration marks as protected. */
+/** The members of a Colyseus server that forwarding uses. Its declaration marks the last two as protected. */
 interface ServerInternals {
+  options?: { presence?: unknown; driver?: unknown; publicAddress?: string };
   driver?: unknown;
-  _onTransportReady?: PromiseLike<Transport>;
+  _onTransportReady?: PromiseLike<{ server?: unknown; protocol?: string }>;
 }
 
 const forwardingServers = new WeakSet<object>();
@@ -58,9 +58,10 @@ export const isForwarding = (driver: HeadcountDriver): boolean => forwardingDriv
  * Resolves once this process accepts forwarded connections. Rejects with `BADOPTION` or `NOSTART`. Forwarding ends when
  * the server shuts down.
  */
-export async function forwardWebSockets(server: Pick<Server, "options" | "transport">, options: ForwardingOptions = {}): Promise<void> {
+export async function forwardWebSockets(server: { options?: object; transport: unknown }, options: ForwardingOptions = {}): Promise<void> {
   const { listen, ...limits } = checkOptions(options);
-  const { presence, driver, publicAddress } = (server as Partial<Server> | undefined)?.options ?? {};
+  if (isLegacyColyseus) throw createError("BADOPTION", "forwardWebSockets needs Colyseus 0.17 or later; with an earlier version, give each process its own publicAddress");
+  const { presence, driver, publicAddress } = (server as ServerInternals | undefined)?.options ?? {};
   if (!(presence instanceof HeadcountPresence && driver instanceof HeadcountDriver)) {
     throw createError("BADOPTION", "forwardWebSockets needs a Colyseus server whose options include a HeadcountPresence and a HeadcountDriver");
   }

@@ -147,7 +147,7 @@ test("waiting is bounded in time and in the number of clients", async () => {
   const wait = (server) => connect(server, { processId: "crashed", roomId: "stuck", sessionId: "a" });
   await listAt("crashed", "stuck", [strict, owner]);
   assert.deepEqual(await Promise.all([wait(strict).outcome, wait(strict).outcome]), [REFUSED, REFUSED]);
-  assert.match(String(await strict.ask("warnings")), /^refused a client of the room stuck after 50 ms: its process crashed is down, or has not called forwardWebSockets$/);
+  assert.match(String(await strict.ask("warnings")), /^refused a client of the room stuck after 50 ms: its process crashed is down, or has not called forwardWebSockets, and no other has restored it$/);
 
   const sockets = [wait(owner), wait(owner), wait(owner)];
   assert.equal(await Promise.race(sockets.map(({ outcome }) => outcome)), REFUSED);

@@ -110,6 +110,11 @@ for (const [version, schema] of [["0.15", 2], ["0.16", 3]]) {
       });
     }
 
+    test("forwardWebSockets names the version that it needs", async () => {
+      const code = `await require("headcount/colyseus").forwardWebSockets({}).catch(({ message }) => console.error(message)); await presence.shutdown();`;
+      assert.match(await stderrOf(project, code), /needs Colyseus 0\.17 or later/);
+    });
+
     test("exists has the meaning that it has in this version's own presences", async () => {
       await a.ask("presence", "set", "key", "value");
       assert.equal(await a.ask("presence", "exists", "key"), version === "0.16");

@@ -156,6 +156,32 @@ test("a room that saves, rebuilds or ignores everything causes no warning", asyn
   assert.equal(await finalLossesOf(room), "");
 });
 
+test("an interval of onCreate that the game has stopped is named, unless the room ends with it", async () => {
+  for (const [stop, moves, expected] of [["clear", true, /the end of the intervals set in onCreate/], ["pause", true, /the end of the intervals/], ["clear", false, /^$/]]) {
+    const room = await create(class extends Table {
+      onCreate() {
+        this.countdown = this.clock.setInterval(() => {}, HOUR_MS);
+      }
+    });
+    room.countdown[stop]();
+    assert.match(await finalLossesOf(moves ? await moveRoom(room) : room), expected);
+  }
+});
+
+test("a private field is named if onCacheRoom saves it and nothing restores it, unlike the fields of @colyseus/testing", async () => {
+  const room = await create(class extends Table {
+    #pot = 0;
+
+    onCacheRoom() {
+      return this.#pot;
+    }
+  });
+  room._waitingForPatch = [0];
+  const text = await finalLossesOf(room);
+  assert.match(text, /#pot/);
+  assert.doesNotMatch(text, /_waitingForPatch/);
+});
+
 test("a field that each onCreate sets differently is named at the first move", async () => {
   let runs = 0;
   const room = await moveRoom(await create(class extends Table {

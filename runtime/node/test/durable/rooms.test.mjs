@@ -150,9 +150,10 @@ describe("durable rooms", { concurrency: 3 }, () => {
   }
 
   for (const [ending, gracefullyShutdown] of [["shuts down", true], ["exits at once", false]]) {
-    scenario(current, `a room is set aside after two uncaught exceptions, at which its process ${ending}`, { gracefullyShutdown, long: !gracefullyShutdown }, async (cluster) => {
+    scenario(current, `a room is set aside after two uncaught exceptions, at which its process ${ending}`, { gracefullyShutdown, long: !gracefullyShutdown }, async (cluster, t) => {
       cluster.prepare(3);
-      const first = await cluster.start();
+      // Without a disk, the second process would be the last replica, and would not try the room.
+      const first = await cluster.start({ name: "persistent", dataDir: temporaryDirectory(t) });
       const bombId = await first.ask("create", "bomb", { isAsync: gracefullyShutdown });
       const bot = await cluster.join(await first.ask("create", "game"), "ann");
       bot.point("savedPoint");
@@ -186,7 +187,7 @@ describe("durable rooms", { concurrency: 3 }, () => {
       await first.ask("drain");
       await until(async () => JSON.parse(await first.ask("data", "hget", "headcount:hosts:1", `colyseus/game:${first.name}`)).is_draining);
       assert.deepEqual([await createOn(second), await createOn(second)], [true, true]);
-      await assert.rejects(first.ask("create", "game"), /draining or at their capacity/);
+      await assert.rejects(first.ask("create", "game"), /no server can take another room/);
       assert.match(await ask(first, "ACTORS"), /colyseus\/game +server-1 +2 +2/);
       assert.ok(!(await hasNote(first, /^drained|^onDispose/)));
       await bot.room.leave();

@@ -306,6 +306,26 @@ fn a_room_that_keeps_throwing_backs_off_and_fails_while_its_neighbour_runs() {
 }
 
 #[test]
+fn a_room_that_has_ended_a_process_is_not_restored_on_the_last_replica() {
+    run_scenario(cluster(1, Any, None), |world| {
+        shut_down(world, "n2");
+        for id in ["crashing", "good"] {
+            create(world, "n0", id, id).unwrap();
+        }
+        let dying = process("n0").unwrap();
+        world.on("n0", async move |_| {
+            dying.handle.report_crash("crashing", "Oops").await;
+        });
+        shut_down(world, "n0");
+        world.run_for(secs(3));
+        assert_eq!(host_of("good", "good"), "n1");
+        assert_eq!(instances("crashing"), []);
+        let failed = run_command(world, "n1", "ACTORS FAILED").join("\n");
+        assert!(failed.contains("which has no data_dir: Oops"), "{failed}");
+    });
+}
+
+#[test]
 fn a_room_fails_after_ending_two_processes_or_losing_unsaved_state_until_it_is_restarted() {
     run_scenario(cluster(1, Any, None), |world| {
         for id in ["crashing", "unsaved", "good"] {

@@ -111,6 +111,8 @@ struct ActorHost<A: Hosted> {
     /// The terms named by claims whose lease existed when last checked.
     live_terms: RefCell<BTreeSet<Box<str>>>,
     cold_start: ColdStart,
+    /// The last actor that could not be restored, so that further attempts are not logged.
+    last_unreadable: parking_lot::Mutex<Option<Arc<str>>>,
     in_minority_at: Cell<Option<Instant>>,
 }
 
@@ -198,6 +200,7 @@ pub(super) async fn start_host<A: Hosted>(
         let (exit, exits) = mpsc::unbounded_channel();
         let host = ActorHost {
             session: kind.services.presence.session(),
+            last_unreadable: parking_lot::Mutex::default(),
             cold_start: ColdStart::begin(&kind.services, || kind.claim_terms()),
             kind,
             cells,

@@ -251,7 +251,8 @@ impl<A: Hosted> ActorHost<A> {
         claim: &PlacementClaim,
         error: Box<str>,
     ) -> ReconcileResult {
-        if self.cells.unreadable.lock().is_empty() {
+        let is_retry = self.last_unreadable.lock().replace(Arc::clone(id)).as_ref() == Some(id);
+        if !is_retry && self.cells.unreadable.lock().is_empty() {
             tracing::error!(node = %claim.node, "this node cannot read the snapshot of the actor {id:?} of kind \
                 {:?}, which waits for a host that can; further such actors are only counted: {:.300}",
                 self.kind.name, error.escape_debug().to_string());

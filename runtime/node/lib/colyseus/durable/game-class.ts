@@ -4,9 +4,14 @@ import { classChain } from "./internals/core.js";
 /** The public fields of Colyseus' `Room` that a new one may lack. */
 const OPTIONAL_FIELDS = ["state", "presence", "messages", "inputs"];
 
+/** The fields that `@colyseus/testing` adds to a room. */
+const TESTING_FIELDS = ["_waitingForMessage", "_waitingForPatch", "_waitingForTimestep"];
+
 export interface GameClass {
   /** Whether it calls `allowReconnection`. */
   allowsReconnection: boolean;
+  /** Whether `onRestoreRoom` stops a timer. */
+  stopsTimersOnRestore: boolean;
   /** Its private fields, each with its `#`. */
   privateFields: string[];
   /** The room's members that `onCacheRoom` or the methods that it calls use, and those that `onRestoreRoom` uses. */
@@ -25,17 +30,19 @@ export function describeClass(roomClass: object): GameClass {
   const sourceOf = (method: string): string => classes.map(({ prototype }) => methodSource(prototype, method)).join("\n");
   const source = classes.map(normalize).join("\n");
 
-  const saving = new Set(["onCacheRoom"]);
-  for (const method of saving) for (const member of membersIn(sourceOf(method))) saving.add(member);
   const restoring = sourceOf("onRestoreRoom");
+  // Nothing reads the cache without that hook.
+  const saving = new Set(restoring.trim() ? ["onCacheRoom"] : []);
+  for (const method of saving) for (const member of membersIn(sourceOf(method))) saving.add(member);
   return {
     allowsReconnection: source.includes("allowReconnection"),
+    stopsTimersOnRestore: /\b(clear|pause|clearInterval)\(/.test(restoring),
     privateFields: [...new Set(captures(source, /\bthis\.(#\w+)\b(?!\s*\()/g))],
     handledMembers: new Set([...saving, ...membersIn(restoring)]),
     handledProperties: new Set(propertiesIn([...saving].map(sourceOf).join("\n") + restoring)),
     restoredProperties: new Set(propertiesIn(restoring)),
     // A plugin's own fields are lost like those of the game.
-    builtInFields: new Set([...Object.keys(new base()), ...membersIn(normalize(base)).filter((name) => name.startsWith("_")), ...OPTIONAL_FIELDS].filter((name) => name !== "plugins")),
+    builtInFields: new Set([...Object.keys(new base()), ...membersIn(normalize(base)).filter((name) => name.startsWith("_")), ...OPTIONAL_FIELDS, ...TESTING_FIELDS].filter((name) => name !== "plugins")),
   };
 }
 

@@ -35,7 +35,7 @@ const MOVE_POLL_MS = 10;
 /** The hash whose fields are the names of the persistent nodes. A field with a space is not a name. */
 const PERSISTENT_NODES_KEY = "headcount:disks";
 
-type Definition = Pick<RoomSettings, "capacity" | "handoverTimeout">;
+type Definition = Pick<RoomSettings, "capacity" | "handoverTimeout" | "isLobby">;
 
 export interface HostOptions {
   matchMaker: MatchMaker;
@@ -127,7 +127,13 @@ export class Host implements DurableRooms, RoomOwner {
   async drain(): Promise<void> {
     this.#isDraining = true;
     await this.#opened;
-    await Promise.all([...this.#options.definitions().keys()].map(async (name) => (await this.#host(name)).drain()));
+    const drain = async ([name, { isLobby }]: [string, Definition]): Promise<void> => {
+      const drained = (await this.#host(name)).drain();
+      // A lobby lasts as long as anyone looks at it, and loses nothing in a move.
+      if (isLobby) drained.catch(() => undefined);
+      else await drained;
+    };
+    await Promise.all([...this.#options.definitions()].map(drain));
   }
 
   shuttingDown(): void {
@@ -214,7 +220,9 @@ export class Host implements DurableRooms, RoomOwner {
       return isNew;
     } catch (error) {
       if (isNew && isChosen) await this.#node.presence.del(claimKey(roomId));
-      throw error;
+      if ((error as { code?: string }).code !== "NOTSENT") throw error;
+      warnRarely(`create ${name}`, `could not create a room "${name}": ${messageOf(error)}`);
+      throw new Error("no server can take another room at the moment; try again later", { cause: error });
     } finally {
       if (isNew) this.#creating.delete(roomId);
     }

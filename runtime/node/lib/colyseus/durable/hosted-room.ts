@@ -37,6 +37,7 @@ export interface RoomSettings extends AdapterOptions, LossOptions {
   handoverTimeout: number;
   capacity: number | undefined;
   rebalance: boolean;
+  isLobby: boolean;
 }
 
 export interface Restoration {
@@ -318,6 +319,8 @@ export class HostedRoom implements RoomListener, Supervised {
       warnRarely("slow clients", `clients of durable rooms did not close within ${String(handoverTimeout)} ms, so their last messages may be lost; see the option \`handoverTimeout\` of durable`);
     }
     if (!this.isActive) return;
+    // The hook stops timers on purpose.
+    this.#losses.stop(false);
     if (!(await withTimeout(this.#callUnloadHook(), UNLOAD_TIMEOUT_MS))) warn(`onUnloadRoom of the room ${this.room.roomId} took more than ${String(UNLOAD_TIMEOUT_MS)} ms; the room moves without waiting for it`);
     this.#unloadWithSnapshot();
   }
@@ -372,7 +375,7 @@ export class HostedRoom implements RoomListener, Supervised {
   #stop(phase: "ended" | "unloaded", exit: RoomExit | undefined, text?: string): void {
     this.#phase = phase;
     this.#stopSaving?.();
-    this.#losses.stop();
+    this.#losses.stop(phase === "ended");
     this.#owner.stopped(this);
     if (exit) this.#claim?.exit(exit, text);
   }

@@ -28,7 +28,7 @@ export interface DurableOptions {
   rebalance?: boolean;
 }
 
-type Options = Omit<RoomSettings, "version" | "gameClass"> & { matchMaker: MatchMaker };
+type Options = Omit<RoomSettings, "version" | "gameClass" | "isLobby"> & { matchMaker: MatchMaker };
 
 const MAX_CAPACITY = 2 ** 32 - 1;
 
@@ -63,12 +63,12 @@ let restoring: Restoration | undefined;
  */
 export function durable<Class extends abstract new (...args: never[]) => object>(roomClass: Class, options: DurableOptions): Class {
   const version = checkLibraries(roomClass);
-  const { matchMaker, ...settings } = checkOptions(options);
+  const { matchMaker, ...settings } = { ...checkOptions(options), isLobby: isLobbyClass(roomClass) };
   checkMatchMaker(matchMaker);
   if (DURABLE in roomClass) throw createError("BADOPTION", `the class ${roomClass.name} is already durable; call durable once for each class`);
   const builtIn = settings.fields.find((name) => gameClassOf(roomClass).builtInFields.has(name));
   if (builtIn !== undefined) throw createError("BADOPTION", `the option \`fields\` of durable is for the game's own fields, but ${builtIn} belongs to Colyseus; remove it`);
-  if (isLobbyClass(roomClass)) Object.assign(settings, { fields: [...settings.fields, ...LOBBY_FIELDS.saved], ignore: [...settings.ignore, ...LOBBY_FIELDS.rebuilt] });
+  if (settings.isLobby) Object.assign(settings, { fields: [...settings.fields, ...LOBBY_FIELDS.saved], ignore: [...settings.ignore, ...LOBBY_FIELDS.rebuilt] });
   hostWhenSetUp(matchMaker);
   const derived = deriveRoomClass(roomClass, (room) => {
     const restoration = restoring;
@@ -117,7 +117,7 @@ export async function moveRoom<Target extends object>(room: Target): Promise<Tar
 
 /**
  * Makes other processes run the durable rooms that are created from now on, and resolves once those in this process have
- * ended. They keep running and accept players. Any that remain at the shutdown move as usual.
+ * ended, except lobbies. They keep running and accept players. Any that remain at the shutdown move as usual.
  *
  * ```js
  * server.onBeforeShutdown(() => Promise.race([drainRooms(matchMaker), setTimeout(600_000)]));
@@ -167,7 +167,7 @@ function hostOf(matchMaker: MatchMaker): Host | undefined {
   return new Host({
     matchMaker,
     driver,
-    definitions: () => new Map(Object.entries(matchMaker.getAllHandlers()).flatMap(([name, { klass }]) => (DURABLE in klass ? [[name, klass[DURABLE] as Options]] : []))),
+    definitions: () => new Map(Object.entries(matchMaker.getAllHandlers()).flatMap(([name, { klass }]) => (DURABLE in klass ? [[name, klass[DURABLE] as RoomSettings]] : []))),
     restore(name, restoration) {
       try {
         restoring = restoration;
@@ -180,7 +180,7 @@ function hostOf(matchMaker: MatchMaker): Host | undefined {
 }
 
 function checkOptions(options: DurableOptions | undefined): Options {
-  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, fields = [], ignore = [], capacity, rebalance = true, ...others } = options ?? {};
+  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, fields = [], ignore = [], capacity = Infinity, rebalance = true, ...others } = options ?? {};
   const [unknown] = Object.keys(others);
   if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, fields, ignore, capacity and rebalance`);
   if (typeof (matchMaker as Partial<MatchMaker> | undefined)?.handleCreateRoom !== "function") {
@@ -198,7 +198,7 @@ function checkOptions(options: DurableOptions | undefined): Options {
   };
   for (const [name, list] of Object.entries({ fields, ignore })) if (!Array.isArray(list) || list.some((each) => typeof each !== "string")) refuse(name, "an array of names");
   if (fields.some((name) => name.startsWith("#"))) refuse("fields", "without private #fields, which only onCacheRoom can read");
-  if (capacity !== undefined && !(Number.isInteger(capacity) && capacity >= 0 && capacity <= MAX_CAPACITY)) refuse("capacity", `a number of rooms, not ${JSON.stringify(capacity)}`);
+  if (capacity !== Infinity && !(Number.isInteger(capacity) && capacity >= 0 && capacity <= MAX_CAPACITY)) refuse("capacity", `a number of rooms, not ${JSON.stringify(capacity)}`);
   if (typeof rebalance !== "boolean") refuse("rebalance", "true or false");
-  return { matchMaker: matchMaker as MatchMaker, ...settings, fields, ignore, capacity, rebalance };
+  return { matchMaker: matchMaker as MatchMaker, ...settings, fields, ignore, capacity: capacity === Infinity ? undefined : capacity, rebalance };
 }

@@ -35,10 +35,11 @@ const CLIENT_PROPERTIES = new Set(["id", "sessionId", "reconnectionToken", "stat
 const REMEDIES = {
   field: (names: string[]) => `the fields ${names.join(", ")}: add \`fields: ${JSON.stringify([...new Set(names.map((name) => name.split(".").at(-1)))])}\` to the options of durable, or return them from onCacheRoom`,
   object: (names: string[]) => `the fields ${names.join(", ")}, which are not plain data: rebuild them in onRestoreRoom`,
-  privateField: (names: string[]) => `the private fields ${names.join(", ")}, if they change: return them from onCacheRoom`,
+  privateField: (names: string[]) => `the private fields ${names.join(", ")}, if they change: return them from onCacheRoom, and assign them in onRestoreRoom`,
   clientProperty: (names: string[]) => `the properties ${names.join(", ")}: keep them in client.userData`,
   undecodable: (names: string[]) => `the objects in ${names.join(", ")}, because clients of @colyseus/schema 4 cannot decode a set or a collection of objects: use a map or an array`,
   timer: (names: string[]) => `the timers set in ${names.join(", ")}: use setRoomTimer(this, "method", delay), or set them again in onRestoreRoom`,
+  stoppedInterval: (names: string[]) => `the end of the intervals set in ${names.join(", ")}, which onCreate starts again: use setRoomTimer, or stop them again in onRestoreRoom`,
   globalInterval: (names: string[]) => `the intervals set in ${names.join(", ")}, which keep running in the old process: use this.clock.setInterval, or clear them in onUnloadRoom`,
   loop: (names: string[]) => `the game loop that ${names.join(", ")} starts or stops: start it in onCreate, or again in onRestoreRoom`,
   handler: (names: string[]) => `the onMessage handlers ${names.join(", ")}: add them in onCreate, or again in onRestoreRoom`,
@@ -78,8 +79,8 @@ export class LossDetector {
   readonly #options: LossOptions;
   #phase: "creating" | "restoring" | "running" | "stopped" = "creating";
   #expected: Record<string, number> = {};
-  /** The timers that `onCreate` has set. */
-  readonly #initialTimers: [registration: Extract<Registration, { isPending: unknown }>, site: CallSite][] = [];
+  /** The timers that `onCreate` has set. Afterwards, only its intervals that are still running. */
+  #initialTimers: [registration: Extract<Registration, { isPending: unknown }>, site: CallSite][] = [];
   readonly #found = new Map<LossKind, Set<string>>();
   #examinedCalls = 0;
 
@@ -103,11 +104,13 @@ export class LossDetector {
     for (const [name, value] of Object.entries(before ?? {})) if (name in this.createdWith && this.createdWith[name] !== value) this.#noteField(name, Reflect.get(this.#room, name));
     for (const name of this.#options.gameClass.privateFields) if (!this.#isHandled(name)) this.#note("privateField", name);
     for (const name of this.#adapter.trackedState()?.undecodableFields ?? []) if (!this.#options.ignore.includes(name)) this.#note("undecodable", name);
-    for (const [{ kind, isGlobal, isPending }, site] of this.#initialTimers.splice(0)) {
+    const pending = this.#initialTimers.filter(([{ isPending }]) => isPending());
+    for (const [{ kind, isGlobal }, site] of pending) {
       // A timeout would start again from zero, and an interval only loses its phase.
-      if (isPending() && kind === "timeout") this.#noteCall("timer", site);
-      else if (isPending() && isGlobal && !this.#room.onUnloadRoom) this.#noteCall("globalInterval", site);
+      if (kind === "timeout") this.#noteCall("timer", site);
+      else if (isGlobal && !this.#room.onUnloadRoom) this.#noteCall("globalInterval", site);
     }
+    this.#initialTimers = this.#options.gameClass.stopsTimersOnRestore ? [] : pending.filter(([{ kind }]) => kind === "interval");
   }
 
   /** The room is complete, with its snapshot if it has one. */
@@ -119,7 +122,9 @@ export class LossDetector {
     timer ??= outsideRooms(() => setInterval(() => LossDetector.#checkNext(), CHECK_INTERVAL_MS).unref());
   }
 
-  stop(): void {
+  /** A room that has ended may have stopped its timers for that reason. */
+  stop(hasEnded: boolean): void {
+    if (hasEnded) this.#initialTimers = [];
     this.#check();
     this.#phase = "stopped";
     queue.delete(this);
@@ -153,6 +158,7 @@ export class LossDetector {
     const { gameClass, fields, ignore } = this.#options;
     this.#examinedCalls = 0;
     for (const [name, value] of Object.entries(this.#fingerprints())) if (value !== (this.#expected[name] ?? NOTHING)) this.#noteField(name, Reflect.get(this.#room, name));
+    for (const [{ isPending }, site] of this.#initialTimers) if (!isPending()) this.#noteCall("stoppedInterval", site);
     const state = this.#adapter.trackedState();
     for (const ref of state?.refs() ?? []) {
       for (const name of Symbol.iterator in ref ? [] : Object.keys(ref)) {

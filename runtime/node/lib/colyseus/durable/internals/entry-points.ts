@@ -43,8 +43,8 @@ export function interceptEntryPoints(room: Room, runner: GameRunner): void {
       const guarded = function (this: unknown, ...args: unknown[]): unknown {
         return runner.mayRun() && runner.runTimer(() => (callback as Callback).apply(this, args));
       };
-      const timer = set(guarded, ...rest) as { active: boolean };
-      runner.registered({ kind, isPending: () => timer.active }, api);
+      const timer = set(guarded, ...rest) as { active: boolean; paused: boolean };
+      runner.registered({ kind, isPending: () => timer.active && (kind === "timeout" || !timer.paused) }, api);
       return timer;
     });
   }

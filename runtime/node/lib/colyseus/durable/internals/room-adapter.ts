@@ -397,6 +397,9 @@ export class RoomAdapter {
       if (isStillConnected) this.#room.checkReconnectionToken(current);
       await joined;
       await tokenSent;
+    } catch (error) {
+      // Colyseus would report the lost connection as an error, and on the client's next one.
+      if (!(isReconnection && error instanceof Error && error.message === "reconnection denied")) throw error;
     } finally {
       this.#joining.delete(client);
     }
