@@ -131,8 +131,16 @@ fn every_page_is_listed_where_readers_look_for_it() {
 
 /// The source code, with continued string literals joined into one line.
 fn sources() -> String {
-    let folders =
-        ["cluster/src", "presence-actor/src", "runtime/src"].map(|folder| root().join(folder));
+    let folders = [
+        "cluster",
+        "presence-actor",
+        "runtime",
+        "runtime/game",
+        "runtime/redis",
+        "runtime/resp",
+        "runtime/rpc",
+    ]
+    .map(|folder| root().join(folder).join("src"));
     let texts = folders
         .iter()
         .flat_map(|folder| files(folder, ".rs"))

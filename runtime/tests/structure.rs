@@ -240,7 +240,7 @@ fn no_crate_below_runtime_exceeds_20_000_lines() {
 }
 
 #[test]
-fn only_two_files_outside_the_native_module_allow_unsafe_code() {
+fn only_three_files_outside_the_native_module_allow_unsafe_code() {
     let crates = [
         "cluster",
         "presence-actor",
@@ -253,7 +253,7 @@ fn only_two_files_outside_the_native_module_allow_unsafe_code() {
     ];
     assert_eq!(
         files_with("unsafe_code", &crates),
-        ["actor_future.rs", "current.rs"]
+        ["actor_future.rs", "current.rs", "entropy.rs"]
     );
 }
 

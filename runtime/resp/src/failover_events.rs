@@ -65,7 +65,7 @@ pub(super) async fn announce(server: &ServerState) {
     let mut known = Topology::default();
     loop {
         sleep(POLL_INTERVAL).await;
-        let current = server.store.read(|store| Topology::of(store));
+        let current = server.store.read(Topology::of);
         if current != known {
             notify_subscribers(server, &known, &current);
             known = current;

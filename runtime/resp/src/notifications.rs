@@ -92,10 +92,14 @@ impl Notifier {
         }
     }
 
-    /// Publishes `new` if the command has created the key.
+    /// Makes a key count as missing. Redis reports one that `RENAME` or `COPY` replaces as new.
+    pub(crate) fn track_replaced(&mut self, key: &[u8]) {
+        self.missing.insert(key.into());
+    }
+
+    /// Publishes `new` if the key was missing. The command must have written to it.
     pub(crate) fn notify_if_new(&mut self, store: &mut Writer<'_>, key: &[u8]) {
-        if !self.missing.is_empty() && store.contains(key) && self.missing.remove(&Blob::from(key))
-        {
+        if !self.missing.is_empty() && self.missing.remove(&Blob::from(key)) {
             store.notify_keyspace_event(Class::NEW_KEY, "new", key);
         }
     }

@@ -113,6 +113,7 @@ impl Store {
 }
 
 #[cfg_attr(not(feature = "lua"), allow(dead_code))]
+#[allow(clippy::option_option)] // an expiry, if the key exists
 impl<S: Deref<Target = State>> Locked<S> {
     #[inline]
     pub(crate) fn reader(&self) -> Reader<'_> {

@@ -11,9 +11,9 @@ use crate::server::{DEADLINE, Server, until};
 macro_rules! script {
     ($name:literal) => {
         concat!(
-            include_str!("../../src/redis_backend/lua/ownership.lua"),
+            include_str!("../../redis/src/lua/ownership.lua"),
             "\n",
-            include_str!(concat!("../../src/redis_backend/lua/", $name))
+            include_str!(concat!("../../redis/src/lua/", $name))
         )
     };
 }

@@ -70,6 +70,15 @@ fn a_move_that_a_limit_refuses_leaves_its_source_unchanged() {
         (format!("ZUNIONSTORE {key} 1 set"), "max_key_bytes"),
         (format!("MSETNX new 1 other {value}"), "max_value_bytes"),
         (format!("LSET list 0 {value}"), "max_value_bytes"),
+        (format!("SETBIT {key} 0 1"), "max_key_bytes"),
+        (
+            format!("SETBIT new {} 1", (value.len() - 1) * 8),
+            "max_value_bytes",
+        ),
+        (
+            "BITFIELD new SET u8 0 1 SET u8 4294967295 1".to_owned(),
+            "max_value_bytes",
+        ),
         (format!("LINSERT list BEFORE x {value}"), "max_value_bytes"),
     ] {
         let reply = client.call(&command);
@@ -117,6 +126,23 @@ fn a_renamed_key_of_each_type_reaches_other_nodes_with_its_expiry() {
         assert_eq!(block_on(presence.scard("new-set")).unwrap(), 4);
         assert_eq!(block_on(presence.hlen("new-hash")).unwrap(), 4);
     }
+}
+
+#[test]
+fn a_bit_field_keeps_its_expiry_and_cannot_change_an_ephemeral_value() {
+    let nodes = two_nodes();
+    let [mut a, mut b] = nodes.each_ref().map(connect);
+    assert_replies(
+        &mut a,
+        "SET bits @ EXAT 4000000000 -> +OK\nSETBIT bits 7 1 -> :0",
+    );
+    assert_replies(
+        &mut b,
+        "BITFIELD bits INCRBY u8 0 1 -> *[:66]\nGET bits -> \"B\"\nEXPIRETIME bits -> :4000000000",
+    );
+    assert_eq!(a.call("OWNED SET seat taken"), "+OK");
+    let refusal = a.call("SETBIT seat 0 1");
+    assert!(refusal.contains("ephemeral"), "{refusal}");
 }
 
 #[test]

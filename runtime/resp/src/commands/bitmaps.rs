@@ -109,7 +109,8 @@ fn execute(
     let len = old.len().max(end.div_ceil(8) as usize);
     call.store.limits().check_value_bytes(len)?;
     call.store.check_value_is_shared(key, None)?;
-    let mut is_changed = len > old.len();
+    let has_grown = len > old.len();
+    let mut is_changed = false;
     let mut value = old.into_owned();
     value.resize(len, 0);
     let replies = operations.iter().map(|operation| {
@@ -131,13 +132,16 @@ fn execute(
                 (field.fit(i128::from(old) + i128::from(by), overflow)?, None)
             }
         };
-        is_changed |= new != old;
+        is_changed |= has_grown || new != old;
         field.set(&mut value, offset, new);
         reply.or(Some(new))
     });
     let replies = replies.collect();
-    if is_changed {
+    if has_grown || is_changed {
         call.store.set_with_expiry(key, &value, SetExpiry::Keep)?;
+        call.notifier.notify_if_new(&mut call.store, key);
+    }
+    if is_changed {
         call.notify(&[Event::new(Class::STRING, "setbit")], key);
     }
     Ok(replies)

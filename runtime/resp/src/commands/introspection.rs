@@ -49,9 +49,10 @@ fn command(session: &mut Session, args: Args<'_>) -> RespResult {
 impl ToResp for &CommandSpec {
     fn write(self, out: &mut ReplyWriter) -> RespResult {
         let categories = self.categories();
+        let is_write = matches!(self.handler, Handler::Write(_)) && !self.is_read_only();
         let flags = [
-            ("readonly", categories.intersects(READ)),
-            ("write", categories.intersects(WRITE)),
+            ("readonly", self.is_read_only() && self.takes_lock()),
+            ("write", is_write || (self.is_atomic)(&[])),
             ("homed", (self.is_atomic)(&[])),
             ("loading", self.has(WHILE_LOADING)),
             ("no_auth", self.has(BEFORE_AUTH)),

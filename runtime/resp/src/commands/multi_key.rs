@@ -114,6 +114,7 @@ fn rename_key(
         return Ok(false);
     }
     call.store.rename_key(args[0], args[1])?;
+    call.notifier.track_replaced(args[1]);
     call.notifier.notify_if_new(&mut call.store, args[1]);
     for (name, key) in events.into_iter().zip(args) {
         call.notify(&[Event::new(Class::GENERIC, name)], key);
@@ -126,7 +127,6 @@ fn move_key(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     if *target == *args[0] {
         return Err("ERR source and destination objects are the same".into());
     }
-    call.notifier.track(call.store.reader(), &target);
     let (keys, events) = ([args[0], &target], ["move_from", "move_to"]);
     let is_moved = call.store.contains(args[0]) && rename_key(&mut call, &keys, false, events)?;
     call.out.put(is_moved)
@@ -149,7 +149,7 @@ fn copy(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     }
     let is_copied = call.store.contains(args[0]) && (replace || !call.store.contains(&target));
     if is_copied {
-        call.notifier.track(call.store.reader(), &target);
+        call.notifier.track_replaced(&target);
         call.store.copy_key(args[0], &target)?;
     }
     call.finish_counted(

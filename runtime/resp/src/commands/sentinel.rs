@@ -32,7 +32,7 @@ fn sentinel(session: &mut Session, args: Args<'_>) -> RespResult {
     let local_addr = client
         .local_addr
         .ok_or("ERR a Unix socket has no address to report; connect over TCP")?;
-    let topology = server.store.read(|store| Topology::of(store));
+    let topology = server.store.read(Topology::of);
     let master = topology.master(local_addr);
     let ip = master.ip().to_canonical().to_string();
     let port = master.port().to_string();

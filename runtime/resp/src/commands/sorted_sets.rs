@@ -220,7 +220,7 @@ fn zadd_atomic(
                 Err(_)
                     if update.replace == ReplaceScore::Always && score.to_integer().is_some() =>
                 {
-                    changed += 1
+                    changed += 1;
                 }
                 Err(error) => return Err(error),
             }

@@ -31,6 +31,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 
 fn wait(session: &mut Session, args: Args<'_>) -> RespResult {
     let (wanted, time_limit) = parse_wait_args(args)?;
+    #[allow(clippy::redundant_closure_for_method_calls)] // the method is not generic enough
     let mark = session.server.store.write(|store| store.mark_writes());
     let client = Arc::clone(&session.client);
     session.defer(async move |server, out| {

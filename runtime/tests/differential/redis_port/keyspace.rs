@@ -1,5 +1,7 @@
 //! Databases and keyspace notifications, compared with those of a real Redis.
 
+use proptest::strategy::Strategy;
+
 use super::*;
 
 /// Arguments for any command. They cover each way in which commands name their keys.
@@ -74,16 +76,19 @@ fn every_command_has_the_arity_and_the_acl_categories_of_redis() {
                 .send_command(&format!("COMMAND INFO {name}"))
                 .read_frame()
                 .unwrap();
-            let Frame::Aggregate(_, fields) = info.items()[0] else {
+            let Frame::Aggregate(_, fields) = &info.items()[0] else {
                 return None;
             };
             // Redis gives the categories of a command's subcommands only for each of those.
             fields[9]
+                .clone()
                 .items()
                 .is_empty()
                 .then(|| format!("{} {}", fields[1], fields[6]))
         });
-        if theirs.is_some() && ours != theirs {
+        // Redis 7.2 has added their option WITHSCORE.
+        let is_newer = ["zrank", "zrevrank"].contains(&&*name);
+        if theirs.is_some() && ours != theirs && !is_newer {
             differences.push(format!("{name}: {ours:?} instead of {theirs:?}"));
         }
     }
@@ -106,13 +111,10 @@ fn assert_same_replies_and_events<S: Strategy<Value = Vec<String>>>(
     let outcome = runner(40).run(&(0..3_u8, parts), |(first, parts)| {
         let select = [first, 12].map(|number| vec![format!("SELECT {number}")]);
         let lines = [&select[0], &parts[0], &select[1], &parts[1]];
-        let lines: Vec<&String> = lines.into_iter().flatten().collect();
-        let commands: Vec<Vec<&[u8]>> = lines
-            .iter()
-            .map(|line| line.split(' ').map(str::as_bytes).collect())
-            .collect();
+        let lines: Vec<String> = lines.into_iter().flatten().cloned().collect();
         let [ours, theirs] = [0, 1].map(|side| {
-            let replies = execute(&pair[side], &commands);
+            let replies =
+                primary::execute(std::slice::from_mut(&mut pair[side].borrow_mut()), &lines);
             let replies = lines.iter().zip(replies);
             let mut seen: Vec<String> = replies.map(|(line, it)| format!("{line}: {it}")).collect();
             seen.extend(events(&pair[side], &listeners[side]));

@@ -79,7 +79,7 @@ fn connect(addresses: &[SocketAddr], protocol: u8) -> RefCell<Vec<Client>> {
 
 /// Flushes the server, and returns the normalised replies. Each command goes to the next client,
 /// except that a transaction stays with one.
-fn execute(clients: &mut [Client], lines: &[String]) -> Vec<Frame> {
+pub(super) fn execute(clients: &mut [Client], lines: &[String]) -> Vec<Frame> {
     assert_eq!(clients[0].call("FLUSHALL"), "+OK");
     // The names of the commands in the open transaction.
     let mut queued: Option<Vec<&str>> = None;
