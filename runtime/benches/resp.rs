@@ -3,7 +3,7 @@
 //! On few cores `redis-benchmark` is the bottleneck, so the result that counts is the servers' CPU
 //! time per command. Rounds alternate between the servers, and the median is shown. An argument
 //! selects commands by name, with `leaderboard` only the sorted set of a million members, and with
-//! `primary` only primary mode. `scripts OTHER` compares scripts with another `headcount` binary.
+//! `primary` only primary mode. `against OTHER` compares this build with another `headcount` binary.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -157,7 +157,8 @@ impl Server {
                 .0
         };
         let subscribers: Vec<TcpStream> = (0..subscribers).map(subscribe).collect();
-        let count = if depth == 1 { 50_000 } else { 400_000 };
+        let is_slow = depth == 1 || command.starts_with("EVALSHA");
+        let count = if is_slow { 50_000 } else { 400_000 };
         let mut load = Command::new("redis-benchmark");
         load.args([
             "-q",
@@ -339,21 +340,33 @@ fn compare_primary_mode() -> Result<(), Unavailable> {
     Ok(())
 }
 
-/// Scripts on one node of this build and of another.
-fn compare_scripts(other: &str) -> Result<(), Unavailable> {
+/// Commands and scripts on one node of this build and of another.
+fn compare_builds(other: &str) -> Result<(), Unavailable> {
     println!(
         "\n{:<20}{:>8}{:>8}{:>8}",
-        "CPU us per script", "other", "this", "ratio"
+        "CPU us per command", "other", "this", "ratio"
     );
     let servers = [
         Server::nodes_of(other, 1, "primary"),
         Server::nodes(1, "primary"),
     ];
-    for (name, script) in [("a rate limiter", RATE_LIMITER), ("a job in a queue", JOB)] {
-        let [digest, _] = (servers.each_ref()).map(|it| load_script(it.ports[0], script));
-        let command = format!("EVALSHA {digest} 1 {}:__rand_int__ 60", script.len());
+    let scripts =
+        [("a rate limiter", RATE_LIMITER), ("a job in a queue", JOB)].map(|(name, script)| {
+            let [digest, _] = (servers.each_ref()).map(|it| load_script(it.ports[0], script));
+            (
+                name,
+                format!("EVALSHA {digest} 1 {}:__rand_int__ 60", script.len()),
+            )
+        });
+    let commands = WORKLOADS[..6].iter().map(|(command, _)| {
+        (
+            command.split(' ').next().unwrap_or_default(),
+            (*command).to_owned(),
+        )
+    });
+    for (name, command) in commands.chain(scripts) {
         let mut samples = [Vec::new(), Vec::new()];
-        for round in 0..4 * ROUNDS {
+        for round in 0..6 * ROUNDS {
             samples[round % 2].push(servers[round % 2].measure(&command, 0, 16, 10_000)?[0]);
         }
         let [other, this] = samples.map(median);
@@ -366,7 +379,7 @@ fn compare() -> Result<(), Unavailable> {
     let mut args = std::env::args().skip(1).filter(|arg| !arg.starts_with('-'));
     let filter = args.next();
     match filter.as_deref() {
-        Some("scripts") => return compare_scripts(&args.next().expect("the other binary's path")),
+        Some("against") => return compare_builds(&args.next().expect("the other binary's path")),
         Some("leaderboard") => return compare_leaderboard(),
         Some("primary") => return compare_primary_mode(),
         None => compare_leaderboard().and_then(|()| compare_primary_mode())?,

@@ -56,7 +56,8 @@ impl Event {
 #[derive(Default)]
 pub(crate) struct Notifier {
     /// The command's keys that did not exist. They are collected only while `new` is enabled.
-    missing: BTreeSet<Blob>,
+    /// `None` is cheaper to drop than an empty set.
+    missing: Option<BTreeSet<Blob>>,
 }
 
 impl Notifier {
@@ -73,7 +74,7 @@ impl Notifier {
     /// Must be called for each key that the command may create, before it does so.
     pub(crate) fn track(&mut self, store: Reader<'_>, key: &[u8]) {
         if store.notification_flags().contains(Class::NEW_KEY) && !store.contains(key) {
-            self.missing.insert(key.into());
+            self.track_replaced(key);
         }
     }
 
@@ -94,12 +95,16 @@ impl Notifier {
 
     /// Makes a key count as missing. Redis reports one that `RENAME` or `COPY` replaces as new.
     pub(crate) fn track_replaced(&mut self, key: &[u8]) {
-        self.missing.insert(key.into());
+        self.missing.get_or_insert_default().insert(key.into());
     }
 
     /// Publishes `new` if the key was missing. The command must have written to it.
     pub(crate) fn notify_if_new(&mut self, store: &mut Writer<'_>, key: &[u8]) {
-        if !self.missing.is_empty() && self.missing.remove(&Blob::from(key)) {
+        if self
+            .missing
+            .as_mut()
+            .is_some_and(|it| it.remove(&Blob::from(key)))
+        {
             store.notify_keyspace_event(Class::NEW_KEY, "new", key);
         }
     }
