@@ -36,10 +36,10 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Executes a command. The value is the namespace, followed by an [`RoomCommand`].
+    /// Executes a command. The value is the namespace, followed by an `RoomCommand`.
     pub const COMMAND: &str = "rooms.order";
 
-    /// Fetches the details of sockets. The value is the namespace, followed by a [`SocketFilter`].
+    /// Fetches the details of sockets. The value is the namespace, followed by a `SocketFilter`.
     pub const SOCKETS: &str = "rooms.sockets";
 
     /// Publishes a message. The value is the topic, followed by the message.
@@ -49,7 +49,7 @@ impl Relay {
     /// the request. The reply is whether such a node exists.
     pub const ASK: &str = "ask";
 
-    /// Counts sockets. The value is the namespace, followed by a [`SocketFilter`].
+    /// Counts sockets. The value is the namespace, followed by a `SocketFilter`.
     pub const COUNT: &str = "rooms.count";
 
     /// The request name under which Socket.IO servers receive emitter commands for a namespace.

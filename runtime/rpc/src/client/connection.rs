@@ -2,9 +2,9 @@
 //! use this type.
 //!
 //! Each message is sent as one frame of [`Class::Stream`]. An idle end sends heartbeats, and the
-//! connection fails if nothing arrives for [`IDLE_TIMEOUT`]. Partial reads and writes are buffered
+//! connection fails if nothing arrives for `IDLE_TIMEOUT`. Partial reads and writes are buffered
 //! here, so [`ClientConnection::recv`] is cancel safe. Invariant (backpressure): reading pauses
-//! while [`ClientConnection::max_unsent`] bytes are waiting to be sent.
+//! while `ClientConnection::max_unsent` bytes are waiting to be sent.
 
 use std::io;
 use std::pin::Pin;
