@@ -192,30 +192,31 @@ fn bitpos(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
 
 fn bitop(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let (target, sources) = (args[1], &args[2..]);
-    let (initial, combine): (u8, fn(u8, u8) -> u8) =
-        match (Lowercase::new(args[0]).as_str(), sources) {
-            ("and", _) => (u8::MAX, |all, byte| all & byte),
-            ("or", _) => (0, |all, byte| all | byte),
-            ("xor", _) => (0, |all, byte| all ^ byte),
-            ("not", [_]) => (0, |_, byte| !byte),
-            ("not", _) => {
-                return Err("ERR BITOP NOT must be called with a single source key.".into());
-            }
-            _ => return Err(ErrorReply::SYNTAX),
-        };
+    let operator = Lowercase::new(args[0]);
+    let combine: fn(u8, u8) -> u8 = match (operator.as_str(), sources) {
+        ("and", _) => |all, byte| all & byte,
+        ("or", _) => |all, byte| all | byte,
+        ("xor", _) => |all, byte| all ^ byte,
+        ("not", [_]) => |_, byte| !byte,
+        ("not", _) => return Err("ERR BITOP NOT must be called with a single source key.".into()),
+        _ => return Err(ErrorReply::SYNTAX),
+    };
+    let is_and = operator.as_str() == "and";
     let values = sources
         .iter()
         .map(|key| call.store.value(key).map(Option::unwrap_or_default));
     let values = values.collect::<Result<Vec<_>, _>>()?;
     let len = values.iter().map(|value| value.len()).max().unwrap_or(0);
-    let mut result = vec![initial; len];
+    // A short source counts as padded with zeros. They change only an AND, which ends with it.
+    let mut result = vec![if is_and { u8::MAX } else { 0 }; len];
     for value in values {
-        let padded = value.iter().copied().chain(std::iter::repeat(0));
-        result
-            .iter_mut()
-            .zip(padded)
-            .for_each(|(all, byte)| *all = combine(*all, byte));
+        if is_and {
+            result.truncate(value.len());
+        }
+        let pairs = result.iter_mut().zip(&*value);
+        pairs.for_each(|(all, byte)| *all = combine(*all, *byte));
     }
+    result.resize(len, 0);
     if len > 0 {
         call.store
             .set_with_expiry(target, &result, SetExpiry::Never)?;
