@@ -55,7 +55,7 @@ impl Event {
 /// Publishes the events of one command, with `new` before the first one on a key that it created.
 #[derive(Default)]
 pub(crate) struct Notifier {
-    /// The command's keys that did not exist. They are collected only while `new` is enabled.
+    /// The keys for which `new` is still due.
     /// `None` is cheaper to drop than an empty set.
     missing: Option<BTreeSet<Blob>>,
 }

@@ -261,11 +261,14 @@ impl ActorKind {
         })
     }
 
+    pub(super) fn has_other_host(&self) -> bool {
+        self.hosts().iter().any(|host| *host != self.services.me)
+    }
+
     /// Whether no other host and no disk has the cluster's data.
     fn is_last_replica(&self) -> bool {
         let shared = self.services.presence.shared();
-        self.hosts().iter().all(|host| *host == self.services.me)
-            && !shared.read(|state, _| state.has_persistence())
+        !self.has_other_host() && !shared.read(|state, _| state.has_persistence())
     }
 
     fn crashes(&self, claim: &PlacementClaim) -> Option<(u32, String)> {

@@ -300,7 +300,7 @@ impl Migration {
         let has_old_host = old_hosts.into_iter().any(|(_, json)| {
             serde_json::from_slice::<OldHost>(&json).is_ok_and(|it| it.names.contains(&self.name))
         });
-        let has_new_host = kind.hosts().iter().any(|node| *node != services.me);
+        let has_new_host = kind.has_other_host();
         let Some(term) = services.term().filter(|_| has_old_host && !has_new_host) else {
             return;
         };
