@@ -20,12 +20,12 @@ const NOT_SIMULATED: [&str; 4] = ["rcgen", "redis", "ring", "rustls"];
 
 #[test]
 fn nothing_that_is_simulated_depends_on_getrandom_0_2() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../Cargo.lock");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../Cargo.lock");
     let lock: Value = toml::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
     let dependencies = dependencies(&lock);
     let root = dependencies
         .keys()
-        .find(|(name, _)| name == env!("CARGO_PKG_NAME"))
+        .find(|(name, _)| name == "headcount-simulations")
         .unwrap()
         .clone();
 

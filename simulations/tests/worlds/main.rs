@@ -37,7 +37,6 @@ mod partition;
 mod persistence;
 mod plans;
 mod players;
-#[cfg(feature = "resp")]
 mod redis_clients;
 mod requests;
 mod rooms;
