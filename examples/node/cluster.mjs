@@ -11,7 +11,7 @@ import net from "node:net";
  */
 async function freePorts(count) {
   const ports = [];
-  for (let port = randomInt(10_000, 19_000); ports.length < count; port++) {
+  for (let port = randomInt(30_000, 32_000); ports.length < count; port++) {
     const server = net.createServer().listen(port, "127.0.0.1");
     await once(server, "listening").then(() => ports.push(port), () => {});
     await once(server.close(), "close");

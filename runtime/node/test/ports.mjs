@@ -1,11 +1,14 @@
-// Ports on loopback.
+// Port allocation for tests that run concurrently, shared by all JavaScript test suites.
 import { randomInt } from "node:crypto";
 import dgram from "node:dgram";
 import { once } from "node:events";
 import net from "node:net";
 
-/** These are below the ephemeral range, so the system never gives one to a connection or to a listener on port 0. */
-const BLOCKS = { firstPort: 10_000, size: 16, count: 600 };
+/**
+ * The blocks are below the ephemeral range, from which the system serves connections and listeners on port 0.
+ * `cluster/tests/ports/mod.rs` claims the same blocks, and its constants must match these.
+ */
+const BLOCKS = { firstPort: 10_000, size: 32, count: 312 };
 
 /**
  * Returns consecutive ports that are free for TCP and UDP. The port before them stays bound until this process exits,
@@ -24,6 +27,15 @@ export async function freePorts(count) {
   }
   throw new Error("found no free ports");
 }
+
+/** Returns a range of free ports, as `listen` and `seeds` accept it. */
+export async function freePortRange(count) {
+  const ports = await freePorts(count);
+  return `127.0.0.1:${ports[0]}-${ports.at(-1)}`;
+}
+
+/** Matches the port ranges in the manual's examples. */
+export const PORT_RANGE = /127\.0\.0\.1:\d+-\d+/g;
 
 const binds = (socket) => once(socket, "listening").then(() => true, () => false);
 

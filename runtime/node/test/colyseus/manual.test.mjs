@@ -8,7 +8,7 @@ import { fileURLToPath } from "node:url";
 import { Client } from "@colyseus/sdk";
 
 import { HUNG_MS, TIMEOUT, exited, until } from "../processes.mjs";
-import { freePorts, isListening } from "../ports.mjs";
+import { PORT_RANGE, freePortRange, freePorts, isListening } from "../ports.mjs";
 
 // Colyseus creates a second room if the first takes half a second, or if a process does not reply for two.
 process.env.COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME = "6";
@@ -20,11 +20,11 @@ function countProcesses(port) {
   return spawnSync(process.execPath, [cli, "ask", `127.0.0.1:${port}`, "HLEN", "roomcount"], { encoding: "utf8" }).stdout;
 }
 
-/** Saves the first match of `pattern` in a page of the manual as a script, and returns its path. */
-function saveExample(page, pattern, name) {
+/** Saves the first match of `pattern` in a page of the manual as a script with free ports, and returns its path. */
+async function saveExample(page, pattern, name) {
   const [, script] = pattern.exec(fs.readFileSync(new URL(`../../docs/${page}`, import.meta.url), "utf8"));
   const file = fileURLToPath(new URL(name, import.meta.url));
-  fs.writeFileSync(file, script);
+  fs.writeFileSync(file, script.replace(PORT_RANGE, await freePortRange(10)));
   after(() => fs.rmSync(file));
   return file;
 }
@@ -34,7 +34,7 @@ for (const [page, pattern, expected] of [
   ["one-address.md", /```js\n(.*?)```/s, /(\d+ has a player from 127\.0\.0\.1\n.*){4}/s],
 ]) {
   test(`${page}: players on two processes join the same room`, TIMEOUT, async () => {
-    const game = saveExample(page, pattern, page.replace(".md", "-example.mjs"));
+    const game = await saveExample(page, pattern, page.replace(".md", "-example.mjs"));
     const [a, b] = await freePorts(2);
     let output = "";
     const processes = [a, b].map((port) => {
@@ -58,7 +58,7 @@ for (const [page, pattern, expected] of [
   });
 }
 
-test("the manual's Redis client shares the presence's data", () => {
-  const script = saveExample("node.md", /(\/\/ scores\.mjs.*?)```/s, "scores.mjs");
+test("the manual's Redis client shares the presence's data", async () => {
+  const script = await saveExample("node.md", /(\/\/ scores\.mjs.*?)```/s, "scores.mjs");
   assert.equal(execFileSync(process.execPath, [script], { encoding: "utf8", timeout: HUNG_MS }), "alice has 10\n");
 });

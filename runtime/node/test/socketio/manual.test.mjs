@@ -1,4 +1,4 @@
-// Runs the manual's examples as printed.
+// Runs the manual's examples as printed, except for their ports.
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import fs from "node:fs";
@@ -8,18 +8,20 @@ import { promisify } from "node:util";
 
 import { io as connect } from "socket.io-client";
 
+import { PORT_RANGE, freePortRange, freePorts } from "../ports.mjs";
 import { TIMEOUT, exited, until } from "../processes.mjs";
 
 const manual = fs.readFileSync(new URL("../node.md", import.meta.url), "utf8");
 const [, section] = /^## Socket\.IO\n(.*?)^## /ms.exec(manual);
+const nodePorts = await freePortRange(10);
 const scripts = [...section.matchAll(/```js\n(.*?)```/gs)].map(([, script], number) => {
   const file = fileURLToPath(new URL(`manual-${number}.mjs`, import.meta.url));
-  fs.writeFileSync(file, script);
+  fs.writeFileSync(file, script.replace(PORT_RANGE, nodePorts));
   return file;
 });
 
 const children = [];
-function run(script, env = {}) {
+function run(script, env) {
   const child = spawn(process.execPath, [script], { env: { ...process.env, ...env }, stdio: ["ignore", "pipe", "inherit"] });
   children.push(child);
   return child;
@@ -32,8 +34,9 @@ after(() => {
 
 test("the manual's example with two servers and an emitter works", TIMEOUT, async (context) => {
   const [server, emitter] = scripts;
-  const servers = [run(server), run(server, { PORT: "3001" })];
-  const clients = [3000, 3001].map((port) => connect(`http://127.0.0.1:${port}`, { transports: ["websocket"], forceNew: true, reconnectionDelay: 50, reconnectionDelayMax: 100 }));
+  const ports = await freePorts(2);
+  const servers = ports.map((port) => run(server, { PORT: String(port) }));
+  const clients = ports.map((port) => connect(`http://127.0.0.1:${port}`, { transports: ["websocket"], forceNew: true, reconnectionDelay: 50, reconnectionDelayMax: 100 }));
   const closeClients = () => clients.forEach((client) => client.close());
   context.after(closeClients);
   const received = clients.map(() => undefined);
