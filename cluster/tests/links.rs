@@ -14,7 +14,8 @@ use headcount_cluster::link::handshake::{
     GoneNotice, Hello, HelloReply, Intent, PREFIX_BYTES, decode_prefix, decode_reply, encode,
 };
 use headcount_cluster::{Class, ClusterEvent, Incarnation, Link, LinkSendError, Member, NodeId};
-use node::{DEADLINE, Node, config, eventually, run};
+use node::wait::until;
+use node::{DEADLINE, Node, config, run};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -119,7 +120,7 @@ fn an_idle_link_stays_up_and_a_closed_one_rejects_frames() {
     run(async {
         let (mut a, to_b, b, _to_a) = linked_pair().await;
         let before = a.cluster.stats().frames_in;
-        eventually("heartbeats arrive", || {
+        until("heartbeats arrive", async || {
             a.cluster.stats().frames_in > before + 20
         })
         .await;
@@ -156,14 +157,14 @@ fn garbage_on_the_port_is_counted_and_leaves_the_node_alive() {
             assert!(reply.is_empty());
         }
         let silent = TcpStream::connect(a.addr()).await.unwrap();
-        eventually("all are counted", || {
+        until("all are counted", async || {
             a.cluster.stats().garbage_handshakes == 5
         })
         .await;
         drop(silent);
         let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
         socket.send_to(b"not gossip", a.addr()).await.unwrap();
-        eventually("the datagram is counted", || {
+        until("the datagram is counted", async || {
             a.cluster.stats().garbage_datagrams == 1
         })
         .await;
@@ -180,7 +181,7 @@ fn a_flood_of_silent_connections_is_bounded() {
         for _ in 0..MAX_PENDING_HANDSHAKES + 10 {
             flood.push(TcpStream::connect(a.addr()).await.unwrap());
         }
-        eventually("some are dropped", || {
+        until("some are dropped", async || {
             a.cluster.stats().dropped_connections >= 1
         })
         .await;

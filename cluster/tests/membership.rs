@@ -16,7 +16,8 @@ use headcount_cluster::{
 };
 use headcount_cluster::{StartError, WallClock, WallMs, World};
 use node::cut::{DUAL_STACK_NAME, IPV6_ONLY_NAME, MULTI_HOST_NAME, Switch};
-use node::{Node, config, dead_addr, eventually, run};
+use node::wait::until;
+use node::{Node, config, dead_addr, run};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -375,13 +376,13 @@ fn a_second_process_that_started_alone_does_not_stop_the_first() {
         assert!(first.cluster.me().incarnation < second.cluster.me().incarnation);
         // A node retries only after it has acted on the previous reply.
         let refusals = || second.cluster.stats().refused.name_in_use;
-        eventually("the lone node tries twice", || refusals() >= 2).await;
+        until("the lone node tries twice", async || refusals() >= 2).await;
         assert!(!is_superseded(&mut first));
 
         let mut peer = Node::start("b", &[first.addr(), addr]).await;
         peer.wait_for_link("a").await;
         let before = refusals();
-        eventually("it tries twice more", || refusals() >= before + 2).await;
+        until("it tries twice more", async || refusals() >= before + 2).await;
         assert!(!is_superseded(&mut first));
         assert_eq!(
             peer.cluster.members(),

@@ -1,11 +1,15 @@
 //! A node's metrics reach the game server's own exporter through the `metrics` facade.
 #![cfg(all(feature = "http", feature = "metrics"))]
 
+#[path = "wait/mod.rs"]
+mod wait;
+
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use headcount::{Node, Presence as _};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
+
+use self::wait::until;
 
 /// The current value of each metric, keyed by name and labels in Prometheus style.
 fn current_metrics(snapshotter: &Snapshotter) -> BTreeMap<String, f64> {
@@ -52,31 +56,21 @@ async fn the_facade_receives_metrics_and_the_departure_of_a_member() {
         .sadd("lobby", ["ann", "bob"])
         .await
         .unwrap();
-    let until = async |condition: &dyn Fn(&BTreeMap<String, f64>) -> bool| {
-        let mut now = current_metrics(&snapshotter);
-        while !condition(&now) {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-            now = current_metrics(&snapshotter);
-        }
-    };
-    let wait = async {
-        until(&|now| {
-            now.get("headcount_rows{node=first}") == Some(&2.0)
-                && now.get(&format!(
-                    "headcount_build_info{{node=first,version={}}}",
-                    headcount::VERSION
-                )) == Some(&1.0)
-                && now.get("headcount_member_up{node=first,member=second}") == Some(&1.0)
-        })
-        .await;
-        second.leave().await;
-        until(&|now| {
-            now.get("headcount_member_up{node=first,member=second}")
-                .is_some_and(|up| up.is_nan())
-        })
-        .await;
-    };
-    tokio::time::timeout(Duration::from_secs(30), wait)
-        .await
-        .expect("the facade receives both in time");
+    until("the facade receives the metrics", async || {
+        let now = current_metrics(&snapshotter);
+        now.get("headcount_rows{node=first}") == Some(&2.0)
+            && now.get(&format!(
+                "headcount_build_info{{node=first,version={}}}",
+                headcount::VERSION
+            )) == Some(&1.0)
+            && now.get("headcount_member_up{node=first,member=second}") == Some(&1.0)
+    })
+    .await;
+    second.leave().await;
+    until("the facade receives the departure", async || {
+        let now = current_metrics(&snapshotter);
+        now.get("headcount_member_up{node=first,member=second}")
+            .is_some_and(|up| up.is_nan())
+    })
+    .await;
 }

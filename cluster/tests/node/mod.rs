@@ -9,6 +9,8 @@
 pub(crate) mod cut;
 #[path = "../ports/mod.rs"]
 mod ports;
+#[path = "../../../runtime/tests/wait/mod.rs"]
+pub(crate) mod wait;
 
 use std::future::Future;
 use std::net::SocketAddr;
@@ -26,7 +28,7 @@ use tokio::task::LocalSet;
 use tokio::time::timeout;
 
 /// A test that waits longer than this has failed.
-pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
+pub(crate) const DEADLINE: Duration = wait::HUNG_AFTER;
 
 /// Runs a test as a node runs: on one thread, inside a `LocalSet`.
 pub(crate) fn run(test: impl Future<Output = ()>) {
@@ -153,17 +155,4 @@ impl Node {
         })
         .await
     }
-}
-
-/// Polls `condition` until it is true.
-pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let wait = async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    assert!(
-        timeout(DEADLINE, wait).await.is_ok(),
-        "not within {DEADLINE:?}: {what}"
-    );
 }

@@ -14,8 +14,12 @@ mod dataset;
 mod measure;
 mod memory;
 mod merging;
+#[path = "../../../cluster/tests/ports/mod.rs"]
+mod ports;
 mod redis;
 mod speed;
+#[path = "../../tests/wait/mod.rs"]
+mod wait;
 
 use dataset::Dataset;
 

@@ -2,20 +2,19 @@
 //! use.
 
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::process::Command;
-use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::competitor::{Competitor, Unavailable};
 use crate::dataset::Dataset;
 use crate::measure::MILLION;
+use crate::ports::free_port;
+use crate::wait::blocking_poll;
 
 /// Commands that are sent before their replies are read.
 const PIPELINE_DEPTH: u64 = 10_000;
-/// Connection attempts to a starting Redis, ten milliseconds apart.
-const CONNECT_ATTEMPTS: usize = 500;
 
 /// A running Redis and a connection to it.
 #[derive(Debug)]
@@ -30,7 +29,7 @@ impl Redis {
     pub(crate) fn start() -> Result<Self, Unavailable> {
         let failed = |error: io::Error| Unavailable::Failed("redis-server", error.to_string());
         let directory = tempfile::tempdir().map_err(failed)?;
-        let port = free_port().map_err(failed)?;
+        let port = free_port();
         let mut command = Command::new("redis-server");
         command.args([
             "--bind",
@@ -108,21 +107,11 @@ fn push_command(pipeline: &mut Vec<u8>, args: &[String]) {
     }
 }
 
-fn free_port() -> io::Result<u16> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?
-        .local_addr()?
-        .port())
-}
-
 /// Connects as soon as it listens.
 fn connect(port: u16) -> io::Result<TcpStream> {
-    let mut attempt = TcpStream::connect((Ipv4Addr::LOCALHOST, port));
-    for _ in 0..CONNECT_ATTEMPTS {
-        if attempt.is_ok() {
-            break;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-        attempt = TcpStream::connect((Ipv4Addr::LOCALHOST, port));
+    let address = (Ipv4Addr::LOCALHOST, port);
+    if !blocking_poll(|| TcpStream::connect(address).is_ok()) {
+        return Err(io::ErrorKind::TimedOut.into());
     }
-    attempt
+    TcpStream::connect(address)
 }

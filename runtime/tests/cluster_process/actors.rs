@@ -5,13 +5,14 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use actix::{Actor, AsyncContext as _, Context};
 use headcount::actors::{Calls, Here, Hosted};
 use rustix::process::Signal;
 
 use crate::process::{Node, Plan, free_address};
+use crate::wait::blocking_until;
 
 /// If set, the test acts as a host. The value is its index, all addresses and the file, separated
 /// by spaces.
@@ -90,14 +91,8 @@ fn wait_for_ticks(file: &Path) -> Vec<[usize; 3]> {
             .filter_map(tick)
             .collect::<Vec<_>>()
     };
-    let (before, started) = (read().len(), Instant::now());
-    while read().len() < before + 100 {
-        assert!(
-            started.elapsed() < Duration::from_mins(1),
-            "no process runs the actor"
-        );
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    let before = read().len();
+    blocking_until("a process runs the actor", || read().len() >= before + 100);
     read()
 }
 

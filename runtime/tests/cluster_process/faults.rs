@@ -4,12 +4,10 @@
 //! that leaves gracefully is never seen as Down, and the entries of a Down node are hidden but not
 //! lost.
 
-use std::thread;
-use std::time::Duration;
-
 use rustix::process::Signal;
 
 use crate::process::{cluster, state_of};
+use crate::wait::blocking_until;
 
 /// The part of the log line for a Down node that only crash detection writes.
 pub(crate) const CRASH_DETECTED: &str = "Its port refuses connections";
@@ -163,10 +161,10 @@ fn repeated_signals_abort_a_leave_that_waits_for_a_paused_peer() {
     b.pause();
     a.signal(Signal::TERM);
     a.logs("SIGTERM: leaving");
-    while a.still_running() {
+    blocking_until("a exits", || {
         a.signal(Signal::TERM);
-        thread::sleep(Duration::from_millis(50));
-    }
+        !a.still_running()
+    });
     assert_eq!(a.exit().code(), Some(130));
 }
 

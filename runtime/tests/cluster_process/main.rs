@@ -74,6 +74,8 @@ mod server;
 mod soak;
 mod upgrade;
 mod usage;
+#[path = "../wait/mod.rs"]
+mod wait;
 #[cfg(feature = "resp")]
 #[allow(dead_code)] // the tests of the Redis protocol use more of it
 #[path = "../resp/wire.rs"]

@@ -14,14 +14,18 @@ use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
+use self::wait::blocking_poll;
 use crate::ports::free_port;
 
+#[path = "../wait/mod.rs"]
+mod wait;
+
 /// The timeout of every wait. It is generous because test machines are sometimes slow.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
+pub(crate) const PATIENCE: Duration = wait::HUNG_AFTER;
 
 /// How a process is started.
 #[derive(Debug, Clone)]
@@ -272,20 +276,18 @@ impl Node {
         what: &str,
         predicate: impl Fn(&[String]) -> bool,
     ) -> Vec<String> {
-        let started = Instant::now();
-        loop {
-            let reply = self.ask(command);
-            if predicate(&reply) {
-                return reply;
-            }
-            assert!(
-                started.elapsed() < PATIENCE,
-                "{}: timed out waiting for: {what}; {command} returned {reply:#?}\n{}",
-                self.plan.name,
-                self.labelled_log()
-            );
-            thread::sleep(Duration::from_millis(20));
-        }
+        let mut reply = Vec::new();
+        let is_satisfied = blocking_poll(|| {
+            reply = self.ask(command);
+            predicate(&reply)
+        });
+        assert!(
+            is_satisfied,
+            "{}: timed out waiting for: {what}; {command} returned {reply:#?}\n{}",
+            self.plan.name,
+            self.labelled_log()
+        );
+        reply
     }
 
     /// Repeats a command until its reply consists of these values, in any order.
@@ -359,34 +361,24 @@ impl Node {
 
     /// Waits until the process exits and its log is complete.
     pub(crate) fn exit(&mut self) -> ExitStatus {
-        let started = Instant::now();
-        loop {
-            if let Some(status) = self.child.try_wait().unwrap() {
-                self.log_reader.take().map(JoinHandle::join);
-                return status;
-            }
-            assert!(
-                started.elapsed() < PATIENCE,
-                "{} did not exit\n{}",
-                self.plan.name,
-                self.labelled_log()
-            );
-            thread::sleep(Duration::from_millis(5));
-        }
+        assert!(
+            blocking_poll(|| !self.still_running()),
+            "{} did not exit\n{}",
+            self.plan.name,
+            self.labelled_log()
+        );
+        self.log_reader.take().map(JoinHandle::join);
+        self.child.wait().unwrap()
     }
 
     /// Waits until the log contains `text`.
     pub(crate) fn logs(&self, text: &str) {
-        let started = Instant::now();
-        while !self.log.lock().unwrap().contains(text) {
-            assert!(
-                started.elapsed() < PATIENCE,
-                "{} never logged {text:?}\n{}",
-                self.plan.name,
-                self.labelled_log()
-            );
-            thread::sleep(Duration::from_millis(5));
-        }
+        assert!(
+            blocking_poll(|| self.log.lock().unwrap().contains(text)),
+            "{} never logged {text:?}\n{}",
+            self.plan.name,
+            self.labelled_log()
+        );
     }
 
     /// The listen address.

@@ -9,6 +9,7 @@ use headcount::{Emitter, HomeRequires, Presence, RemoteConsole, SocketEvent};
 use rustix::process::Signal;
 
 use crate::process::{Node, plans};
+use crate::wait::until;
 
 /// The delay between two calls of one client.
 const PAUSE: Duration = Duration::from_millis(2);
@@ -66,13 +67,11 @@ async fn rolling_restart(requires: HomeRequires, restarts: usize) {
         }
     }));
     let emitting = async {
-        while emitter
-            .to("alice")
-            .fetch_sockets()
-            .await
-            .unwrap()
-            .is_empty()
-        {}
+        until("the socket is known", async || {
+            let sockets = emitter.to("alice").fetch_sockets().await.unwrap();
+            !sockets.is_empty()
+        })
+        .await;
         for turn in turns() {
             assert_eq!(emitter.to("alice").broadcast(turn.to_string()).await, Ok(1));
             let received = socket.recv().await;

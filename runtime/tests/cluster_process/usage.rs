@@ -7,13 +7,12 @@ use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpStream, UdpSocket};
 use std::process::{Output, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
-use crate::process::{Node, PATIENCE, Plan, free_address, program};
+use crate::process::{Node, Plan, free_address, program};
+use crate::wait::blocking_poll;
 
 /// Runs the CLI until it exits.
 fn run(args: &[&str], environment: &[(&str, &str)]) -> Output {
@@ -216,14 +215,11 @@ fn ctrl_d_on_a_terminal_leaves_also_while_a_command_waits() {
         terminal
             .write_all(format!("{typed}\x04").as_bytes())
             .unwrap();
-        let started = Instant::now();
-        while child.try_wait().unwrap().is_none() && started.elapsed() < PATIENCE {
-            thread::sleep(Duration::from_millis(5));
-        }
+        let has_exited = blocking_poll(|| child.try_wait().unwrap().is_some());
         let status = child.try_wait().unwrap();
         let _ = child.kill();
         assert!(
-            status.is_some_and(|status| status.success()),
+            has_exited && status.unwrap().success(),
             "{typed:?}: {status:?}"
         );
     }

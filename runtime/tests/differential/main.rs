@@ -21,6 +21,8 @@ mod sequence;
 #[allow(dead_code)] // the Redis backend's tests use more of it
 #[path = "../redis/server.rs"]
 mod server;
+#[path = "../wait/mod.rs"]
+mod wait;
 
 use proptest::test_runner::{Config, TestCaseError, TestRunner};
 

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use headcount::{Ack, Error, Node, Presence};
 
+use crate::busy::wait::until;
+
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 async fn start(name: &str, seeds: &[&Node]) -> Node {
@@ -23,14 +25,10 @@ async fn start(name: &str, seeds: &[&Node]) -> Node {
 
 /// Waits until a node knows this many peers.
 async fn wait_for_peers(node: &Node, others: usize) {
-    let connected = async {
-        while node.members().current().len() <= others {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, connected)
-        .await
-        .expect("the nodes meet");
+    until("the nodes meet", async || {
+        node.members().current().len() > others
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

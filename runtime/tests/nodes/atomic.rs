@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use headcount::{Config, Error, HomeRequires, LocalPresence, Node, Presence, TryAgain};
 
+use crate::busy::wait::until;
+
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 async fn start(name: &str, seeds: &[&Node], requires: HomeRequires) -> Node {
@@ -25,16 +27,12 @@ async fn three_nodes(requires: HomeRequires) -> [Node; 3] {
     let a = start("a", &[], requires).await;
     let b = start("b", &[&a], requires).await;
     let c = start("c", &[&a, &b], requires).await;
-    let connected = async {
-        for node in [&a, &b, &c] {
-            while node.members().current().len() < 3 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-        }
-    };
-    tokio::time::timeout(TIMEOUT, connected)
-        .await
-        .expect("the nodes meet");
+    for node in [&a, &b, &c] {
+        until("the nodes meet", async || {
+            node.members().current().len() >= 3
+        })
+        .await;
+    }
     [a, b, c]
 }
 
@@ -166,19 +164,16 @@ async fn a_lock_is_refused_without_the_required_majority() {
     assert!(!retry_ok(|| on_b.set_nx("lock", "b")).await);
     b.kill();
     c.kill();
-    let refused = async {
-        loop {
-            match a.presence().set_nx("other", "a").await {
-                Err(Error::TryAgain(TryAgain::NoMajority { up: 1, known: 3 })) => return,
-                Ok(true) | Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
-                Ok(false) => panic!("nobody else can have it"),
-            }
-            a.presence().del("other").await.unwrap();
+    until("the missing majority is reported", async || {
+        match a.presence().set_nx("other", "a").await {
+            Err(Error::TryAgain(TryAgain::NoMajority { up: 1, known: 3 })) => return true,
+            Ok(true) | Err(_) => {}
+            Ok(false) => panic!("nobody else can have it"),
         }
-    };
-    tokio::time::timeout(TIMEOUT, refused)
-        .await
-        .expect("the missing majority is reported");
+        a.presence().del("other").await.unwrap();
+        false
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,9 +1,14 @@
 //! A node whose state is locked for longer than `detection_time`, as by a command on a very large
 //! key.
 
+#[path = "../wait/mod.rs"]
+pub(crate) mod wait;
+
 use std::time::Duration;
 
 use headcount::{Config, Key, MemberState, Node, NodeBuilder, Presence as _};
+
+use self::wait::until;
 
 const DEADLINE: Duration = Duration::from_mins(1);
 
@@ -24,15 +29,6 @@ async fn start(name: &str, key: &Key, seed: Option<&Node>) -> Node {
     node
 }
 
-async fn until(holds: impl AsyncFn() -> bool) {
-    let reached = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(DEADLINE, reached).await.unwrap();
-}
-
 #[tokio::test]
 async fn peers_keep_a_node_up_and_linked_while_its_state_is_locked() {
     let key = Key::generate();
@@ -42,7 +38,10 @@ async fn peers_keep_a_node_up_and_linked_while_its_state_is_locked() {
         start("c", &key, Some(&observer)).await,
         start("d", &key, Some(&observer)).await,
     ];
-    until(async || observer.linked().len() == 3 && busy.linked().len() == 3).await;
+    until("all are linked", async || {
+        observer.linked().len() == 3 && busy.linked().len() == 3
+    })
+    .await;
     let mut members = observer.members();
     let links_lost = observer.stats().cluster.links_lost;
 
@@ -71,6 +70,9 @@ async fn peers_keep_a_node_up_and_linked_while_its_state_is_locked() {
     let _ = holder.join().unwrap();
 
     busy.presence().set("k", "v").await.unwrap();
-    until(async || observer.presence().get("k").await.unwrap().is_some()).await;
+    until("the write is replicated", async || {
+        observer.presence().get("k").await.unwrap().is_some()
+    })
+    .await;
     assert!(members.current().contains(&(busy.me(), MemberState::Up)));
 }

@@ -2,10 +2,10 @@
 
 use std::panic;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use headcount::{Node, Presence};
-use tokio::time::Instant;
+
+use crate::busy::wait::until;
 
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
@@ -26,11 +26,10 @@ async fn a_node_dropped_right_after_starting_does_not_panic() {
             .unwrap();
         let presence = node.presence();
         drop(node);
-        let deadline = Instant::now() + Duration::from_mins(1);
-        while presence.set("k", "v").await.is_ok() {
-            assert!(Instant::now() < deadline, "its thread does not end");
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
+        until("its thread ends", async || {
+            presence.set("k", "v").await.is_err()
+        })
+        .await;
     }
     assert_eq!(PANICS.load(Ordering::Relaxed), 0);
 }

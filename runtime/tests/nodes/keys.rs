@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use headcount::{ClusterKey, Config, Emitter, Event, Node, Presence};
 
+use crate::busy::wait::until;
+
 const TIMEOUT: Duration = Duration::from_mins(1);
 
 fn write_keys(file: &Path, keys: &[&ClusterKey]) {
@@ -18,18 +20,12 @@ fn write_keys(file: &Path, keys: &[&ClusterKey]) {
 /// Waits until every node accepts, or every node refuses, a client with this key.
 async fn until_accepted(nodes: &[Node], key: &ClusterKey, is_accepted: bool) {
     for node in nodes {
-        let settled = async {
-            while Emitter::connect_with_key("headcount", key.clone(), node.me().addr.to_string())
-                .await
-                .is_ok()
-                != is_accepted
-            {
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        };
-        tokio::time::timeout(TIMEOUT, settled)
-            .await
-            .expect("the node reloads its keys");
+        until("the node reloads its keys", async || {
+            let address = node.me().addr.to_string();
+            let connected = Emitter::connect_with_key("headcount", key.clone(), address).await;
+            connected.is_ok() == is_accepted
+        })
+        .await;
     }
 }
 

@@ -6,6 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount::{Asked, ClusterKey, Emitter, Event, Limits, Node, Presence as _, SocketEvent};
 
+use crate::busy::wait::until;
+
 const TIMEOUT: Duration = Duration::from_mins(2);
 
 async fn nodes(key: Option<ClusterKey>) -> [Node; 2] {
@@ -100,10 +102,8 @@ async fn the_longest_packet_reaches_sockets_from_any_node_and_from_an_emitter() 
         .await
         .unwrap()
         .timeout(TIMEOUT);
-    with_timeout(async {
-        while rooms.sockets("alice").await.unwrap().is_empty() {
-            tokio::task::yield_now().await;
-        }
+    until("the socket is known", async || {
+        !rooms.sockets("alice").await.unwrap().is_empty()
     })
     .await;
     for from_outside in [false, true] {

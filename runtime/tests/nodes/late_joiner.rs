@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use headcount::{Config, Node, Presence};
 
+use crate::busy::wait::until;
+
 const ENTRIES: usize = 200_000;
 const TIMEOUT: Duration = Duration::from_mins(2);
 
@@ -26,17 +28,12 @@ async fn start(name: &str, seeds: &[&Node]) -> Node {
 }
 
 async fn wait_for_convergence(nodes: &[&Node]) {
-    let agreed = async {
-        while nodes
+    until("the digests converge", async || {
+        nodes
             .windows(2)
-            .any(|pair| pair[0].digest() != pair[1].digest())
-        {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, agreed)
-        .await
-        .expect("the digests converge");
+            .all(|pair| pair[0].digest() == pair[1].digest())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,7 +11,6 @@ use crate::ports::free_port;
 
 pub(crate) use self::wait::until;
 
-#[allow(clippy::duplicate_mod)] // a suite that needs it without a Redis includes it too
 #[path = "../wait/mod.rs"]
 mod wait;
 
@@ -69,17 +68,11 @@ impl Server {
     }
 
     async fn wait_until_listening(&self) {
-        let serving = async {
-            while tokio::net::TcpStream::connect((Ipv4Addr::LOCALHOST, self.port))
-                .await
-                .is_err()
-            {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::time::timeout(DEADLINE, serving)
-            .await
-            .expect("the Redis serves");
+        let address = (Ipv4Addr::LOCALHOST, self.port);
+        until("the Redis serves", || async {
+            tokio::net::TcpStream::connect(address).await.is_ok()
+        })
+        .await;
     }
 
     /// Options for it.

@@ -274,12 +274,10 @@ async fn a_blocked_command_delays_no_other_and_ends_with_its_console() {
     let first = console(&node).await;
     let second = console(&node).await;
     let blocked = async |is_blocked| {
-        let reached = async {
-            while (node.stats().presence.open_calls > 0) != is_blocked {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        };
-        tokio::time::timeout(DEADLINE, reached).await.unwrap();
+        wait::until("the command blocks or ends", async || {
+            (node.stats().presence.open_calls > 0) == is_blocked
+        })
+        .await;
     };
     tokio::select! {
         reply = first.ask("BLMPOP 0 1 jobs LEFT") => panic!("{reply:?}"),

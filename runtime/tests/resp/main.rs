@@ -24,13 +24,16 @@ mod scripting;
 mod statistics;
 mod streams;
 mod transactions;
+#[path = "../wait/mod.rs"]
+mod wait;
 mod wire;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::executor::block_on;
 use headcount::{Config, Node, NodeBuilder, NodeError};
 
+use self::wait::blocking_until as until;
 use self::wire::{Client, DEADLINE};
 
 /// Held by the tests that open thousands of sockets, which together exceed the file limit.
@@ -67,14 +70,6 @@ fn three_nodes() -> [Node; 3] {
 
 fn connect(node: &Node) -> Client {
     Client::connect(node.resp_address().unwrap())
-}
-
-fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < DEADLINE, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(5));
-    }
 }
 
 /// Waits until a node's view of the home nodes has this many others.

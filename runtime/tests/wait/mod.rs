@@ -1,17 +1,44 @@
-//! Waiting for a condition, shared by the asynchronous test suites.
+//! Polling for a condition, shared by all test suites.
 
-use std::time::Duration;
+// A suite may use only one form, and may also include this file through a shared harness.
+#![allow(dead_code, clippy::duplicate_mod)]
+
+use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
 
-/// Polls a condition until it holds. Panics after a minute.
+/// The time after which a wait counts as hung. Only a failing test reaches it.
+pub(crate) const HUNG_AFTER: Duration = Duration::from_mins(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Polls a condition until it holds. Panics after [`HUNG_AFTER`].
 pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
     let reached = async {
         while !holds().await {
-            sleep(Duration::from_millis(5)).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
-    timeout(Duration::from_mins(1), reached)
+    timeout(HUNG_AFTER, reached)
         .await
         .unwrap_or_else(|_| panic!("timed out waiting until {what}"));
+}
+
+/// Like [`until`], but blocks the thread.
+#[track_caller]
+pub(crate) fn blocking_until(what: &str, holds: impl FnMut() -> bool) {
+    assert!(blocking_poll(holds), "timed out waiting until {what}");
+}
+
+/// Like [`blocking_until`], but returns false on timeout, for a caller that has more to report.
+#[must_use]
+#[allow(clippy::disallowed_methods)] // it waits for real threads and processes
+pub(crate) fn blocking_poll(mut holds: impl FnMut() -> bool) -> bool {
+    let started = Instant::now();
+    while !holds() {
+        if started.elapsed() >= HUNG_AFTER {
+            return false;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    true
 }

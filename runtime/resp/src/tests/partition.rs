@@ -14,6 +14,7 @@ use redis::aio::MultiplexedConnection;
 use self::cut::{CutNetwork, Switch};
 use super::node::{TestHost, settings};
 use super::run;
+use super::wait::until;
 use crate::RespServer;
 use headcount::{Config, HomeRequires, Node, NodeBuilder, Presence as _};
 
@@ -105,16 +106,8 @@ impl TestNode {
     }
 
     async fn wait_for_reply(&self, line: &str, part: &str) {
-        for _ in 0..6000 {
-            if self.query(line).await.contains(part) {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        panic!(
-            "the reply to {line} never contained {part}: {}",
-            self.query(line).await
-        );
+        let what = format!("the reply to {line} contains {part}");
+        until(&what, async || self.query(line).await.contains(part)).await;
     }
 }
 

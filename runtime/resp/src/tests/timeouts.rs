@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{advance, pause, sleep, timeout};
+use tokio::time::{advance, pause, timeout};
 
 use super::node::server_state;
 use super::run;
+use super::wait::until;
 use crate::ownership::Ownership;
 use crate::session::Session;
 use crate::{ServerState, watch};
@@ -55,9 +56,10 @@ fn the_primary_releases_a_forwarded_watch_after_an_hour() {
         let other = start("b", Some(&primary)).await;
         let peer = other.node.me().node;
         let shared = &primary.store;
-        while !shared.read(|store| store.is_primary() && store.is_linked(&peer) == Some(true)) {
-            sleep(Duration::from_millis(10)).await;
-        }
+        until("the primary is linked", async || {
+            shared.read(|store| store.is_primary() && store.is_linked(&peer) == Some(true))
+        })
+        .await;
         pause();
         let mut session = Session::for_peer(&primary, &peer, 1024);
         assert!(watch::watch(&mut session, &[b"k"]).is_ok());

@@ -8,10 +8,11 @@ use futures::executor::block_on;
 use headcount::{Config, Node, NodeBuilder, RespMode};
 use proptest::prelude::*;
 
-use super::wire::{Client, DEADLINE, Frame};
+use super::wire::{Client, Frame};
 use super::{normalise, templates};
 use crate::reference::Redis;
 use crate::runner;
+use crate::wait::blocking_until;
 
 #[test]
 fn three_nodes_in_primary_mode_reply_like_one_redis() {
@@ -60,11 +61,9 @@ fn three_nodes() -> [Node; 3] {
         start("three", Some(&first)),
         first,
     ];
-    let started_at = std::time::Instant::now();
-    while nodes.iter().any(|node| node.linked().len() < 2) {
-        assert!(started_at.elapsed() < DEADLINE, "the nodes did not link");
-        std::thread::sleep(std::time::Duration::from_millis(5));
-    }
+    blocking_until("all are linked", || {
+        nodes.iter().all(|node| node.linked().len() >= 2)
+    });
     nodes
 }
 
