@@ -5,11 +5,11 @@
 "use strict";
 const assert = require("node:assert/strict");
 const { spawn, spawnSync } = require("node:child_process");
-const { randomInt } = require("node:crypto");
 const { once } = require("node:events");
 const fs = require("node:fs");
-const net = require("node:net");
 const path = require("node:path");
+
+const polling = import("../runtime/node/test/until.mjs");
 
 /** Cargo's target directory. */
 const target = path.resolve(__dirname, "..", process.env.CARGO_TARGET_DIR ?? "target");
@@ -17,6 +17,11 @@ const target = path.resolve(__dirname, "..", process.env.CARGO_TARGET_DIR ?? "ta
 function fail(error) {
   console.error(error);
   process.exit(1);
+}
+
+/** Fails the script if it still runs after ten minutes. */
+function startWatchdog() {
+  setTimeout(() => fail(new Error("the script has not finished after ten minutes")), 600_000).unref();
 }
 
 function chromium() {
@@ -27,7 +32,8 @@ function chromium() {
 }
 
 function driver() {
-  const scratch = path.join(target, "tmp/browser");
+  // Each script has its own copy, because concurrent installations into one directory corrupt it.
+  const scratch = path.join(target, "tmp/browser", path.basename(path.dirname(process.argv[1])));
   fs.mkdirSync(scratch, { recursive: true });
   for (const file of ["package.json", "package-lock.json"]) {
     fs.copyFileSync(path.join(__dirname, "game", file), path.join(scratch, file));
@@ -38,27 +44,33 @@ function driver() {
   return require(path.join(scratch, "node_modules/playwright-core"));
 }
 
-function launch() {
+async function launch() {
   const flags = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking"];
-  return driver().chromium.launch({
+  const browser = await driver().chromium.launch({
     executablePath: chromium(),
     chromiumSandbox: process.getuid?.() !== 0, // the sandbox is unavailable to root
     args: [...flags, "--disable-component-update", "--disable-sync"],
   });
+  // A loaded machine can exceed the driver's default of 30 seconds. `browser.newPage` also calls this method.
+  const newContext = browser.newContext.bind(browser);
+  browser.newContext = async (options) => {
+    const context = await newContext(options);
+    context.setDefaultTimeout((await polling).HUNG_MS);
+    return context;
+  };
+  return browser;
 }
 
-/**
- * Returns loopback ports that are currently free. They are below the ephemeral range, so the system does not give one
- * to a connection or to a listener on port 0 before it is used.
- */
+/** Returns loopback ports that are reserved until this script exits. */
 async function freePorts(count) {
-  const ports = [];
-  for (let port = randomInt(10_000, 19_000); ports.length < count; port++) {
-    const server = net.createServer().listen(port, "127.0.0.1");
-    await once(server, "listening").then(() => ports.push(port), () => {});
-    await once(server.close(), "close");
-  }
-  return ports;
+  return (await import("../runtime/node/test/ports.mjs")).freePorts(count);
+}
+
+/** Polls a condition until it holds. `what` describes it in a failure, and may be a function. */
+async function until(what, holds) {
+  await (await polling).until(holds).catch((cause) => {
+    throw new Error(`failed waiting until ${typeof what === "function" ? what() : what}`, { cause });
+  });
 }
 
 /** Starts three servers of an example and waits until they are listening. They exit with this script. */
@@ -79,4 +91,4 @@ async function startServers(example) {
   return servers;
 }
 
-module.exports = { fail, freePorts, launch, startServers, target };
+module.exports = { fail, freePorts, launch, startServers, startWatchdog, target, until };

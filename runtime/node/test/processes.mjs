@@ -5,8 +5,9 @@ import { once } from "node:events";
 import fs from "node:fs";
 import { fileURLToPath } from "node:url";
 
-/** The milliseconds after which something that must happen counts as hung. */
-export const HUNG_MS = 120_000;
+import { HUNG_MS, until } from "./until.mjs";
+
+export { HUNG_MS, until };
 
 /** The options of a test that waits for events. It outlasts `until`, whose failure names the condition. */
 export const TIMEOUT = { timeout: HUNG_MS + 60_000 };
@@ -48,13 +49,4 @@ export async function pause(child) {
     : execFileSync("ps", ["-o", "state=", "-p", String(child.pid)], { encoding: "utf8" });
   child.kill("SIGSTOP");
   await until(() => state().startsWith("T"));
-}
-
-/** Polls a condition until it holds. */
-export async function until(holds) {
-  const deadline = performance.now() + HUNG_MS;
-  while (!(await holds())) {
-    assert(performance.now() < deadline, `timed out waiting until ${holds}`);
-    await new Promise((resolve) => setTimeout(resolve, 10));
-  }
 }

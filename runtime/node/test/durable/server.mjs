@@ -8,6 +8,7 @@ import { WebSocketTransport } from "@colyseus/ws-transport";
 import * as headcount from "headcount/colyseus";
 
 import { serveCommands } from "../child.mjs";
+import { until } from "../until.mjs";
 import { defineGame } from "./game.mjs";
 
 // The upgrade test also runs this file with release 0.1.3, which has no `drainRooms`.
@@ -74,7 +75,7 @@ async function start({ roundType, settings, publicAddress, gracefullyShutdown = 
     hosting: async (hosts) => {
       for (const { name, processId } of hosts) {
         const isOldHost = async () => Object.values(await node.presence.hgetall("headcount:colyseus:durable:1:hosts")).some((info) => info.includes(processId) && info.includes("game"));
-        while (!(await node.presence.hexists("headcount:hosts:1", `colyseus/game:${name}`)) && !(await isOldHost())) await sleep(20);
+        await until(async () => (await node.presence.hexists("headcount:hosts:1", `colyseus/game:${name}`)) || isOldHost());
       }
     },
     /** Creates a room in this process. */

@@ -8,7 +8,7 @@ import { RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
 import Redlock from "redlock";
 
 import { PASSWORD, startNodes, stopAll } from "../nodes.mjs";
-import { PATIENCE } from "../until.mjs";
+import { HUNG_MS } from "../until.mjs";
 
 let nodes = [];
 let clients = [];
@@ -29,9 +29,9 @@ test("a Redlock lock protects a read and a write from clients at other nodes", a
   const deposit = async (client) => {
     const redlock = new Redlock([client], { retryCount: -1, retryDelay: 5, retryJitter: 5 });
     for (let turn = 0; turn < turns; turn++) {
-      const lock = await redlock.lock("lock:balance", PATIENCE);
+      const lock = await redlock.lock("lock:balance", HUNG_MS);
       const balance = Number(await client.get("balance"));
-      await lock.extend(PATIENCE);
+      await lock.extend(HUNG_MS);
       await client.set("balance", balance + 1);
       await lock.unlock();
     }
@@ -74,7 +74,7 @@ test("a BullMQ flow with a delayed and a retried child reports its result at ano
       { queueName: "scores", name: "retried", data: { points: 300 }, opts: { attempts: 2 } },
     ];
     const { job } = await flows.add({ queueName: "scores", name: "total", children });
-    assert.equal(await job.waitUntilFinished(events, PATIENCE), 321);
+    assert.equal(await job.waitUntilFinished(events, HUNG_MS), 321);
   } finally {
     await Promise.all([worker.close(), flows.close(), events.close()]);
   }

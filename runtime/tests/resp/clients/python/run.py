@@ -5,7 +5,7 @@ import sys
 import unittest
 from pathlib import Path
 
-faulthandler.dump_traceback_later(180, exit=True)  # seconds after which the tests count as hung
+faulthandler.dump_traceback_later(600, exit=True)  # seconds after which the tests count as hung
 tests = unittest.defaultTestLoader.discover(str(Path(__file__).parent))
 result = unittest.TextTestRunner(stream=sys.stdout, verbosity=2).run(tests)
 failed = len(result.failures) + len(result.errors)

@@ -6,14 +6,14 @@ import { createAdapter, createShardedAdapter } from "@socket.io/redis-adapter";
 import { Server } from "socket.io";
 
 import { serveCommands } from "../child.mjs";
-import { PATIENCE } from "../until.mjs";
+import { HUNG_MS } from "../until.mjs";
 import { connect } from "./libraries.mjs";
 
 const { name, adapter, library, node } = JSON.parse(process.argv[2]);
 const [publisher, subscriber] = [await connect[library](node), await connect[library](node)];
 const http = createServer();
 const create = { classic: createAdapter, sharded: createShardedAdapter }[adapter];
-const io = new Server(http, { adapter: create(publisher, subscriber, { requestsTimeout: PATIENCE }) });
+const io = new Server(http, { adapter: create(publisher, subscriber, { requestsTimeout: HUNG_MS }) });
 
 /** The adapter does not wait for its subscriptions. A PING is answered after them. */
 const subscribed = () => subscriber.ping();
