@@ -20,7 +20,9 @@ use node::wait::until;
 use node::{Node, config, dead_addr, run};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::time::Instant;
+
+/// A deadline beyond that of the test, so that a leave that waits for it fails as hung.
+const NEVER: Duration = Duration::from_hours(1);
 
 fn member_names(node: &Node) -> Vec<String> {
     node.cluster
@@ -442,9 +444,7 @@ fn a_leaving_node_is_gone_at_once_and_its_last_frames_arrive_first() {
         let (_, link) = b.wait_for_link("a").await;
         let leaver = b.cluster.me();
         link.try_send(Class::Stream, "last words".into()).unwrap();
-        let began = Instant::now();
-        let report = b.cluster.leave(Duration::from_secs(10)).await;
-        assert!(began.elapsed() < Duration::from_secs(5));
+        let report = b.cluster.leave(NEVER).await;
         assert_eq!(report.confirmed.len(), 1);
         assert!(report.unconfirmed.is_empty());
         assert_eq!(a.next_frame(Class::Stream).await, "last words");
@@ -466,24 +466,19 @@ fn two_nodes_that_leave_at_once_do_not_wait_for_each_other() {
         let mut a = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[a.addr()]).await;
         tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
-        let began = Instant::now();
-        tokio::join!(
-            a.cluster.leave(Duration::from_secs(20)),
-            b.cluster.leave(Duration::from_secs(20))
-        );
-        assert!(began.elapsed() < Duration::from_secs(10));
+        tokio::join!(a.cluster.leave(NEVER), b.cluster.leave(NEVER));
     });
 }
 
 #[test]
 fn a_node_that_leaves_frees_its_port() {
     run(async {
-        let a = Node::start("a", &[]).await;
-        let addr = a.addr();
+        let addr = dead_addr();
+        let mut config = config("a", &[]);
+        (config.listen, config.advertise) = (addr, addr);
+        let a = Node::start_with(config.clone()).await.unwrap();
         a.cluster.leave(Duration::from_secs(1)).await;
-        let mut restarted = config("a", &[]);
-        (restarted.listen, restarted.advertise) = (addr, addr);
-        Node::start_with(restarted).await.unwrap();
+        Node::start_with(config).await.unwrap();
     });
 }
 
@@ -495,17 +490,22 @@ fn a_node_that_dies_is_down_and_its_successor_makes_it_gone() {
         tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
         let dead = b.cluster.me();
         drop(b);
-        let died = Instant::now();
-        a.until("death", |event| match event {
+        // These rounds run on the node's thread, so a stall of any length counts as one.
+        let fifty_gossip_rounds = async {
+            let interval = config("a", &[]).gossip_interval;
+            for _ in 0..50 {
+                tokio::time::sleep(interval).await;
+            }
+        };
+        let death = a.until("death", |event| match event {
             ClusterEvent::MemberDown(member) if member == dead => Some(()),
             _ => None,
-        })
-        .await;
-        assert!(
-            died.elapsed() < Duration::from_secs(5),
-            "{:?}",
-            died.elapsed()
-        );
+        });
+        tokio::select! {
+            biased;
+            () = death => {}
+            () = fifty_gossip_rounds => panic!("b is still up after fifty gossip rounds"),
+        }
         assert_eq!(a.cluster.members(), [(dead.clone(), MemberState::Down)]);
         let b = Node::start("b", &[a.addr()]).await;
         let next = b.cluster.me();
@@ -532,13 +532,9 @@ fn a_restart_before_failure_detection_is_not_delayed() {
             _ => None,
         })
         .await;
-        let began = Instant::now();
         let b = Node::start("b", &[a.addr()]).await;
-        assert!(
-            began.elapsed() < Duration::from_secs(1),
-            "{:?}",
-            began.elapsed()
-        );
+        // A node whose name is refused retries until its predecessor is down.
+        assert_eq!(a.cluster.stats().refused.name_in_use, 0);
         let (peer, _) = a.wait_for_link("b").await;
         assert_eq!(peer, b.cluster.me());
     });

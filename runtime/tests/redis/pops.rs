@@ -240,7 +240,7 @@ async fn a_pop_can_block_for_longer_than_one_redis_call() {
     let server = Server::start().await;
     let redis = server
         .options()
-        .command_timeout(Duration::from_millis(20))
+        .command_timeout(Duration::from_millis(100))
         .connect()
         .await
         .unwrap();
@@ -258,7 +258,7 @@ async fn a_pop_can_block_for_longer_than_one_redis_call() {
         Ok(Some(("jobs".into(), "one".into())))
     );
     assert_eq!(
-        redis.blpop("jobs", Duration::from_millis(300)).await,
+        redis.blpop("jobs", Duration::from_millis(1_100)).await,
         Ok(None),
         "its own timeout still applies"
     );

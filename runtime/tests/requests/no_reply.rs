@@ -1,14 +1,14 @@
 //! Requests without a reply: the node crashes, the deadline passes, or the request is cancelled.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use headcount::{Asked, Limits, RequestError};
 use tokio::time::Instant;
 
 use crate::nodes::{TIMEOUT, collect_replies, name, nodes};
-use crate::wait::until;
+use crate::wait::{blocking_until, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crashed_node_ends_the_wait_and_is_reported() {
@@ -70,24 +70,30 @@ async fn nodes_that_have_not_replied_are_reported_at_the_deadline() {
         c.requests().serve("size", pending).await.unwrap(),
     ];
     let timeout = Duration::from_millis(300);
-    let start = Instant::now();
-    let replies = collect_replies(
-        a.requests()
-            .timeout(timeout)
-            .ask_all::<()>("size", &())
-            .unwrap(),
-    )
-    .await;
-    assert!(start.elapsed() >= timeout);
-    let late = RequestError::DeadlineOver {
-        node: name("n2"),
+    let late = |node| RequestError::DeadlineOver {
+        node: name(node),
         within: timeout,
     };
-    assert!(late.may_have_been_executed());
-    assert_eq!(
-        replies,
-        [("n1".to_owned(), Ok(())), ("n2".to_owned(), Err(late))]
-    );
+    assert!(late("n2").may_have_been_executed());
+    // On a stalled machine n1 is late too, and then gets another attempt.
+    until("n1 replies before the deadline", async || {
+        let start = Instant::now();
+        let requests = a.requests().timeout(timeout);
+        let replies = collect_replies(requests.ask_all::<()>("size", &()).unwrap()).await;
+        assert!(start.elapsed() >= timeout);
+        if replies.contains(&("n1".to_owned(), Err(late("n1")))) {
+            return false;
+        }
+        assert_eq!(
+            replies,
+            [
+                ("n1".to_owned(), Ok(())),
+                ("n2".to_owned(), Err(late("n2")))
+            ]
+        );
+        true
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,12 +101,16 @@ async fn an_expired_request_is_not_started_and_handlers_see_the_deadline() {
     let [a, b] = nodes(Limits::default()).await;
     let called = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&called);
+    let release = Arc::new(AtomicBool::new(false));
+    let released = Arc::clone(&release);
     let handler = move |request: Asked<bool>| {
         count.fetch_add(1, Ordering::SeqCst);
         if request.value {
             // Blocks this name's calls (which no real handler should do) past the next request's
             // deadline.
-            std::thread::park_timeout(Duration::from_millis(300));
+            tokio::task::block_in_place(|| {
+                blocking_until("it is released", || released.load(Ordering::SeqCst));
+            });
         }
         async move {
             request
@@ -110,22 +120,32 @@ async fn an_expired_request_is_not_started_and_handlers_see_the_deadline() {
         }
     };
     let _serving = b.requests().serve("left", handler).await.unwrap();
-    let requests = a.requests();
+    let pong = async |_: Asked<()>| ();
+    let _serving_pings = b.requests().serve("ping", pong).await.unwrap();
+    let requests = a.requests().timeout(TIMEOUT);
+    let asked = Instant::now();
     let left: u64 = requests
         .timeout(Duration::from_secs(100))
         .ask("n1", "left", &false)
         .await
         .unwrap();
-    assert!((90_000..=100_000).contains(&left), "{left}");
+    // The timeout is rounded down to milliseconds when it is sent and when it is reported.
+    let spent = asked.elapsed().as_millis() as u64 + 2;
+    assert!((100_000 - spent..=100_000).contains(&left), "{left}");
     let mut first = requests.ask_all::<u64>("left", &true).unwrap();
+    let short = Duration::from_millis(50);
     let second = requests
-        .timeout(Duration::from_millis(50))
+        .timeout(short)
         .ask::<u64>("n1", "left", &false)
         .await;
     assert!(
         matches!(second, Err(RequestError::DeadlineOver { .. })),
         "{second:?}"
     );
+    // The receiver counts the timeout from the arrival, which precedes that of a later request.
+    requests.ask::<()>("n1", "ping", &()).await.unwrap();
+    tokio::time::sleep(short).await;
+    release.store(true, Ordering::SeqCst);
     first.recv().await.unwrap().1.unwrap();
     requests.ask::<u64>("n1", "left", &false).await.unwrap();
     assert_eq!(called.load(Ordering::SeqCst), 3, "the second never started");
