@@ -3,6 +3,7 @@
 //! - `arena`: matchmaking, and a match that survives a server crash
 //! - `chat`: a Socket.IO server in Rust, on several machines
 //! - `game`: players on three servers, one of which may die
+//! - `game_loop`: a lobby with chat on three processes, without `async`
 //! - `hello`: two nodes share a set and a topic
 //! - `lobby`: who is online on each node, and what happens when a node crashes
 //! - `seats`: testing your own server against crashes and partitions; it needs
@@ -30,6 +31,7 @@ mod manual {
     pages! {
         Readme: "../README.md",
         GettingStarted: "../docs/getting-started.md",
+        GameLoop: "../docs/game-loop.md",
         Presence: "../docs/presence.md",
         Rooms: "../docs/rooms.md",
         History: "../docs/history.md",

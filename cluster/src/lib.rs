@@ -29,6 +29,7 @@
 //! Everything runs on one thread, inside a tokio `LocalSet`, and is deterministic given its
 //! network, clock and seed. The exceptions are for the layers above:
 //! - [`spawner`]: further threads; [`tcp`]: listeners for other protocols
+//! - [`executor`]: timers and tasks for callers outside tokio; [`sync_stream`]: their receivers
 
 pub mod backoff;
 pub mod clock;
@@ -40,6 +41,7 @@ pub mod counters;
 pub mod encryption;
 mod error;
 pub mod event;
+pub mod executor;
 mod gossip;
 pub mod id;
 pub mod keyring;
@@ -53,6 +55,7 @@ pub mod ports;
 pub mod probe;
 pub mod rendezvous;
 pub mod spawner;
+pub mod sync_stream;
 pub mod tcp;
 pub mod timing;
 

@@ -387,8 +387,7 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// indefinitely. The longest-waiting pop in the cluster is served first.
     ///
     /// If a pop is in progress when the timeout expires, the call waits for its result for at most
-    /// [`Limits::home_wait`](crate::Limits::home_wait). Requires a tokio runtime with the time
-    /// driver enabled.
+    /// [`Limits::home_wait`](crate::Limits::home_wait).
     ///
     /// # Errors
     /// [`Error::WrongType`], [`Error::TryAgain`] without a required majority, [`Error::WrongArity`]

@@ -30,7 +30,7 @@
 //! - [`core`]: the state machine that combines the above
 //! - [`api`]: the command trait; [`tokenizer`], [`parsed_command`]: commands parsed from text
 //! - `log`: log messages
-//! - [`handle`], [`local`], [`actor`], [`watch`], [`track`], `history/`: the shells
+//! - [`handle`], [`actor`], [`watch`], [`track`], `history/`, `immediate`, [`local`]: the shells
 //! - `sorted_index/`: the order of a hash's numeric values, for leaderboards and sorted sets
 
 mod ack;
@@ -53,6 +53,7 @@ pub mod handle;
 mod history;
 mod home_requires;
 mod hot_names;
+mod immediate;
 mod inline_vec;
 pub mod integer;
 mod journal;
@@ -125,6 +126,7 @@ pub use error::{Error, TryAgain};
 pub use handle::ClusterPresence;
 pub use history::{History, HistoryEvent, HistoryMessage, HistorySubscription};
 pub use home_requires::{HomeRequires, UnknownRequirement};
+pub use immediate::ImmediatePresence;
 pub use limits::Limits;
 pub use local::LocalPresence;
 pub use message_id::MessageId;

@@ -9,6 +9,7 @@ use headcount_cluster::{SystemClock, WallClock};
 
 use crate::core::State;
 use crate::handle::{ClusterPresence, HasHandle, Shared};
+use crate::immediate::ImmediatePresence;
 use crate::limits::Limits;
 
 /// A presence without a cluster: the data and topics of this process alone, for tests and for a
@@ -32,6 +33,11 @@ impl LocalPresence {
     /// An empty presence with the default limits.
     pub fn new() -> Self {
         Self::with_limits(Limits::default(), Arc::new(SystemClock))
+    }
+
+    /// Returns a synchronous handle to the same data and topics, with the same owner.
+    pub fn immediate(&self) -> ImmediatePresence {
+        ImmediatePresence::new(self.handle.without_waiting())
     }
 
     /// Creates an empty presence with the given limits and clock.

@@ -27,6 +27,9 @@
 //! # }
 //! ```
 //!
+//! The futures work on any executor. A game loop needs none: see [`ImmediatePresence`], [`Call`]
+//! and [`block_on`].
+//!
 //! The following sections show four features that Redis does not have. Where one node is enough,
 //! the examples use [`LocalPresence`], an in-process implementation with the same methods as a
 //! node's handle.
@@ -119,6 +122,7 @@
 //!
 //! # Layout
 //! Each module may depend only on the modules listed before it.
+//! - `call`: [`Call`] and [`block_on`], for synchronous code
 //! - [`config`]: settings from a file, the environment and flags
 //! - `persistence/`: the data file in the node's data directory
 //! - [`node`]: [`Node`] and its builder; `redis_node`: their equivalents for the Redis
@@ -135,6 +139,7 @@
 //! `headcount-redis` (the Redis backend), `headcount-game` ([actors], [`Rooms`] and the other game
 //! features) and `headcount-resp` (the Redis protocol server).
 
+mod call;
 pub mod config;
 mod metrics;
 pub mod node;
@@ -171,6 +176,7 @@ pub mod disk {
 }
 
 pub use bytes::Bytes;
+pub use call::{Call, block_on};
 pub use config::{Config, ConfigError, RespMode};
 #[doc(inline)]
 pub use headcount_cluster::{
@@ -189,9 +195,9 @@ pub use headcount_game::{
 #[doc(inline)]
 pub use headcount_presence::{
     Ack, Arg, ArgBytes, Args, Author, Change, ChangeKind, Command, Diff, Error, Event, ForgetError,
-    HomeRequires, Limits, LocalPresence, Presence, PresenceDiffs, PresenceRef, Presences, Present,
-    Reply, Stats, Subscription, Tracked, Tracking, TryAgain, Ttl, Type, Values, Watch, WatchEvent,
-    Watching,
+    HomeRequires, ImmediatePresence, Limits, LocalPresence, Presence, PresenceDiffs, PresenceRef,
+    Presences, Present, Reply, Stats, Subscription, Tracked, Tracking, TryAgain, Ttl, Type, Values,
+    Watch, WatchEvent, Watching,
 };
 #[doc(inline)]
 pub use headcount_presence::{

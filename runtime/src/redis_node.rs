@@ -53,8 +53,8 @@ pub struct RedisNodeBuilder {
 }
 
 impl RedisNodeBuilder {
-    /// Connects and acquires the node's lease. Must be called within a tokio runtime, which then
-    /// runs the connections.
+    /// Connects and acquires the node's lease. The caller's tokio runtime runs the connections, or
+    /// a background thread if there is none.
     ///
     /// # Errors
     /// [`NodeError::Config`], and [`NodeError::Backend`] with the errors of
@@ -97,8 +97,7 @@ impl RedisNode {
         Requests::new(&self.inner.dispatcher)
     }
 
-    /// Opens the rooms of a namespace, such as `"/"`. Must be called within a tokio runtime, which
-    /// then delivers other nodes' packets to the local sockets. Rooms are stored in the layout of
+    /// Opens the rooms of a namespace, such as `"/"`. Rooms are stored in the layout of
     /// socket.io-redis, under [`RedisBuilder::key`].
     ///
     /// # Errors

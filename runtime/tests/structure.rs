@@ -223,6 +223,33 @@ fn the_redis_protocol_server_sees_the_store_through_one_file() {
     );
 }
 
+/// These panic outside tokio. `headcount_cluster::executor` has replacements.
+#[test]
+fn code_that_users_poll_takes_no_timer_or_task_from_tokio() {
+    let crates = [
+        "presence-actor",
+        "runtime/game",
+        "runtime/redis",
+        "runtime/rpc",
+    ];
+    let folders = crates
+        .map(src)
+        .into_iter()
+        .chain([src("runtime").join("node")]);
+    for (file, code) in folders.flat_map(|folder| sources(&folder)) {
+        for (start, _) in code.match_indices("tokio::") {
+            for path in expand(&mut &code[start..], Vec::new()) {
+                let needs_runtime = ["spawn", "sleep", "sleep_until", "timeout", "timeout_at"];
+                assert!(
+                    !needs_runtime.contains(path.last().unwrap()),
+                    "{} uses {path:?}",
+                    file.display()
+                );
+            }
+        }
+    }
+}
+
 #[test]
 fn no_crate_below_runtime_exceeds_20_000_lines() {
     for name in [

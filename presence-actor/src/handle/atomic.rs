@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::channel::oneshot;
+use headcount_cluster::executor;
 
 use super::{ClusterPresence, Shared};
 use crate::atomic::{AtomicCommand, AtomicReply};
@@ -80,7 +81,7 @@ impl ClusterPresence {
                     outcome,
                     has_ended: false,
                 };
-                match tokio::time::timeout(wait, &mut call.outcome).await {
+                match executor::timeout(wait, &mut call.outcome).await {
                     Ok(outcome) => {
                         call.has_ended = true;
                         outcome.unwrap_or(Err(Error::Closed))?
@@ -137,7 +138,7 @@ impl ClusterPresence {
         };
         let popped = if timeout.is_zero() {
             (&mut wait.outcome).await
-        } else if let Ok(popped) = tokio::time::timeout(timeout, &mut wait.outcome).await {
+        } else if let Ok(popped) = executor::timeout(timeout, &mut wait.outcome).await {
             popped
         } else {
             // The first attempt or a pop may be in flight. If so, wait for its result.
@@ -145,7 +146,7 @@ impl ClusterPresence {
                 state.time_out_blocking_pop(number);
                 state.limits().home_wait
             });
-            tokio::time::timeout(home_wait, &mut wait.outcome)
+            executor::timeout(home_wait, &mut wait.outcome)
                 .await
                 .unwrap_or(Ok(Err(Error::TryAgain(TryAgain::NoAnswer))))
         };

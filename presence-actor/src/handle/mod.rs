@@ -183,6 +183,15 @@ impl ClusterPresence {
         }
     }
 
+    /// Returns a handle with the same owner that waits neither for peers nor for a home node.
+    pub(crate) fn without_waiting(&self) -> Self {
+        Self {
+            scope: Arc::clone(&self.scope),
+            ack_policy: AckPolicy::default(),
+            is_atomic: false,
+        }
+    }
+
     fn with_new_scope(&self, owner: impl FnOnce(&mut State) -> Owner) -> Self {
         Self {
             scope: HandleScope::new(&self.scope.shared, owner),
@@ -190,7 +199,12 @@ impl ClusterPresence {
         }
     }
 
-    async fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
+    /// Subscribes locally. Also returns the interest version that peers will confirm.
+    pub(crate) fn begin_subscription(
+        &self,
+        kind: SubscriptionKind,
+        name: &[u8],
+    ) -> Result<(Subscription, u64)> {
         let handle_id = self.scope.handle_id;
         let (id, mailbox, version) =
             self.write(|state, owner, _| state.subscribe(kind, name, handle_id, owner))?;
@@ -201,6 +215,11 @@ impl ClusterPresence {
                 shared.write(|state, _| state.unsubscribe(kind, &topic, id));
             }
         });
+        Ok((subscription, version))
+    }
+
+    async fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
+        let (subscription, version) = self.begin_subscription(kind, name)?;
         let wait = self.read(|state, _| state.limits().subscribe_wait);
         if !self
             .scope

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use headcount_cluster::executor;
 use headcount_cluster::link::direct_write::DirectWriter;
 use headcount_cluster::{Origin, WallClock, WallMs};
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
@@ -245,7 +246,7 @@ impl Shared {
                 }
             }
         };
-        let _ = tokio::time::timeout(timeout, reached).await;
+        let _ = executor::timeout(timeout, reached).await;
         self.read(|state, _| condition(state))
     }
 

@@ -6,12 +6,14 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::pin::Pin;
+use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::stream::BoxStream;
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use headcount_cluster::WallMs;
+use headcount_cluster::executor;
+use headcount_cluster::sync_stream::SyncStream;
 
 use super::HistoryMessage;
 use crate::blob::Blob;
@@ -44,7 +46,7 @@ pub enum HistoryEvent {
 /// The messages of a [`History`](crate::History), each once and in the order of their ids. The
 /// stream ends with the node.
 #[must_use = "the subscription ends when this is dropped"]
-pub struct HistorySubscription(BoxStream<'static, HistoryEvent>);
+pub struct HistorySubscription(SyncStream<HistoryEvent>);
 
 impl HistorySubscription {
     pub(super) async fn start(
@@ -63,13 +65,21 @@ impl HistorySubscription {
         let events = futures::stream::unfold(reader, async |mut reader| {
             Some((reader.next().await?, reader))
         });
-        Ok(Self(events.fuse().boxed()))
+        Ok(Self(SyncStream::new(events)))
     }
 
     /// Receives the next event, or `None` once the node has stopped. Cancel safe: dropping the
     /// future loses no event.
     pub async fn recv(&mut self) -> Option<HistoryEvent> {
         self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<HistoryEvent, TryRecvError> {
+        executor::try_recv(self)
     }
 }
 
@@ -127,7 +137,7 @@ impl Reader {
             if let Some(outcome) = outcome {
                 return outcome;
             }
-            tokio::time::sleep(LOADING_POLL_INTERVAL).await;
+            executor::sleep(LOADING_POLL_INTERVAL).await;
         }
     }
 }

@@ -3,10 +3,12 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use headcount_cluster::executor;
 
 use super::{Mailbox, MailboxEvent};
 
@@ -71,6 +73,14 @@ impl Subscription {
     /// dropping the future loses no event.
     pub async fn recv(&mut self) -> Option<Event> {
         self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<Event, TryRecvError> {
+        executor::try_recv(self)
     }
 }
 

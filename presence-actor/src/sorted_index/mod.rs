@@ -21,6 +21,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
+use headcount_cluster::executor;
 use parking_lot::Mutex;
 use tokio::task::yield_now;
 use tokio_util::task::AbortOnDropHandle;
@@ -120,7 +121,7 @@ impl LiveIndex {
             key: key.into(),
             state: Mutex::new(state),
         });
-        let task = tokio::spawn(Arc::clone(&index).maintain());
+        let task = executor::spawn(Arc::clone(&index).maintain());
         Ok(Self {
             index,
             _task: AbortOnDropHandle::new(task),

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Weak;
+use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use headcount_cluster::executor;
 
 use super::roster::{Changed, Roster};
 use crate::handle::Shared;
@@ -43,6 +45,14 @@ impl PresenceDiffs {
     /// future loses no diff.
     pub async fn recv(&mut self) -> Option<Diff> {
         self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<Diff, TryRecvError> {
+        executor::try_recv(self)
     }
 
     /// Returns the entries that the watch reports as changed, and whether the watch has ended.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::args::Arg;
 use crate::dot::Owner;
 use crate::error::Result;
-use crate::handle::ClusterPresence;
+use crate::handle::{ClusterPresence, PendingWrite};
 use crate::presences::PresenceRef;
 
 /// A guard that keeps a session present until the guard is dropped or its node stops. Like a clone
@@ -58,15 +58,26 @@ impl Tracked {
     /// with an acknowledging handle [`Error::NotConfirmed`](crate::Error::NotConfirmed), which
     /// keeps the new meta.
     pub async fn update(&self, meta: impl Arg) -> Result<()> {
-        let written = self.presence.begin_write(|replica, owner, now| {
-            replica.hset(
-                ephemeral_owner(owner),
-                &self.hash_key,
-                &[&self.field, &meta.arg_bytes()],
-                now,
-            )
-        });
-        self.presence.confirm(written).await.map(drop)
+        self.presence
+            .confirm(self.write_meta(&meta))
+            .await
+            .map(drop)
+    }
+
+    /// Like [`update`](Self::update), but never waits for acknowledgements.
+    ///
+    /// # Errors
+    /// As [`update`](Self::update).
+    #[allow(clippy::needless_pass_by_value)] // like every other argument of a command
+    pub fn set_meta(&self, meta: impl Arg) -> Result<()> {
+        self.write_meta(&meta).map(drop)
+    }
+
+    fn write_meta(&self, meta: &impl Arg) -> Result<PendingWrite<usize>> {
+        self.presence.begin_write(|replica, owner, now| {
+            let pair: [&[u8]; 2] = [&self.field, &meta.arg_bytes()];
+            replica.hset(ephemeral_owner(owner), &self.hash_key, &pair, now)
+        })
     }
 }
 

@@ -3,12 +3,14 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::mpsc::TryRecvError;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
 use headcount_cluster::WallMs;
+use headcount_cluster::executor;
 use tokio::time::Sleep;
 
 use crate::core::State;
@@ -26,9 +28,6 @@ use crate::store::watches::{Selector, WatchId};
 /// maintains a copy should then resynchronize with [`current`](Self::current). A command that
 /// changes more than 100,000 entries of a key at once, and the expiry of such a key, are also
 /// reported as a gap.
-///
-/// With a [`LocalPresence`](crate::LocalPresence) there is no node to process expiry, so the watch
-/// does it. Awaiting the watch then requires tokio's timer as soon as any key has an expiry.
 pub struct Watch {
     selector: Selector,
     id: WatchId,
@@ -58,6 +57,14 @@ impl Watch {
     /// future loses no event.
     pub async fn recv(&mut self) -> Option<WatchEvent> {
         self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<WatchEvent, TryRecvError> {
+        executor::try_recv(self)
     }
 
     /// Returns the current contents of the watched keys, as changes from an empty state. Also
@@ -107,7 +114,7 @@ impl Watch {
             let next = shared.read(|state, now| state.next_deadline().map(|at| at.since_ms(now)));
             let Some(ms) = next else { return Poll::Pending };
             self.timer
-                .insert(Box::pin(tokio::time::sleep(Duration::from_millis(ms))))
+                .insert(Box::pin(executor::sleep(Duration::from_millis(ms))))
         };
         ready!(timer.as_mut().poll(context));
         self.timer = None;

@@ -11,10 +11,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headcount_cluster::executor::{sleep, timeout};
 use headcount_presence::{Error, Presence as _, TryAgain};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use tokio::time::{sleep, timeout};
 
 use crate::lease::renewal::LeaseTerm;
 use crate::lease::{NodeServices, RETRY_BACKOFF, expect_ready};

@@ -13,8 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::stream::{SelectAll, select_all};
 use futures::{FutureExt as _, StreamExt as _};
+use headcount_cluster::executor::{sleep, timeout};
 use headcount_presence::{ClusterPresence, Presence as _, Watch};
-use tokio::time::{sleep, timeout};
 
 use crate::lease::{NodeServices, expect_ready};
 

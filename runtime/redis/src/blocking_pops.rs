@@ -13,6 +13,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_cluster::executor;
 use headcount_presence::{Error, Type};
 use parking_lot::Mutex;
 use redis::{RedisResult, Value};
@@ -98,7 +99,7 @@ struct PopConnection {
 impl PopConnection {
     /// Whether Redis responds on this connection.
     async fn is_alive(&mut self, limit: Duration) -> bool {
-        match tokio::time::timeout(
+        match executor::timeout(
             limit,
             redis::cmd("PING").query_async::<Value>(&mut self.connection),
         )
@@ -164,7 +165,7 @@ pub(super) async fn pop(
         timeout,
         grace,
     };
-    tokio::spawn(pop.run(prefixed, sender));
+    executor::spawn(pop.run(prefixed, sender));
     match receiver.await {
         Ok(Ok(delivery)) => {
             let unprefixed = |key: Bytes| key.slice(backend.prefix.len().min(key.len())..);
@@ -250,7 +251,7 @@ impl PopTask {
             tokio::pin!(popping);
             let result = tokio::select! {
                 biased;
-                result = tokio::time::timeout(wait + self.grace + TIMEOUT_SLACK, &mut popping) => result.ok(),
+                result = executor::timeout(wait + self.grace + TIMEOUT_SLACK, &mut popping) => result.ok(),
                 () = sender.closed() => None,
             };
             let Some(result) = result else {
@@ -306,7 +307,7 @@ impl PopTask {
                     return None;
                 }
             }
-            if let Ok(response) = tokio::time::timeout(backoff.next_delay(), &mut popping).await {
+            if let Ok(response) = executor::timeout(backoff.next_delay(), &mut popping).await {
                 return response.ok();
             }
         }
@@ -341,7 +342,7 @@ impl PopTask {
                 return tracing::error!(?fault, %key, "a blocking pop removed an element after its caller had \
                     cancelled, and could not push it back");
             }
-            tokio::time::sleep(backoff.next_delay()).await;
+            executor::sleep(backoff.next_delay()).await;
         }
     }
 }

@@ -19,10 +19,11 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use headcount_cluster::executor::{self, timeout_at};
 use redis::{Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use tokio::time::error::Elapsed;
-use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::connect::{Connection, Dialer};
@@ -107,7 +108,7 @@ impl RedisLink {
         let reconnector = Reconnector::new(dialer, connection, companion);
         let state = reconnector.state.subscribe();
         let (problems, reported) = mpsc::unbounded_channel();
-        let task = AbortOnDropHandle::new(tokio::spawn(reconnector.run(reported)));
+        let task = AbortOnDropHandle::new(executor::spawn(reconnector.run(reported)));
         let last_reply = parking_lot::Mutex::new(Instant::now());
         let latest_broken = AtomicU64::new(0);
         Ok(Self {
@@ -292,7 +293,7 @@ pub(super) async fn first_connection(
                 tracing::warn!(%error, "Redis cannot be reached yet; retrying for {wait:?}");
             }
         }
-        tokio::time::sleep_until(deadline.min(Instant::now() + backoff.next_delay())).await;
+        executor::sleep_until(deadline.min(Instant::now() + backoff.next_delay())).await;
     }
 }
 
@@ -351,7 +352,7 @@ impl Reconnector {
 
     async fn reconnect(&mut self) {
         if self.connected_at.elapsed() < MIN_CONNECTION_LIFETIME {
-            tokio::time::sleep(self.backoff.next_delay()).await;
+            executor::sleep(self.backoff.next_delay()).await;
         } else {
             self.backoff = ReconnectBackoff::new();
         }
@@ -377,7 +378,7 @@ impl Reconnector {
                     "the connection to Redis was lost; this node keeps trying to reconnect"
                 );
             }
-            tokio::time::sleep(backoff.next_delay()).await;
+            executor::sleep(backoff.next_delay()).await;
         }
     }
 
@@ -396,7 +397,7 @@ impl Reconnector {
             },
             |(_, backoff)| backoff,
         );
-        tokio::time::sleep(backoff.next_delay()).await;
+        executor::sleep(backoff.next_delay()).await;
         match self.dialer.open().await {
             Ok(connection) => self.install(connection),
             // The next rejected write triggers another attempt.

@@ -10,6 +10,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use headcount_cluster::executor::{self, timeout};
 use redis::aio::{ConnectionLike, MultiplexedConnection, PubSub};
 use redis::io::tcp::socket2::{SockRef, TcpKeepalive};
 use redis::{
@@ -21,7 +22,6 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -77,7 +77,7 @@ impl Connection {
     ) -> Self {
         let closed = CancellationToken::new();
         let guard = closed.clone().drop_guard();
-        let task = tokio::spawn(async move {
+        let task = executor::spawn(async move {
             driver.await;
             drop(guard);
         });
@@ -204,7 +204,7 @@ impl Dialer {
     }
 
     async fn with_timeout<T>(&self, open: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
-        timeout(self.timeout, open)
+        timeout(self.timeout, executor::with_runtime(Box::pin(open)))
             .await
             .unwrap_or_else(|_| Err(io::Error::from(ErrorKind::TimedOut).into()))
     }
@@ -258,7 +258,7 @@ fn configure_socket(stream: &TcpStream) -> io::Result<()> {
 
 async fn ping_until_closed(mut commands: MultiplexedConnection) {
     loop {
-        tokio::time::sleep(PING_INTERVAL).await;
+        executor::sleep(PING_INTERVAL).await;
         let result: RedisResult<Value> = redis::cmd("PING").query_async(&mut commands).await;
         // A permission error is still a reply, so the connection is alive.
         if result.is_err_and(|error: RedisError| error.is_unrecoverable_error()) {

@@ -21,6 +21,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_cluster::executor;
 use headcount_presence::Error;
 use redis::Value;
 use tokio::sync::mpsc;
@@ -124,7 +125,7 @@ impl LeaseManager {
                 }
                 // For example, Redis is still loading its data.
                 Err(fault) if fault.is_retryable() && Instant::now() < retry_until => {
-                    tokio::time::sleep(RETRY_DELAY).await;
+                    executor::sleep(RETRY_DELAY).await;
                     continue;
                 }
                 Err(fault) => return Err(backend.error(fault)),
@@ -134,7 +135,7 @@ impl LeaseManager {
             if *first_expiry.get_or_insert_with(|| expiry.clone()) != expiry {
                 return Err(backend.error(RedisFault::NameInUse(name_in_use_message(backend))));
             }
-            tokio::time::sleep(lease / 10).await;
+            executor::sleep(lease / 10).await;
         }
         backend.owned_cache.lock().switch_origin(&manager.origin);
         // Renew once, because nothing may be written before the server's epoch is known.
@@ -211,7 +212,7 @@ impl LeaseManager {
                 biased;
                 // A new connection may lead to a different Redis server.
                 () = &mut reconnected => return true,
-                () = tokio::time::sleep_until(until) => return true,
+                () = executor::sleep_until(until) => return true,
                 session = ended.recv() => match session {
                     None => return false,
                     Some(0) => return true,
@@ -595,7 +596,7 @@ pub(super) async fn leave(backend: &Backend) -> Result<(), Error> {
             return Err(leave_timeout_error(backend, has_ended, why));
         }
         if why.is_some() {
-            tokio::time::sleep(RETRY_DELAY).await;
+            executor::sleep(RETRY_DELAY).await;
         }
     }
 }

@@ -8,10 +8,12 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
 
-use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
+use headcount_cluster::executor;
+use headcount_cluster::sync_stream::SyncStream;
 use parking_lot::Mutex;
 use redis::Value;
 use tokio::sync::broadcast;
@@ -53,7 +55,7 @@ pub struct RedisMemberEvent {
 /// [`current`](Self::current).
 pub struct RedisMembers {
     members: Arc<Mutex<Vec<(RedisMember, MemberState)>>>,
-    events: BoxStream<'static, RedisMemberEvent>,
+    events: SyncStream<RedisMemberEvent>,
 }
 
 impl RedisMembers {
@@ -61,6 +63,14 @@ impl RedisMembers {
     /// lost.
     pub async fn recv(&mut self) -> Option<RedisMemberEvent> {
         self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<RedisMemberEvent, TryRecvError> {
+        executor::try_recv(self)
     }
 
     /// Returns all nodes that have a lease, sorted by name, as of the last poll. While Redis
@@ -128,7 +138,7 @@ impl MemberList {
         });
         RedisMembers {
             members: Arc::clone(&self.subscribe),
-            events: events.boxed(),
+            events: SyncStream::new(events),
         }
     }
 }

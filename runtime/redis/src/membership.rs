@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use headcount_cluster::executor;
 use headcount_cluster::{MemberState, NodeId};
 use headcount_presence::{Error, Limits};
 use headcount_rpc::Dispatcher;
@@ -52,13 +53,13 @@ impl Membership {
                 .await
                 .map_err(|fault| backend.error(fault))?,
         );
-        let polling = AbortOnDropHandle::new(tokio::spawn(poll_members(
+        let polling = AbortOnDropHandle::new(executor::spawn(poll_members(
             Arc::downgrade(backend),
             Arc::clone(&member_list),
             poll_interval,
         )));
         let (transport, dispatcher) = RedisTransport::start(me.clone(), backend).await;
-        let following = AbortOnDropHandle::new(tokio::spawn(RedisTransport::follow_members(
+        let following = AbortOnDropHandle::new(executor::spawn(RedisTransport::follow_members(
             Arc::downgrade(&transport),
             member_list.subscribe(),
         )));

@@ -225,8 +225,8 @@ impl RedisBuilder {
         self
     }
 
-    /// Connects and acquires this node's lease. Must be called within a tokio runtime, which then
-    /// runs the connections.
+    /// Connects and acquires this node's lease. The caller's tokio runtime runs the connections, or
+    /// a background thread if there is none.
     ///
     /// # Errors
     /// [`Error::Backend`] if Redis is unreachable, the password is wrong, a live process has the

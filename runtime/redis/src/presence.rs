@@ -10,6 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use headcount_cluster::executor;
 use headcount_presence::api::Result;
 use headcount_presence::internal::SessionNumbers;
 use headcount_presence::{Ack, Error, Limits};
@@ -31,7 +32,7 @@ use super::server_checks::check_server;
 use headcount_presence::Presence;
 
 /// An implementation of [`Presence`] backed by Redis. Clones are cheap and can be used from any
-/// thread of the tokio runtime on which it was connected.
+/// thread.
 ///
 /// It differs from a cluster node in four ways: [`acknowledged`](Presence::acknowledged) accepts
 /// only [`Ack::Local`], because there are no peers; list elements cannot be ephemeral;
@@ -135,7 +136,7 @@ impl RedisPresence {
             limits,
         });
         let lease_manager = LeaseManager::start(&backend, options.lease).await?;
-        *backend.lease_task.lock() = Some(AbortOnDropHandle::new(tokio::spawn(
+        *backend.lease_task.lock() = Some(AbortOnDropHandle::new(executor::spawn(
             lease_manager.run(Arc::downgrade(&backend), ended_receiver),
         )));
         Ok(Self {

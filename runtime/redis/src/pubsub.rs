@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_cluster::executor::{self, timeout};
 use headcount_presence::pubsub::SubscriptionKind;
 use headcount_presence::pubsub::direct::DIRECT_PREFIX;
 use headcount_presence::{Error, Event, Limits, Subscribers};
@@ -18,7 +19,6 @@ use parking_lot::Mutex;
 use redis::aio::{PubSubSink, PubSubStream};
 use redis::{Msg, RedisError};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backend::Backend;
@@ -78,7 +78,7 @@ impl RedisPubSub {
         Self {
             subscribers,
             commands,
-            task: Mutex::new(Some(AbortOnDropHandle::new(tokio::spawn(
+            task: Mutex::new(Some(AbortOnDropHandle::new(executor::spawn(
                 worker.run(receiver),
             )))),
         }
@@ -160,7 +160,7 @@ impl PubSubTask {
                     tracing::debug!(%error, "the pub/sub connection is not established yet");
                 }
             }
-            let delay = tokio::time::sleep(backoff.next_delay());
+            let delay = executor::sleep(backoff.next_delay());
             tokio::pin!(delay);
             loop {
                 tokio::select! {
@@ -214,7 +214,7 @@ impl PubSubTask {
         let incoming = Arc::new(IncomingQueue::new(self.queue_bytes));
         let queue = Arc::clone(&incoming);
         let _filling =
-            AbortOnDropHandle::new(tokio::spawn(async move { queue.fill(stream).await }));
+            AbortOnDropHandle::new(executor::spawn(async move { queue.fill(stream).await }));
         let mut ping_interval = tokio::time::interval(self.timeouts.command * 2);
         loop {
             tokio::select! {

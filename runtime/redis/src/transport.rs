@@ -16,13 +16,13 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use headcount_cluster::executor::{self, timeout};
 use headcount_cluster::{NodeId, Origin};
 use headcount_presence::Error;
 use headcount_presence::pubsub::direct::{DirectEvent, LossCount};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backend::Backend;
@@ -131,7 +131,7 @@ impl RedisTransport {
             }),
             on_published: None,
         };
-        let publishing = AbortOnDropHandle::new(tokio::spawn(run_publisher(
+        let publishing = AbortOnDropHandle::new(executor::spawn(run_publisher(
             link,
             queued,
             Arc::clone(&outbox),

@@ -2,14 +2,15 @@
 //!
 //! One task calls the handler for each request in order of arrival, and each future that the
 //! handler returns runs in its own task. All these tasks run on the runtime that registered the
-//! handler, so user code never runs on the node's thread. Queued requests count towards the limit
-//! on requests being handled, so that one limit bounds both the length of the queue and the number
-//! of tasks.
+//! handler, or on a thread for handlers if there was none, so user code never runs on the node's
+//! thread. Queued requests count towards the limit on requests being handled, so that one limit
+//! bounds both the length of the queue and the number of tasks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use headcount_cluster::executor;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 
@@ -20,9 +21,6 @@ use super::incoming::IncomingRequest;
 
 /// Returns a receiver that passes up to `limit` concurrent requests to `handler`. The handler
 /// returns an error for a value that it cannot decode.
-///
-/// # Panics
-/// If called outside a tokio runtime.
 pub(super) fn receiver<F>(
     limit: usize,
     handler: impl FnMut(Asked<Bytes>) -> Result<F, Outcome> + Send + 'static,
@@ -32,7 +30,7 @@ where
 {
     let permits = Arc::new(Semaphore::new(limit));
     let (queue, queued) = mpsc::unbounded_channel();
-    tokio::spawn(run_handler(queued, handler));
+    executor::spawn_handler(run_handler(queued, handler));
     Arc::new(move |event| {
         // Gaps can be ignored: the sender of a lost request times out.
         let ReceiverEvent::Request(incoming) = event else {
@@ -70,7 +68,7 @@ async fn run_handler<F>(
                 deadline,
             })
         })) {
-            Ok(Ok(reply)) => drop(tokio::spawn(async move {
+            Ok(Ok(reply)) => drop(executor::spawn(async move {
                 let reply = reply.await;
                 // Release the permit before replying, because the caller may send its next request
                 // immediately.

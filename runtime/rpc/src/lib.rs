@@ -144,7 +144,8 @@ impl Requests {
     /// is limited to [`subscribe_wait`](headcount_presence::Limits::subscribe_wait).
     ///
     /// The handler is called in the order in which each node's requests arrive. Each future that it
-    /// returns runs in its own task, on the runtime that called this method. At most
+    /// returns runs in its own task, on the tokio runtime that called this method. Without one, all
+    /// handlers of the process share one thread. At most
     /// [`max_handled_requests`](headcount_presence::Limits::max_handled_requests) requests for the name are
     /// handled concurrently, and further callers get [`RequestError::Busy`]. A panic in the handler
     /// fails only that request. The handler keeps running if the caller cancels. A request whose
@@ -152,9 +153,6 @@ impl Requests {
     ///
     /// # Errors
     /// [`ServeError`]; the handler is not registered.
-    ///
-    /// # Panics
-    /// If called outside a tokio runtime.
     pub async fn serve<T, R, F>(
         &self,
         name: &str,
@@ -196,9 +194,6 @@ impl Requests {
     ///
     /// # Errors
     /// [`ServeError`]; the handler is not registered.
-    ///
-    /// # Panics
-    /// If called outside a tokio runtime.
     pub async fn serve_bytes<R, F>(
         &self,
         name: &str,

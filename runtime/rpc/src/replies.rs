@@ -2,13 +2,15 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use headcount_cluster::NodeId;
 use headcount_cluster::codec::CodecError;
-use tokio::time::{Sleep, sleep};
+use headcount_cluster::executor::{self, sleep};
+use tokio::time::Sleep;
 
 use super::RequestError;
 use super::dispatcher::RequestHandle;
@@ -56,6 +58,14 @@ impl<R> Replies<R> {
     /// Returns the next result, or `None` after the last.
     pub async fn recv(&mut self) -> Option<(NodeId, Result<R, RequestError>)> {
         self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<(NodeId, Result<R, RequestError>), TryRecvError> {
+        executor::try_recv(self)
     }
 
     fn decode_reply(

@@ -4,10 +4,12 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
 
-use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
+use headcount_cluster::executor;
+use headcount_cluster::sync_stream::SyncStream;
 use headcount_cluster::{Cluster, ClusterStats, GoneReason, Member, MemberDetails, MemberState};
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
@@ -24,7 +26,7 @@ const MAX_QUEUED_EVENTS: usize = 1024;
 /// [`current`](Self::current) is always up to date.
 pub struct Members {
     pub(super) cache: Arc<MembershipCache>,
-    pub(super) events: BoxStream<'static, MemberEvent>,
+    pub(super) events: SyncStream<MemberEvent>,
 }
 
 impl Members {
@@ -32,6 +34,14 @@ impl Members {
     /// future loses no event.
     pub async fn recv(&mut self) -> Option<MemberEvent> {
         self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<MemberEvent, TryRecvError> {
+        executor::try_recv(self)
     }
 
     /// Returns the members that are Up or Down: this node first, then the others sorted by name.

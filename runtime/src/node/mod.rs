@@ -16,15 +16,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::StreamExt;
+use headcount_cluster::executor::{self, timeout};
+use headcount_cluster::sync_stream::SyncStream;
 use headcount_cluster::{ClusterStats, Member, MemberDetails, NodeId, Origin};
 use headcount_presence::core::QuorumShortfall;
 use headcount_presence::handle::Shared;
 pub use headcount_presence::{ClusterPresence, ReadyBy};
-use headcount_presence::{Error, ForgetError, Stats};
+use headcount_presence::{Error, ForgetError, ImmediatePresence, Stats};
+use tokio::runtime::Handle;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 pub use self::builder::NodeBuilder;
 pub use self::lifecycle_results::{LeaveReport, NodeError, Ready, SaveError, StopReason};
@@ -71,7 +73,7 @@ pub struct Node {
     pub(crate) commands: mpsc::Sender<NodeCommand>,
     pub(crate) ready: watch::Receiver<Option<ReadyBy>>,
     pub(crate) stopped: watch::Receiver<Option<StopReason>>,
-    pub(crate) runtime: tokio::runtime::Handle,
+    pub(crate) runtime: Handle,
 }
 
 impl fmt::Debug for Node {
@@ -106,6 +108,12 @@ impl Node {
         ClusterPresence::new(&self.shared)
     }
 
+    /// Returns a synchronous handle to the same data and topics, for a game loop. Its calls never
+    /// wait for the network.
+    pub fn immediate(&self) -> ImmediatePresence {
+        ImmediatePresence::new(self.presence())
+    }
+
     /// Returns a handle for sending requests to other nodes and serving theirs. It is cheap to
     /// clone and can be used from any thread.
     pub fn requests(&self) -> Requests {
@@ -113,16 +121,28 @@ impl Node {
     }
 
     /// Opens the rooms of a namespace, such as `"/"`, for grouping sockets on any node and sending
-    /// packets to them. Requires a tokio runtime, which delivers packets from other nodes to this
-    /// node's sockets.
+    /// packets to them.
     ///
     /// # Errors
     /// [`RoomsError::BadName`], [`RoomsError::Serve`].
     pub async fn rooms(&self, namespace: impl AsRef<str>) -> Result<Rooms, RoomsError> {
         let store = DirectoryStore::Cluster(self.presence());
-        self.namespaces
-            .open(namespace.as_ref(), self.me().node, store, &self.dispatcher)
-            .await
+        let me = self.me().node;
+        let opening = self
+            .namespaces
+            .open(namespace.as_ref(), me, store, &self.dispatcher);
+        self.with_own_tasks(Box::pin(opening)).await
+    }
+
+    /// Keeps the tasks that `opening` starts off the caller's runtime, which may stop or idle
+    /// while the node runs.
+    async fn with_own_tasks<F: Future>(&self, opening: F) -> F::Output {
+        let is_own = Handle::try_current().is_ok_and(|it| it.id() == self.runtime.id());
+        if is_own || self.services.is_simulated() {
+            opening.await
+        } else {
+            executor::with_background(opening).await
+        }
     }
 
     /// Returns a handle to the cluster's players: their sessions, and which of them are online.
@@ -161,7 +181,7 @@ impl Node {
         });
         Members {
             cache: Arc::clone(&self.member_cache),
-            events: events.boxed(),
+            events: SyncStream::new(events),
         }
     }
 
@@ -249,7 +269,7 @@ impl Node {
     /// The runtime of the node's own thread. Tasks on it receive messages without a thread switch,
     /// but block the node while they run.
     #[doc(hidden)] // for the npm package
-    pub fn runtime(&self) -> &tokio::runtime::Handle {
+    pub fn runtime(&self) -> &Handle {
         &self.runtime
     }
 
@@ -286,14 +306,14 @@ impl Node {
     }
 
     /// Opens a leaderboard over the hash at `key`. The first call sorts all fields of the hash, so
-    /// keep the result. Requires a tokio runtime, on which the leaderboard watches the hash for
-    /// changes.
+    /// keep the result.
     ///
     /// # Errors
     /// [`Error::WrongType`], and the errors of [`watch`](headcount_presence::Watching::watch).
     #[doc(alias = "ranking")]
     pub async fn leaderboard(&self, key: impl AsRef<str>) -> Result<Leaderboard, Error> {
-        Leaderboard::open(&self.services, key.as_ref()).await
+        let opening = Leaderboard::open(&self.services, key.as_ref());
+        self.with_own_tasks(Box::pin(opening)).await
     }
 
     /// The former name of [`leaderboard`](Self::leaderboard).
@@ -488,7 +508,7 @@ impl Node {
                     }
                 }
             }
-            tokio::time::sleep(backoff.next_span()).await;
+            executor::sleep(backoff.next_span()).await;
         }
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use headcount::{Error, Presence, Type};
+use headcount_cluster::executor;
 
 use crate::backend::Backend;
 use crate::behaviour::BlockingPops;
@@ -125,7 +126,7 @@ async fn a_blocked_pop_receives_a_later_push<B: Backend>() {
     let fixture = Fixture::<B>::start().await;
     for (round, timeout) in [Duration::ZERO, TIMEOUT].into_iter().enumerate() {
         let waiting = [fixture.any(), fixture.any()].map(|presence| {
-            tokio::spawn(async move { presence.brpop(["first", "second"], timeout).await })
+            executor::spawn(async move { presence.brpop(["first", "second"], timeout).await })
         });
         // Each gets one element, whether it blocks before or after the push.
         fixture.any().lpush("second", "a").await.unwrap();
@@ -148,7 +149,7 @@ async fn each_blocked_pop_receives_one_element<B: Backend>() {
     let waiting: Vec<_> = (0..8)
         .map(|_| {
             let presence = fixture.any();
-            tokio::spawn(async move {
+            executor::spawn(async move {
                 presence
                     .blpop("jobs", TIMEOUT)
                     .await
@@ -179,7 +180,7 @@ async fn each_blocked_pop_receives_one_element<B: Backend>() {
 async fn a_cancelled_pop_consumes_nothing<B: Backend>() {
     let fixture = Fixture::<B>::start().await;
     for round in 0..5 {
-        let cancelled = tokio::time::timeout(
+        let cancelled = executor::timeout(
             Duration::from_millis(5),
             fixture.any().blpop("jobs", Duration::ZERO),
         )

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use headcount::{Error, Presence};
+use headcount_cluster::executor;
 
 use crate::backend::Backend;
 use crate::behaviour::{AtomicMode, Increments};
@@ -154,7 +155,7 @@ const INCREMENTS_PER_NODE: i64 = 40;
 /// Increments concurrently through all these handles, and returns all results.
 async fn increment_concurrently<P: Presence>(counting: impl IntoIterator<Item = P>) -> Vec<i64> {
     let counting = counting.into_iter().map(|presence| {
-        tokio::spawn(async move {
+        executor::spawn(async move {
             let mut sums = Vec::new();
             for _ in 0..INCREMENTS_PER_NODE {
                 sums.push(presence.incr("n").await.unwrap());

@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::LocalBoxFuture;
 use headcount::{Event, Limits, Subscription};
+use headcount_cluster::executor;
 use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
@@ -17,6 +19,20 @@ use crate::wait::until;
 
 /// The timeout of every wait. Only a failing test reaches it.
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Runs a case on tokio, and at the same time on a thread without a runtime.
+pub(crate) fn run_on_each_executor(case: fn() -> LocalBoxFuture<'static, ()>) {
+    std::thread::scope(|scope| {
+        let plain = std::thread::Builder::new().name("without a runtime".to_owned());
+        plain
+            .spawn_scoped(scope, || futures::executor::block_on(case()))
+            .unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build();
+        runtime.unwrap().block_on(case());
+    });
+}
 
 pub(crate) struct Fixture<B> {
     pub(crate) backend: B,
@@ -70,7 +86,7 @@ fn seed() -> u64 {
 
 /// The subscription's next event.
 pub(crate) async fn next(subscription: &mut Subscription) -> Option<Event> {
-    tokio::time::timeout(TIMEOUT, subscription.recv())
+    executor::timeout(TIMEOUT, subscription.recv())
         .await
         .expect("an event arrives")
 }

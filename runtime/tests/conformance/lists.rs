@@ -1,6 +1,7 @@
 //! `rpush`, `lpush`, `rpop`, `lpop`, `llen`, `lrange`.
 
 use headcount::Presence;
+use headcount_cluster::executor;
 
 use crate::backend::Backend;
 use crate::fixture::{Fixture, some};
@@ -94,7 +95,7 @@ async fn concurrent_pops_return_each_element_once<B: Backend>() {
     let jobs: Vec<String> = (0..100).map(|job| format!("{job:02}")).collect();
     fixture.any().rpush("jobs", &jobs).await.unwrap();
     let taking = [fixture.any(), fixture.any(), fixture.any()].map(|presence| {
-        tokio::spawn(async move {
+        executor::spawn(async move {
             let mut taken = Vec::new();
             loop {
                 let (Ok(first), Ok(last)) =

@@ -28,9 +28,9 @@ macro_rules! cases {
 macro_rules! tests_on {
     ($module:ident, $backend:ty; $($case:ident),+) => {
         mod $module {$(
-            #[tokio::test]
-            async fn $case() {
-                super::$case::<$backend>().await;
+            #[test]
+            fn $case() {
+                crate::fixture::run_on_each_executor(|| Box::pin(super::$case::<$backend>()));
             }
         )+}
     };

@@ -2,6 +2,7 @@
 //! `compare_and_set` and `compare_and_set_ex`.
 
 use headcount::{Error, Presence, Ttl};
+use headcount_cluster::executor;
 
 use crate::backend::Backend;
 use crate::fixture::{Fixture, some};
@@ -235,7 +236,7 @@ async fn exactly_one_concurrent_caller_acquires_a_lock<B: Backend>() {
     for round in 0..10 {
         let contenders = (0..6).map(|caller| {
             let presence = fixture.any();
-            tokio::spawn(async move {
+            executor::spawn(async move {
                 presence
                     .set_nx(format!("lock-{round}"), caller.to_string())
                     .await

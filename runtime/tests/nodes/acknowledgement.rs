@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headcount::{Ack, Error, Node, Presence};
 
-use crate::busy::wait::until;
+use crate::wait::until;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 

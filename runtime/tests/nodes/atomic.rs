@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headcount::{Config, Error, HomeRequires, LocalPresence, Node, Presence, TryAgain};
 
-use crate::busy::wait::until;
+use crate::wait::until;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 

@@ -1,14 +1,11 @@
 //! A node whose state is locked for longer than `detection_time`, as by a command on a very large
 //! key.
 
-#[path = "../wait/mod.rs"]
-pub(crate) mod wait;
-
 use std::time::Duration;
 
 use headcount::{Config, Key, MemberState, Node, NodeBuilder, Presence as _};
 
-use self::wait::until;
+use crate::wait::until;
 
 const DEADLINE: Duration = Duration::from_mins(1);
 

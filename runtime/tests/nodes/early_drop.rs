@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use headcount::{Node, Presence};
 
-use crate::busy::wait::until;
+use crate::wait::until;
 
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 

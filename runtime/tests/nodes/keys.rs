@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headcount::{ClusterKey, Config, Emitter, Event, Node, Presence};
 
-use crate::busy::wait::until;
+use crate::wait::until;
 
 const TIMEOUT: Duration = Duration::from_mins(1);
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount::{Asked, ClusterKey, Emitter, Event, Limits, Node, Presence as _, SocketEvent};
 
-use crate::busy::wait::until;
+use crate::wait::until;
 
 const TIMEOUT: Duration = Duration::from_mins(2);
 

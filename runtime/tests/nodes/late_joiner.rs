@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use headcount::{Config, Node, Presence};
 
-use crate::busy::wait::until;
+use crate::wait::until;
 
 const ENTRIES: usize = 200_000;
 const TIMEOUT: Duration = Duration::from_mins(2);

@@ -9,6 +9,7 @@ mod busy;
 mod early_drop;
 mod files;
 mod former_names;
+mod game_loop;
 mod keys;
 mod large_join;
 mod large_messages;
@@ -16,3 +17,5 @@ mod late_joiner;
 mod members;
 mod stuck_rule;
 mod tracking;
+#[path = "../wait/mod.rs"]
+mod wait;

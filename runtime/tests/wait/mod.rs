@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::{sleep, timeout};
+use headcount_cluster::executor::{sleep, timeout};
 
 /// The time after which a wait counts as hung. Only a failing test reaches it.
 pub(crate) const HUNG_AFTER: Duration = Duration::from_mins(2);

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use actix::{Handler, Message};
 use headcount_cluster::NodeId;
+use headcount_cluster::executor::timeout_at;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::cell::{ActorTurn, Rejection};
 use super::forwarding::handle_rejected;

@@ -10,8 +10,9 @@ use std::task::{Context, Poll};
 
 use actix::{ActorContext as _, ActorFuture, AsyncContext as _};
 use futures::{FutureExt as _, StreamExt as _};
+use headcount_cluster::executor::sleep_until;
 use headcount_presence::{Presence as _, Watch, Watching as _};
-use tokio::time::{Instant, Sleep, sleep_until};
+use tokio::time::{Instant, Sleep};
 
 use super::actor_future::address;
 use super::cell::{ActorTurn, DesiredState};

@@ -10,7 +10,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
+use headcount_cluster::executor::sleep;
+use tokio::time::Instant;
 
 use super::Hosted;
 use super::cell::{ActorCells, MAX_MAILBOX_BYTES, Rejection};

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::NodeId;
+use headcount_cluster::executor::{sleep, sleep_until, timeout_at};
 use headcount_presence::Error;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::Instant;
 
 use super::ActorError;
 use super::error::check_name;

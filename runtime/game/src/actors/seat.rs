@@ -3,9 +3,11 @@
 use std::fmt;
 use std::ops::Deref;
 use std::pin::Pin;
+use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
 
 use futures::{Stream, StreamExt as _};
+use headcount_cluster::executor;
 use headcount_presence::{ClusterPresence, Presence as _};
 
 use super::error::check_name;
@@ -58,6 +60,14 @@ impl<A: Hosted> Seat<A> {
     /// Returns the next update, or `None` after the last. Cancel safe: no update is lost.
     pub async fn recv(&mut self) -> Option<Update<A::Event>> {
         self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<Update<A::Event>, TryRecvError> {
+        executor::try_recv(self)
     }
 
     /// Marks the player as disconnected but keeps the seat reserved for

@@ -9,11 +9,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use headcount_cluster::executor::sleep;
 use headcount_presence::Error;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::seat_assignment::Seating;
 use super::{ActorError, Here, Hosted, json};

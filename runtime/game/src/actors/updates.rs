@@ -9,16 +9,16 @@
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::mpsc::TryRecvError;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::stream::BoxStream;
 use futures::{FutureExt as _, Stream, StreamExt as _};
+use headcount_cluster::executor::{self, timeout};
+use headcount_cluster::sync_stream::SyncStream;
 use headcount_presence::{Event, Presence as _, Subscription};
-use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
 
 use super::ActorError;
 use super::router::ActorRouter;
@@ -45,11 +45,7 @@ pub enum Update<E> {
 
 /// A stream of [`Update`]s. It continues when the actor moves, and ends when the actor ends or this
 /// node stops.
-pub struct Updates<E>(
-    /// The mutex is never locked. It makes the type `Sync`, so that a task can hold a `&Seat`
-    /// across an `await`.
-    Mutex<BoxStream<'static, Update<E>>>,
-);
+pub struct Updates<E>(SyncStream<Update<E>>);
 
 struct UpdateReader {
     router: ActorRouter,
@@ -98,12 +94,20 @@ impl<E: DeserializeOwned + Send + 'static> Updates<E> {
         let updates = futures::stream::unfold(reader, |mut reader| async {
             Some((reader.next().await?, reader))
         });
-        Ok(Self(Mutex::new(updates.fuse().boxed())))
+        Ok(Self(SyncStream::new(updates)))
     }
 
     /// Returns the next update, or `None` after the last. Cancel safe: no update is lost.
     pub async fn recv(&mut self) -> Option<Update<E>> {
         self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<Update<E>, TryRecvError> {
+        executor::try_recv(self)
     }
 }
 
@@ -206,7 +210,7 @@ impl<E> Stream for Updates<E> {
     type Item = Update<E>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Update<E>>> {
-        self.0.get_mut().poll_next_unpin(context)
+        self.0.poll_next_unpin(context)
     }
 }
 

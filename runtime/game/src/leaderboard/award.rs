@@ -20,12 +20,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use headcount_cluster::executor::sleep;
 use headcount_presence::internal::Score;
 use headcount_presence::{ClusterPresence, Error, Owner, Presence as _, TryAgain};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::receipts::Receipts;
 use super::record::{MAX_OVERHEAD_BYTES, MatchHash, Record, match_hash, record_key, rounded};

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use headcount_cluster::WallMs;
+use headcount_cluster::executor::sleep;
 use headcount_presence::core::State;
 use headcount_presence::{ClusterPresence, Error, Presence as _};
-use tokio::time::sleep;
 
 use super::receipts::RECEIPTS_PREFIX;
 use super::record::{RECORD_PREFIX, Record, record_key, split_key};

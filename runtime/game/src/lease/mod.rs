@@ -22,10 +22,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 pub(crate) use headcount_cluster::backoff::RETRY_BACKOFF;
+use headcount_cluster::executor::{sleep, timeout};
 use headcount_cluster::{Member, NodeId, Origin};
 use headcount_presence::{Change, ClusterPresence, Error};
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -97,6 +97,11 @@ impl NodeServices {
     /// Returns the services of a handle's node, or `None` if the node is gone.
     pub(crate) fn of(presence: &ClusterPresence) -> Option<Arc<Self>> {
         presence.shared().services.get()?.upgrade()?.downcast().ok()
+    }
+
+    /// Whether the node runs in a simulation.
+    pub fn is_simulated(&self) -> bool {
+        self.threads.is_simulated()
     }
 
     /// Returns a token that is unique across all nodes and restarts.

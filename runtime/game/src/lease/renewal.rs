@@ -21,11 +21,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use headcount_cluster::executor::{sleep, timeout, timeout_at};
 use headcount_cluster::{Origin, WallClock, WallMs};
 use headcount_presence::{Error, HomeRequires, Presence as _};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{NodeServices, expect_ready};

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headcount_cluster::NodeId;
+use headcount_cluster::executor::sleep;
 use parking_lot::Mutex;
 use tokio::sync::oneshot::{self, error::TryRecvError};
-use tokio::time::sleep;
 
 use headcount_cluster::spawner::Spawner;
 

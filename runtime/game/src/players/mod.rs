@@ -10,10 +10,16 @@ mod listeners;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::TryRecvError;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures::{Stream, StreamExt as _};
+use headcount_cluster::executor;
+use headcount_cluster::sync_stream::SyncStream;
 use headcount_presence::{Arg, ClusterPresence, Error, Presence as _};
 
 use self::listeners::Listener;
@@ -120,10 +126,14 @@ impl Players {
     /// # Errors
     /// As [`online`](Self::online), and [`Error::TooMany`] watches.
     pub fn follow(&self, accounts: impl Names) -> Result<StatusChanges, Error> {
-        Ok(StatusChanges {
+        let reader = StatusReader {
             listener: Listener::open(&self.services, &self.check_accounts(accounts)?)?,
             reported: BTreeMap::new(),
-        })
+        };
+        let changes = futures::stream::unfold(reader, async |mut reader| {
+            Some((reader.next().await?, reader))
+        });
+        Ok(StatusChanges(SyncStream::new(changes)))
     }
 
     fn check_accounts(&self, accounts: impl Names) -> Result<Vec<String>, Error> {
@@ -242,7 +252,9 @@ impl fmt::Debug for PlayerSession {
 /// The status changes of the accounts given to [`Players::follow`]. A slow reader gets only the
 /// latest status of each account, and never a gap.
 #[must_use = "the accounts are followed only until this is dropped"]
-pub struct StatusChanges {
+pub struct StatusChanges(SyncStream<StatusChange>);
+
+struct StatusReader {
     listener: Listener,
     /// The accounts that were last reported as online.
     reported: BTreeMap<Arc<str>, Bytes>,
@@ -261,6 +273,34 @@ pub struct StatusChange {
 impl StatusChanges {
     /// Receives the next change, or `None` once the node leaves or stops. Cancel safe.
     pub async fn recv(&mut self) -> Option<StatusChange> {
+        self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<StatusChange, TryRecvError> {
+        executor::try_recv(self)
+    }
+}
+
+impl Stream for StatusChanges {
+    type Item = StatusChange;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(context)
+    }
+}
+
+impl fmt::Debug for StatusChanges {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StatusChanges").finish_non_exhaustive()
+    }
+}
+
+impl StatusReader {
+    async fn next(&mut self) -> Option<StatusChange> {
         let services = &self.listener.services;
         while !services.leaving.is_cancelled() {
             let change = self.listener.next_change();
@@ -279,12 +319,6 @@ impl StatusChanges {
             }
         }
         None
-    }
-}
-
-impl fmt::Debug for StatusChanges {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StatusChanges").finish_non_exhaustive()
     }
 }
 

@@ -5,10 +5,15 @@
 //! of its selected sockets has replied, dropped the packet or disconnected.
 
 use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::mpsc::TryRecvError;
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use futures::{Stream, StreamExt as _};
 use headcount_cluster::NodeId;
+use headcount_cluster::executor;
 
 use super::ack_collector::AckRound;
 use super::namespace::Namespace;
@@ -83,14 +88,29 @@ impl Acks {
     /// Returns the next reply with its socket's id, or `None` after the last. Cancel safe: no reply
     /// is lost.
     pub async fn recv(&mut self) -> Option<(String, Bytes)> {
-        loop {
-            match envelope::decode(
-                &std::future::poll_fn(|context| self.round.poll_next(context)).await?,
-            ) {
-                Ok(reply) => return Some(reply),
+        self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<(String, Bytes), TryRecvError> {
+        executor::try_recv(self)
+    }
+}
+
+impl Stream for Acks {
+    type Item = (String, Bytes);
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        while let Some(reply) = ready!(self.round.poll_next(context)) {
+            match envelope::decode(&reply) {
+                Ok(reply) => return Poll::Ready(Some(reply)),
                 Err(error) => tracing::warn!("a socket's reply was ignored: {error}"),
             }
         }
+        Poll::Ready(None)
     }
 }
 

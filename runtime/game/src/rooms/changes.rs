@@ -6,7 +6,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
+use std::pin::Pin;
+use std::sync::mpsc::TryRecvError;
+use std::task::{Context, Poll, ready};
 
+use futures::{Stream, StreamExt as _};
+use headcount_cluster::executor;
 use headcount_presence::{ChangeKind, Error, Watch, WatchEvent, Watching as _};
 
 use super::directory::{Directory, DirectoryStore, lossy_string};
@@ -71,26 +76,15 @@ impl RoomChanges {
     /// Returns the next change, or `None` once the node has stopped. Cancel safe: no change is
     /// lost.
     pub async fn recv(&mut self) -> Option<RoomChange> {
-        loop {
-            if let Some(change) = self.pending.pop_front() {
-                return Some(change);
-            }
-            match self.watch.recv().await? {
-                WatchEvent::Change(change) => {
-                    let Some(socket) = change.field.as_deref().map(lossy_string) else {
-                        continue;
-                    };
-                    let room = lossy_string(&change.key[self.prefix_len..]);
-                    match change.kind {
-                        ChangeKind::Added => self.joined(room, socket),
-                        ChangeKind::Removed | ChangeKind::Expired => self.left(&room, socket),
-                        _ => {}
-                    }
-                }
-                // Changes were dropped, so derive them from the current state.
-                _ => self.catch_up().ok()?,
-            }
-        }
+        self.next().await
+    }
+
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<RoomChange, TryRecvError> {
+        executor::try_recv(self)
     }
 
     /// Queues the difference between the current state and the state reported so far.
@@ -148,6 +142,34 @@ impl RoomChanges {
             self.pending.push_back(RoomChange::Deleted {
                 room: room.to_owned(),
             });
+        }
+    }
+}
+
+impl Stream for RoomChanges {
+    type Item = RoomChange;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        loop {
+            if let Some(change) = self.pending.pop_front() {
+                return Poll::Ready(Some(change));
+            }
+            match ready!(self.watch.poll_next_unpin(context)) {
+                Some(WatchEvent::Change(change)) => {
+                    let Some(socket) = change.field.as_deref().map(lossy_string) else {
+                        continue;
+                    };
+                    let room = lossy_string(&change.key[self.prefix_len..]);
+                    match change.kind {
+                        ChangeKind::Added => self.joined(room, socket),
+                        ChangeKind::Removed | ChangeKind::Expired => self.left(&room, socket),
+                        _ => {}
+                    }
+                }
+                // Changes were dropped, so derive them from the current state.
+                Some(_) if self.catch_up().is_ok() => {}
+                _ => return Poll::Ready(None),
+            }
         }
     }
 }

@@ -1,8 +1,7 @@
 //! Bounded queue of a namespace's incoming commands.
 //!
-//! Commands arrive on the node's thread but run on the runtime that opened the namespace, so that a
-//! room with thousands of sockets does not stall the links. When the queue is full, new commands
-//! are dropped.
+//! Commands arrive on the node's thread but run in the background, so that a room with thousands of
+//! sockets does not stall the links. When the queue is full, new commands are dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -71,9 +71,6 @@ impl Emitter {
     ///
     /// # Errors
     /// [`ClientError::NoNode`], which lists the failure at each address.
-    ///
-    /// # Panics
-    /// If called outside a tokio runtime.
     pub async fn connect(nodes: impl Names) -> Result<Self, ClientError> {
         Self::connect_to("headcount", nodes).await
     }
@@ -82,9 +79,6 @@ impl Emitter {
     ///
     /// # Errors
     /// [`ClientError::NoNode`], which lists the failure at each address.
-    ///
-    /// # Panics
-    /// If called outside a tokio runtime.
     pub async fn connect_to(cluster: &str, nodes: impl Names) -> Result<Self, ClientError> {
         Self::connect_inner(cluster, None, nodes).await
     }
@@ -93,9 +87,6 @@ impl Emitter {
     ///
     /// # Errors
     /// [`ClientError::NoNode`], which lists the failure at each address.
-    ///
-    /// # Panics
-    /// If called outside a tokio runtime.
     pub async fn connect_with_key(
         cluster: &str,
         key: ClusterKey,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::NodeId;
+use headcount_cluster::executor;
 use headcount_presence::Error;
 use headcount_presence::pubsub::Mailbox;
 use parking_lot::Mutex;
@@ -84,7 +85,7 @@ impl Namespace {
             serving: OnceLock::new(),
         });
         let (queue, enqueue) = CommandQueue::open(name.to_owned());
-        tokio::spawn(run_commands(Arc::downgrade(&namespace), queue));
+        executor::spawn(run_commands(Arc::downgrade(&namespace), queue));
         // Serve replies first, so that any node that can receive a command can also route its
         // sockets' replies.
         let acks = dispatcher
@@ -428,7 +429,7 @@ impl Namespace {
             }
             command @ RoomCommand::Join { .. } => {
                 let (result, namespace) = (self.execute_local(command, &packet), Arc::clone(self));
-                tokio::spawn(async move {
+                executor::spawn(async move {
                     namespace.directory.wait_for_replication().await;
                     responder.reply(envelope::encode(&result).into());
                 });

@@ -9,6 +9,8 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+#[cfg(feature = "redis")]
+use headcount_cluster::executor;
 use headcount_presence::{ClusterPresence, Error};
 #[cfg(feature = "redis")]
 use tokio::sync::mpsc;
@@ -54,7 +56,7 @@ impl SocketSession {
         id: Arc<str>,
     ) -> Self {
         let (changes, mut queued) = mpsc::unbounded_channel::<(SocketChange, ResultSender)>();
-        tokio::spawn(async move {
+        executor::spawn(async move {
             while let Some((change, outcome)) = queued.recv().await {
                 if let Err(Err(error)) = outcome.send(keys.write(&session, &id, &change).await) {
                     tracing::warn!(socket = %id, "a change that another node made to a socket could not be written: \

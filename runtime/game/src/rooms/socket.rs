@@ -2,16 +2,19 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::mpsc::TryRecvError;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use headcount_cluster::executor;
 use headcount_presence::pubsub::{Mailbox, MailboxEvent};
 
 use super::acks::AckForwarder;
 use super::local_sockets::LocalSocket;
 use super::namespace::Namespace;
+use super::session::SocketWrite;
 use super::{Names, Rooms, RoomsError, Selection};
 use crate::disconnect_reason::DisconnectReason;
 
@@ -131,6 +134,14 @@ impl Socket {
         self.next().await
     }
 
+    /// Like [`recv`](Self::recv), but never waits.
+    ///
+    /// # Errors
+    /// `Empty` if nothing has arrived yet, and `Disconnected` once the stream has ended.
+    pub fn try_recv(&mut self) -> Result<SocketEvent, TryRecvError> {
+        executor::try_recv(self)
+    }
+
     /// Returns why the socket was disconnected, or `None` while it is connected. It is always set
     /// once [`recv`](Self::recv) has returned `None`.
     pub fn disconnect_reason(&self) -> Option<DisconnectReason> {
@@ -141,28 +152,30 @@ impl Socket {
     ///
     /// # Errors
     /// [`RoomsError::Disconnected`], [`RoomsError::BadName`], [`RoomsError::Presence`].
-    pub async fn join(&self, rooms: impl Names) -> Result<(), RoomsError> {
-        Ok(self.namespace.join(&self.id, rooms.names())?.wait().await?)
+    pub fn join<N: Names>(
+        &self,
+        rooms: N,
+    ) -> impl Future<Output = Result<(), RoomsError>> + use<N> {
+        self.write(|namespace, id| namespace.join(id, rooms.names()))
     }
 
     /// Leaves rooms.
     ///
     /// # Errors
     /// [`RoomsError::Disconnected`], [`RoomsError::Presence`].
-    pub async fn leave(&self, rooms: impl Names) -> Result<(), RoomsError> {
-        Ok(self
-            .namespace
-            .leave(&self.id, rooms.names())?
-            .wait()
-            .await?)
+    pub fn leave<N: Names>(
+        &self,
+        rooms: N,
+    ) -> impl Future<Output = Result<(), RoomsError>> + use<N> {
+        self.write(|namespace, id| namespace.leave(id, rooms.names()))
     }
 
     /// Leaves all rooms that the socket has joined.
     ///
     /// # Errors
     /// The same as for [`leave`](Self::leave).
-    pub async fn leave_all(&self) -> Result<(), RoomsError> {
-        self.leave(self.rooms()).await
+    pub fn leave_all(&self) -> impl Future<Output = Result<(), RoomsError>> + use<> {
+        self.write(|namespace, id| namespace.leave(id, namespace.rooms_of(id)))
     }
 
     /// Returns the rooms that the socket has joined, in byte order.
@@ -174,12 +187,21 @@ impl Socket {
     ///
     /// # Errors
     /// [`RoomsError::Disconnected`], [`RoomsError::Presence`].
-    pub async fn set_data(&self, data: impl Into<Bytes>) -> Result<(), RoomsError> {
-        Ok(self
-            .namespace
-            .set_data(&self.id, &data.into())?
-            .wait()
-            .await?)
+    pub fn set_data<D: Into<Bytes>>(
+        &self,
+        data: D,
+    ) -> impl Future<Output = Result<(), RoomsError>> + use<D> {
+        self.write(|namespace, id| namespace.set_data(id, &data.into()))
+    }
+
+    /// The future does not borrow the socket, so a game loop can keep it while it receives.
+    fn write<F>(&self, write: F) -> impl Future<Output = Result<(), RoomsError>> + use<F>
+    where
+        F: FnOnce(&Namespace, &str) -> Result<SocketWrite, RoomsError>,
+    {
+        let namespace = Arc::clone(&self.namespace);
+        let id = Arc::clone(&self.id);
+        async move { Ok(write(&namespace, &id)?.wait().await?) }
     }
 
     /// Selects all other sockets in the namespace.

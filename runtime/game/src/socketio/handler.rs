@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use headcount_cluster::codec;
+use headcount_cluster::executor;
 use serde::Serialize;
 use socketioxide_core::adapter::{BroadcastOptions, Room, SocketEmitter};
 
@@ -99,7 +100,7 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
                     options,
                     timeout_ms.map(Duration::from_millis),
                 );
-                return drop(tokio::spawn(self.forward_acks(
+                return drop(executor::spawn(self.forward_acks(
                     acks,
                     Recipients::Nodes(vec![from]),
                     round,
@@ -157,7 +158,7 @@ async fn serve_with_retry(
     loop {
         match dispatcher.serve(name, Arc::clone(&receiver)).await {
             Ok(serving) => return Some(serving),
-            Err(ServeError::AlreadyServed { .. }) => tokio::time::sleep(REOPEN_INTERVAL).await,
+            Err(ServeError::AlreadyServed { .. }) => executor::sleep(REOPEN_INTERVAL).await,
             Err(error) => {
                 tracing::error!(
                     name,

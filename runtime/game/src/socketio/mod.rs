@@ -24,6 +24,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headcount_cluster::executor;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use socketioxide_core::adapter::errors::{AdapterError, BroadcastError};
@@ -183,7 +184,7 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         let (open, closed) = oneshot::channel();
         *self.open.lock() = Some(open);
         let serve = self.serve();
-        tokio::spawn(async {
+        executor::spawn(async {
             tokio::select! {
                 _ = closed => {}
                 () = serve => {}

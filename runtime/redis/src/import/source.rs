@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_cluster::executor::timeout;
 use headcount_presence::internal::Score;
 use headcount_presence::{Error, Limits, Type};
 use redis::{Cmd, Value};
-use tokio::time::timeout;
 
 use super::super::connect::Connection;
 use super::super::error::RedisFault;

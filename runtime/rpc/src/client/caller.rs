@@ -11,10 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_cluster::executor::{self, timeout_at};
 use headcount_cluster::{ClientDialer, ClusterKey, KeyMode, Keyring, NodeConnection, World};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::connection::{ClientConnection, CloseReason, StreamOffset};
 use super::envelope::{ClientFailure, ClientOutcome, ClientReplyHeader, ClientRequestHeader};
@@ -83,11 +84,11 @@ impl RpcClient {
         let keyring = key.and_then(|key| Keyring::new(vec![key], KeyMode::Require).ok());
         let world = World::real().encrypted(keyring.as_ref(), cluster);
         let mut dialer = ClientDialer::new(world, cluster.to_owned(), nodes);
-        let (mut connected, failed) = dialer.connect_any().await;
+        let (mut connected, failed) = executor::with_runtime(Box::pin(dialer.connect_any())).await;
         // A node that is still waiting for its cluster is useless to an emitter, but a console can
         // ask it why it waits.
         if connected.is_none() && failover != FailoverPolicy::Always {
-            connected = dialer.connect_as_operator().await;
+            connected = executor::with_runtime(Box::pin(dialer.connect_as_operator())).await;
         }
         let Some(connected) = connected else {
             return Err(ClientError::NoNode { tried: failed });
@@ -107,7 +108,7 @@ impl RpcClient {
             failover: Arc::clone(&failover),
             end,
         };
-        tokio::spawn(task.run(connected));
+        executor::spawn(task.run(connected));
         Ok(Self {
             calls,
             status,

@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use headcount_cluster::Class;
+use headcount_cluster::executor::sleep;
 use headcount_cluster::link::frame::{ControlFrame, FrameDecoder, FrameError, header};
 use headcount_cluster::net::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep};
 
 /// The heartbeat interval of an idle connection.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);

@@ -12,9 +12,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
+use headcount_cluster::executor::sleep;
 use headcount_presence::{Error, Presence as _, Watch, WatchEvent};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::room::{self, Room};

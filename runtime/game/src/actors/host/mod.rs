@@ -23,9 +23,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
+use headcount_cluster::executor::sleep;
 use headcount_presence::{ClusterPresence, Error, Presence as _, Watch, WatchEvent};
 use tokio::sync::{Mutex, mpsc};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use self::dispatch::CreateRequest;

@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
+use headcount_cluster::executor::sleep;
 use headcount_presence::{Error, Presence as _};
-use tokio::time::sleep;
 
 use super::protocol::Enqueue;
 use crate::actors::kind::ActorKind;

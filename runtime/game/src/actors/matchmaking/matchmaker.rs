@@ -19,9 +19,10 @@ use actix::prelude::*;
 use futures::StreamExt as _;
 use futures::channel::mpsc;
 use headcount_cluster::NodeId;
+use headcount_cluster::executor::timeout;
 use headcount_presence::Presence as _;
 use tokio::sync::{Mutex, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::backfill::{OpenMatch, vacancies};
 use super::grouping::{Criteria, Entry, Outcome, Pass, Placed, Rule, Ticket};

@@ -23,10 +23,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Handler, Message};
+use headcount_cluster::executor::{sleep, timeout};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
 pub(super) use self::grouping::Criteria;
 pub use self::grouping::{Lineup, Ticket};

@@ -44,9 +44,6 @@ impl RemoteConsole {
     ///
     /// # Errors
     /// [`ClientError::NoNode`], which lists the failure at each address.
-    ///
-    /// # Panics
-    /// If called outside a tokio runtime.
     pub async fn connect(
         cluster: &str,
         key: Option<ClusterKey>,

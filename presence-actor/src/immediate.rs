@@ -1,0 +1,149 @@
+//! The synchronous API: the commands that the local replica executes alone.
+//!
+//! It is a type of its own, so that a call that waits only once the cluster has a second node does
+//! not compile.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+
+use crate::api::Presence;
+use crate::args::{Arg, Args};
+use crate::error::Result;
+use crate::handle::ClusterPresence;
+use crate::pubsub::Subscription;
+use crate::pubsub::interest::SubscriptionKind;
+use crate::reply::Ttl;
+use crate::track::{PresenceDiffs, Presences, Tracked, Tracking};
+use crate::values::Values;
+use crate::watch::{Watch, Watching};
+
+/// A synchronous handle to a node's data and topics, from `Node::immediate` or
+/// [`LocalPresence::immediate`](crate::LocalPresence::immediate).
+///
+/// **No method waits for the network or the disk**, whatever the state of the cluster. Each takes
+/// the node's lock, reads or writes the local replica, and returns. Writes are replicated in the
+/// background. Clones are cheap.
+///
+/// ```
+/// # use headcount_presence as headcount;
+/// let presence = headcount::LocalPresence::new().immediate(); // or `node.immediate()`
+/// let mut chat = presence.subscribe("chat")?;
+///
+/// presence.sadd("lobby", "alice")?;
+/// presence.publish("chat", "hello all")?;
+/// assert_eq!(presence.scard("lobby")?, 1);
+/// assert!(chat.try_recv().is_ok());
+/// # Ok::<(), headcount::Error>(())
+/// ```
+///
+/// Atomic commands and acknowledged writes wait for other nodes, so only [`Presence`] has them:
+///
+/// ```compile_fail,E0599
+/// # use headcount_presence::{LocalPresence, Presence};
+/// LocalPresence::new().immediate().set_nx("seat:7", "alice");
+/// ```
+#[derive(Debug, Clone)]
+pub struct ImmediatePresence(ClusterPresence);
+
+/// Defines a method for each of these commands of a trait.
+macro_rules! local_commands {
+    ($api:ident: $($name:ident($($arg:ident: $type:ty),*) -> $reply:ty;)*) => {$(
+        #[doc = concat!("Executes [`", stringify!($api), "::", stringify!($name), "`].")]
+        pub fn $name(&self, $($arg: $type),*) -> Result<$reply> {
+            let reply = $api::$name(&self.0, $($arg),*).now_or_never();
+            reply.expect("a local command without acknowledgement completes immediately")
+        }
+    )*};
+}
+
+#[allow(clippy::needless_pass_by_value)] // the arguments are those of the traits
+impl ImmediatePresence {
+    /// The handle must be neither atomic nor acknowledged.
+    #[doc(hidden)]
+    pub fn new(handle: ClusterPresence) -> Self {
+        Self(handle)
+    }
+
+    /// Returns the asynchronous handle with the same owner, for calls that wait.
+    pub fn presence(&self) -> &ClusterPresence {
+        &self.0
+    }
+
+    /// Returns a handle whose entries are removed with this node. See [`Presence::owned`].
+    #[must_use]
+    pub fn owned(&self) -> Self {
+        Self(self.0.owned())
+    }
+
+    /// Returns a handle whose entries are removed with its last clone. See [`Presence::session`].
+    #[must_use]
+    pub fn session(&self) -> Self {
+        Self(self.0.session())
+    }
+
+    /// Subscribes to a topic. Unlike [`Presence::subscribe`], it returns before the other nodes
+    /// know of the subscription, so their messages begin one network delay later.
+    pub fn subscribe(&self, topic: impl Arg) -> Result<Subscription> {
+        self.subscribe_to(SubscriptionKind::Topic, &topic.arg_bytes())
+    }
+
+    /// Like [`subscribe`](Self::subscribe), for a pattern. See [`Presence::psubscribe`].
+    pub fn psubscribe(&self, pattern: impl Arg) -> Result<Subscription> {
+        self.subscribe_to(SubscriptionKind::Pattern, &pattern.arg_bytes())
+    }
+
+    fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
+        let (subscription, _) = self.0.begin_subscription(kind, name)?;
+        Ok(subscription)
+    }
+
+    local_commands! { Presence:
+        unsubscribe(topic: impl Arg) -> usize;
+        publish(topic: impl Arg, message: impl Arg) -> usize;
+        channels(pattern: Option<&str>) -> Vec<Bytes>;
+        exists(keys: impl Args) -> usize;
+        del(keys: impl Args) -> usize;
+        expire(key: impl Arg, seconds: i64) -> bool;
+        persist(key: impl Arg) -> bool;
+        ttl(key: impl Arg) -> Ttl;
+        set(key: impl Arg, value: impl Arg) -> ();
+        setex(key: impl Arg, value: impl Arg, seconds: i64) -> ();
+        get(key: impl Arg) -> Option<Bytes>;
+        incr(key: impl Arg) -> i64;
+        decr(key: impl Arg) -> i64;
+        incrby(key: impl Arg, by: i64) -> i64;
+        sadd(key: impl Arg, members: impl Args) -> usize;
+        srem(key: impl Arg, members: impl Args) -> usize;
+        smembers(key: impl Arg) -> Values;
+        sismember(key: impl Arg, member: impl Arg) -> bool;
+        scard(key: impl Arg) -> usize;
+        sinter(keys: impl Args) -> Vec<Bytes>;
+        hset(key: impl Arg, field: impl Arg, value: impl Arg) -> bool;
+        hset_multiple(key: impl Arg, pairs: &[(impl Arg + Sync, impl Arg + Sync)]) -> usize;
+        hincrby(key: impl Arg, field: impl Arg, by: i64) -> i64;
+        hincrbyex(key: impl Arg, field: impl Arg, by: i64, seconds: i64) -> i64;
+        hget(key: impl Arg, field: impl Arg) -> Option<Bytes>;
+        hgetall(key: impl Arg) -> Vec<(Bytes, Bytes)>;
+        hexists(key: impl Arg, field: impl Arg) -> bool;
+        hdel(key: impl Arg, fields: impl Args) -> usize;
+        hlen(key: impl Arg) -> usize;
+        rpush(key: impl Arg, values: impl Args) -> usize;
+        lpush(key: impl Arg, values: impl Args) -> usize;
+        llen(key: impl Arg) -> usize;
+        lrange(key: impl Arg, start: i64, stop: i64) -> Vec<Bytes>;
+    }
+
+    local_commands! { Watching:
+        watch(key: impl Arg) -> Watch;
+        watch_prefix(prefix: impl Arg) -> Watch;
+    }
+
+    local_commands! { Tracking:
+        track(topic: impl Arg, key: impl Arg, meta: impl Arg) -> Tracked;
+        presences(topic: impl Arg) -> Presences;
+        shared_presences(topic: impl Arg) -> Arc<Presences>;
+        watch_presences(topic: impl Arg) -> PresenceDiffs;
+    }
+}

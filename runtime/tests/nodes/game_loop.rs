@@ -1,0 +1,266 @@
+//! The API from a thread without a runtime. The conformance tests cover the presence commands.
+
+use std::future::ready;
+use std::sync::mpsc::{self, TryRecvError};
+use std::time::Duration;
+
+use actix::{Actor, Context, Handler, Message};
+use futures::Stream;
+use headcount::actors::{Calls, Here, Hosted, Update};
+use headcount::{
+    Asked, Call, Emitter, Error, HistoryEvent, LocalPresence, Node, Presence, RemoteConsole,
+    RequestError, RoomChange, SocketEvent, actors, block_on, call,
+};
+
+use crate::wait::blocking_until;
+
+const TIMEOUT: Duration = Duration::from_mins(1);
+
+struct Game(Here<Self>);
+
+#[derive(Message, serde::Serialize, serde::Deserialize)]
+#[rtype(result = "()")]
+struct Emit(u32);
+
+impl Actor for Game {
+    type Context = Context<Self>;
+}
+
+impl Hosted for Game {
+    type Saved = ();
+    type Event = u32;
+
+    fn calls(calls: &mut Calls<Self>) {
+        calls.on::<Emit>("emit");
+    }
+
+    fn begin(here: Here<Self>, _: Option<()>) -> Self {
+        Self(here)
+    }
+
+    fn save(&self) {}
+}
+
+impl Handler<Emit> for Game {
+    type Result = ();
+
+    fn handle(&mut self, Emit(event): Emit, _: &mut Context<Self>) {
+        self.0.emit(&event);
+    }
+}
+
+/// Runs ticks until one has a result.
+fn ticks<T>(mut tick: impl FnMut() -> Option<T>) -> T {
+    let mut result = None;
+    blocking_until("a tick has a result", || {
+        result = tick();
+        result.is_some()
+    });
+    result.unwrap()
+}
+
+fn finish<T>(mut call: Call<T>) -> T {
+    ticks(|| call.poll())
+}
+
+fn cluster() -> [Node; 3] {
+    let mut seeds = Vec::<String>::new();
+    let nodes = ["a", "b", "c"].map(|name| {
+        let mut config = headcount::Config::default();
+        config.name = Some(name.to_owned());
+        config.limits.subscribe_wait = TIMEOUT;
+        config.limits.home_wait = TIMEOUT;
+        let builder = Node::builder(name).config(config).listen("127.0.0.1:0");
+        let node = finish(Call::new(builder.seeds(&seeds).start())).unwrap();
+        finish(call!(node.ready())).unwrap();
+        seeds.push(node.me().addr.to_string());
+        node
+    });
+    ticks(|| nodes.iter().all(|it| it.linked().len() == 2).then_some(()));
+    nodes
+}
+
+#[test]
+fn handles_are_sync_and_receivers_are_streams() {
+    fn handle<T: Send + Sync + 'static>() {}
+    fn receiver<T: Stream + Unpin + Send + Sync>(_: fn(&mut T) -> Result<T::Item, TryRecvError>) {}
+    receiver(headcount::Subscription::try_recv);
+    receiver(headcount::Watch::try_recv);
+    receiver(headcount::PresenceDiffs::try_recv);
+    receiver(headcount::HistorySubscription::try_recv);
+    receiver(headcount::StatusChanges::try_recv);
+    receiver(headcount::Members::try_recv);
+    receiver(headcount::Socket::try_recv);
+    receiver(headcount::RoomChanges::try_recv);
+    receiver(headcount::Acks::try_recv);
+    receiver(headcount::Replies::<u32>::try_recv);
+    receiver(actors::Seat::<Game>::try_recv);
+    receiver(actors::Updates::<u32>::try_recv);
+    handle::<(
+        Node,
+        Call<u32>,
+        headcount::ImmediatePresence,
+        Emitter,
+        RemoteConsole,
+    )>();
+    handle::<(headcount::Tracked, headcount::History, headcount::Lock)>();
+    handle::<(
+        headcount::Players,
+        headcount::PlayerSession,
+        headcount::Leaderboard,
+    )>();
+    handle::<(headcount::Rooms, headcount::Requests, headcount::Serving)>();
+    handle::<(actors::Actors<Game>, actors::Pool<Game>, actors::Hosting)>();
+    #[cfg(feature = "redis")]
+    {
+        receiver(headcount::RedisMembers::try_recv);
+        handle::<(headcount::RedisNode, headcount::RedisPresence)>();
+    }
+}
+
+#[test]
+fn players_chat_and_score() {
+    let [a, b, _c] = cluster();
+    let mut friends = b.players().follow("alice").unwrap();
+    let _session = finish(call!(a.players().login("alice", "here"))).unwrap();
+    assert_eq!(ticks(|| friends.try_recv().ok()).account, "alice");
+
+    // Several keys, so that some have their home on another node.
+    for topic in 0..16 {
+        let mut chat = finish(call!(b.presence().history(topic).subscribe(None))).unwrap();
+        let id = finish(call!(a.presence().history(topic).publish("hi"))).unwrap();
+        assert!(matches!(ticks(|| chat.try_recv().ok()), HistoryEvent::Message(it) if it.id == id));
+    }
+    let board = finish(call!(a.leaderboard("board"))).unwrap();
+    let player = String::from("alice");
+    assert_eq!(finish(call!(board.award(&player, "match", 3))), Ok(3));
+    assert!(board.place(&player).is_some());
+}
+
+#[test]
+fn players_queue_and_receive_the_events_of_their_match() {
+    let [a, b, _c] = cluster();
+    let _hosting = finish(call!(a.actors::<Game>("game").host())).unwrap();
+    let games = b.actors::<Game>("game").timeout(TIMEOUT);
+    finish(call!(games.pool("solo", 1).queue("alice", 0))).unwrap();
+    let mut seat = finish(call!(games.pool("open", 4).join("bob"))).unwrap();
+    finish(call!(seat.ask(Emit(7)))).unwrap();
+    ticks(|| seat.try_recv().ok().filter(|it| *it == Update::Event(7)));
+    assert_eq!(seat.try_recv(), Err(TryRecvError::Empty));
+
+    block_on(b.leave());
+    assert_eq!(ticks(|| seat.try_recv().ok()), Update::Closed);
+    assert_eq!(seat.try_recv(), Err(TryRecvError::Disconnected));
+}
+
+#[test]
+fn a_dropped_call_gives_up_its_place_in_the_queue_of_a_lock() {
+    let [a, b, c] = cluster();
+    let held = finish(call!(a.try_lock("boss"))).unwrap().unwrap();
+    let mut cancelled = call!(b.lock("boss"));
+    let mut next = call!(c.lock("boss"));
+    assert!(cancelled.poll().is_none() && next.poll().is_none());
+    drop((cancelled, held));
+    let lock = ticks(|| next.poll()).unwrap();
+    assert!(next.poll().is_none());
+
+    let mut lost = Call::new(async move { lock.lost().await });
+    assert_eq!(lost.poll(), None);
+    c.kill();
+    finish(lost);
+}
+
+#[test]
+fn a_dropped_call_returns_the_element_that_was_popped_for_it() {
+    let presence = LocalPresence::new();
+    let popping = call!(presence.brpop("jobs", TIMEOUT));
+    presence.immediate().rpush("jobs", "one").unwrap();
+    assert_eq!(presence.immediate().llen("jobs"), Ok(0));
+    drop(popping);
+    assert_eq!(presence.immediate().llen("jobs"), Ok(1));
+}
+
+#[test]
+fn rooms_outlive_the_runtime_that_opened_them() {
+    let [a, b, _c] = cluster();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let here = runtime.block_on(a.rooms("/")).unwrap();
+    drop(runtime);
+    let there = finish(call!(b.rooms("/"))).unwrap();
+    let mut changes = finish(call!(there.changes())).unwrap();
+    let mut socket = finish(call!(here.connect("alice", ""))).unwrap();
+    finish(Call::new(socket.join("lobby"))).unwrap();
+    let has_joined = |it: &_| matches!(it, RoomChange::Joined { room, .. } if room == "lobby");
+    ticks(|| changes.try_recv().ok().filter(has_joined));
+    let mut next_packet = || {
+        ticks(|| match socket.try_recv() {
+            Ok(SocketEvent::Packet(packet)) => Some(packet),
+            _ => None,
+        })
+    };
+
+    let mut acks = finish(call!(there.to("lobby").ask("ready?", TIMEOUT))).unwrap();
+    next_packet().reply("yes");
+    assert_eq!(
+        ticks(|| acks.try_recv().ok()),
+        ("alice".into(), "yes".into())
+    );
+
+    let emitter = finish(Call::new(Emitter::connect(b.me().addr.to_string()))).unwrap();
+    finish(call!(emitter.to("lobby").broadcast("go"))).unwrap();
+    assert_eq!(next_packet().payload, "go");
+}
+
+#[test]
+fn a_handler_that_blocks_delays_no_timeout() {
+    let [a, b, _c] = cluster();
+    let (unblock, blocked) = mpsc::channel::<()>();
+    let double = move |asked: Asked<u32>| {
+        let _ = blocked.recv();
+        ready(asked.value * 2)
+    };
+    let _serving = block_on(a.requests().serve("double", double)).unwrap();
+    let impatient = b.requests().timeout(Duration::from_millis(100));
+    let reply = finish(call!(impatient.ask::<u32>("a", "double", &1_u32)));
+    assert!(matches!(reply, Err(RequestError::DeadlineOver { .. })));
+
+    drop(unblock);
+    let mut replies = b
+        .requests()
+        .timeout(TIMEOUT)
+        .ask_all("double", &2_u32)
+        .unwrap();
+    assert_eq!(ticks(|| replies.try_recv().ok()).1, Ok(4_u32));
+}
+
+#[test]
+fn calls_and_receivers_end_with_their_node() {
+    let [a, _b, _c] = cluster();
+    let presence = a.immediate();
+    let mut members = a.members();
+    let popping = call!(a.presence().brpop("jobs", TIMEOUT));
+    a.kill();
+    assert_eq!(finish(popping), Err(Error::Closed));
+    assert_eq!(presence.get("key"), Err(Error::Closed));
+    ticks(|| (members.try_recv() == Err(TryRecvError::Disconnected)).then_some(()));
+    assert_eq!(members.try_recv(), Err(TryRecvError::Disconnected));
+}
+
+#[test]
+fn a_watch_without_a_node_reports_an_expiry() {
+    let presence = LocalPresence::new().immediate();
+    let mut watch = presence.watch("key").unwrap();
+    presence.setex("key", "value", 1).unwrap();
+    let is_expiry = |event: &_| matches!(event, headcount::WatchEvent::Change(it) if it.kind == headcount::ChangeKind::Expired);
+    ticks(|| watch.try_recv().ok().filter(is_expiry));
+}
+
+#[tokio::test]
+async fn polling_is_not_limited_by_the_budget_of_a_tokio_task() {
+    for n in 0..1_000 {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let mut call = Call::new(receiver);
+        sender.send(n).unwrap();
+        assert_eq!(call.poll(), Some(Ok(n)));
+    }
+}
