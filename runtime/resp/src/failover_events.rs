@@ -20,7 +20,7 @@ pub(super) const CHANNEL: &[u8] = b"+switch-master";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What a node knows of the other nodes' Redis ports.
-#[derive(Default, PartialEq)]
+#[derive(Clone, Default, PartialEq)]
 pub(super) struct Topology {
     peers: BTreeMap<NodeId, SocketAddr>,
     /// It is not among `peers` if it is this node or has no Redis port.
@@ -28,7 +28,7 @@ pub(super) struct Topology {
 }
 
 impl Topology {
-    pub(super) fn of(store: Reader<'_>) -> Self {
+    fn of(store: Reader<'_>) -> Self {
         let peers = store.redis_addresses();
         Self {
             peers: peers.map(|(node, port)| (node.clone(), port)).collect(),
@@ -62,15 +62,22 @@ impl Topology {
 
 /// Sends the events until the server stops.
 pub(super) async fn announce(server: &ServerState) {
-    let mut known = Topology::default();
     loop {
         sleep(POLL_INTERVAL).await;
-        let current = server.store.read(Topology::of);
-        if current != known {
-            notify_subscribers(server, &known, &current);
-            known = current;
-        }
+        refresh(server);
     }
+}
+
+/// Returns the current topology, after announcing any change. `SENTINEL` must use it too: if it
+/// named a master that came and went between two polls, no event would correct that.
+pub(super) fn refresh(server: &ServerState) -> Topology {
+    let mut known = server.topology.lock();
+    let current = server.store.read(Topology::of);
+    if current != *known {
+        notify_subscribers(server, &known, &current);
+        known.clone_from(&current);
+    }
+    current
 }
 
 fn notify_subscribers(server: &ServerState, before: &Topology, after: &Topology) {

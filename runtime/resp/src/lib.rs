@@ -98,6 +98,8 @@ struct ServerState {
     settings: Settings,
     users: Users,
     clients: ClientRegistry,
+    /// What Sentinel clients were last told. Lock it before the store.
+    topology: parking_lot::Mutex<failover_events::Topology>,
     indexes: SortedIndexes,
     waiters: Waiters,
     watched: WatchedKeys,
@@ -119,6 +121,7 @@ impl ServerState {
             requests: node.requests(),
             users: Users::new(settings.logins.clone()),
             clients: ClientRegistry::default(),
+            topology: parking_lot::Mutex::default(),
             indexes: SortedIndexes::default(),
             waiters: Waiters::default(),
             watched: WatchedKeys::default(),

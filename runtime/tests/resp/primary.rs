@@ -171,7 +171,7 @@ fn a_leave_of_the_primary_fails_no_command_and_is_announced() {
     sentinel.call("SUBSCRIBE +switch-master");
     let mut watcher = connect(&c);
     watcher.call("WATCH k");
-    // The old address depends on when the node last looked at its peers.
+    let named = format!("headcount 127.0.0.1 {} ", port(&a));
     let announcement = format!(" 127.0.0.1 {}\"", port(&b));
     let mut client = connect(&c);
     std::thread::scope(|scope| {
@@ -182,7 +182,12 @@ fn a_leave_of_the_primary_fails_no_command_and_is_announced() {
             assert_eq!(client.call("INCR n"), format!(":{sum}"));
         }
     });
-    while !sentinel.read_reply().contains(&announcement) {}
+    // The first event replaces the master that `SENTINEL` has named, however briefly it served.
+    let mut event = sentinel.read_reply();
+    assert!(event.contains(&named), "{event}");
+    while !event.contains(&announcement) {
+        event = sentinel.read_reply();
+    }
     assert_eq!(master_port(&c), port(&b));
     assert!(client.call("INFO server").contains("headcount_primary:b"));
     // The new primary has not watched the key from the start.

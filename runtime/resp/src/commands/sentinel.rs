@@ -7,7 +7,7 @@
 use super::arguments::Lowercase;
 use super::prelude::*;
 use crate::error::excerpt;
-use crate::failover_events::Topology;
+use crate::failover_events;
 use crate::replies::ReplyWriter;
 use crate::session::Session;
 
@@ -32,7 +32,7 @@ fn sentinel(session: &mut Session, args: Args<'_>) -> RespResult {
     let local_addr = client
         .local_addr
         .ok_or("ERR a Unix socket has no address to report; connect over TCP")?;
-    let topology = server.store.read(Topology::of);
+    let topology = failover_events::refresh(server);
     let master = topology.master(local_addr);
     let ip = master.ip().to_canonical().to_string();
     let port = master.port().to_string();
