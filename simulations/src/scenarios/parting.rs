@@ -53,8 +53,10 @@ fn generate(builder: &mut PlanBuilder) {
                     args,
                 );
             }
+        } else {
+            // Not with the large values, because waiting for a pop would flush them too.
+            add_late_pops(builder, number, at, node);
         }
-        add_late_pops(builder, number, at, node);
         builder.redeploy(at, until, node);
     }
 }
