@@ -25,6 +25,7 @@ impl Ack {
     ///
     /// # Errors
     /// [`Error::TooFewPeers`] if more peers are required than are known.
+    #[inline]
     pub(crate) fn peers_needed(
         self,
         up: impl FnOnce() -> usize,

@@ -123,6 +123,7 @@ impl PresenceActor {
 
     /// Sends pending frames on every link that has capacity.
     fn flush(&mut self, context: &mut Context<Self>) {
+        self.shared.yield_to_loops();
         let (mut pending_peers, has_held_confirmations) = self
             .shared
             .write(|state, _| (state.peers_with_output(), state.has_delayed_acks()));

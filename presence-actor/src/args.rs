@@ -39,6 +39,7 @@ pub trait Arg: Send {
     fn bytes(&self) -> &[u8];
 
     /// Returns the value's bytes, or the decimal digits of an integer.
+    #[inline]
     fn arg_bytes(&self) -> ArgBytes<'_> {
         ArgBytes(Repr::Borrowed(self.bytes()))
     }
@@ -70,6 +71,7 @@ impl ArgBytes<'_> {
 impl Deref for ArgBytes<'_> {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
             Repr::Borrowed(bytes) => bytes,
@@ -109,6 +111,7 @@ pub trait Args: Send {
 macro_rules! arg {
     ($($type:ty),* $(,)?) => {$(
         impl Arg for $type {
+            #[inline]
             fn bytes(&self) -> &[u8] {
                 self.as_ref()
             }

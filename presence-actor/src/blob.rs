@@ -100,6 +100,7 @@ impl Blob {
     }
 
     /// A copy for a caller outside.
+    #[inline]
     pub(crate) fn to_bytes(&self) -> Bytes {
         Bytes::copy_from_slice(self)
     }

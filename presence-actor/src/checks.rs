@@ -17,6 +17,7 @@ impl Limits {
     ///
     /// # Errors
     /// [`Error::TooLarge`].
+    #[inline]
     pub fn check_key(&self, key: &[u8]) -> Result<()> {
         if key.len() <= self.max_key_bytes {
             return Ok(());
@@ -30,16 +31,19 @@ impl Limits {
     ///
     /// # Errors
     /// [`Error::TooLarge`].
+    #[inline]
     pub fn check_value(&self, value: &[u8]) -> Result<()> {
         self.check_value_bytes(value.len())
     }
 
     #[doc(hidden)]
+    #[inline]
     pub fn check_value_bytes(&self, bytes: usize) -> Result<()> {
         check_size("value", bytes, self.max_value_bytes, "max_value_bytes")?;
         self.check_fits_older_peers("value", bytes)
     }
 
+    #[inline]
     fn check_fits_older_peers(&self, what: &'static str, bytes: usize) -> Result<()> {
         if !self.has_peer_before_0_1_4 {
             return Ok(());
@@ -65,6 +69,7 @@ impl Limits {
     ///
     /// # Errors
     /// [`Error::WrongArity`], [`Error::TooMany`], [`Error::TooLarge`].
+    #[inline]
     pub fn check_values(&self, command: &'static str, values: &[&[u8]]) -> Result<()> {
         if values.is_empty() {
             return Err(Error::WrongArity {
@@ -98,6 +103,7 @@ impl Limits {
     ///
     /// # Errors
     /// [`Error::TooLarge`], [`Error::ReservedTopic`].
+    #[inline]
     pub fn check_topic(&self, topic: &[u8]) -> Result<()> {
         self.check_topic_bytes(topic)?;
         if is_direct(topic) {
@@ -124,6 +130,7 @@ impl Limits {
     ///
     /// # Errors
     /// [`Error::TooLarge`].
+    #[inline]
     pub fn check_message(&self, message: &[u8]) -> Result<()> {
         check_size(
             "message",
@@ -168,6 +175,7 @@ impl Limits {
     }
 }
 
+#[inline]
 fn check_size(what: &'static str, bytes: usize, limit: usize, name: &'static str) -> Result<()> {
     if bytes > limit {
         Err(Error::TooLarge {

@@ -10,10 +10,12 @@ use futures::FutureExt as _;
 
 use crate::api::Presence;
 use crate::args::{Arg, Args};
+use crate::core::State;
 use crate::error::Result;
 use crate::handle::ClusterPresence;
 use crate::pubsub::Subscription;
 use crate::pubsub::interest::SubscriptionKind;
+use crate::pubsub::message::MIN_SHARED_BYTES;
 use crate::reply::Ttl;
 use crate::track::{PresenceDiffs, Presences, Tracked, Tracking};
 use crate::values::Values;
@@ -52,8 +54,7 @@ macro_rules! local_commands {
     ($api:ident: $($name:ident($($arg:ident: $type:ty),*) -> $reply:ty;)*) => {$(
         #[doc = concat!("Executes [`", stringify!($api), "::", stringify!($name), "`].")]
         pub fn $name(&self, $($arg: $type),*) -> Result<$reply> {
-            let reply = $api::$name(&self.0, $($arg),*).now_or_never();
-            reply.expect("a local command without acknowledgement completes immediately")
+            self.execute($api::$name(&self.0, $($arg),*))
         }
     )*};
 }
@@ -63,6 +64,7 @@ impl ImmediatePresence {
     /// The handle must be neither atomic nor acknowledged.
     #[doc(hidden)]
     pub fn new(handle: ClusterPresence) -> Self {
+        handle.shared().write_topics(State::shorten_slices);
         Self(handle)
     }
 
@@ -95,13 +97,36 @@ impl ImmediatePresence {
     }
 
     fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
-        let (subscription, _) = self.0.begin_subscription(kind, name)?;
+        let (subscription, _) = self.with_priority(|| self.0.begin_subscription(kind, name))?;
         Ok(subscription)
+    }
+
+    /// Executes [`Presence::publish`].
+    pub fn publish(&self, topic: impl Arg, message: impl Arg) -> Result<usize> {
+        let topic = topic.arg_bytes();
+        let message = message.arg_bytes();
+        if message.len() >= MIN_SHARED_BYTES {
+            return self.execute(self.0.publish(&*topic, &*message));
+        }
+        // The node's thread sends it, so that a tick makes no system call for each message.
+        self.with_priority(|| {
+            self.0
+                .shared()
+                .write_topics(|state| state.publish(&topic, &message))
+        })
+    }
+
+    fn execute<T>(&self, command: impl Future<Output = T>) -> T {
+        let reply = self.with_priority(|| command.now_or_never());
+        reply.expect("a local command without acknowledgement completes immediately")
+    }
+
+    fn with_priority<T>(&self, call: impl FnOnce() -> T) -> T {
+        self.0.shared().loop_priority.call(call)
     }
 
     local_commands! { Presence:
         unsubscribe(topic: impl Arg) -> usize;
-        publish(topic: impl Arg, message: impl Arg) -> usize;
         channels(pattern: Option<&str>) -> Vec<Bytes>;
         exists(keys: impl Args) -> usize;
         del(keys: impl Args) -> usize;

@@ -111,10 +111,12 @@ impl<V> SegmentedMap<V> {
         self.len() == 0
     }
 
+    #[inline]
     pub(crate) fn get(&self, name: &[u8]) -> Option<&V> {
         self.get_key_value(name).map(|(_, value)| value)
     }
 
+    #[inline]
     pub(crate) fn get_key_value(&self, name: &[u8]) -> Option<(&Blob, &V)> {
         let (name, value) = self.at(self.search(name)?)?;
         Some((name, value))
@@ -133,11 +135,13 @@ impl<V> SegmentedMap<V> {
             .map(|(_, value)| value)
     }
 
+    #[inline]
     pub(crate) fn get_mut(&mut self, name: &[u8]) -> Option<&mut V> {
         self.entry_mut(name).map(|(_, value)| value)
     }
 
     /// As [`get_mut`](Self::get_mut), with the stored name.
+    #[inline]
     pub(crate) fn entry_mut(&mut self, name: &[u8]) -> Option<(&Blob, &mut V)> {
         self.hint = self.find(name)?;
         Some(self.at_mut(self.hint))
@@ -340,6 +344,7 @@ impl<V> SegmentedMap<V> {
     }
 
     /// The entry at a position, if any.
+    #[inline]
     fn at(&self, position: Position) -> Option<&(Blob, V)> {
         let segment = match &self.layout {
             Layout::Single(segment) => segment,
@@ -349,11 +354,13 @@ impl<V> SegmentedMap<V> {
     }
 
     /// The entry at a position where one was found.
+    #[inline]
     fn at_mut(&mut self, position: Position) -> (&Blob, &mut V) {
         let (name, value) = &mut self.segment_at_mut(position).entries[position.index as usize];
         (name, value)
     }
 
+    #[inline]
     fn segment_at_mut(&mut self, position: Position) -> &mut Segment<V> {
         match &mut self.layout {
             Layout::Single(segment) => segment,
@@ -544,17 +551,22 @@ impl<V> Segment<V> {
             return only.equals(name).then_some(0);
         }
         let needle = u64::from(fingerprint(hash)) * LOW_BITS;
+        // All groups are compared before any branch, because the group of a match is unpredictable.
+        // Bit `group` of byte `lane` marks a candidate.
+        let mut candidates = 0;
         for (group, fingerprints) in self.fingerprints.as_chunks::<LANES>().0.iter().enumerate() {
             // Zero bytes mark the matches. Occasionally a byte next to a match is a false positive.
             let differing = u64::from_le_bytes(*fingerprints) ^ needle;
-            let mut candidates = differing.wrapping_sub(LOW_BITS) & !differing & HIGH_BITS;
-            while candidates != 0 {
-                let index = group * LANES + candidates.trailing_zeros() as usize / 8;
-                if self.has_name_at(index, name) {
-                    return Some(index);
-                }
-                candidates &= candidates - 1;
+            candidates |=
+                (differing.wrapping_sub(LOW_BITS) & !differing & HIGH_BITS) >> (7 - group);
+        }
+        while candidates != 0 {
+            let bit = candidates.trailing_zeros() as usize;
+            let index = bit % 8 * LANES + bit / 8;
+            if self.has_name_at(index, name) {
+                return Some(index);
             }
+            candidates &= candidates - 1;
         }
         (MAX_SEGMENT_ENTRIES..self.entries.len()).find(|index| self.has_name_at(*index, name))
     }

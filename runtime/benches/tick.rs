@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::hint::black_box;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::os::unix::fs::MetadataExt as _;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -25,7 +24,7 @@ const ROOMS: usize = 1_000;
 const PEER_PLAYERS: usize = 100_000;
 /// Each causes five calls in a tick.
 const PLAYERS: usize = 40;
-const ROUNDS: usize = 8;
+const ROUNDS: usize = 5;
 const GRACE: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_mins(2);
 
@@ -38,7 +37,8 @@ fn main() -> Result {
     block_on(node.ready())?;
     write_rooms(&node.immediate())?;
     block_on(node.save(1, TIMEOUT))?;
-    let inode = || Ok::<_, std::io::Error>(directory.path().join("data").metadata()?.ino());
+    let folder = directory.path().read_dir()?.next().ok_or("no data")??;
+    let is_rewriting = || folder.path().join("data.next").try_exists();
 
     let mut writer = Peer::start(&node)?;
     let mut ticks = Ticks {
@@ -60,10 +60,16 @@ fn main() -> Result {
             drop(peer);
             until(|| Ok(node.stats().presence.rows + PEER_PLAYERS <= entries + PLAYERS))
         })?;
-        ticks.during("a million writes, and a file rewrite", || {
-            let before = inode()?;
-            writer.execute("write")?;
-            until(|| Ok(inode()? != before))
+        ticks.during("a peer writes at its maximum rate", || {
+            writer.execute("write")
+        })?;
+        until(|| Ok(!is_rewriting()?))?;
+        while !is_rewriting()? {
+            node.immediate().set("padding", vec![0_u8; 1 << 20])?;
+            block_on(node.save(1, TIMEOUT))?;
+        }
+        ticks.during("the data file is rewritten", || {
+            until(|| Ok(!is_rewriting()?))
         })?;
     }
     ticks.print();

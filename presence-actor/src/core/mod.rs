@@ -190,6 +190,7 @@ impl State {
     }
 
     /// Returns whether there may be something to send, and clears that flag.
+    #[inline]
     pub fn take_output(&mut self) -> bool {
         self.notify_removed_expired();
         self.mark_peers_after_write();
@@ -198,6 +199,7 @@ impl State {
 
     /// Takes the peer for which the last input queued a frame, if it is the only such peer and
     /// nothing else is queued for it. The caller must send the frame.
+    #[inline]
     pub(crate) fn take_sole_recipient(&mut self) -> Option<Origin> {
         self.sole_recipient.take_if(|to| {
             !self.has_output
@@ -208,6 +210,7 @@ impl State {
         })
     }
 
+    #[inline]
     fn mark_peers_after_write(&mut self) {
         if std::mem::take(&mut self.replica.has_logged) {
             self.peers.mark_all_dirty();
@@ -230,6 +233,14 @@ impl State {
     /// covers them.
     pub fn is_loading(&self) -> bool {
         self.snapshot_loader.is_active()
+    }
+
+    /// Does less background work in each lock acquisition, because a game loop waits for it.
+    pub(crate) fn shorten_slices(&mut self) {
+        const MAX_ENTRIES: usize = 64;
+        let sizes = &mut self.batch_sizes;
+        sizes.slice_entries = sizes.slice_entries.min(MAX_ENTRIES);
+        sizes.chunk_entries = sizes.chunk_entries.min(2 * MAX_ENTRIES);
     }
 
     /// Allocates the identifier that a new handle shares with its clones.

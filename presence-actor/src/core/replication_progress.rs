@@ -8,6 +8,7 @@ use crate::error::Result;
 
 impl State {
     /// How many peers an [`Ack`] currently requires.
+    #[inline]
     pub(crate) fn peers_needed(&self, ack: Ack) -> Result<usize> {
         ack.peers_needed(
             || self.peers.values().filter(|peer| peer.up).count(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{ClusterPresence, HasHandle};
+use super::{ClusterPresence, HasHandle, PendingWrite};
 use crate::ack::{Ack, AckPolicy};
 use crate::api::Presence;
 use crate::args::{Arg, Args, with_slices};
@@ -19,6 +19,18 @@ use crate::pubsub::interest::SubscriptionKind;
 use crate::pubsub::message::{self, MIN_SHARED_BYTES};
 use crate::reply::Ttl;
 use crate::values::Values;
+
+/// Like [`ClusterPresence::confirm`], but a write that waits for no peer is not moved into another
+/// future, which would cost a tenth of its time.
+macro_rules! confirmed {
+    ($presence:expr, $written:expr) => {{
+        let PendingWrite { value, wanted, seq } = $written?;
+        if wanted > 0 {
+            Box::pin($presence.handle().wait_for_acks(wanted, seq)).await?;
+        }
+        Ok::<_, crate::Error>(value)
+    }};
+}
 
 impl<T: HasHandle> Presence for T {
     async fn subscribe(&self, topic: impl Arg) -> Result<Subscription> {
@@ -71,7 +83,7 @@ impl<T: HasHandle> Presence for T {
         let written = self.handle().begin_write(|replica, owner, now| {
             replica.set(owner, &key.arg_bytes(), &value.arg_bytes(), None, now)
         });
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn setex(&self, key: impl Arg, value: impl Arg, seconds: i64) -> Result<()> {
@@ -84,21 +96,21 @@ impl<T: HasHandle> Presence for T {
                 now,
             )
         });
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn expire(&self, key: impl Arg, seconds: i64) -> Result<bool> {
         let written = self
             .handle()
             .begin_write(|replica, _, now| replica.expire(&key.arg_bytes(), seconds, now));
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn persist(&self, key: impl Arg) -> Result<bool> {
         let written = self
             .handle()
             .begin_write(|replica, _, now| replica.persist(&key.arg_bytes(), now));
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn ttl(&self, key: impl Arg) -> Result<Ttl> {
@@ -116,7 +128,7 @@ impl<T: HasHandle> Presence for T {
             self.handle()
                 .begin_write(|replica, _, now| replica.del(keys, now))
         });
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn sadd(&self, key: impl Arg, members: impl Args) -> Result<usize> {
@@ -125,7 +137,7 @@ impl<T: HasHandle> Presence for T {
                 replica.sadd(owner, &key.arg_bytes(), members, now)
             })
         });
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn smembers(&self, key: impl Arg) -> Result<Values> {
@@ -143,7 +155,7 @@ impl<T: HasHandle> Presence for T {
             self.handle()
                 .begin_write(|replica, _, now| replica.srem(&key.arg_bytes(), members, now))
         });
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn scard(&self, key: impl Arg) -> Result<usize> {
@@ -164,7 +176,7 @@ impl<T: HasHandle> Presence for T {
                 now,
             )
         });
-        Ok(self.handle().confirm(written).await? > 0)
+        Ok(confirmed!(self, written)? > 0)
     }
 
     async fn hset_multiple(
@@ -180,7 +192,7 @@ impl<T: HasHandle> Presence for T {
                 replica.hset(owner, &key.arg_bytes(), pairs, now)
             })
         });
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn hincrby(&self, key: impl Arg, field: impl Arg, by: i64) -> Result<i64> {
@@ -193,7 +205,7 @@ impl<T: HasHandle> Presence for T {
         let written = self.handle().begin_write(|replica, owner, now| {
             replica.hincrby(owner, &key.arg_bytes(), &field.arg_bytes(), by, now)
         });
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn hincrbyex(
@@ -224,7 +236,7 @@ impl<T: HasHandle> Presence for T {
                 now,
             )
         });
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn hget(&self, key: impl Arg, field: impl Arg) -> Result<Option<Bytes>> {
@@ -247,7 +259,7 @@ impl<T: HasHandle> Presence for T {
             self.handle()
                 .begin_write(|replica, _, now| replica.hdel(&key.arg_bytes(), fields, now))
         });
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn hlen(&self, key: impl Arg) -> Result<usize> {
@@ -265,7 +277,7 @@ impl<T: HasHandle> Presence for T {
         let written = self
             .handle()
             .begin_write(|replica, owner, now| replica.incrby(owner, &key.arg_bytes(), by, now));
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn rpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
@@ -274,7 +286,7 @@ impl<T: HasHandle> Presence for T {
                 replica.push(owner, End::Right, &key.arg_bytes(), values, now)
             })
         });
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn lpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
@@ -283,7 +295,7 @@ impl<T: HasHandle> Presence for T {
                 replica.push(owner, End::Left, &key.arg_bytes(), values, now)
             })
         });
-        self.handle().confirm(written).await
+        confirmed!(self, written)
     }
 
     async fn rpop(&self, key: impl Arg) -> Result<Option<Bytes>> {

@@ -1,11 +1,12 @@
 //! Handles, through which callers run commands. Each handle determines the owner and the
 //! acknowledgement level of its writes.
 //!
-//! `shared` has the state lock, `commands` the public methods, and `atomic` the waits for atomic
-//! commands.
+//! `shared` has the state lock, `loop_priority` its priority for game loops, `commands` the public
+//! methods, and `atomic` the waits for atomic commands.
 
 mod atomic;
 mod commands;
+mod loop_priority;
 mod shared;
 
 use std::fmt;
@@ -124,10 +125,12 @@ pub(crate) struct PendingWrite<R> {
 }
 
 impl ClusterPresence {
+    #[inline]
     pub(crate) fn read<R>(&self, read: impl FnOnce(&State, WallMs) -> R) -> R {
         self.scope.shared.read(read)
     }
 
+    #[inline]
     pub(crate) fn write<R>(&self, write: impl FnOnce(&mut State, Owner, WallMs) -> R) -> R {
         self.scope
             .shared
@@ -135,6 +138,7 @@ impl ClusterPresence {
     }
 
     /// Writes, and notes how many peers must confirm the write.
+    #[inline]
     pub(crate) fn begin_write<R>(
         &self,
         write: impl FnOnce(&mut Replica, Owner, WallMs) -> Result<R>,

@@ -18,6 +18,7 @@ use headcount_cluster::{Origin, WallClock, WallMs};
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 
+use super::loop_priority::LoopPriority;
 use crate::core::State;
 
 /// How many times a writer tries the lock before it blocks.
@@ -32,6 +33,7 @@ const SEND_LOCK_WAIT: Duration = Duration::from_millis(5);
 #[derive(Debug)]
 pub struct Shared {
     state: RwLock<State>,
+    pub(crate) loop_priority: LoopPriority,
     clock: Arc<dyn WallClock>,
     /// Whether an actor processes expiry. Without one, writers do.
     with_actor: bool,
@@ -61,6 +63,7 @@ impl Shared {
     fn new(state: State, clock: Arc<dyn WallClock>, with_actor: bool) -> Arc<Self> {
         Arc::new(Self {
             state: RwLock::new(state),
+            loop_priority: LoopPriority::default(),
             clock,
             with_actor,
             awake: AtomicBool::new(false),
@@ -87,6 +90,7 @@ impl Shared {
     }
 
     /// Reads. The closure runs under the lock: it should be short.
+    #[inline]
     pub fn read<R>(&self, read: impl FnOnce(&State, WallMs) -> R) -> R {
         let state = self.state.read();
         // Reading the clock costs as much as the rest of a read, and is unnecessary if no key
@@ -101,6 +105,7 @@ impl Shared {
 
     /// Writes. The closure runs under the lock: it should be short. Wakes the actor when there is
     /// something to send.
+    #[inline]
     pub fn write<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
         self.write_with_unlock(write, |state| drop(state))
     }
@@ -117,22 +122,42 @@ impl Shared {
     /// Performs one step of a longer write, then unlocks fairly so that waiting threads run before
     /// the next step.
     pub fn write_fair<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
+        self.yield_to_loops();
         self.write_with_unlock(write, |state| RwLockWriteGuard::unlock_fair(state))
+    }
+
+    /// Enables [`yield_to_loops`](Self::yield_to_loops), for a node with its own thread.
+    pub fn enable_loop_priority(&self) {
+        self.loop_priority.enable();
+    }
+
+    /// Lets a game loop finish the calls of its tick. Background work calls it between slices.
+    pub fn yield_to_loops(&self) {
+        self.loop_priority.yield_to_loops();
+    }
+
+    #[inline]
+    fn lock(&self) -> RwLockWriteGuard<'_, State> {
+        self.state
+            .try_write()
+            .unwrap_or_else(|| self.lock_contended())
     }
 
     /// Takes the write lock, spinning briefly first, because a write is shorter than parking and
     /// waking a thread. Meanwhile the holder keeps writing with a warm cache, which up to doubles
     /// the throughput of two threads.
-    fn lock(&self) -> RwLockWriteGuard<'_, State> {
+    #[cold]
+    fn lock_contended(&self) -> RwLockWriteGuard<'_, State> {
         for _ in 0..LOCK_ATTEMPTS {
+            (0..SPINS_PER_ATTEMPT).for_each(|_| std::hint::spin_loop());
             if let Some(state) = self.state.try_write() {
                 return state;
             }
-            (0..SPINS_PER_ATTEMPT).for_each(|_| std::hint::spin_loop());
         }
         self.state.write()
     }
 
+    #[inline]
     fn write_with_unlock<R>(
         &self,
         write: impl FnOnce(&mut State, WallMs) -> R,
@@ -152,6 +177,7 @@ impl Shared {
 
     /// Runs a pub/sub change. It skips the clock and the processing of atomic commands, neither of
     /// which is involved.
+    #[inline]
     pub fn write_topics<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = self.lock();
         let result = change(&mut state);
@@ -161,6 +187,7 @@ impl Shared {
 
     /// Like [`write_topics`](Self::write_topics), for a call or a message. The caller must hold no
     /// lock when it drops the [`SendGuard`].
+    #[inline]
     pub fn write_topics_and_send<R>(
         &self,
         change: impl FnOnce(&mut State) -> R,
@@ -195,6 +222,7 @@ impl Shared {
     }
 
     /// Ends a write, and wakes the actor when there is something to send.
+    #[inline]
     fn unlock_and_wake(
         &self,
         mut state: RwLockWriteGuard<'_, State>,
@@ -298,6 +326,7 @@ pub struct SendGuard<'a> {
 }
 
 impl Drop for SendGuard<'_> {
+    #[inline]
     fn drop(&mut self) {
         if let Some(to) = self.to {
             self.shared.send(to);

@@ -30,11 +30,13 @@ struct Queue<E> {
 }
 
 impl<E: MailboxEvent> Queue<E> {
+    #[inline]
     fn push(&mut self, event: E) {
         self.bytes += event.bytes();
         self.events.push_back(event);
     }
 
+    #[inline]
     fn pop(&mut self) -> Option<E> {
         let event = self.events.pop_front()?;
         self.bytes -= event.bytes();
@@ -67,6 +69,7 @@ impl<E: MailboxEvent> Mailbox<E> {
 
     /// Adds an event, and returns how many older ones were dropped. An empty queue accepts an event
     /// of any size.
+    #[inline]
     pub fn push(&self, event: E) -> usize {
         let mut queue = self.queue.lock();
         let bytes = event.bytes();
@@ -140,6 +143,7 @@ impl<E: MailboxEvent> Mailbox<E> {
     }
 
     /// The next event. A gap comes before the events that follow it.
+    #[inline]
     pub fn poll_next(&self, context: &mut Context<'_>) -> Poll<Option<E>> {
         let mut queue = self.queue.lock();
         if queue.missed > 0 {

@@ -41,6 +41,7 @@ impl MailboxEvent for Event {
         }
     }
 
+    #[inline]
     fn bytes(&self) -> usize {
         match self {
             Self::Message { payload, .. } => payload.len(),
@@ -87,6 +88,7 @@ impl Subscription {
 impl Stream for Subscription {
     type Item = Event;
 
+    #[inline]
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Event>> {
         self.mailbox.poll_next(context)
     }

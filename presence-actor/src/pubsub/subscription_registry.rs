@@ -312,7 +312,7 @@ impl Topics {
     }
 
     /// Delivers a message to every matching subscriber. `to_owned` is called at most once to make
-    /// an owned payload, which the last subscriber takes without cloning.
+    /// an owned payload, which a sole subscriber takes without cloning.
     pub(crate) fn deliver(
         &self,
         topic: &[u8],
@@ -320,42 +320,48 @@ impl Topics {
         to_owned: impl FnOnce(&[u8]) -> Bytes,
     ) -> Delivered {
         let exact = self.groups.get(SubscriptionKind::Topic, topic);
-        let mut recipients = exact
-            .into_iter()
-            .map(|group| (None, group))
-            .chain(
-                self.groups
-                    .matching(topic)
-                    .map(|group| (Some(&group.name), group)),
-            )
-            .flat_map(|(pattern, group)| {
-                group
-                    .subscribers
-                    .iter()
-                    .map(move |one| (pattern, &one.mailbox))
-            })
-            .peekable();
         let mut delivered = Delivered::default();
         if self.listener_count > 0 {
             delivered.subscribers = self.notify_listeners(topic, payload);
         }
-        if recipients.peek().is_none() {
+        let mut matching = Vec::new();
+        if self.groups.has_patterns() {
+            matching.extend(
+                self.groups
+                    .matching(topic)
+                    .filter(|it| !it.subscribers.is_empty()),
+            );
+        }
+        let subscribers = exact.map_or(&[][..], |group| &group.subscribers);
+        if subscribers.is_empty() && matching.is_empty() {
             return delivered;
         }
         let topic = exact.map_or_else(|| Bytes::copy_from_slice(topic), |group| group.name.clone());
-        let mut copy = (topic, to_owned(payload));
-        while let Some((pattern, mailbox)) = recipients.next() {
-            let (topic, payload) = if recipients.peek().is_some() {
-                copy.clone()
-            } else {
-                std::mem::take(&mut copy)
-            };
+        let payload = to_owned(payload);
+        let mut push = |mailbox: &Mailbox<Event>, topic, pattern, payload| {
             delivered.subscribers += 1;
             delivered.dropped += mailbox.push(Event::Message {
                 topic,
-                pattern: pattern.cloned(),
+                pattern,
                 payload,
             });
+        };
+        if let ([only], []) = (subscribers, &*matching) {
+            push(&only.mailbox, topic, None, payload);
+            return delivered;
+        }
+        for one in subscribers {
+            push(&one.mailbox, topic.clone(), None, payload.clone());
+        }
+        for group in matching {
+            for one in &group.subscribers {
+                push(
+                    &one.mailbox,
+                    topic.clone(),
+                    Some(group.name.clone()),
+                    payload.clone(),
+                );
+            }
         }
         delivered
     }

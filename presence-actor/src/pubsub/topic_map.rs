@@ -26,6 +26,11 @@ impl<V> TopicMap<V> {
         self.topics.is_empty() && self.patterns.is_empty()
     }
 
+    pub(crate) fn has_patterns(&self) -> bool {
+        !self.patterns.is_empty()
+    }
+
+    #[inline]
     pub(crate) fn get(&self, kind: SubscriptionKind, name: &[u8]) -> Option<&V> {
         match kind {
             SubscriptionKind::Topic => self.topics.get(name),

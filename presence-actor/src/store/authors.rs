@@ -121,6 +121,7 @@ impl Authors {
     }
 
     /// Whether readers see an entry: it is shared, or its owner is Up or in its grace period.
+    #[inline]
     pub(crate) fn is_visible(&self, tag: &Tag) -> bool {
         tag.owner.is_shared()
             || self.status(tag.origin) == OriginStatus::Up

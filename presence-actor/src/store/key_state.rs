@@ -353,7 +353,11 @@ impl KeyState {
     }
 
     /// The type that readers see; `None` when they see no such key.
+    #[inline]
     pub(crate) fn visible_type(&self, authors: &Authors) -> Option<Type> {
+        if let Self::String(string) = self {
+            return string.view(authors).map(|_| Type::String);
+        }
         if self.is_mixed() {
             return self.winning_type(authors);
         }

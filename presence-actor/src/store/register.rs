@@ -160,6 +160,7 @@ impl<'a> VisibleValue<'a> {
         }
     }
 
+    #[inline]
     pub(crate) fn to_bytes(self) -> bytes::Bytes {
         match self {
             Self::Bytes(blob) => blob.to_bytes(),
@@ -273,6 +274,7 @@ impl Register {
     }
 
     /// What readers see.
+    #[inline]
     pub(crate) fn view(&self, authors: &Authors) -> Option<VisibleValue<'_>> {
         if let [entry] = &*self.entries {
             return authors
@@ -284,6 +286,10 @@ impl Register {
                     }
                 });
         }
+        self.merged_view(authors)
+    }
+
+    fn merged_view(&self, authors: &Authors) -> Option<VisibleValue<'_>> {
         let compute = || self.compute_view(authors);
         self.summary().map_or_else(compute, |summary| {
             summary.view(authors.visibility_version(), compute)
@@ -350,6 +356,38 @@ impl Register {
             .find_map(Entry::contribution)
     }
 
+    /// Adds to the only entry, if it is a contribution of the same origin and owner and nothing
+    /// overflows. Returns the sum that readers see, and the step.
+    #[inline]
+    pub(crate) fn increment_own(&mut self, tag: Tag, delta: i64) -> Option<(i64, CounterStep)> {
+        let InlineVec::One(Entry {
+            tag: known,
+            stored: StoredContent::Count(count),
+        }) = &mut self.entries
+        else {
+            return None;
+        };
+        if !tag.supersedes(known) {
+            return None;
+        }
+        let sum = count
+            .total
+            .saturating_sub(count.erased)
+            .checked_add(delta)?;
+        let total = count.total.checked_add(delta)?;
+        let epoch = count.epoch;
+        count.total = total;
+        *known = tag;
+        Some((
+            sum,
+            CounterStep {
+                delta,
+                total,
+                epoch,
+            },
+        ))
+    }
+
     /// Removes the observed entries. From a contribution that has grown since, removes only the
     /// observed part.
     pub(crate) fn erase(&mut self, erase: &Erasure<'_>, context: &mut RegisterContext<'_>) {
@@ -390,6 +428,7 @@ impl Register {
 
     /// Overwrites a non-expiring value in place if it is the only entry and has the same author and
     /// owner. Returns whether it did.
+    #[inline]
     pub(crate) fn overwrite(&mut self, tag: Tag, value: &[u8], ledger: &mut Ledger) -> bool {
         let InlineVec::One(Entry {
             tag: known,

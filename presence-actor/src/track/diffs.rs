@@ -78,6 +78,10 @@ impl PresenceDiffs {
     }
 
     fn next_diff(&mut self, changed: Changed) -> Diff {
+        // A game loop polls in every tick, and mostly needs no lock.
+        if matches!(&changed, Changed::Fields(fields) if fields.is_empty()) {
+            return Diff::default();
+        }
         let Some(shared) = self.shared.upgrade() else {
             return Diff::default();
         };

@@ -70,7 +70,8 @@ impl Tracked {
     /// As [`update`](Self::update).
     #[allow(clippy::needless_pass_by_value)] // like every other argument of a command
     pub fn set_meta(&self, meta: impl Arg) -> Result<()> {
-        self.write_meta(&meta).map(drop)
+        let priority = &self.presence.shared().loop_priority;
+        priority.call(|| self.write_meta(&meta)).map(drop)
     }
 
     fn write_meta(&self, meta: &impl Arg) -> Result<PendingWrite<usize>> {
@@ -94,9 +95,10 @@ impl Drop for Tracked {
     fn drop(&mut self) {
         // This fails only after the node has left, and its peers then drop its ephemeral entries
         // anyway.
-        let _ = self
-            .presence
-            .write(|state, _, now| state.replica.hdel(&self.hash_key, &[&self.field], now));
+        let _ = self.presence.shared().loop_priority.call(|| {
+            self.presence
+                .write(|state, _, now| state.replica.hdel(&self.hash_key, &[&self.field], now))
+        });
     }
 }
 

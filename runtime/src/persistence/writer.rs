@@ -276,8 +276,10 @@ impl DiskWriter {
             StorageOp::Append(FileKind::Next, 0, header),
         ])
         .await?;
-        let mut records =
-            std::iter::from_fn(|| shared.read(|state, _| checkpoint.next_records(state)));
+        let mut records = std::iter::from_fn(|| {
+            shared.yield_to_loops();
+            shared.read(|state, _| checkpoint.next_records(state))
+        });
         while let Some(block) = collect_block(&mut records).await {
             length = self.write(FileKind::Next, length, &block).await?;
             self.append_during_rewrite(&mut backlog).await?;

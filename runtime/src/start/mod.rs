@@ -132,6 +132,9 @@ async fn run(
     let (me, limits) = (cluster.me(), state.limits().clone());
     let gossip_interval = limits.gossip_interval;
     let shared = Shared::with_actor(state, cluster.clock());
+    if matches!(host, Host::OwnThread(_)) {
+        shared.enable_loop_priority();
+    }
     let keepalive = match &host {
         Host::OwnThread(external) => Some(Keepalive::start(
             Arc::clone(&shared),

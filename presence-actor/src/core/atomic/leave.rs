@@ -64,6 +64,7 @@ impl State {
             && self.atomic.requeue.len() == 0
     }
 
+    #[inline]
     pub(super) fn can_step_down(&self) -> bool {
         self.atomic.leave_stage == LeaveStage::Closed
             && self.is_handover_replicated()

@@ -116,7 +116,14 @@ impl State {
 
     /// Advances pending atomic commands. Call it after every input. Queued commands are executed
     /// one slice at a time.
+    #[inline]
     pub fn drive_atomic(&mut self, now: WallMs) {
+        if self.atomic.needs_poll || self.has_atomic_work(now) {
+            self.drive_atomic_slice(now);
+        }
+    }
+
+    fn drive_atomic_slice(&mut self, now: WallMs) {
         let mut budget = self.batch_sizes.slice_entries;
         while std::mem::take(&mut self.atomic.needs_poll) || self.has_atomic_work(now) && budget > 0
         {
@@ -148,6 +155,7 @@ impl State {
     }
 
     /// Whether there is something to do without a new input.
+    #[inline]
     pub(crate) fn has_atomic_work(&mut self, now: WallMs) -> bool {
         !self.keyspace.awaited_changed.is_empty()
             || self.can_step_down()

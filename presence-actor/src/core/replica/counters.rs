@@ -16,7 +16,11 @@ use crate::store::register::{Register, VisibleValue};
 impl Replica {
     /// `INCRBY key by`.
     pub fn incrby(&mut self, owner: Owner, key: &[u8], by: i64, now: WallMs) -> Result<i64> {
-        self.increment(owner, key, None, by, None, now)
+        self.check_key_and_memory(key)?;
+        match self.try_overwrite_counter(owner, key, by, now) {
+            Some(sum) => Ok(sum),
+            None => self.increment(owner, key, None, by, None, now),
+        }
     }
 
     /// `HINCRBY key field by`.
@@ -32,7 +36,7 @@ impl Replica {
     }
 
     /// Increments a string or a hash field.
-    pub(super) fn increment(
+    pub(crate) fn increment(
         &mut self,
         owner: Owner,
         key: &[u8],
@@ -44,22 +48,15 @@ impl Replica {
         self.check_key_and_memory(key)?;
         field.map_or(Ok(()), |field| self.limits.check_counter_field(field))?;
         self.purge_expired(key, now)?;
-        let (register, not_a_number) = match field {
-            None => (
-                self.lookup_for_write(key, Type::String, now)?
-                    .map(KeyState::string),
-                Error::NotAnInteger,
-            ),
-            Some(field) => {
-                let hash = self
-                    .lookup_for_write(key, Type::Hash, now)?
-                    .and_then(|key_state| key_state.hash());
-                (
-                    hash.and_then(|hash| hash.registers.get(field)),
-                    Error::HashValueNotAnInteger,
-                )
-            }
+        let register = match field {
+            None => self
+                .lookup_for_write(key, Type::String, now)?
+                .map(KeyState::string),
+            Some(field) => self
+                .lookup_for_write(key, Type::Hash, now)?
+                .and_then(|key_state| key_state.hash()?.registers.get(field)),
         };
+        let not_a_number = || field.map_or(Error::NotAnInteger, |_| Error::HashValueNotAnInteger);
         let owner = match register.and_then(|register| self.ephemeral_value(register)) {
             Some(value) if owner.is_shared() => {
                 // Only the owner's own process can make the increment end with the value.
@@ -113,7 +110,7 @@ impl Replica {
         register: Option<&Register>,
         owner: Owner,
         by: i64,
-        not_a_number: Error,
+        not_a_number: impl FnOnce() -> Error,
     ) -> Result<(i64, CounterStep)> {
         let seen = register
             .and_then(|register| register.view(&self.origins))
@@ -121,13 +118,14 @@ impl Replica {
         let current = match seen {
             None => 0,
             Some(Some(number)) => number,
-            Some(None) => return Err(not_a_number),
+            Some(None) => return Err(not_a_number()),
         };
-        let sum = current.checked_add(by).ok_or(Error::Overflow)?;
         let next = self.last_seq() + 1;
         let mine = register.and_then(|register| register.contribution(self.me, owner));
         let (epoch, before) = mine.map_or((next, 0), |mine| (mine.epoch, mine.total));
-        let total = before.checked_add(by).ok_or(Error::Overflow)?;
+        let (Some(sum), Some(total)) = (current.checked_add(by), before.checked_add(by)) else {
+            return Err(Error::Overflow);
+        };
         Ok((
             sum,
             CounterStep {

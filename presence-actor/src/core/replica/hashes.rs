@@ -18,6 +18,7 @@ use crate::store::register::VisibleValue;
 
 impl Replica {
     /// The fields of a hash; `None` when there is no such key.
+    #[inline]
     pub(crate) fn fields(&self, key: &[u8], now: WallMs) -> Result<Option<&Fields>> {
         self.check_open()?;
         Ok(self
@@ -25,6 +26,7 @@ impl Replica {
             .and_then(|key_state| key_state.hash()))
     }
 
+    #[inline]
     fn field<'a>(&'a self, fields: Option<&'a Fields>, field: &[u8]) -> Option<VisibleValue<'a>> {
         fields?.registers.get(field)?.view(&self.origins)
     }
@@ -114,6 +116,7 @@ impl Replica {
     }
 
     /// `HGET key field`.
+    #[inline]
     pub fn hget(&self, key: &[u8], field: &[u8], now: WallMs) -> Result<Option<Bytes>> {
         Ok(self
             .field(self.fields(key, now)?, field)

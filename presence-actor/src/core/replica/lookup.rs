@@ -12,6 +12,7 @@ use crate::store::key_state::KeyState;
 const LEASE_KEY_PREFIX: &[u8] = b"headcount:lease";
 
 impl Replica {
+    #[inline]
     pub(crate) fn check_open(&self) -> Result<()> {
         if self.closed {
             Err(Error::Closed)
@@ -20,12 +21,14 @@ impl Replica {
         }
     }
 
+    #[inline]
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<()> {
         self.check_open()?;
         self.limits.check_key(key)
     }
 
     /// Checks the key of a command that may add data.
+    #[inline]
     pub(super) fn check_key_and_memory(&self, key: &[u8]) -> Result<()> {
         self.check_key(key)?;
         if key.starts_with(LEASE_KEY_PREFIX) {
@@ -35,6 +38,7 @@ impl Replica {
     }
 
     /// Fails if writes that add data are refused.
+    #[inline]
     pub fn check_memory(&self) -> Result<()> {
         let (used, limit) = (
             self.keyspace.ledger.bytes_with_indexes(),
@@ -48,10 +52,12 @@ impl Replica {
     }
 
     /// The key's entries and type, if the key is visible.
+    #[inline]
     pub(crate) fn lookup(&self, key: &[u8], now: WallMs) -> Option<(&KeyState, Type)> {
         self.filter_live(self.keyspace.keys.get(key)?, now)
     }
 
+    #[inline]
     pub(super) fn filter_live<'a>(
         &self,
         key_state: &'a KeyState,
@@ -67,6 +73,7 @@ impl Replica {
     ///
     /// # Errors
     /// [`Error::WrongType`].
+    #[inline]
     pub(crate) fn lookup_typed(
         &self,
         key: &[u8],
@@ -78,6 +85,7 @@ impl Replica {
 
     /// Like [`lookup_typed`](Self::lookup_typed), for a key that was [purged](Self::purge_expired)
     /// if necessary and is about to be modified.
+    #[inline]
     pub(super) fn lookup_for_write(
         &self,
         key: &[u8],
@@ -92,6 +100,7 @@ impl Replica {
         Self::check_type(live, key, needed)
     }
 
+    #[inline]
     fn check_type<'a>(
         live: Option<(&'a KeyState, Type)>,
         key: &[u8],
@@ -122,6 +131,7 @@ impl Replica {
         error
     }
 
+    #[inline]
     pub(crate) fn is_expired(&self, key_state: &KeyState, now: WallMs) -> bool {
         self.needs_time()
             && key_state

@@ -267,6 +267,7 @@ impl Replica {
     }
 
     /// Whether any key has a deadline, in which case reads need the current time.
+    #[inline]
     pub fn needs_time(&self) -> bool {
         !self.keyspace.deadlines.is_empty()
     }

@@ -20,6 +20,7 @@ use crate::store::ledger::Ledger;
 
 impl Replica {
     /// `SET` without a deadline. Returns whether the fast path applied.
+    #[inline]
     pub(crate) fn try_overwrite_string(
         &mut self,
         owner: Owner,
@@ -46,6 +47,7 @@ impl Replica {
 
     /// `HSET` of one field. Returns whether the fast path applied, in which case the field already
     /// existed.
+    #[inline]
     pub(crate) fn try_overwrite_field(
         &mut self,
         owner: Owner,
@@ -74,6 +76,7 @@ impl Replica {
 
     /// `SADD` of one member. Returns whether the fast path applied, in which case the member
     /// already existed.
+    #[inline]
     pub(crate) fn try_overwrite_member(
         &mut self,
         owner: Owner,
@@ -95,8 +98,33 @@ impl Replica {
         })
     }
 
-    /// Lets `rewrite` update the entry if the owner's entries are visible and no watcher or
-    /// blocking pop covers the key. On success, numbers and logs the operation and returns `true`.
+    /// `INCRBY`. Returns the sum if the fast path applied.
+    #[inline]
+    pub(crate) fn try_overwrite_counter(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        by: i64,
+        now: WallMs,
+    ) -> Option<i64> {
+        let add = |key_state: &mut KeyState, tag, _: &mut Ledger| {
+            let KeyState::String(string) = key_state else {
+                return None;
+            };
+            string.increment_own(tag, by)
+        };
+        let action = |(_, step)| Action::Incr {
+            key: Raw(key),
+            field: None,
+            owner,
+            step,
+        };
+        let (sum, _) = self.try_rewrite(owner, key, now, add, action)?;
+        Some(sum)
+    }
+
+    /// Like [`try_rewrite`](Self::try_rewrite), for a write without a result.
+    #[inline]
     fn try_overwrite<'a>(
         &mut self,
         owner: Owner,
@@ -105,12 +133,30 @@ impl Replica {
         rewrite: impl FnOnce(&mut KeyState, Tag, &mut Ledger) -> bool,
         action: impl FnOnce() -> Action<'a>,
     ) -> bool {
+        let rewrite = |key_state: &mut KeyState, tag, ledger: &mut Ledger| {
+            rewrite(key_state, tag, ledger).then_some(())
+        };
+        self.try_rewrite(owner, key, now, rewrite, |()| action())
+            .is_some()
+    }
+
+    /// Lets `rewrite` update the entry if the owner's entries are visible and no watcher or
+    /// blocking pop covers the key. On success, numbers and logs the operation.
+    #[inline]
+    fn try_rewrite<'a, T: Copy>(
+        &mut self,
+        owner: Owner,
+        key: &[u8],
+        now: WallMs,
+        rewrite: impl FnOnce(&mut KeyState, Tag, &mut Ledger) -> Option<T>,
+        action: impl FnOnce(T) -> Action<'a>,
+    ) -> Option<T> {
         let stamp = self.clock.peek(now);
         if self.is_staging()
             || !self.unfenced.is_empty()
             || self.clamp_primary_stamp(stamp) != stamp
         {
-            return false;
+            return None;
         }
         self.start_writing();
         let tag = Tag {
@@ -127,27 +173,24 @@ impl Replica {
             ..
         } = &mut self.keyspace;
         let is_watched = watches.covers(key) || !awaited.is_empty() && awaited.contains(key);
-        let done = !is_watched
-            && self.origins.is_visible(&tag)
-            && keys
-                .get_mut(key)
-                .is_some_and(|key_state| rewrite(key_state, tag, ledger));
-        if done {
-            self.keyspace.change_count += 1;
-            self.hot_keys.record(key);
-            self.notify_expired(now);
-            let stamp = self.clock.tick(now);
-            self.append_op(|bytes| {
-                codec::append(
-                    &Op {
-                        stamp,
-                        result: None,
-                        action: action(),
-                    },
-                    bytes,
-                );
-            });
+        if is_watched || !self.origins.is_visible(&tag) {
+            return None;
         }
-        done
+        let result = rewrite(keys.get_mut(key)?, tag, ledger)?;
+        self.keyspace.change_count += 1;
+        self.hot_keys.record(key);
+        self.notify_expired(now);
+        let stamp = self.clock.tick(now);
+        self.append_op(|bytes| {
+            codec::append(
+                &Op {
+                    stamp,
+                    result: None,
+                    action: action(result),
+                },
+                bytes,
+            );
+        });
+        Some(result)
     }
 }

@@ -102,6 +102,7 @@ impl Replica {
     }
 
     /// Validates a `SET`, and converts its TTL in seconds to a deadline.
+    #[inline]
     pub(super) fn check_set(
         &self,
         command: &'static str,
@@ -142,6 +143,7 @@ impl Replica {
     }
 
     /// `GET key`.
+    #[inline]
     pub fn get(&self, key: &[u8], now: WallMs) -> Result<Option<Bytes>> {
         Ok(self.string_view(key, now)?.map(VisibleValue::to_bytes))
     }

@@ -234,7 +234,7 @@ pub(super) fn assert_same_view(world: &World) {
     }
 }
 
-/// A few hundred by default; `./test --long` raises `PROPTEST_CASES`.
+/// `PROPTEST_CASES` sets the number of cases, and `./test --long` raises it.
 pub(super) fn test_config() -> ProptestConfig {
     ProptestConfig {
         max_shrink_iters: 20_000,

@@ -84,6 +84,32 @@ fn a_node_overwrites_its_own_entries_on_the_fast_path() {
     world.check_invariants();
 }
 
+#[test]
+fn a_counter_takes_the_fast_path_while_only_this_owner_has_contributed() {
+    let mut world = World::new(2);
+    let now = world.now;
+    let replica = &mut world.nodes[0].replica;
+    replica.incrby(SHARED, b"n", 1, now).unwrap();
+    assert_eq!(replica.try_overwrite_counter(SHARED, b"n", 2, now), Some(3));
+    assert_eq!(
+        replica.try_overwrite_counter(SHARED, b"n", i64::MAX, now),
+        None
+    );
+    assert_eq!(
+        replica.try_overwrite_counter(Owner::NODE, b"n", 1, now),
+        None
+    );
+    world.settle();
+    assert_eq!(world.nodes[1].replica.incrby(SHARED, b"n", 1, now), Ok(4));
+    world.settle();
+    assert_eq!(
+        world.nodes[0]
+            .replica
+            .try_overwrite_counter(SHARED, b"n", 1, now),
+        None
+    );
+}
+
 type Action = fn(&mut State, WallMs);
 
 /// An action on node 0, and whether it disables the fast path for the string, the field and the
@@ -268,6 +294,15 @@ impl TwinWorlds {
                         .write_members(*owner, &key, &[&[*m]], now)
                 );
             }
+            Step::Write(node, Write::Incrby(k, by)) => {
+                let key = [b'k', *k];
+                let [fast, general] =
+                    [&mut self.fast, &mut self.general].map(|it| &mut it.nodes[*node].replica);
+                assert_eq!(
+                    fast.incrby(SHARED, &key, *by, now),
+                    general.increment(SHARED, &key, None, *by, None, now)
+                );
+            }
             other => {
                 convergence::perform(&mut self.fast, other);
                 convergence::perform(&mut self.general, other);
@@ -340,6 +375,8 @@ fn steps(nodes: usize) -> impl Strategy<Value = Vec<Step>> {
         (owner.clone(), 1_u8..2, item.clone(), any::<u8>())
             .prop_map(|(o, k, f, v)| Write::Hset(o, k, f, v)),
         (owner.clone(), 2_u8..3, item.clone()).prop_map(|(o, k, m)| Write::Sadd(o, k, m)),
+        (3_u8..4, prop_oneof![9 => -3_i64..4, 1 => Just(i64::MAX)])
+            .prop_map(|(k, by)| Write::Incrby(k, by)),
         (owner, key, item).prop_map(|(o, k, m)| Write::Sadd(o, k, m)),
     ];
     let overwrite = (0..nodes, write).prop_map(|(node, write)| Step::Write(node, write));

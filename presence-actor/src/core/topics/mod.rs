@@ -24,6 +24,7 @@ use crate::pubsub::subscription_registry::{HandleId, SubscriptionId};
 use crate::pubsub::{Event, Mailbox, glob, message};
 
 impl State {
+    #[inline]
     fn check_topic(&self, topic: &[u8]) -> Result<()> {
         self.check_open()?;
         self.limits.check_topic(topic)
@@ -107,11 +108,13 @@ impl State {
     }
 
     /// `PUBLISH topic message`.
+    #[inline]
     pub fn publish(&mut self, topic: &[u8], payload: &[u8]) -> Result<usize> {
         self.check_publish(topic, payload)?;
         Ok(self.fan_out(topic, payload, None))
     }
 
+    #[inline]
     pub(crate) fn check_publish(&self, topic: &[u8], payload: &[u8]) -> Result<()> {
         self.check_topic(topic)?;
         self.limits.check_message(payload)
@@ -183,6 +186,7 @@ impl State {
 
     /// Delivers a message to local subscribers. `keep` converts the payload into the buffer that
     /// they retain.
+    #[inline]
     pub(crate) fn deliver(
         &mut self,
         topic: &[u8],

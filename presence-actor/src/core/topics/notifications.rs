@@ -18,9 +18,14 @@ impl State {
     #[inline]
     pub(crate) fn notify_removed_expired(&mut self) {
         if !self.removed_expired.is_empty() {
-            for key in std::mem::take(&mut self.replica.removed_expired) {
-                self.publish_event(NotificationFlags::EXPIRED, "expired", &key);
-            }
+            self.publish_expired();
+        }
+    }
+
+    #[cold]
+    fn publish_expired(&mut self) {
+        for key in std::mem::take(&mut self.replica.removed_expired) {
+            self.publish_event(NotificationFlags::EXPIRED, "expired", &key);
         }
     }
 
