@@ -21,7 +21,7 @@ const BUILDS = new Map([
   ["--for-git", RELEASE],
   ["--debug", { directory: "debug", flags: PACKAGES }],
   // The same profile, packages and features as the Rust tests, so that nothing is compiled twice.
-  ["--test", { directory: "debug", flags: ["--profile", "test", "--workspace", "--all-features", "--bins", "--lib", "--examples"] }],
+  ["--test", { directory: "debug", flags: ["--profile", "test", "--workspace", "--exclude", "headcount-bevy", "--all-features", "--bins", "--lib", "--examples"] }],
 ]);
 
 /** The file names that cargo gives the native module. */

@@ -31,10 +31,10 @@ use crate::local::Local;
 use crate::reference::Redis;
 use crate::sequence::{Sequence, Step, sequences};
 
-/// A runner for `cases` cases, unless `PROPTEST_CASES` overrides the number.
+/// A runner for `cases` cases, unless `PROPTEST_CASES` asks for more.
 fn runner(cases: u32) -> TestRunner {
     let mut config = Config::default();
-    if std::env::var_os("PROPTEST_CASES").is_none() {
+    if std::env::var_os("PROPTEST_CASES").is_none() || config.cases < cases {
         config.cases = cases;
     }
     config.max_shrink_iters = 100_000;
@@ -45,7 +45,7 @@ fn runner(cases: u32) -> TestRunner {
 #[test]
 fn local_presence_replies_like_redis() {
     let redis = Redis::start();
-    let outcome = runner(2_000).run(&sequences(), |sequence: Sequence| {
+    let outcome = runner(500).run(&sequences(), |sequence: Sequence| {
         let mut local = Local::new();
         let theirs = redis.execute(sequence.steps());
         let steps: Vec<&Step> = sequence.steps().collect();

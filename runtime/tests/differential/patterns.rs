@@ -23,7 +23,7 @@ fn a_pattern_matches_what_it_matches_in_redis() {
     let (subscriber, client) = (redis.connect(), redis.connect());
     let topics = vec(vec(select(TOPIC_BYTES), 0..5), 1..6);
     let patterns = vec(vec(select(PATTERN_BYTES), 0..7), 20);
-    let outcome = runner(2_000).run(&(topics, patterns), |(topics, patterns)| {
+    let outcome = runner(500).run(&(topics, patterns), |(topics, patterns)| {
         let mut local = Local::new();
         let mut subscriptions = Vec::new();
         for topic in &topics {

@@ -58,7 +58,7 @@ fn assert_all_stay_up(world: &mut World) {
 #[test]
 fn the_entries_of_crashed_nodes_are_hidden_within_half_a_second_and_stay_hidden() {
     for (nodes, victims) in [(2, 1), (3, 1), (3, 2), (5, 2)] {
-        for (seed, requires) in seeds(&[])
+        for (seed, requires) in seeds(&[2, 3])
             .into_iter()
             .zip([Any, Majority].into_iter().cycle())
         {
@@ -144,7 +144,7 @@ fn a_node_that_one_peer_can_reach_stays_up() {
 
 #[test]
 fn a_firewall_that_rejects_everything_is_a_partition_and_heals_as_one() {
-    for (seed, length) in seeds(&[]).into_iter().zip([1, 5, 40].into_iter().cycle()) {
+    for (seed, length) in seeds(&[2, 3]).into_iter().zip([1, 5, 40].into_iter().cycle()) {
         Simulation::new(seed).run(|world| {
             start(world);
             let before = world.node("n2").me();

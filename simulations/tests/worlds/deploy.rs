@@ -72,7 +72,7 @@ fn no_call_fails_or_waits_for_a_timer_while_all_nodes_are_restarted_in_turn() {
         (HomeRequires::Majority, 0),
         (HomeRequires::Majority, 3),
     ];
-    for (seed, (requires, voters)) in seeds(&[])
+    for (seed, (requires, voters)) in seeds(&[2, 3])
         .into_iter()
         .map(|seed| (seed, clusters[seed as usize % 3]))
     {

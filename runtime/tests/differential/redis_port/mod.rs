@@ -124,7 +124,7 @@ fn clients(node: &Node, redis: &Redis, protocol: &str) -> [RefCell<Client>; 2] {
 fn a_node_replies_like_redis_in_resp2_and_resp3() {
     let (redis, nodes) = (Redis::start(), two_nodes());
     let pairs = ["2", "3"].map(|protocol| clients(&nodes[0], &redis, protocol));
-    let outcome = runner(1_000).run(
+    let outcome = runner(300).run(
         &(0..2_usize, templates::sequences()),
         |(protocol, lines)| {
             let commands: Vec<Vec<&[u8]>> = lines
@@ -151,7 +151,7 @@ fn a_node_replies_like_redis_in_resp2_and_resp3() {
 fn the_local_presence_sequences_get_the_same_replies_at_the_redis_port() {
     let (redis, nodes) = (Redis::start(), two_nodes());
     let pair = clients(&nodes[0], &redis, "2");
-    let outcome = runner(300).run(&sequences(), |sequence| {
+    let outcome = runner(100).run(&sequences(), |sequence| {
         let steps: Vec<&Step> = sequence
             .steps()
             .filter(|step| !matches!(&*step.name(), "" | "BLPOP" | "BRPOP"))

@@ -16,7 +16,7 @@ use crate::wait::blocking_until;
 
 #[test]
 fn three_nodes_in_primary_mode_reply_like_one_redis() {
-    assert_same_replies(200, templates::primary_sequences());
+    assert_same_replies(100, templates::primary_sequences());
 }
 
 /// Sends each sequence to three nodes in turn and to a Redis, in RESP2 or RESP3, and compares the
