@@ -29,7 +29,7 @@ export async function previous(after) {
   for (const [name, alias] of Object.entries(aliases)) copy(`node_modules/colyseus-${alias}`, `node_modules/@colyseus/${name}`);
   for (const name of ["dist", "package.json"]) copy(name, `node_modules/headcount/${name}`);
   fs.symlinkSync(path.join(root, "native"), path.join(project, "node_modules/headcount/native"), "junction");
-  for (const name of ["child.mjs", "processes.mjs", "durable"]) copy(`test/${name}`, name);
+  for (const name of ["child.mjs", "processes.mjs", "until.mjs", "durable"]) copy(`test/${name}`, name);
   fs.writeFileSync(path.join(project, "package.json"), "{}");
   fs.writeFileSync(path.join(project, "sdk.mjs"), `export * from "@colyseus/sdk";`);
   const url = (name) => pathToFileURL(path.join(project, name)).href;

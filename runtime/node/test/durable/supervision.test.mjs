@@ -127,3 +127,16 @@ test("an id is unique across room names, and free again when its room ends", asy
   await matchMaker.createRoom(first.roomName, {});
   assert.notEqual(matchMaker.getLocalRoomById("fixed") ?? first, first);
 });
+
+test("a room can take the id of one that is still ending", async (context) => {
+  const name = define(class extends Counter {
+    onCreate() {
+      this.roomId = "reused";
+    }
+  });
+  const host = node.roomHost(name);
+  context.mock.method(Object.getPrototypeOf(host), "status", () => "claimed", { times: 1 });
+  host.close();
+  await matchMaker.createRoom(name, {});
+  assert.ok(matchMaker.getLocalRoomById("reused"));
+});

@@ -205,7 +205,9 @@ export class Host implements DurableRooms, RoomOwner {
     const { name } = room.listing;
     const host = await this.#host(name);
     const listed = this.#listings.read(roomId)?.room;
-    const isInUse = this.#creating.has(roomId) || host.status(roomId) !== "absent" || (listed !== undefined && !(listed.durable && listed.name === name));
+    const wasClaimed = host.status(roomId) !== "absent";
+    const hasEnded = (): boolean => wasClaimed && host.status(roomId) === "absent";
+    const isInUse = this.#creating.has(roomId) || wasClaimed || (listed !== undefined && !(listed.durable && listed.name === name));
     // Rooms with different names have different native hosts, so an id that the game has chosen needs a claim of its own.
     const isChosen = roomId !== room.generatedId;
     const isNew = !isInUse && (!isChosen || (await claimId(this.#node, roomId)));
@@ -215,7 +217,9 @@ export class Host implements DurableRooms, RoomOwner {
         this.#creating.set(roomId, { room, snapshot });
         await host.create(roomId, snapshot);
       }
-      await this.#waitFor(roomId, () => room.claim !== undefined || this.#isReachable(roomId));
+      await this.#waitFor(roomId, () => room.claim !== undefined || this.#isReachable(roomId) || hasEnded());
+      // The id belonged to a room that was ending.
+      if (!this.#isClosed && hasEnded()) return await this.#create(room, roomId);
       if (!room.claim && !this.#listings.peek(roomId)) throw new Error(`no process has started the room ${roomId} in time; try again`);
       return isNew;
     } catch (error) {
