@@ -19,7 +19,7 @@ use tokio::time::{Instant, Sleep, Timeout};
 static BACKGROUND: LazyLock<Handle> = LazyLock::new(|| start_thread("headcount-tasks"));
 
 /// Runs users' code, which must not be able to block the timers.
-static HANDLERS: LazyLock<Handle> = LazyLock::new(|| start_thread("headcount-serve"));
+static HANDLERS: LazyLock<Handle> = LazyLock::new(|| start_thread("headcount-calls"));
 
 /// Waits for a duration.
 pub fn sleep(duration: Duration) -> Sleep {
@@ -53,11 +53,20 @@ pub fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) 
 
 /// Starts a task that executes users' code.
 pub fn spawn_handler(task: impl Future<Output = ()> + Send + 'static) {
-    let background = LazyLock::get(&BACKGROUND).map(Handle::id);
-    match Handle::try_current() {
-        Ok(runtime) if Some(runtime.id()) != background => runtime.spawn(task),
-        _ => HANDLERS.spawn(task),
-    };
+    callers_runtime()
+        .unwrap_or_else(|| HANDLERS.clone())
+        .spawn(task);
+}
+
+/// Like [`spawn_handler`], but outside tokio the task gets a thread, which it may block.
+pub fn spawn_blocking_handler(task: impl Future<Output = ()> + Send + 'static) {
+    if let Some(runtime) = callers_runtime() {
+        return drop(runtime.spawn(task));
+    }
+    let thread = std::thread::Builder::new().name("headcount-serve".to_owned());
+    if let Err(error) = thread.spawn(|| futures::executor::block_on(task)) {
+        tracing::error!("cannot start a thread for a handler, so its requests will fail: {error}");
+    }
 }
 
 /// Provides a runtime to a future that opens sockets, or uses tokio through another crate.
@@ -98,6 +107,13 @@ async fn poll_entered<F: Future>(
         future.as_mut().poll(context)
     })
     .await
+}
+
+fn callers_runtime() -> Option<Handle> {
+    let background = LazyLock::get(&BACKGROUND).map(Handle::id);
+    Handle::try_current()
+        .ok()
+        .filter(|it| Some(it.id()) != background)
 }
 
 fn ensure_runtime() -> Option<EnterGuard<'static>> {

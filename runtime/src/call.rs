@@ -1,7 +1,7 @@
 //! Asynchronous calls from synchronous code.
 //!
-//! A [`Call`] is polled by its owner instead of being spawned. Calls therefore start in program
-//! order, cancellation has taken effect when `drop` returns, and a simulated pause stops them.
+//! A [`Call`] is polled by its owner instead of being spawned. It therefore never holds a result
+//! that dropping it would lose, such as a popped element, and a simulated pause stops it.
 
 use std::fmt;
 
@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 /// A call that a game loop starts in one tick and polls in later ones. Create it with
 /// [`call!`](crate::call!).
 ///
-/// It advances only when it is polled, so poll it in every tick. Dropping it
-/// [cancels it](crate::Presence#dropping-a-future), or drops its result if it has finished.
+/// It begins at its first [`poll`](Self::poll) and advances only then, so poll it in every tick.
+/// Dropping it [cancels it](crate::Presence#dropping-a-future).
 ///
 /// ```
 /// use headcount::{Node, block_on, call};
@@ -31,36 +31,40 @@ use parking_lot::Mutex;
 /// # block_on(node.leave());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[must_use = "the call is cancelled when this is dropped"]
+#[must_use = "a call does nothing unless you `poll` or `detach` it"]
 pub struct Call<T>(
     /// The mutex is never locked. It makes the type `Sync`.
-    Mutex<Progress<T>>,
+    Mutex<Option<BoxFuture<'static, T>>>,
 );
 
-enum Progress<T> {
-    Waiting(BoxFuture<'static, T>),
-    Finished(Option<T>),
-}
-
 impl<T> Call<T> {
-    /// Starts a future, which runs until it first has to wait.
+    /// Wraps a future.
     pub fn new(future: impl Future<Output = T> + Send + 'static) -> Self {
-        let mut future = future.boxed();
-        Self(Mutex::new(match executor::poll_once(&mut future) {
-            None => Progress::Waiting(future),
-            result => Progress::Finished(result),
-        }))
+        Self(Mutex::new(Some(future.boxed())))
     }
 
     /// Advances the call without waiting. Returns its result once, and `None` before and after.
     #[must_use = "the result is returned only once"]
     pub fn poll(&mut self) -> Option<T> {
-        let progress = self.0.get_mut();
-        match progress {
-            Progress::Waiting(future) => {
-                executor::poll_once(future).inspect(|_| *progress = Progress::Finished(None))
+        let future = self.0.get_mut();
+        executor::poll_once(future.as_mut()?).inspect(|_| *future = None)
+    }
+}
+
+impl<T: 'static, E: fmt::Display + 'static> Call<Result<T, E>> {
+    /// Starts the call now, and lets it finish in the background. Its value is dropped, and its
+    /// error is logged.
+    pub fn detach(self) {
+        let Some(future) = self.0.into_inner() else {
+            return;
+        };
+        let mut logging = future.map(|result| {
+            if let Err(error) = result {
+                tracing::warn!("a detached call has failed: {error}");
             }
-            Progress::Finished(result) => result.take(),
+        });
+        if executor::poll_once(&mut logging).is_none() {
+            executor::spawn_handler(logging);
         }
     }
 }
@@ -71,10 +75,10 @@ impl<T> fmt::Debug for Call<T> {
     }
 }
 
-/// Starts an asynchronous method of a handle, and returns a [`Call`].
+/// Turns an asynchronous method call on a handle into a [`Call`].
 ///
 /// The call outlives the statement, so it gets a clone of the handle, and a copy of each argument
-/// that is written with `&`. Other arguments are moved.
+/// that is written as `&x` or `Some(&x)`. Other arguments are moved.
 ///
 /// ```
 /// use headcount::{LocalPresence, Presence, call};
@@ -107,6 +111,13 @@ macro_rules! __call {
     (handle $all:tt) => {
         compile_error!("expected a method call without `.await` or `?`, as in `call!(node.lock(\"boss\"))`")
     };
+    (args $method:tt [$($done:tt)*] Some($arg:literal) $(, $($rest:tt)*)?) => {
+        $crate::__call!(args $method [$($done)* Some($arg),] $($($rest)*)?)
+    };
+    (args $method:tt [$($done:tt)*] Some(&$arg:expr) $(, $($rest:tt)*)?) => {{
+        let arg = $arg.to_owned();
+        $crate::__call!(args $method [$($done)* Some(&arg),] $($($rest)*)?)
+    }};
     (args $method:tt [$($done:tt)*] &$arg:expr $(, $($rest:tt)*)?) => {{
         let arg = $arg.to_owned();
         $crate::__call!(args $method [$($done)* &arg,] $($($rest)*)?)

@@ -25,7 +25,7 @@ pub struct Pending(PollFn);
 pub struct Output<T: Send + Sync + 'static>(pub T);
 
 impl Pending {
-    /// Wraps a [`call!`](headcount::call!).
+    /// Wraps a [`call!`](headcount::call!), which starts in the next `PreUpdate`.
     pub fn new<T, E>(mut call: Call<Result<T, E>>) -> Self
     where
         T: Send + Sync + 'static,

@@ -84,6 +84,7 @@ fn a_crashed_peer_loses_its_lock_and_its_app_exits() {
     spawn(&mut b, lock);
     assert!(next::<CallFinished>(&mut b).error.is_none());
     let cancelled = spawn(&mut a, lock);
+    a.update();
     let waiter = spawn(&mut a, lock);
     a.world_mut().despawn(cancelled);
 

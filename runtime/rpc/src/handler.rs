@@ -2,7 +2,7 @@
 //!
 //! One task calls the handler for each request in order of arrival, and each future that the
 //! handler returns runs in its own task. All these tasks run on the runtime that registered the
-//! handler, or on a thread for handlers if there was none, so user code never runs on the node's
+//! handler, or on separate threads if there was none, so user code never runs on the node's
 //! thread. Queued requests count towards the limit on requests being handled, so that one limit
 //! bounds both the length of the queue and the number of tasks.
 
@@ -30,7 +30,7 @@ where
 {
     let permits = Arc::new(Semaphore::new(limit));
     let (queue, queued) = mpsc::unbounded_channel();
-    executor::spawn_handler(run_handler(queued, handler));
+    executor::spawn_blocking_handler(run_handler(queued, handler));
     Arc::new(move |event| {
         // Gaps can be ignored: the sender of a lost request times out.
         let ReceiverEvent::Request(incoming) = event else {
@@ -68,7 +68,7 @@ async fn run_handler<F>(
                 deadline,
             })
         })) {
-            Ok(Ok(reply)) => drop(executor::spawn(async move {
+            Ok(Ok(reply)) => executor::spawn_handler(async move {
                 let reply = reply.await;
                 // Release the permit before replying, because the caller may send its next request
                 // immediately.
@@ -77,7 +77,7 @@ async fn run_handler<F>(
                     Ok(value) => responder.reply(value),
                     Err(outcome) => responder.reject(outcome),
                 }
-            })),
+            }),
             Ok(Err(outcome)) => responder.reject(outcome),
             Err(_panic) => drop(responder),
         }

@@ -144,8 +144,8 @@ impl Requests {
     /// is limited to [`subscribe_wait`](headcount_presence::Limits::subscribe_wait).
     ///
     /// The handler is called in the order in which each node's requests arrive. Each future that it
-    /// returns runs in its own task, on the tokio runtime that called this method. Without one, all
-    /// handlers of the process share one thread. At most
+    /// returns runs in its own task, on the tokio runtime that called this method. Without one, the
+    /// handler has its own thread, and the futures of all handlers share another. At most
     /// [`max_handled_requests`](headcount_presence::Limits::max_handled_requests) requests for the name are
     /// handled concurrently, and further callers get [`RequestError::Busy`]. A panic in the handler
     /// fails only that request. The handler keeps running if the caller cancels. A request whose

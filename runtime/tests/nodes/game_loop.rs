@@ -173,11 +173,29 @@ fn a_dropped_call_gives_up_its_place_in_the_queue_of_a_lock() {
 #[test]
 fn a_dropped_call_returns_the_element_that_was_popped_for_it() {
     let presence = LocalPresence::new();
-    let popping = call!(presence.brpop("jobs", TIMEOUT));
+    let mut popping = call!(presence.brpop("jobs", TIMEOUT));
+    assert_eq!(popping.poll(), None);
     presence.immediate().rpush("jobs", "one").unwrap();
     assert_eq!(presence.immediate().llen("jobs"), Ok(0));
     drop(popping);
+    drop(call!(presence.lpop("jobs")));
     assert_eq!(presence.immediate().llen("jobs"), Ok(1));
+}
+
+#[test]
+fn detached_calls_finish_without_being_polled() {
+    let [a, _b, _c] = cluster();
+    let owner = String::from("alice");
+    for key in 0..16 {
+        call!(
+            a.presence()
+                .compare_and_set(key, None, Some(&owner.as_bytes()))
+        )
+        .detach();
+        ticks(|| a.immediate().get(key).unwrap());
+        let release = call!(a.presence().compare_and_set(key, Some(b"alice"), None));
+        assert_eq!(finish(release), Ok(true));
+    }
 }
 
 #[test]
@@ -189,7 +207,8 @@ fn rooms_outlive_the_runtime_that_opened_them() {
     let there = finish(call!(b.rooms("/"))).unwrap();
     let mut changes = finish(call!(there.changes())).unwrap();
     let mut socket = finish(call!(here.connect("alice", ""))).unwrap();
-    finish(Call::new(socket.join("lobby"))).unwrap();
+    let room = String::from("lobby");
+    finish(Call::new(socket.join(&room))).unwrap();
     let has_joined = |it: &_| matches!(it, RoomChange::Joined { room, .. } if room == "lobby");
     ticks(|| changes.try_recv().ok().filter(has_joined));
     let mut next_packet = || {
@@ -212,7 +231,7 @@ fn rooms_outlive_the_runtime_that_opened_them() {
 }
 
 #[test]
-fn a_handler_that_blocks_delays_no_timeout() {
+fn a_handler_that_blocks_delays_no_timeout_and_no_other_handler() {
     let [a, b, _c] = cluster();
     let (unblock, blocked) = mpsc::channel::<()>();
     let double = move |asked: Asked<u32>| {
@@ -223,6 +242,12 @@ fn a_handler_that_blocks_delays_no_timeout() {
     let impatient = b.requests().timeout(Duration::from_millis(100));
     let reply = finish(call!(impatient.ask::<u32>("a", "double", &1_u32)));
     assert!(matches!(reply, Err(RequestError::DeadlineOver { .. })));
+
+    let presence = a.presence().atomic();
+    let count = move |_: Asked<()>| ready(block_on(presence.incr("n")).unwrap());
+    let _counting = finish(call!(a.requests().serve("count", count))).unwrap();
+    let reply = finish(call!(b.requests().timeout(TIMEOUT).ask("a", "count", &())));
+    assert_eq!(reply, Ok(1_i64));
 
     drop(unblock);
     let mut replies = b
@@ -238,7 +263,8 @@ fn calls_and_receivers_end_with_their_node() {
     let [a, _b, _c] = cluster();
     let presence = a.immediate();
     let mut members = a.members();
-    let popping = call!(a.presence().brpop("jobs", TIMEOUT));
+    let mut popping = call!(a.presence().brpop("jobs", TIMEOUT));
+    assert_eq!(popping.poll(), None);
     a.kill();
     assert_eq!(finish(popping), Err(Error::Closed));
     assert_eq!(presence.get("key"), Err(Error::Closed));

@@ -144,7 +144,10 @@ fn a_node_that_one_peer_can_reach_stays_up() {
 
 #[test]
 fn a_firewall_that_rejects_everything_is_a_partition_and_heals_as_one() {
-    for (seed, length) in seeds(&[2, 3]).into_iter().zip([1, 5, 40].into_iter().cycle()) {
+    for (seed, length) in seeds(&[2, 3])
+        .into_iter()
+        .zip([1, 5, 40].into_iter().cycle())
+    {
         Simulation::new(seed).run(|world| {
             start(world);
             let before = world.node("n2").me();

@@ -93,6 +93,9 @@ impl Packet {
     }
 }
 
+/// It borrows nothing, so a game loop can keep it while the socket receives.
+type WriteFuture = Pin<Box<dyn Future<Output = Result<(), RoomsError>> + Send + Sync>>;
+
 impl Socket {
     pub(super) async fn connect(
         namespace: &Arc<Namespace>,
@@ -152,29 +155,25 @@ impl Socket {
     ///
     /// # Errors
     /// [`RoomsError::Disconnected`], [`RoomsError::BadName`], [`RoomsError::Presence`].
-    pub fn join<N: Names>(
-        &self,
-        rooms: N,
-    ) -> impl Future<Output = Result<(), RoomsError>> + use<N> {
-        self.write(|namespace, id| namespace.join(id, rooms.names()))
+    pub fn join(&self, rooms: impl Names) -> WriteFuture {
+        let rooms = rooms.names();
+        self.write(|namespace, id| namespace.join(id, rooms))
     }
 
     /// Leaves rooms.
     ///
     /// # Errors
     /// [`RoomsError::Disconnected`], [`RoomsError::Presence`].
-    pub fn leave<N: Names>(
-        &self,
-        rooms: N,
-    ) -> impl Future<Output = Result<(), RoomsError>> + use<N> {
-        self.write(|namespace, id| namespace.leave(id, rooms.names()))
+    pub fn leave(&self, rooms: impl Names) -> WriteFuture {
+        let rooms = rooms.names();
+        self.write(|namespace, id| namespace.leave(id, rooms))
     }
 
     /// Leaves all rooms that the socket has joined.
     ///
     /// # Errors
     /// The same as for [`leave`](Self::leave).
-    pub fn leave_all(&self) -> impl Future<Output = Result<(), RoomsError>> + use<> {
+    pub fn leave_all(&self) -> WriteFuture {
         self.write(|namespace, id| namespace.leave(id, namespace.rooms_of(id)))
     }
 
@@ -187,21 +186,18 @@ impl Socket {
     ///
     /// # Errors
     /// [`RoomsError::Disconnected`], [`RoomsError::Presence`].
-    pub fn set_data<D: Into<Bytes>>(
-        &self,
-        data: D,
-    ) -> impl Future<Output = Result<(), RoomsError>> + use<D> {
-        self.write(|namespace, id| namespace.set_data(id, &data.into()))
+    pub fn set_data(&self, data: impl Into<Bytes>) -> WriteFuture {
+        let data = data.into();
+        self.write(move |namespace, id| namespace.set_data(id, &data))
     }
 
-    /// The future does not borrow the socket, so a game loop can keep it while it receives.
-    fn write<F>(&self, write: F) -> impl Future<Output = Result<(), RoomsError>> + use<F>
-    where
-        F: FnOnce(&Namespace, &str) -> Result<SocketWrite, RoomsError>,
-    {
+    fn write(
+        &self,
+        write: impl FnOnce(&Namespace, &str) -> Result<SocketWrite, RoomsError> + Send + Sync + 'static,
+    ) -> WriteFuture {
         let namespace = Arc::clone(&self.namespace);
         let id = Arc::clone(&self.id);
-        async move { Ok(write(&namespace, &id)?.wait().await?) }
+        Box::pin(async move { Ok(write(&namespace, &id)?.wait().await?) })
     }
 
     /// Selects all other sockets in the namespace.
