@@ -30,7 +30,7 @@
 //! - [`core`]: the state machine that combines the above
 //! - [`api`]: the command trait; [`tokenizer`], [`parsed_command`]: commands parsed from text
 //! - `log`: log messages
-//! - [`handle`], [`actor`], [`watch`], [`track`], `history/`, `immediate`, [`local`]: the shells
+//! - [`handle`], [`actor`], [`watch`], [`track`], `immediate`, [`local`], `history/`: the shells
 //! - `sorted_index/`: the order of a hash's numeric values, for leaderboards and sorted sets
 
 mod ack;
