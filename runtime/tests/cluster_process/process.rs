@@ -8,12 +8,11 @@
 //! The frozen tests in `released/` include this file, so the names that they use cannot change.
 
 use std::collections::VecDeque;
-use std::io::{BufRead as _, BufReader, Read, Write as _};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
@@ -183,8 +182,8 @@ pub(crate) struct Node {
     child: Child,
     stdin: Option<ChildStdin>,
     stdout: Receiver<String>,
-    log: Arc<Mutex<String>>,
-    log_reader: Option<JoinHandle<()>>,
+    /// A file and not a pipe, so that it has all that the process logged before its last reply.
+    log: tempfile::NamedTempFile,
     /// Pub/sub messages that arrived between replies.
     messages: VecDeque<String>,
     commands_sent: u64,
@@ -192,10 +191,11 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn spawn(plan: Plan, mut command: Command) -> Self {
+        let log = tempfile::NamedTempFile::new().unwrap();
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
+            .stderr(log.reopen().unwrap());
         let mut child = command.spawn().unwrap();
         let (lines, stdout) = channel();
         let out = BufReader::new(child.stdout.take().unwrap());
@@ -204,18 +204,6 @@ impl Node {
                 .map_while(Result::ok)
                 .try_for_each(|line| lines.send(line))
         });
-        let log = Arc::new(Mutex::new(String::new()));
-        let shared_log = Arc::clone(&log);
-        let mut err = child.stderr.take().unwrap();
-        let log_reader = thread::spawn(move || {
-            let mut bytes = [0; 4096];
-            while let Ok(1..) = err.read(&mut bytes).inspect(|&read| {
-                shared_log
-                    .lock()
-                    .unwrap()
-                    .push_str(&String::from_utf8_lossy(&bytes[..read]));
-            }) {}
-        });
         let stdin = child.stdin.take();
         Self {
             plan,
@@ -223,7 +211,6 @@ impl Node {
             stdin,
             stdout,
             log,
-            log_reader: Some(log_reader),
             messages: VecDeque::new(),
             commands_sent: 0,
         }
@@ -367,14 +354,13 @@ impl Node {
             self.plan.name,
             self.labelled_log()
         );
-        self.log_reader.take().map(JoinHandle::join);
         self.child.wait().unwrap()
     }
 
     /// Waits until the log contains `text`.
     pub(crate) fn logs(&self, text: &str) {
         assert!(
-            blocking_poll(|| self.log.lock().unwrap().contains(text)),
+            blocking_poll(|| self.log().contains(text)),
             "{} never logged {text:?}\n{}",
             self.plan.name,
             self.labelled_log()
@@ -388,7 +374,7 @@ impl Node {
 
     /// The standard error output so far.
     pub(crate) fn log(&self) -> String {
-        self.log.lock().unwrap().clone()
+        String::from_utf8_lossy(&std::fs::read(&self.log).unwrap()).into_owned()
     }
 
     /// The log lines that contain `text`.
