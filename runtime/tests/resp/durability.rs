@@ -50,15 +50,20 @@ fn after_wait_the_other_nodes_have_the_writes_also_those_of_a_home() {
             }
         }
     }
-    assert_replies(
-        &mut writer,
-        "WAIT 3 20 -> :2\nWAIT 0 0 -> :2\nWAIT -1 9223372036854775807 -> :2",
-    );
-    assert_replies(
-        &mut writer,
-        "MULTI -> +OK\nWAIT 3 0 -> +QUEUED\nSET a 1 -> +QUEUED\nWAIT 3 0 -> +QUEUED\nEXEC -> *[:2 \
-         +OK :0]",
-    );
+    // `WAIT` covers all of the node's operations, so one that it writes in the background lowers
+    // the count for a moment.
+    for command in ["WAIT 3 20", "WAIT 0 0", "WAIT -1 9223372036854775807"] {
+        until(command, || writer.call(command) == ":2");
+    }
+    until("a transaction counts without waiting", || {
+        assert_replies(
+            &mut writer,
+            "WAIT 2 0 -> :2\nMULTI -> +OK\nWAIT 3 0 -> +QUEUED\nSET a 1 -> +QUEUED\nWAIT 3 0 -> +QUEUED",
+        );
+        let replies = writer.call("EXEC");
+        assert!(replies.ends_with(" +OK :0]"), "{replies}");
+        replies == "*[:2 +OK :0]"
+    });
 
     let [_a, _b, killed] = nodes;
     killed.kill();
