@@ -107,7 +107,8 @@ class Layout {
 
   #newElement(type) {
     const { pick, below } = this.#random;
-    if (typeof type === "string") return type === "string" ? `text${below(100)}` : below(100);
+    // Not zero: in any room, the schema library encodes `pop(); push(0); push(5)` as two fives.
+    if (typeof type === "string") return type === "string" ? `text${below(100)}` : 1 + below(100);
     const object = new (this.compiled.get(pick(this.classes.filter((each) => each === type || each.base === type))))();
     this.mutate(object);
     return object;

@@ -238,11 +238,9 @@ export class RoomAdapter {
 
   /** Called when a client confirms its connection, which Colyseus answers with the full state. */
   #prepareFullState(client: Client): void {
-    const room = this.#room;
-    const isReconnection = this.#reconnected.has(client);
-    if (isReconnection) this.#previousTokens.delete(client.sessionId);
+    if (this.#reconnected.has(client)) this.#previousTokens.delete(client.sessionId);
     // Otherwise the client would apply the pending changes on top of a full state that already has them.
-    if (isReconnection || this.trackedState()?.hasIndexCounters) room.broadcastPatch();
+    this.#room.broadcastPatch();
     if (this.#listener.mayRun()) this.#closeIndexGaps(true);
   }
 
