@@ -40,6 +40,8 @@ mod manual {
         ActorOperations: "../docs/actor-operations.md",
         Actors: "../docs/actors.md",
         Matchmaking: "../docs/matchmaking.md",
+        Parties: "../docs/parties.md",
+        GameServers: "../docs/game-servers.md",
         Rankings: "../docs/rankings.md",
         Recipes: "../docs/recipes.md",
         Guarantees: "../docs/guarantees.md",

@@ -11,13 +11,13 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from multiprocessing.pool import ThreadPool
 from pathlib import Path
 
 import redis
 
-from matchmaker import allocate
+from lobby import find_match
 
 HOST = "127.0.0.1"
 TIMEOUT_SECONDS = 60
@@ -38,11 +38,11 @@ def check(what: str, actual: object, expected: object) -> None:
 
 
 class Node:
-    """A `headcount node` process on ports that the system chooses."""
+    """A `headcount node` process. The system chooses its ports, unless its Redis port is given."""
 
-    def __init__(self, stack: ExitStack, name: str, seed: "Node | None" = None) -> None:
+    def __init__(self, stack: ExitStack, name: str, seed: "Node | None" = None, port: int = 0) -> None:
         command = [sys.argv[1], "node", "--no-console", "--name", name]
-        command += ["--listen", f"{HOST}:0", "--resp-listen", f"{HOST}:0"]
+        command += ["--listen", f"{HOST}:0", "--resp-listen", f"{HOST}:{port}"]
         command += ["--seeds", seed.address, "--require-join"] if seed else []
         log = stack.enter_context(tempfile.NamedTemporaryFile())  # noqa: SIM115
         self.process = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
@@ -63,8 +63,13 @@ class Server:
     def __init__(self, stack: ExitStack, name: str, nodes: list[Node]) -> None:
         command = [sys.executable, str(Path(__file__).with_name("server.py")), name]
         command += [str(node.port) for node in nodes]
-        self.process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, text=True))
+        self.log = stack.enter_context(tempfile.NamedTemporaryFile())  # noqa: SIM115
+        self.process = stack.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=self.log, text=True))
         stack.callback(self.process.kill)
+
+    def matches(self) -> list[list[str]]:
+        """The id and the players of each match that it has started."""
+        return [line.split() for line in Path(self.log.name).read_text().splitlines()]
 
     def send(self, line: str) -> None:
         print(line, file=self.process.stdin, flush=True)
@@ -100,13 +105,10 @@ def run(stack: ExitStack) -> None:
     c = Node(stack, "c", a)
     orders = {"s1": [a, b, c], "s2": [a, c, b], "s3": [b, c, a], "s4": [c, a, b]}
     servers = {name: Server(stack, name, nodes) for name, nodes in orders.items()}
-    until("all servers have registered", lambda: all(node.client.scard("free") == 4 for node in (a, b, c)))
-    check("four servers register as free", sorted(c.client.hkeys("servers")), list(servers))
-
-    with ThreadPoolExecutor() as pool:
-        clients = [node.client for node in (a, b, c)] * 2
-        allocated = list(pool.map(allocate, clients, [f"match-{number}" for number in range(6)]))
-    check("six matchmakers race, and each server gets one match", sorted(filter(None, allocated)), list(servers))
+    with ThreadPool(8) as threads:
+        found = threads.map_async(lambda number: find_match([(a, b, c)[number % 3].port], f"p{number}", 3600), range(8))
+        names = sorted(match["address"].split(".")[0] for match in found.get(TIMEOUT_SECONDS))
+    check("eight players queue through three nodes, and each server gets two", names, sorted(2 * list(servers)))
 
     subscriber = Subscriber(c)
     for player, server in [("alice", "s1"), ("bob", "s1"), ("carol", "s2"), ("dave", "s3"), ("erin", "s4")]:

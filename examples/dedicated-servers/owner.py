@@ -10,6 +10,7 @@ from typing import Any
 import redis
 
 Command = tuple[str, ...]
+TEMPORARY = (redis.exceptions.TryAgainError, redis.exceptions.OutOfMemoryError)
 log = logging.getLogger(__name__)
 
 
@@ -22,7 +23,7 @@ class Owner:
         self.connection: redis.Connection | None = None
 
     def call(self, *command: str) -> Any:
-        """Sends a command, and repeats it on the next node until one replies."""
+        """Sends a command, and repeats it on the next node until one executes it."""
         while True:
             try:
                 if self.connection is None:
@@ -34,7 +35,7 @@ class Owner:
                 if self.connection is not None:
                     self.connection.disconnect()  # a paused node then drops the writes that it has not executed
                 self.connection = None
-                if isinstance(error, redis.ResponseError):
+                if isinstance(error, redis.ResponseError) and not isinstance(error, TEMPORARY):
                     raise
                 log.warning("reconnecting: %s", error)
                 time.sleep(random.uniform(0, 0.2))

@@ -1,4 +1,4 @@
-"""A dedicated game server: it registers as free, waits for a match, and tracks its players.
+"""A dedicated game server: it gets matches from the queue, and tracks its players.
 
     server.py NAME PORT..
 
@@ -6,11 +6,13 @@ The ports are the nodes' Redis ports. Lines on standard input stand for players'
 `leave alice`. The server quits when its input ends.
 """
 
+import json
 import queue
 import sys
 import threading
+import time
 
-from owner import Command, Owner
+from owner import Owner
 
 HEARTBEAT_SECONDS = 0.2
 
@@ -18,26 +20,30 @@ HEARTBEAT_SECONDS = 0.2
 class GameServer:
     def __init__(self, name: str, ports: list[int]) -> None:
         self.name = name
-        self.match: str | None = None
+        self.address = f"{name}.internal:7777"
+        self.matches: dict[str, float] = {}  # when each ends
         self.players: set[str] = set()
         self.owner = Owner([("127.0.0.1", port) for port in ports], self.restore)
 
     def restore(self, owner: Owner) -> None:
         """Writes what is true now. Only this server writes its own entries, but others may have taken players."""
-        own: list[Command] = [("OWNED", "HSET", "servers", self.name, f"{self.name}.internal:7777")]
-        if self.match is None:
-            own.append(("OWNED", "SADD", "free", self.name))
-        owner.send(own)
+        owner.send([("RECLAIM", "HSET", "servers", self.name, self.address)])  # unlike OWNED, also with full memory
         players = sorted(self.players)
         replies = owner.send([("RECLAIM", "TRACK", "players", player, self.name) for player in players])
         self.players -= {player for player, is_reclaimed in zip(players, replies, strict=True) if not is_reclaimed}
 
     def heartbeat(self) -> None:
-        """Asks for a match. Like any command, this also keeps the connection alive."""
-        match = self.owner.call("GET", f"match-of:{self.name}")
-        if match is not None and self.match is None:
-            self.match = match
-            self.owner.call("OWNED", "SREM", "free", self.name)
+        """Waits briefly for a match. This also keeps the connection and the running match alive."""
+        for match in [match for match, ends_at in self.matches.items() if ends_at <= time.monotonic()]:
+            self.owner.call("MATCH", "END", "arena", match, json.dumps({"winner": 0}))
+            del self.matches[match]
+        offer = {"address": self.address, "attributes": {"region": "eu"}, "capacity": 1, "matches": list(self.matches)}
+        if reply := self.owner.call("MATCH", "OFFER", "arena", json.dumps(offer), str(HEARTBEAT_SECONDS)):
+            assignment = json.loads(reply)
+            if self.owner.call("MATCH", "START", "arena", assignment["id"]):
+                seconds = assignment["tickets"][0]["attributes"]["seconds"]  # stands for playing the match
+                self.matches[assignment["matchId"]] = time.monotonic() + seconds
+                print(assignment["matchId"], *(player for team in assignment["teams"] for player in team), flush=True)
 
     def join(self, player: str) -> None:
         self.owner.call("TRACK", "players", player, self.name)
@@ -59,12 +65,10 @@ def main() -> None:
     lines: queue.Queue[str] = queue.Queue()
     threading.Thread(target=read_lines, args=[lines], daemon=True).start()
     while True:
-        server.heartbeat()
-        try:
-            line = lines.get(timeout=HEARTBEAT_SECONDS)
-        except queue.Empty:
+        if lines.empty():
+            server.heartbeat()
             continue
-        match line.split():
+        match lines.get().split():
             case ["join", player]:
                 server.join(player)
             case ["leave", player]:

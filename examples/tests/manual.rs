@@ -136,6 +136,7 @@ fn sources() -> String {
         "presence-actor",
         "runtime",
         "runtime/game",
+        "runtime/rooms",
         "runtime/redis",
         "runtime/resp",
         "runtime/rpc",

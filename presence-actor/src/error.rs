@@ -108,6 +108,12 @@ pub enum Error {
          choose another name"
     )]
     ReservedTopic,
+    /// The name of an account, a player, a match or a topic with history is empty.
+    #[error("ERR the {what} is empty; check the value that your program passes")]
+    EmptyName {
+        /// A description of the argument.
+        what: &'static str,
+    },
     /// A limit of a topic's history is out of range, or a message id is malformed.
     #[error("ERR {reason}")]
     InvalidHistory {

@@ -101,6 +101,7 @@ pub mod internal {
     pub use crate::core::write_mark::WriteMark;
     pub use crate::database::Database;
     pub use crate::element::{ElementKey, End};
+    pub use crate::encoding::award_record;
     pub use crate::encoding::stream::{StreamEntry, StreamTotals};
     pub use crate::message_id::StreamId;
     pub use crate::notification_flags::NotificationFlags;

@@ -136,8 +136,8 @@
 //!
 //! This crate re-exports everything that users need from the internal ones: `headcount-cluster`
 //! (membership and links), `headcount-presence` (data and pub/sub), `headcount-rpc` (requests),
-//! `headcount-redis` (the Redis backend), `headcount-game` ([actors], [`Rooms`] and the other game
-//! features) and `headcount-resp` (the Redis protocol server).
+//! `headcount-redis` (the Redis backend), `headcount-rooms` ([`Rooms`]), `headcount-game` ([actors]
+//! and the other game features) and `headcount-resp` (the Redis protocol server).
 
 mod call;
 pub mod config;
@@ -183,14 +183,10 @@ pub use headcount_cluster::{
     ClusterKey, ClusterStats, GoneReason, Incarnation, KeyError, KeyMode, Member, MemberDetails,
     MemberState, NodeId, Origin, VERSION,
 };
-#[cfg(feature = "socketioxide")]
-#[doc(inline)]
-pub use headcount_game::{Acknowledgements, HeadcountAdapter, SocketIoError, SocketIoState};
 #[doc(inline)]
 pub use headcount_game::{
-    Acks, DisconnectReason, Emitter, Leaderboard, LeaderboardEntry, Lock, Names, Packet,
-    PlayerSession, Players, RoomChange, RoomChanges, Rooms, RoomsError, Selection, Socket,
-    SocketEvent, SocketInfo, StatusChange, StatusChanges, actors,
+    Leaderboard, LeaderboardEntry, Lock, PlayerSession, Players, StatusChange, StatusChanges,
+    actors,
 };
 #[doc(inline)]
 pub use headcount_presence::{
@@ -208,6 +204,14 @@ pub use headcount_presence::{
 pub use headcount_redis::{
     Import, ImportError, ImportRefusal, ImportRefusedKeys, ImportReport, RedisBuilder,
     RedisClients, RedisMember, RedisMemberEvent, RedisMembers, RedisPresence, RedisStats,
+};
+#[cfg(feature = "socketioxide")]
+#[doc(inline)]
+pub use headcount_rooms::{Acknowledgements, HeadcountAdapter, SocketIoError, SocketIoState};
+#[doc(inline)]
+pub use headcount_rooms::{
+    Acks, DisconnectReason, Emitter, Names, Packet, RoomChange, RoomChanges, Rooms, RoomsError,
+    Selection, Socket, SocketEvent, SocketInfo,
 };
 #[doc(inline)]
 pub use headcount_rpc::client::ClientError;

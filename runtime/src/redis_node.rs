@@ -11,11 +11,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use headcount_cluster::MemberState;
-use headcount_game::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use headcount_presence::Error;
 use headcount_redis::{
     Membership, RedisBuilder, RedisMember, RedisMembers, RedisPresence, RedisStats,
 };
+use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use headcount_rpc::Requests;
 
 use crate::config::Config;

@@ -150,7 +150,15 @@ fn layout_violations(src: &Path, layout: &str) -> Vec<String> {
 
 #[test]
 fn modules_use_only_those_listed_before_them() {
-    for src in ["cluster", "presence-actor", "runtime", "runtime/game"].map(src) {
+    for src in [
+        "cluster",
+        "presence-actor",
+        "runtime",
+        "runtime/game",
+        "runtime/rooms",
+    ]
+    .map(src)
+    {
         let violations = layout_violations(&src, &fs::read_to_string(src.join("lib.rs")).unwrap());
         assert!(
             violations.is_empty(),
@@ -229,6 +237,7 @@ fn code_that_users_poll_takes_no_timer_or_task_from_tokio() {
     let crates = [
         "presence-actor",
         "runtime/game",
+        "runtime/rooms",
         "runtime/redis",
         "runtime/rpc",
     ];
@@ -255,6 +264,7 @@ fn no_crate_below_runtime_exceeds_20_000_lines() {
     for name in [
         "runtime",
         "runtime/game",
+        "runtime/rooms",
         "runtime/redis",
         "runtime/resp",
         "runtime/rpc",
@@ -273,6 +283,7 @@ fn only_three_files_outside_the_native_module_allow_unsafe_code() {
         "presence-actor",
         "runtime",
         "runtime/game",
+        "runtime/rooms",
         "runtime/redis",
         "runtime/resp",
         "runtime/rpc",

@@ -21,6 +21,11 @@ impl State {
         self.peers.values().filter(|peer| peer.has(dot)).count()
     }
 
+    /// Whether an applied operation is on a second node too, or no other node is in reach.
+    pub(crate) fn has_second_copy(&self, dot: Dot) -> bool {
+        dot.origin != self.origin() || self.count_peers_with(dot) > 0 || self.is_replicated(dot.seq)
+    }
+
     /// How many peers have applied this node's operations up to `seq`.
     pub(crate) fn count_peers_acked(&self, seq: u64) -> usize {
         self.peers

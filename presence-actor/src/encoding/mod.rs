@@ -5,6 +5,7 @@
 //! other code encodes and decodes through its types. The bytes are part of the wire protocol and
 //! of the data file, and never change.
 
+pub mod award_record;
 pub(crate) mod history;
 pub(crate) mod op;
 pub(crate) mod stream;

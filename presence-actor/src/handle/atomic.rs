@@ -31,11 +31,7 @@ impl ClusterPresence {
         let Some(dot) = dot else {
             return Ok(reply);
         };
-        let is_safe = |state: &State| {
-            dot.origin != state.origin()
-                || state.count_peers_with(dot) > 0
-                || state.is_replicated(dot.seq)
-        };
+        let is_safe = |state: &State| state.has_second_copy(dot);
         let wait = self.read(|state, _| (!is_safe(state)).then(|| state.limits().home_wait));
         if let Some(wait) = wait {
             let shared = &self.scope.shared;

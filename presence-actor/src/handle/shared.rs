@@ -19,7 +19,9 @@ use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 
 use super::loop_priority::LoopPriority;
+use crate::blob::Blob;
 use crate::core::State;
+use crate::message_id::MessageId;
 
 /// How many times a writer tries the lock before it blocks.
 const LOCK_ATTEMPTS: u32 = 4;
@@ -45,6 +47,9 @@ pub struct Shared {
     pub(crate) direct_writers: Mutex<BTreeMap<Origin, Arc<DirectWriter>>>,
     /// Changes whenever peers may have confirmed something.
     progress: watch::Sender<()>,
+    /// When subscribers on this node first saw each branch that a partition has left in a history,
+    /// by the history's key and the branch's last message.
+    pub(crate) history_branches: Mutex<BTreeMap<(Blob, MessageId), MessageId>>,
     /// The services that the runtime builds on this state, so that any handle leads to them.
     pub services: OnceLock<Weak<dyn Any + Send + Sync>>,
 }
@@ -70,6 +75,7 @@ impl Shared {
             wake: Notify::new(),
             direct_writers: Mutex::default(),
             progress: watch::Sender::new(()),
+            history_branches: Mutex::default(),
             services: OnceLock::new(),
         })
     }

@@ -4,6 +4,7 @@
 //! the local replica, and a watch wakes them. Nothing is delivered through pub/sub, so a broken link
 //! or a slow subscriber loses no message that is still stored.
 
+mod cursor;
 mod subscription;
 #[cfg(test)]
 mod tests;
@@ -13,7 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use self::subscription::{HistoryEvent, HistorySubscription};
+pub use self::cursor::HistoryEvent;
+pub use self::subscription::HistorySubscription;
 use crate::args::Arg;
 use crate::atomic::{AtomicCommand, AtomicReply, Edit};
 use crate::blob::Blob;
@@ -139,13 +141,15 @@ impl History {
     /// Returns the last `count` messages in the local replica, oldest first.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] for the topic, [`Error::Closed`].
+    /// [`Error::EmptyName`] or [`Error::TooLarge`] for the topic, [`Error::Closed`].
     pub fn recent(&self, count: usize) -> Result<Vec<HistoryMessage>> {
         self.check_topic()?;
         let now = self.presence.shared().now();
         let mut messages: Vec<HistoryMessage> = self.presence.read(|state, _| {
             let stored = state.messages_newest_first(&self.key, now)?;
-            let live = stored.filter(|message| message.lifetime.is_live(now));
+            let live = stored
+                .map(|(_, message)| message)
+                .filter(|message| message.lifetime.is_live(now));
             Ok::<_, Error>(live.take(count).map(|message| (&message).into()).collect())
         })?;
         messages.reverse();
@@ -180,6 +184,9 @@ impl History {
     }
 
     fn check_topic(&self) -> Result<()> {
+        if *self.key == *KEY_PREFIX {
+            return Err(Error::EmptyName { what: "topic" });
+        }
         let limit = self.presence.read(|state, _| state.limits().max_key_bytes);
         if self.key.len() <= limit {
             return Ok(());

@@ -185,3 +185,22 @@ async fn each_limit_is_accepted_at_its_bound_and_refused_beyond_it() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_empty_topic_is_refused() {
+    let chat = setup().0.history("");
+    let error = Error::EmptyName { what: "topic" };
+    assert_eq!(chat.publish("a").await, Err(error.clone()));
+    assert_eq!(chat.subscribe(None).await.unwrap_err(), error);
+}
+
+#[tokio::test]
+async fn resuming_after_a_restart_without_a_disk_is_a_gap() {
+    let ids = publish_all(&setup().0.history("chat"), &["read", "missed"]).await;
+    let (restarted, clock) = setup();
+    clock.advance(Duration::from_secs(1));
+    let chat = restarted.history("chat");
+    assert_eq!(resume(&chat, Some(ids[0])).await, ["gap"]);
+    chat.publish("new").await.unwrap();
+    assert_eq!(resume(&chat, Some(ids[0])).await, ["gap", "new"]);
+}

@@ -26,6 +26,7 @@ use crate::blob::Blob;
 use crate::borrowed_bytes::RawList;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::ElementKey;
+use crate::encoding::award_record;
 use crate::op::{Action, CounterStep, Op};
 use crate::segmented_map::SegmentedMap;
 
@@ -59,6 +60,8 @@ pub(crate) struct Keyspace {
     pub(crate) undo: UndoLog,
     /// How often keys were changed, or might have been.
     pub(crate) change_count: u64,
+    /// Whether an award record was ever stored. Until then, writes to hashes need not look for one.
+    pub(crate) may_have_award_records: bool,
 }
 
 impl Keyspace {
@@ -78,6 +81,7 @@ impl Keyspace {
             watches: Watches::new(seed),
             undo: UndoLog::default(),
             change_count: 0,
+            may_have_award_records: false,
         }
     }
 
@@ -428,6 +432,7 @@ impl Keyspace {
         let ledger = &mut self.ledger;
         let state = self.keys.get_or_insert_with(key, || {
             ledger.key_added(key);
+            self.may_have_award_records |= key.starts_with(award_record::KEY_PREFIX.as_bytes());
             KeyState::default()
         });
         let had_deadline = !self.deadlines.is_empty() && state.deadline(authors).is_some();

@@ -11,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 
-use self::grouping::{Criteria, Entry, Lineup, Pass, Rule, Ticket};
+use self::grouping::{Criteria, Entry, Lineup, Pass, Rule, Site, Ticket};
 
 const MIXED_SIZES: &[usize] = &[1, 1, 1, 1, 1, 1, 2, 2, 3, 4, 5];
 
@@ -67,6 +67,7 @@ fn queue(count: usize, sizes: &[usize], ratings: i32) -> Pass {
             ticket: Arc::new(ticket),
             waited: Duration::from_millis(rng.random_range(0..30_000)),
             widening: (50, 25),
+            max_tolerance: None,
         }
     };
     Pass {
@@ -78,6 +79,10 @@ fn queue(count: usize, sizes: &[usize], ratings: i32) -> Pass {
         },
         entries: (0..count).map(entry).collect(),
         vacancies: Vec::new(),
+        sites: vec![Site {
+            attributes: json!(null),
+            free: usize::MAX,
+        }],
         rule: None,
         wide_from: 0,
         stop: Arc::default(),

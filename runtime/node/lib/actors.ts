@@ -1,8 +1,10 @@
-// Client for actors hosted by Rust nodes: messages, seats and matchmaking queues. All values are JSON.
+// Client for actors hosted by Rust nodes: messages and seats. All values are JSON.
 import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
 import { type HeadcountError, createError } from "./errors.js";
-import { type ActorKind, type NativeValue, type PoolOptions, native } from "./native.js";
+import { MatchPool, Matchmaking } from "./matchmaking.js";
+import { type ActorKind, type NativeValue, native } from "./native.js";
 import type { Ending } from "./presence.js";
+import { callAsStream } from "./streams.js";
 
 /** Callbacks of a player or follower. None is called before the promise from `join` or `follow` has resolved. */
 export interface Follower {
@@ -21,24 +23,6 @@ export interface Listed {
   id: string;
   node: string;
   free: number;
-}
-
-/** A match created by a matchmaking queue. */
-export interface Found {
-  id: string;
-  players: string[];
-  /** The players of each team. A pool without `teams` has one. */
-  teams?: string[][];
-}
-
-/** The optional parts of a ticket. */
-export interface QueueOptions {
-  /** The game's own values, as JSON. The pool compares some of them, and the match receives all. */
-  attributes?: Record<string, unknown>;
-  /** How many milliseconds the party has already waited, as after a failed ready check. */
-  waited?: number;
-  /** Aborting it removes the party from the queue. */
-  signal?: AbortSignal;
 }
 
 /** A handle to the actors of one kind, on all nodes. */
@@ -80,8 +64,12 @@ export class Actors {
 
   /** Returns the pool with this name, whose matches have `seats` seats each. */
   pool(name: string, seats: number): Pool {
-    checkInteger("the number of seats", seats, 1);
-    return new Pool(this, { name, seats, teams: 1, widening: [], equal: [], overlapping: [], exclusive: false });
+    return new Pool(this, name, seats);
+  }
+
+  /** Returns the kind's matchmaking. Unlike `node.matchmaking`, its tickets fail while the kind has no host. */
+  matchmaking(): Matchmaking {
+    return new Matchmaking(this.kind, this.#dispatcher);
   }
 
   /** Lists the matches of a pool, from this node's replica. */
@@ -90,18 +78,8 @@ export class Actors {
   }
 
   /** @internal */
-  async call(start: (stream: number) => void, signal?: AbortSignal): Promise<string> {
-    signal?.throwIfAborted();
-    const stream = nextCallId();
-    const abort = () => this.#dispatcher.reject(stream, signal?.reason as HeadcountError);
-    start(stream);
-    signal?.addEventListener("abort", abort);
-    try {
-      return (await this.#dispatcher.waitFor(stream)) as string;
-    } finally {
-      signal?.removeEventListener("abort", abort);
-      native.endStream(stream);
-    }
+  call(start: (stream: number) => void): Promise<string> {
+    return callAsStream(this.#dispatcher, start);
   }
 
   /** @internal */
@@ -214,83 +192,23 @@ export class Seat extends ActorRef {
   }
 }
 
-/** A named group of interchangeable matches, and its matchmaking queue. */
-export class Pool {
+/** A pool of hosted matches, which players can also join without a queue. */
+export class Pool extends MatchPool {
   readonly #actors: Actors;
-  readonly #options: PoolOptions;
 
   /** @internal */
-  constructor(actors: Actors, options: PoolOptions) {
+  constructor(actors: Actors, name: string, seats: number) {
+    super(actors.matchmaking(), name, seats);
     this.#actors = actors;
-    this.#options = options;
-  }
-
-  /**
-   * Returns a pool whose queue allows ratings to differ by `atFirst`, plus `eachSecond` for each second of waiting. The
-   * defaults are 50 and 25.
-   */
-  widening(atFirst: number, eachSecond: number): Pool {
-    return this.#with({ widening: [atFirst, eachSecond].map((by) => checkInteger("a widening value", by, 0)) });
-  }
-
-  /** Returns a pool whose queue divides the seats into this many balanced teams. Each party stays in one team. */
-  teams(count: number): Pool {
-    return this.#with({ teams: checkInteger("the number of teams", count, 1) });
-  }
-
-  /** Returns a pool that matches only tickets with the same value for this attribute. */
-  equal(attribute: string): Pool {
-    return this.#with({ equal: [...this.#options.equal, attribute] });
-  }
-
-  /** Returns a pool that matches only tickets whose lists in this attribute all have an element in common. */
-  overlapping(attribute: string): Pool {
-    return this.#with({ overlapping: [...this.#options.overlapping, attribute] });
-  }
-
-  /** Returns a pool that matches only tickets accepted by the hosts' rule with this name. */
-  rule(name: string): Pool {
-    return this.#with({ rule: name });
-  }
-
-  /** Returns a pool whose tickets replace their players' tickets in all exclusive pools of this kind. */
-  exclusive(): Pool {
-    return this.#with({ exclusive: true });
   }
 
   /** Seats a player in the fullest match that has a free seat, or in a new one. */
   join(player: string, follower: Follower = {}): Promise<Seat> {
-    return this.#actors.takeSeat(this.#options.name, this.#options.seats, player, follower);
+    return this.#actors.takeSeat(this.options.name, this.options.seats, player, follower);
   }
 
-  /**
-   * Queues a party and resolves once it is placed in a full match with players of a similar rating. Aborting the signal
-   * removes the party from the queue.
-   */
-  async queue(party: string | string[], rating: number, { attributes = {}, waited = 0, signal }: QueueOptions = {}): Promise<Required<Found>> {
-    const ticket = {
-      party: [party].flat(),
-      rating: checkInteger("a rating", Math.round(rating), -(2 ** 31)),
-      attributes: JSON.stringify(attributes, checkAttribute),
-      waitedMilliseconds: checkInteger("a waiting time", Math.round(waited), 0),
-    };
-    const start = (stream: number) => native.queueParty(this.#actors.kind, this.#options, ticket, stream);
-    return JSON.parse(await this.#actors.call(start, signal)) as Required<Found>;
+  /** @internal */
+  override withDefaults(): Pool {
+    return this.#actors.pool(this.options.name, this.options.seats);
   }
-
-  #with(options: Partial<PoolOptions>): Pool {
-    return new Pool(this.#actors, { ...this.#options, ...options });
-  }
-}
-
-/** Refuses the values that `JSON.stringify` would silently turn into `null` or `{}`. */
-function checkAttribute(name: string, value: unknown): unknown {
-  if (typeof value === "number" && !Number.isFinite(value)) throw createError("BADOPTION", `the attribute "${name}" is infinite or NaN`);
-  if (value instanceof Set || value instanceof Map) throw createError("BADOPTION", `the attribute "${name}" must be an array or a plain object`);
-  return value;
-}
-
-function checkInteger(what: string, value: number, min: number): number {
-  if (Number.isInteger(value) && value >= min && value < 2 ** 31) return value;
-  throw createError("BADOPTION", `${what} must be an integer from ${String(min)} to 2^31 - 1, not ${String(value)}`);
 }

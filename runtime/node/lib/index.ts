@@ -1,11 +1,13 @@
 import "./bundle-check.js";
 
-export { ActorRef, Actors, type Follower, type Found, type Listed, Pool, type QueueOptions, Seat } from "./actors.js";
+export { ActorRef, Actors, type Follower, type Listed, Pool, Seat } from "./actors.js";
 export type { HeadcountError } from "./errors.js";
 export { Leaderboard, type LeaderboardEntry, type LeaderboardOptions } from "./leaderboard.js";
 export { type Handler, type Member, Node, type NodeEvents, type NodeSource, type Told } from "./node.js";
 export { History, type HistoryMessage, type HistoryOptions, type HistorySubscribeOptions } from "./history.js";
 export { Lock } from "./lock.js";
+export { type Found, type Matched, Matchmaking, MatchPool, type MatchStatus, type QueueOptions, type QueueStats } from "./matchmaking.js";
+export { type Assignment, type AssignmentData, type AssignmentHandler, GameServer, ServerMatch, type ServerOptions, type Ticket } from "./game-server.js";
 export { Players, PlayerSession } from "./players.js";
 export type { Bytes, NodeOptions, Time } from "./options.js";
 export { type Change, type Data, type Ending, type Others, Presence, type PresenceDiff, type Session, type Sessions } from "./presence.js";

@@ -6,31 +6,12 @@ export type Data = string | number | Uint8Array;
 /** A value returned by the native module. `undefined` means that the result is delivered later. */
 export type NativeValue = null | undefined | number | string | Buffer | NativeValue[];
 
-/** A pool and the options of its queue. `widening` has two numbers, or is empty for the default. */
-export interface PoolOptions {
-  name: string;
-  seats: number;
-  teams: number;
-  widening: number[];
-  equal: string[];
-  overlapping: string[];
-  rule?: string;
-  exclusive: boolean;
-}
-
-/** A matchmaking ticket. `attributes` is a JSON object. */
-export interface TicketFields {
-  party: string[];
-  rating: number;
-  attributes: string;
-  waitedMilliseconds: number;
-}
-
 /** An actor kind, the node that calls it, and the call timeout. */
 export interface ActorKind {
   node: number;
   name: string;
   milliseconds?: number;
+  allowsServers?: boolean;
 }
 
 /** A player on a leaderboard. */
@@ -128,7 +109,15 @@ export interface Native {
   followActor(kind: ActorKind, id: string, stream: number): void;
   takeSeat(kind: ActorKind, name: string, seats: number | undefined, player: string, stream: number): void;
   leaveSeat(stream: number, holds: boolean): void;
-  queueParty(kind: ActorKind, pool: PoolOptions, ticket: TicketFields, stream: number): void;
+  callMatchmaking(kind: ActorKind, command: string, args: string[], stream: number): void;
+  readMatchmaking(kind: ActorKind, command: string, name: string): string;
+  followStatus(kind: ActorKind, player: string, stream: number): void;
+  openServer(kind: ActorKind, server: string, stream: number): void;
+  setServerCapacity(stream: number, capacity: number): void;
+  setBackfill(stream: number, id: string, isWanted: boolean): void;
+  adoptMatch(stream: number, id: string): void;
+  releaseMatch(stream: number, id: string): void;
+  closeServer(stream: number): void;
 
   openRoomHost(node: number, name: string, host: number): void;
   startRoomHost(host: number, capacity: number | undefined, milliseconds: number): void;

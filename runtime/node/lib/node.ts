@@ -8,6 +8,7 @@ import { Leaderboard, type LeaderboardOptions } from "./leaderboard.js";
 import { native, modulePath } from "./native.js";
 import { type NodeOptions, toOptionError, toToml } from "./options.js";
 import { Lock } from "./lock.js";
+import { Matchmaking } from "./matchmaking.js";
 import { Players } from "./players.js";
 import { type Ending, Presence } from "./presence.js";
 import { RoomHost } from "./room-host.js";
@@ -138,6 +139,11 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Returns a handle to the actors of a kind. The actors are hosted by Rust nodes. */
   actors(kind: string): Actors {
     return new Actors({ node: this.#id, name: kind }, this.#dispatcher);
+  }
+
+  /** Returns the matchmaking of a kind of match: its queues, its players' status, and its game servers. */
+  matchmaking(kind: string): Matchmaking {
+    return new Matchmaking({ node: this.#id, name: kind, allowsServers: true }, this.#dispatcher);
   }
 
   /** Opens the leaderboard at `key`. This builds a sorted index, so keep the result, and `close` it when you are done. */

@@ -23,6 +23,21 @@ export async function openStream(dispatcher: Dispatcher, start: (stream: number)
   };
 }
 
+/** Makes a call that the signal can cancel. */
+export async function callAsStream(dispatcher: Dispatcher, start: (stream: number) => void, signal?: AbortSignal): Promise<string> {
+  signal?.throwIfAborted();
+  const stream = nextCallId();
+  const abort = () => dispatcher.reject(stream, signal?.reason as HeadcountError);
+  start(stream);
+  signal?.addEventListener("abort", abort);
+  try {
+    return (await dispatcher.waitFor(stream)) as string;
+  } finally {
+    signal?.removeEventListener("abort", abort);
+    native.endStream(stream);
+  }
+}
+
 /** A lock or a session in the native module. */
 export class Guard {
   readonly stream = nextCallId();

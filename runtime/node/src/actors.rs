@@ -51,10 +51,12 @@ pub struct Kind {
     pub node: u32,
     pub name: String,
     pub milliseconds: Option<f64>,
+    /// Whether its queues may fill game servers.
+    pub allows_servers: Option<bool>,
 }
 
 impl Kind {
-    fn actors(&self) -> Result<Actors<AnyActor>, CodedError> {
+    pub(crate) fn actors(&self) -> Result<Actors<AnyActor>, CodedError> {
         let actors = nodes::lookup(self.node)?.0.actors(&self.name);
         Ok(self
             .milliseconds
@@ -97,6 +99,12 @@ impl ActorResponder {
             self.stream,
             QueuedEvent::Reply(ReturnValue::Text(text.to_string())),
         );
+    }
+
+    pub(crate) async fn send(&self, item: String) {
+        self.queue.wait_for_capacity().await;
+        self.queue
+            .push(self.stream, QueuedEvent::Item(ReturnValue::Text(item)));
     }
 
     /// Forwards updates. An item is an event, null for a gap, or a list with a failure's code and
@@ -226,15 +234,8 @@ fn parse_json(json: String) -> Result<Json, CodedError> {
 }
 
 pub(crate) fn actor_error(error: ActorError) -> CodedError {
-    let code = match &error {
-        ActorError::NoSuchActor { .. } => "NOACTOR",
-        ActorError::NotReached { .. } => "NOTSENT",
-        ActorError::Unknown { .. } => "UNKNOWN",
-        ActorError::NoSeat { .. } => "NOSEAT",
-        ActorError::Failed { .. } => "FAILED",
-        ActorError::Replaced => "REPLACED",
-        ActorError::Node(error) => return command_error(error),
-        _ => "ERR",
-    };
-    CodedError::new(code.to_owned(), error.to_string())
+    match error.code() {
+        Ok(code) => CodedError::new(code.to_owned(), error.to_string()),
+        Err(error) => command_error(error),
+    }
 }

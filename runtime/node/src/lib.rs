@@ -75,6 +75,7 @@ pub fn begin(env: Env) -> napi::Result<u32> {
             streams::abort_all();
             durable_rooms::drop_all();
             guards::drop_all();
+            matchmaking::drop_all();
             rooms::drop_all();
             emitters::drop_all();
             leaderboards::drop_all();

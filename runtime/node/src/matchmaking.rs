@@ -1,76 +1,133 @@
-//! Matchmaking queues. Attributes and results are passed as JSON.
+//! Matchmaking. Arguments and results are passed as JSON, as in the Redis port's `MATCH`.
 
-use std::time::Duration;
+use std::collections::HashMap;
+use std::sync::Arc;
 
-use headcount::actors::Ticket;
+use futures::FutureExt as _;
+use headcount::actors::{Matchmaking, ServerInbox};
 use napi_derive::napi;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use crate::actors::Kind;
+use crate::actors::{Kind, actor_error};
 use crate::event_queue::CallId;
 use crate::js_values::CodedError;
+use crate::nodes;
+use crate::streams::end_stream;
+use crate::thread_tables::{Table, clear};
 
-/// A pool and the options of its queue.
-#[napi(object)]
-pub struct PoolOptions {
-    pub name: String,
-    pub seats: u32,
-    pub teams: u32,
-    /// Two numbers, or empty for the default.
-    pub widening: Vec<u32>,
-    pub equal: Vec<String>,
-    pub overlapping: Vec<String>,
-    pub rule: Option<String>,
-    pub exclusive: bool,
+thread_local! {
+    /// The game servers, by the stream of their assignments.
+    static SERVERS: Table<HashMap<CallId, Arc<ServerInbox>>> = Table::default();
 }
 
-#[napi(object)]
-pub struct TicketFields {
-    pub party: Vec<String>,
-    pub rating: i32,
-    /// A JSON object.
-    pub attributes: String,
-    pub waited_milliseconds: u32,
+impl Kind {
+    fn matchmaking(&self) -> Result<Matchmaking, CodedError> {
+        if self.allows_servers == Some(true) {
+            Ok(nodes::lookup(self.node)?.0.matchmaking(&self.name))
+        } else {
+            Ok(self.actors()?.matchmaking())
+        }
+    }
 }
 
-/// Queues a party. The result is the match, as JSON.
+fn to_json(reply: Value) -> String {
+    match reply {
+        Value::String(json) => json,
+        other => other.to_string(),
+    }
+}
+
+/// Executes a command. It begins before this returns, so that it is ordered with later calls.
 #[napi]
-pub fn queue_party(
+pub fn call_matchmaking(
     kind: Kind,
-    options: PoolOptions,
-    fields: TicketFields,
+    command: String,
+    args: Vec<String>,
     stream: CallId,
 ) -> Result<(), CodedError> {
-    let attributes: Map<String, Value> =
-        serde_json::from_str(&fields.attributes).map_err(|error| {
-            let message = format!("the attributes are not a JSON object: {error}");
-            CodedError::new("BADOPTION".to_owned(), message)
-        })?;
-    let waited = Duration::from_millis(fields.waited_milliseconds.into());
-    let mut ticket = Ticket::new(fields.party, fields.rating).waited(waited);
-    for (name, value) in attributes {
-        ticket = ticket.attribute(name, value);
-    }
-    kind.spawn_call(stream, async move |actors, responder| {
-        let mut pool = actors.pool(options.name, options.seats as usize);
-        pool = pool.teams(options.teams as usize);
-        if let [at_first, each_second] = options.widening[..] {
-            pool = pool.widening(at_first, each_second);
+    let matchmaking = kind.matchmaking()?;
+    let mut executing = Box::pin(async move { matchmaking.execute(&command, &args).await });
+    let runtime = nodes::lookup(kind.node)?.0.runtime().clone();
+    let _context = runtime.enter();
+    let reply = executing.as_mut().now_or_never();
+    kind.spawn_call(stream, async move |_, responder| {
+        let reply = match reply {
+            Some(reply) => reply,
+            None => executing.await,
+        };
+        reply.map(|reply| responder.reply(to_json(reply)))
+    })
+}
+
+/// Executes a command that only reads the local replica.
+#[napi]
+pub fn read_matchmaking(
+    kind: Kind,
+    command: String,
+    name: String,
+) -> Result<Option<String>, CodedError> {
+    let reply = kind
+        .matchmaking()?
+        .execute(&command, &[name])
+        .now_or_never();
+    Ok(reply.transpose().map_err(actor_error)?.map(to_json))
+}
+
+/// Streams a player's status.
+#[napi]
+pub fn follow_status(kind: Kind, player: String, stream: CallId) -> Result<(), CodedError> {
+    let mut statuses = kind.matchmaking()?.follow(player).map_err(actor_error)?;
+    kind.spawn_call(stream, async move |_, responder| {
+        while let Some(status) = statuses.recv().await {
+            responder.send(json!(status).to_string()).await;
         }
-        for attribute in options.equal {
-            pool = pool.equal(attribute);
-        }
-        for attribute in options.overlapping {
-            pool = pool.overlapping(attribute);
-        }
-        if let Some(rule) = options.rule {
-            pool = pool.rule(rule);
-        }
-        if options.exclusive {
-            pool = pool.exclusive();
-        }
-        let found = pool.submit(ticket).await?;
-        responder.reply(json!(found));
         Ok(())
     })
+}
+
+/// Offers a game server until [`close_server`], and streams its assignments.
+#[napi]
+pub fn open_server(kind: Kind, server: String, stream: CallId) -> Result<(), CodedError> {
+    let inbox = ServerInbox::from_json(&kind.matchmaking()?, &server).map_err(actor_error)?;
+    SERVERS.with_borrow_mut(|servers| servers.insert(stream, Arc::clone(&inbox)));
+    kind.spawn_call(stream, async move |_, responder| {
+        loop {
+            responder.send(inbox.next_json().await?).await;
+        }
+    })
+}
+
+fn with_server(stream: CallId, change: impl FnOnce(&ServerInbox)) {
+    SERVERS.with_borrow(|servers| servers.get(&stream).map(|inbox| change(inbox)));
+}
+
+#[napi]
+pub fn set_server_capacity(stream: CallId, capacity: u32) {
+    with_server(stream, |inbox| inbox.set_capacity(capacity as usize));
+}
+
+#[napi]
+pub fn set_backfill(stream: CallId, id: String, is_wanted: bool) {
+    with_server(stream, |inbox| inbox.set_backfill(&id, is_wanted));
+}
+
+#[napi]
+pub fn adopt_match(stream: CallId, id: String) {
+    with_server(stream, |inbox| inbox.adopt(&id));
+}
+
+#[napi]
+pub fn release_match(stream: CallId, id: String) {
+    with_server(stream, |inbox| inbox.release(&id));
+}
+
+#[napi]
+pub fn close_server(stream: CallId) {
+    SERVERS.with_borrow_mut(|servers| servers.remove(&stream));
+    end_stream(stream);
+}
+
+/// Empties the table when this JavaScript thread exits.
+pub(crate) fn drop_all() {
+    clear(&SERVERS);
 }

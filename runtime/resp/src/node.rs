@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::future::LocalBoxFuture;
 use headcount_cluster::{Member, MemberDetails};
 use headcount_rpc::Requests;
+use serde_json::Value;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 
@@ -32,6 +33,14 @@ pub trait Node: Send + Sync {
     fn is_ready(&self) -> bool;
     /// Waits until it is ready. Returns `false` if it stops first.
     fn ready(&self) -> LocalBoxFuture<'_, bool>;
+    /// Executes a subcommand of `MATCH`. The reply is null, a boolean or a string. An error begins
+    /// with its code.
+    fn matchmaking<'a>(
+        &'a self,
+        kind: &'a str,
+        command: &'a str,
+        args: &'a [String],
+    ) -> LocalBoxFuture<'a, Result<Value, String>>;
     /// The state of its data file, if it has one.
     fn disk(&self) -> Option<DiskHealth>;
     /// Waits until its data is on one disk: its own, if it has one.

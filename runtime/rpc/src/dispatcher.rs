@@ -51,6 +51,8 @@ pub struct Dispatcher {
     pub(super) unanswered: AtomicUsize,
     /// The receivers, by topic.
     served: RwLock<BTreeMap<Vec<u8>, RequestReceiver>>,
+    /// The former receivers that still get one-way messages, by topic.
+    withdrawn: RwLock<BTreeMap<Vec<u8>, RequestReceiver>>,
 }
 
 impl Dispatcher {
@@ -63,6 +65,7 @@ impl Dispatcher {
             pending: Mutex::default(),
             unanswered: AtomicUsize::new(0),
             served: RwLock::default(),
+            withdrawn: RwLock::default(),
         })
     }
 
@@ -127,8 +130,21 @@ impl Dispatcher {
     /// of parts to concatenate. The message is dropped for a node that has no link or is congested,
     /// and drops are counted.
     pub fn send_one_way(&self, to: &Recipients, name: &str, value: &[&[u8]]) {
+        drop(self.try_send_one_way(to, name, value));
+    }
+
+    /// Like [`send_one_way`](Self::send_one_way).
+    ///
+    /// # Errors
+    /// Why the message was dropped for the first node that will not get it.
+    pub fn try_send_one_way(
+        &self,
+        to: &Recipients,
+        name: &str,
+        value: &[&[u8]],
+    ) -> Result<(), RequestError> {
         if matches!(to, Recipients::Nodes(nodes) if nodes.is_empty()) {
-            return;
+            return Ok(());
         }
         let header = envelope::encode(&RequestHeader {
             number: 0,
@@ -138,7 +154,11 @@ impl Dispatcher {
             .chain(value.iter().copied())
             .collect();
         let topic = topic_of(name);
-        self.transport.send_request(to, name, &topic, &parts);
+        let report = self.transport.send_request(to, name, &topic, &parts);
+        report
+            .nodes
+            .into_iter()
+            .try_for_each(|(_, sent)| sent.map(drop))
     }
 
     /// Delivers a one-way message to the local receiver.
@@ -300,7 +320,14 @@ impl Dispatcher {
         let deadline = Instant::now() + Duration::from_millis(header.timeout_ms).min(MAX_TIMEOUT);
         let responder = Responder::new(Arc::clone(self), peer, header.number);
         let receiver = self.served.read().get(topic).cloned();
-        match receiver {
+        let former = || {
+            self.withdrawn
+                .read()
+                .get(topic)
+                .filter(|_| !responder.expects_reply())
+                .cloned()
+        };
+        match receiver.or_else(former) {
             Some(receiver) => receiver(ReceiverEvent::Request(IncomingRequest {
                 from,
                 deadline,
@@ -362,7 +389,7 @@ impl Dispatcher {
     /// stops.
     pub fn close(&self) {
         self.pending.lock().close();
-        let served = std::mem::take(&mut *self.served.write());
+        let served = [&self.served, &self.withdrawn].map(|it| std::mem::take(&mut *it.write()));
         // Drop outside the lock, as in `unregister`.
         drop(served);
     }
@@ -409,6 +436,19 @@ impl Drop for RequestHandle {
 pub struct Serving {
     pub(super) dispatcher: Arc<Dispatcher>,
     pub(super) name: Box<str>,
+}
+
+impl Serving {
+    /// Removes this node from the name's nodes, but keeps receiving the one-way messages that are
+    /// already on their way. The name can be served again at once.
+    #[doc(hidden)] // for hosted actors
+    pub fn withdraw(self) {
+        let topic = topic_of(&self.name);
+        let receiver = self.dispatcher.served.read().get(&topic).cloned();
+        let previous = receiver.and_then(|it| self.dispatcher.withdrawn.write().insert(topic, it));
+        // Drop outside the lock, as in `unregister`.
+        drop(previous);
+    }
 }
 
 impl Drop for Serving {

@@ -7,8 +7,8 @@ use metrics::{counter, describe_counter, describe_gauge, gauge};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::snapshot::{self, Metric, MetricValues};
-use crate::{Node, VERSION};
+use super::snapshot::{self, Labels};
+use crate::Node;
 
 /// The publishing interval, which is shorter than usual scrape intervals.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,17 +22,11 @@ pub(crate) fn spawn_publisher(node: Node) -> JoinSet<()> {
             // They may have no value yet.
             describe_gauge!(*name, *help);
         }
-        for Metric {
-            name,
-            help,
-            is_counter,
-            ..
-        } in snapshot::collect(&node)
-        {
-            if is_counter {
-                describe_counter!(name, help);
+        for metric in snapshot::collect(&node) {
+            if metric.is_counter() {
+                describe_counter!(metric.name, metric.help);
             } else {
-                describe_gauge!(name, help);
+                describe_gauge!(metric.name, metric.help);
             }
         }
         let name = node.me().node.whole().to_owned();
@@ -47,49 +41,26 @@ pub(crate) fn spawn_publisher(node: Node) -> JoinSet<()> {
     task
 }
 
-/// Gauges, each as its name, a label and that label's value.
-type LabelledSeries = BTreeSet<(&'static str, &'static str, String)>;
+/// Gauges, each as its name and its labels.
+type LabelledSeries = BTreeSet<(&'static str, Labels)>;
 
 /// Publishes the metrics and returns the labelled gauges that were set. One in `before` that no
 /// longer has a value is set to NaN, because the facade cannot remove a series.
 fn publish(node: &Node, me: &str, before: &LabelledSeries) -> LabelledSeries {
     let mut series = LabelledSeries::new();
-    for Metric {
-        name,
-        is_counter,
-        values,
-        ..
-    } in snapshot::collect(node)
-    {
-        match values {
-            MetricValues::Single(value) if is_counter => {
-                counter!(name, "node" => me.to_owned()).absolute(value as u64);
-            }
-            MetricValues::Single(value) => gauge!(name, "node" => me.to_owned()).set(value),
-            MetricValues::Version => {
-                gauge!(name, "node" => me.to_owned(), "version" => VERSION).set(1.0);
-            }
-            MetricValues::PerMember(values) => {
-                for (member, value) in values {
-                    gauge!(name, "node" => me.to_owned(), "member" => member.clone()).set(value);
-                    series.insert((name, "member", member));
-                }
-            }
-            MetricValues::PerKind(values) => {
-                for (kind, value) in values {
-                    let labels = [("node", me.to_owned()), ("kind", kind.clone())];
-                    if is_counter {
-                        counter!(name, &labels).absolute(value);
-                    } else {
-                        gauge!(name, &labels).set(value as f64);
-                        series.insert((name, "kind", kind));
-                    }
-                }
+    for metric in snapshot::collect(node) {
+        for (own, value) in &metric.series {
+            let labels = [&[("node", me.to_owned())], &own[..]].concat();
+            if metric.is_counter() {
+                counter!(metric.name, &labels).absolute(*value as u64);
+            } else {
+                gauge!(metric.name, &labels).set(*value);
+                series.extend((!own.is_empty()).then_some((metric.name, labels)));
             }
         }
     }
-    for (name, label, value) in before.difference(&series) {
-        gauge!(*name, "node" => me.to_owned(), *label => value.clone()).set(f64::NAN);
+    for (name, labels) in before.difference(&series) {
+        gauge!(*name, labels).set(f64::NAN);
     }
     series
 }

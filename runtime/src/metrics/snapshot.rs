@@ -1,13 +1,14 @@
 //! The current values of a node's metrics.
 //!
 //! `/metrics` and the `metrics` facade export them under the same names. The node's own counters
-//! and gauges are listed in [`metric_names`], and the metrics per member and per kind of
-//! actor here.
+//! and gauges are listed in [`metric_names`], and the metrics per member, kind of actor and
+//! queue here.
 
 use headcount_cluster::{MemberDetails, MemberState};
 
 use super::metric_names;
-use crate::Node;
+use crate::{Node, VERSION};
+use headcount_game::actors::QueueStats;
 use headcount_game::actors::stats::{self, KindStats};
 
 type ReadSystem = fn(&Node) -> Option<u64>;
@@ -98,85 +99,100 @@ const KIND_METRICS: &[(&str, &str, ReadKind)] = &[
     ),
 ];
 
+type ReadQueue = fn(&QueueStats) -> f64;
+
+/// The gauges of each matchmaking queue. Every node reports those of the whole cluster.
+const QUEUE_GAUGES: &[(&str, &str, ReadQueue)] = &[
+    (
+        "headcount_queue_tickets",
+        "Parties waiting in the pool's queue.",
+        |stats| stats.tickets as f64,
+    ),
+    (
+        "headcount_queue_players",
+        "Players waiting in the pool's queue.",
+        |stats| stats.players as f64,
+    ),
+    (
+        "headcount_queue_longest_wait_seconds",
+        "How long the oldest ticket has waited.",
+        |stats| stats.longest_wait.as_secs_f64(),
+    ),
+    (
+        "headcount_queue_average_wait_seconds",
+        "How long the last 100 matched tickets had waited on average.",
+        |stats| stats.average_wait.as_secs_f64(),
+    ),
+];
+
+/// The names and values of the labels of a series.
+pub(crate) type Labels = Vec<(&'static str, String)>;
+
 /// A metric and its current values.
 pub(crate) struct Metric {
     pub(crate) name: &'static str,
     pub(crate) help: &'static str,
-    /// Whether it is a counter rather than a gauge.
-    pub(crate) is_counter: bool,
-    pub(crate) values: MetricValues,
+    pub(crate) series: Vec<(Labels, f64)>,
 }
 
-pub(crate) enum MetricValues {
-    Single(f64),
-    /// The constant 1, with this node's version in the label `version`.
-    Version,
-    /// One value per member name.
-    PerMember(Vec<(String, f64)>),
-    /// One value per kind of actor.
-    PerKind(Vec<(String, u64)>),
+impl Metric {
+    /// Whether it is a counter rather than a gauge.
+    pub(crate) fn is_counter(&self) -> bool {
+        self.name.ends_with("_total")
+    }
 }
 
 /// All metrics of a node, with each name appearing once.
-pub(crate) fn collect(node: &Node) -> impl Iterator<Item = Metric> {
-    let (stats, members) = (node.stats(), node.member_details());
-    let ready = f64::from(u8::from(node.is_ready()));
-    let node_metrics =
-        metric_names::entries(&stats)
-            .into_iter()
-            .filter_map(|(_, value, metric)| {
-                let (name, help) = metric?;
-                Some(Metric {
-                    name,
-                    help,
-                    is_counter: name.ends_with("_total"),
-                    values: MetricValues::Single(value as f64),
-                })
-            });
-    let is_ready = Metric {
-        name: "headcount_ready",
-        help: "Whether this node has loaded the data that the cluster had when it joined.",
-        is_counter: false,
-        values: MetricValues::Single(ready),
-    };
-    let build_info = Metric {
-        name: "headcount_build_info",
-        help: "Always 1. The label `version` is this node's version of headcount.",
-        is_counter: false,
-        values: MetricValues::Version,
-    };
-    let system_metrics = SYSTEM_GAUGES.iter().filter_map(move |(name, help, read)| {
-        Some(Metric {
-            name,
-            help,
-            is_counter: false,
-            values: MetricValues::Single(read(node)? as f64),
-        })
-    });
-    let member_metrics = MEMBER_GAUGES.iter().map(move |(name, help, read)| {
-        let value = |details: &MemberDetails| {
-            Some((details.member.node.whole().to_owned(), read(details)?))
-        };
-        Metric {
-            name,
-            help,
-            is_counter: false,
-            values: MetricValues::PerMember(members.iter().filter_map(value).collect()),
+pub(crate) fn collect(node: &Node) -> Vec<Metric> {
+    let mut metrics = Vec::new();
+    let mut add = |name, help, series| metrics.push(Metric { name, help, series });
+    let single = |value: u64| vec![(Labels::new(), value as f64)];
+    for (_, value, metric) in metric_names::entries(&node.stats()) {
+        if let Some((name, help)) = metric {
+            add(name, help, single(value));
         }
-    });
+    }
+    add(
+        "headcount_ready",
+        "Whether this node has loaded the data that the cluster had when it joined.",
+        single(node.is_ready().into()),
+    );
+    add(
+        "headcount_build_info",
+        "Always 1. The label `version` is this node's version of headcount.",
+        vec![(vec![("version", VERSION.to_owned())], 1.0)],
+    );
+    for (name, help, read) in SYSTEM_GAUGES {
+        if let Some(value) = read(node) {
+            add(name, help, single(value));
+        }
+    }
+    let members = node.member_details();
+    for (name, help, read) in MEMBER_GAUGES {
+        let series = members.iter().filter_map(|it| {
+            Some((
+                vec![("member", it.member.node.whole().to_owned())],
+                read(it)?,
+            ))
+        });
+        add(name, help, series.collect());
+    }
     let kinds = stats::by_kind(&node.services);
-    let kind_metrics = KIND_METRICS.iter().map(move |(name, help, read)| {
-        let values = kinds.iter().map(|(kind, it)| (kind.clone(), read(it)));
-        Metric {
-            name,
-            help,
-            is_counter: name.ends_with("_total"),
-            values: MetricValues::PerKind(values.collect()),
-        }
-    });
-    node_metrics
-        .chain([is_ready, build_info])
-        .chain(system_metrics)
-        .chain(member_metrics)
-        .chain(kind_metrics)
+    for (name, help, read) in KIND_METRICS {
+        let series = kinds
+            .iter()
+            .map(|(kind, it)| (vec![("kind", kind.clone())], read(it) as f64));
+        add(name, help, series.collect());
+    }
+    let queues = QueueStats::all(&node.services);
+    for (name, help, read) in QUEUE_GAUGES {
+        let series = queues.iter().map(|(kind, pool, it)| {
+            (
+                vec![("kind", kind.clone()), ("pool", pool.clone())],
+                read(it),
+            )
+        });
+        add(name, help, series.collect());
+    }
+    metrics
 }

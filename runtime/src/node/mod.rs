@@ -35,11 +35,11 @@ pub use self::members::{MemberEvent, Members};
 use crate::config::Config;
 use crate::persistence::DiskHandle;
 use headcount_game::actors::durable_rooms::DurableRooms;
-use headcount_game::actors::{Actors, Hosted};
+use headcount_game::actors::{Actors, Hosted, Matchmaking};
 use headcount_game::leaderboard::Leaderboard;
 use headcount_game::lease::NodeServices;
-use headcount_game::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use headcount_game::{Lock, Players};
+use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use headcount_rpc::{Asked, Dispatcher, Requests};
 
 /// The time limit of a graceful leave: half for flushing unacknowledged writes, half for notifying
@@ -297,6 +297,12 @@ impl Node {
     /// which all nodes register the actor type.
     pub fn actors<A: Hosted>(&self, kind: impl AsRef<str>) -> Actors<A> {
         Actors::new(&self.services, kind.as_ref())
+    }
+
+    /// Returns the matchmaking of one kind of match, which needs no actor type: its queues, its
+    /// players' status, and its game servers.
+    pub fn matchmaking(&self, kind: impl AsRef<str>) -> Matchmaking {
+        Matchmaking::new(&self.services, kind.as_ref())
     }
 
     /// Returns a handle to the durable Colyseus rooms with this name. The node must be ready.

@@ -6,8 +6,11 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use headcount_cluster::{Member, MemberDetails};
+use headcount_game::actors::ActorError;
+use headcount_presence::Error;
 use headcount_resp::{DiskHealth, ServerHandle, SettingError};
 use headcount_rpc::Requests;
+use serde_json::Value;
 use tokio::io::DuplexStream;
 
 use super::{ClusterPresence, Node, NodeError};
@@ -68,6 +71,28 @@ impl headcount_resp::Node for Served {
 
     fn ready(&self) -> LocalBoxFuture<'_, bool> {
         self.0.ready().map(|ready| ready.is_ok()).boxed_local()
+    }
+
+    fn matchmaking<'a>(
+        &'a self,
+        kind: &'a str,
+        command: &'a str,
+        args: &'a [String],
+    ) -> LocalBoxFuture<'a, Result<Value, String>> {
+        Box::pin(async move {
+            let reply = self.0.matchmaking(kind).execute(command, args).await;
+            // Every subcommand is safe to repeat.
+            reply.map_err(|error| match error {
+                ActorError::Node(Error::Closed) => {
+                    "TRYAGAIN this node is leaving; use another".to_owned()
+                }
+                ActorError::Node(error) => error.to_string(),
+                ActorError::NotReached { .. } | ActorError::Unknown { .. } => {
+                    format!("TRYAGAIN {error}")
+                }
+                _ => format!("ERR {error}"),
+            })
+        })
     }
 
     fn disk(&self) -> Option<DiskHealth> {

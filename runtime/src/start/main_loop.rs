@@ -144,6 +144,9 @@ impl Runner {
         })
         .await;
         wait_until(finished_by, || shared.write(|state, _| state.drain_calls())).await;
+        services
+            .finish_forwarding(flushed_by - FINISH_DEADLINE)
+            .await;
         dispatcher.close();
         shared.write(|state, _| state.close());
         wait_until(flushed_by, || shared.read(|state, _| state.is_flushed())).await;

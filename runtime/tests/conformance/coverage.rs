@@ -26,7 +26,11 @@ const CASES: [&str; 12] = [
 ];
 
 /// Errors that a command alone cannot trigger, and the files that test them instead.
-const TESTED_ELSEWHERE: [(&str, &str); 9] = [
+const TESTED_ELSEWHERE: [(&str, &str); 10] = [
+    (
+        "EmptyName",
+        include_str!("../../../presence-actor/src/history/tests.rs"),
+    ),
     (
         "EphemeralValue",
         include_str!("../../../presence-actor/src/core/tests/client_sessions.rs"),

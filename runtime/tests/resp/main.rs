@@ -12,6 +12,7 @@ mod ephemeral;
 mod large;
 mod lifecycle;
 mod manual;
+mod matchmaking;
 mod misuse;
 mod notifications;
 mod primary;

@@ -125,6 +125,8 @@ fn assert_one_order(clients: &Clients, stored: &[HistoryMessage]) {
     for node in NODES {
         let received = &clients.received[node];
         assert!(received.is_sorted_by(|a, b| a.id < b.id), "{node}");
+        let payloads: BTreeSet<_> = received.iter().map(|it| &it.payload).collect();
+        assert_eq!(payloads.len(), received.len(), "{node} got a message twice");
         let received = received.iter().map(|it| (&it.id, &it.payload));
         let received = received.filter(|(id, _)| acknowledged.contains_key(id));
         let expected = acknowledged.iter().map(|(id, payload)| (id, *payload));
@@ -207,9 +209,7 @@ fn a_message_survives_the_crash_of_its_publisher_right_after_the_reply() {
 fn a_history_resumes_after_all_nodes_restart_from_disk_with_earlier_clocks() {
     let simulation = Simulation::new(1).configure(|config| config.data_dir = Some("data".into()));
     simulation.run(|world| {
-        let publish = |world: &mut World, text: &'static str| {
-            world.on("n1", async move |it| chat(&it).publish(text).await.unwrap())
-        };
+        let publish = |world: &mut World, text| publish_on(world, "n1", text);
         world.start_all();
         let ids = [publish(world, "a"), publish(world, "b")];
         world.run_for(secs(2));
@@ -227,4 +227,68 @@ fn a_history_resumes_after_all_nodes_restart_from_disk_with_earlier_clocks() {
             }
         });
     });
+}
+
+fn publish_on(world: &mut World, node: &str, text: &'static str) -> MessageId {
+    world.on(node, async move |it| chat(&it).publish(text).await.unwrap())
+}
+
+/// What a subscriber receives until three seconds of silence.
+fn resume(world: &mut World, node: &str, after: MessageId) -> Vec<Bytes> {
+    world.on(node, async move |presence| {
+        let mut subscription = chat(&presence).subscribe(Some(after)).await.unwrap();
+        let mut events = Vec::new();
+        while let Ok(Some(event)) = tokio::time::timeout(secs(3), subscription.recv()).await {
+            events.push(match event {
+                HistoryEvent::Message(message) => message.payload,
+                _ => "gap".into(),
+            });
+        }
+        events
+    })
+}
+
+#[test]
+fn no_subscriber_gets_a_message_that_only_its_home_node_has() {
+    Simulation::new(1).run(|world| {
+        world.start_all();
+        world.settle();
+        for node in NODES {
+            let last = publish_on(world, node, "warm-up");
+            world.on(node, async move |presence| {
+                let chat = chat(&presence);
+                let mut subscription = chat.subscribe(Some(last)).await.unwrap();
+                let mut publishing = Box::pin(chat.publish("new"));
+                assert!(futures::poll!(&mut publishing).is_pending());
+                assert!(subscription.try_recv().is_err());
+                let id = publishing.await.unwrap();
+                assert!(matches!(subscription.recv().await, Some(HistoryEvent::Message(it)) if it.id == id));
+            });
+        }
+    });
+}
+
+#[test]
+fn resuming_past_the_other_side_of_a_partition_is_a_gap_once() {
+    Simulation::new(1)
+        .tick(Duration::from_millis(5))
+        .run(|world| {
+            world.start_all();
+            world.settle();
+            let before = publish_on(world, "n0", "before");
+            world.partition(&["n0"], &["n1", "n2"]);
+            world.run_for(secs(8));
+            publish_on(world, "n0", "minority");
+            world.run_for(secs(3));
+            let seen = publish_on(world, "n1", "majority");
+            // This node cannot know whether the id has successors.
+            assert_eq!(resume(world, "n0", seen), ["gap"]);
+            world.heal();
+            world.settle();
+            assert_eq!(resume(world, "n2", seen), ["gap"]);
+            assert_eq!(resume(world, "n2", before), ["minority", "gap", "majority"]);
+            let later = publish_on(world, "n1", "later");
+            publish_on(world, "n1", "last");
+            assert_eq!(resume(world, "n2", later), ["last"]);
+        });
 }

@@ -47,6 +47,7 @@ impl Replica {
         {
             return Ok(0);
         }
+        self.remove_stale_award_records(key, pairs.iter().copied().step_by(2), now);
         self.write_fields(owner, key, pairs, now)
     }
 

@@ -7,7 +7,7 @@
 use headcount_cluster::WallMs;
 
 use super::{CallContext, Replica};
-use crate::atomic::AtomicReply;
+use crate::atomic::{AtomicReply, Dot};
 use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
 use crate::element::ElementKey;
@@ -175,7 +175,8 @@ impl Replica {
         }
     }
 
-    /// The stored messages of a history, newest first, including expired ones.
+    /// The stored messages of a history, newest first, including expired ones. Each comes with
+    /// the operation that wrote it.
     ///
     /// With `majority`, a home node has all acknowledged messages before it appends. A message that
     /// its successor does not refer to was therefore never acknowledged: it was written by a
@@ -184,12 +185,14 @@ impl Replica {
         &self,
         key: &[u8],
         now: WallMs,
-    ) -> Result<impl Iterator<Item = StoredMessage<'_>> + use<'_>> {
+    ) -> Result<impl Iterator<Item = (Dot, StoredMessage<'_>)> + use<'_>> {
         let keeps_all = self.limits.home_requires != HomeRequires::Majority;
         let mut expected = MessageId(u64::MAX);
         let elements = self.elements(key, now)?.rev();
-        let messages = elements.filter_map(|(_, element)| StoredMessage::decode(element));
-        Ok(messages.filter(move |message| {
+        let messages = elements.filter_map(|(ElementKey { origin, seq, .. }, element)| {
+            Some((Dot { origin, seq }, StoredMessage::decode(element)?))
+        });
+        Ok(messages.filter(move |(_, message)| {
             let is_kept = keeps_all || message.id <= expected;
             if is_kept {
                 expected = message.previous;

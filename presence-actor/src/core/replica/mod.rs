@@ -9,6 +9,7 @@
 //! replica notifies watchers itself, because they see each operation of a command separately.
 
 mod atomic;
+mod award_records;
 pub(crate) mod client_sessions;
 pub(crate) mod client_writes;
 mod counters;

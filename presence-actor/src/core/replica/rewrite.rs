@@ -131,6 +131,7 @@ impl Replica {
 
     /// Adds fields to a key that has none.
     fn add_all_fields(&mut self, key: &[u8], mut fields: &[(Blob, Blob)], now: WallMs) {
+        self.remove_stale_award_records(key, fields.iter().map(|(field, _)| &**field), now);
         self.in_bulk(key, fields.len(), now, |replica| {
             while !fields.is_empty() {
                 let mut pairs = RawList(smallvec::SmallVec::new());

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::cell::{ActorTurn, Rejection};
-use super::forwarding::handle_rejected;
+use super::forwarding::{self, handle_rejected};
 use super::router::ActorRouter;
 use super::wire::ActorCall;
 use super::{ActorError, Actors, Hosted, Updates, json};
@@ -40,13 +40,27 @@ impl<A: Hosted> ActorRef<A> {
     ///
     /// # Errors
     /// [`ActorError`], which indicates whether the actor may have handled the message.
-    pub async fn ask<M>(&self, mut message: M) -> Result<M::Result, ActorError>
+    pub async fn ask<M>(&self, message: M) -> Result<M::Result, ActorError>
+    where
+        A: Handler<M>,
+        M: Message<Result: DeserializeOwned + Send> + Serialize + Send + 'static,
+    {
+        self.ask_as(self.actors.cells.calls.name_of::<M>()?, message)
+            .await
+    }
+
+    /// Like [`ask`](Self::ask), for a message type that is registered under several names.
+    pub(super) async fn ask_as<M>(
+        &self,
+        name: &str,
+        mut message: M,
+    ) -> Result<M::Result, ActorError>
     where
         A: Handler<M>,
         M: Message<Result: DeserializeOwned + Send> + Serialize + Send + 'static,
     {
         let Actors { router, cells, .. } = &self.actors;
-        let (name, deadline) = (cells.calls.name_of::<M>()?, Instant::now() + router.timeout);
+        let deadline = Instant::now() + router.timeout;
         if let Some(cell) = cells.get(&self.id) {
             let (reply, replied) = oneshot::channel();
             cell.push(
@@ -92,7 +106,7 @@ impl<A: Hosted> ActorRef<A> {
     }
 
     /// Sends a message without waiting. Delivery is at most once: the message is lost if the
-    /// actor's mailbox is full, or its host crashes or stops hosting.
+    /// actor's mailbox is full, or its host crashes or is cut off.
     ///
     /// # Errors
     /// [`ActorError::NoSuchActor`] if the actor is not in the local replica,
@@ -124,9 +138,9 @@ impl<A: Hosted> ActorRef<A> {
     /// Like [`tell`](Self::tell), for a message given by its registered name and a value that
     /// serializes to its JSON.
     pub fn tell_by_name(&self, name: &str, message: &impl Serialize) -> Result<(), ActorError> {
-        self.actors
-            .router
-            .tell(&self.id, ActorCall::Message(name), &encode(message)?)
+        let Actors { router, cells, .. } = &self.actors;
+        let request = ActorCall::Message(name).encode(&self.id, &encode(message)?);
+        forwarding::send(&router.kind, cells, &self.id, request)
     }
 
     /// Subscribes to the events that the actor emits from now on, without taking a seat.

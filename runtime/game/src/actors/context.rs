@@ -8,14 +8,16 @@ use std::sync::Arc;
 
 use headcount_cluster::NodeId;
 use headcount_presence::{ClusterPresence, Error};
+use serde::Serialize;
 use tokio::time::Instant;
 
-use super::cell::{ActorCell, DesiredState};
+use super::cell::{ActorCell, DesiredState, Rejection};
+use super::matchmaking::status;
 use super::seat_assignment::Seating;
 use super::snapshot::{Award, PendingWrites};
 use super::wire::{EventHeader, append_sequence_number};
 use super::{ActorError, Actors, Hosted, json};
-use crate::name_lists::Names;
+use headcount_rooms::Names;
 
 /// The value that a host shares with all its actors.
 pub(super) type HostData = Arc<dyn Any + Send + Sync>;
@@ -157,6 +159,42 @@ impl<A: Hosted> Here<A> {
     pub fn set_open(&self, is_open: bool) {
         self.0.seating.borrow_mut().set_open(is_open);
         self.0.cell.wake();
+    }
+
+    /// Frees a player's seat, and returns whether the player had one. The player's stream ends
+    /// after the events emitted so far, and [`left`](Hosted::left) is called after this handler.
+    /// To keep the player out of an open match, use [`check_join`](Hosted::check_join).
+    #[doc(alias = "kick")]
+    pub fn remove_player(&self, player: &str) -> bool {
+        let cell = &self.0.cell;
+        let had_seat = self.0.seating.borrow_mut().remove(player, true);
+        if had_seat && cell.can_act() {
+            // If this is lost, the stream has a gap, after which it checks its seat.
+            drop(
+                cell.kind
+                    .publish(self.id(), &EventHeader::Removed, player.as_bytes()),
+            );
+            cell.wake();
+        }
+        had_seat
+    }
+
+    /// Stores the match's result for an hour. It becomes the [status](super::Matchmaking::status)
+    /// of the players, including those of its [`tickets`](Self::tickets) who have left.
+    ///
+    /// # Errors
+    /// [`ActorError::Invalid`] unless it is at most 64 KiB of JSON, [`ActorError::NotReached`] if
+    /// the actor no longer runs here, or [`ActorError::Node`].
+    pub fn set_result(&self, result: &impl Serialize) -> Result<(), ActorError> {
+        if !self.0.cell.can_act() {
+            return Rejection::NoLease.status().into_result(self.id());
+        }
+        status::set_result(
+            &self.0.cell.kind,
+            self.id(),
+            &self.0.seating.borrow(),
+            result,
+        )
     }
 
     /// Awards points on a [leaderboard](crate::Leaderboard::award), at most once for this actor and

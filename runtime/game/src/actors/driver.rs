@@ -75,6 +75,12 @@ impl<A: Hosted> Driver<A> {
     }
 
     fn poll_seats(&mut self, turn: &mut ActorTurn<'_, A>, context: &mut Context<'_>) {
+        let removed = std::mem::take(&mut self.here.0.seating.borrow_mut().removed);
+        if !removed.is_empty() {
+            self.report_freed_seats(turn, &removed);
+            // Continue on the next poll, after any wait that `left` starts has finished.
+            return context.waker().wake_by_ref();
+        }
         let (cell, mut seating) = (&self.here.0.cell, self.here.0.seating.borrow_mut());
         if seating.is_empty() {
             (self.watch, seating.next_expiry) = (None, None);
@@ -110,9 +116,6 @@ impl<A: Hosted> Driver<A> {
             A::JOIN_TIMEOUT,
             A::COMEBACK,
         );
-        for (player, _) in &gone {
-            cell.kind.index_seat(&cell.id, player, false);
-        }
         if self.watch.is_none() {
             // The node has reached `max_watches`, so poll instead.
             seating.next_expiry = Some(now + SNAPSHOT_INTERVAL);
@@ -123,7 +126,16 @@ impl<A: Hosted> Driver<A> {
             context.waker().wake_by_ref();
         }
         drop(seating);
-        for (player, _) in gone.iter().filter(|(_, should_notify)| *should_notify) {
+        self.report_freed_seats(turn, &gone);
+    }
+
+    /// Each player comes with whether to notify the actor.
+    fn report_freed_seats(&self, turn: &mut ActorTurn<'_, A>, players: &[(String, bool)]) {
+        let cell = &self.here.0.cell;
+        for (player, _) in players {
+            cell.kind.index_seat(&cell.id, player, false);
+        }
+        for (player, _) in players.iter().filter(|(_, should_notify)| *should_notify) {
             turn.actor.left(player, turn.ctx);
         }
     }
@@ -162,9 +174,19 @@ impl<A: Hosted> Driver<A> {
 }
 
 impl<A: Hosted> ActorTurn<'_, A> {
-    /// Handles a seat call and returns whether the player has a seat. The snapshot is written
-    /// before the reply.
-    pub(super) fn handle_seat_call(&mut self, call: SeatCall, player: &str) -> bool {
+    /// Handles a seat call and returns whether the player has a seat, or why the actor refuses
+    /// the player. The snapshot is written before the reply.
+    pub(super) fn handle_seat_call(
+        &mut self,
+        call: SeatCall,
+        player: &str,
+    ) -> Result<bool, String> {
+        if matches!(call, SeatCall::Reserve | SeatCall::Join)
+            && let Err(reason) = self.actor.check_join(player)
+        {
+            self.here.0.seating.borrow_mut().cancel_reservation(player);
+            return Err(reason);
+        }
         let has_seat = self
             .here
             .0
@@ -184,7 +206,7 @@ impl<A: Hosted> ActorTurn<'_, A> {
             kind.index_seat(self.here.id(), player, true);
         }
         self.prepare_reply();
-        has_seat
+        Ok(has_seat)
     }
 
     /// Makes the effects of a handler visible before its reply is.

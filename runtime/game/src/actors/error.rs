@@ -45,6 +45,34 @@ pub enum ActorError {
         "a player in this party entered the queue again, and the newer ticket replaced this one"
     )]
     Replaced,
+    /// The match's [`check_join`](super::Hosted::check_join) has refused the player.
+    #[error("the match {id:?} has refused this player: {reason}")]
+    Refused {
+        /// The match's id.
+        id: String,
+        /// The game's reason.
+        reason: String,
+    },
+    /// A member of the party has [cancelled](super::Matchmaking::cancel) its ticket.
+    #[error("the player {player:?} has taken the party out of the queue")]
+    Cancelled {
+        /// That member.
+        player: String,
+    },
+    /// The party has left the queue, because members declined a match or did not accept it in time.
+    #[error("the party has left the queue, because {players:?} did not accept its match")]
+    Declined {
+        /// Those members.
+        players: Vec<String>,
+    },
+    /// A game server's assignment has timed out, or one of its parties has left.
+    #[error(
+        "the assignment {id:?} was withdrawn or never existed, so its players will not come; wait for the next"
+    )]
+    Withdrawn {
+        /// The assignment's id.
+        id: String,
+    },
     /// The actor cannot be created, because a [failed actor](super::Actors::failed) has this id.
     #[error(
         "the actor {id:?} has failed and its snapshot is kept; restart or discard it: {reason}"
@@ -71,6 +99,25 @@ impl ActorError {
     /// twice.
     pub fn may_have_been_handled(&self) -> bool {
         matches!(self, Self::Unknown { .. })
+    }
+
+    /// The error's code in Node.js and on the Redis port. An error of the node has its own.
+    #[doc(hidden)]
+    pub fn code(&self) -> Result<&'static str, &Error> {
+        Ok(match self {
+            Self::NoSuchActor { .. } => "NOACTOR",
+            Self::NotReached { .. } => "NOTSENT",
+            Self::Unknown { .. } => "UNKNOWN",
+            Self::NoSeat { .. } => "NOSEAT",
+            Self::Replaced => "REPLACED",
+            Self::Refused { .. } => "REFUSED",
+            Self::Cancelled { .. } => "CANCELLED",
+            Self::Declined { .. } => "DECLINED",
+            Self::Withdrawn { .. } => "WITHDRAWN",
+            Self::Failed { .. } => "FAILED",
+            Self::Invalid { .. } => "ERR",
+            Self::Node(error) => return Err(error),
+        })
     }
 
     pub(super) fn invalid(reason: impl std::fmt::Display) -> Self {

@@ -1,8 +1,8 @@
 //! Undelivered one-way messages.
 //!
-//! The sender of a `tell` does not retry. If the actor is moving or restarting, the node that
-//! received the message therefore holds it and sends it on when the actor runs again. Any other
-//! undelivered message is dropped, counted and logged.
+//! The sender of a `tell` does not retry. If the actor is moving or restarting, the node that has
+//! the message therefore holds it and sends it on when the actor runs again. A graceful leave waits
+//! for that. Any other undelivered message is dropped, counted and logged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +10,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use headcount_cluster::NodeId;
 use headcount_cluster::executor::sleep;
+use headcount_rpc::{RequestError, Requests};
 use tokio::time::Instant;
 
-use super::Hosted;
 use super::cell::{ActorCells, MAX_MAILBOX_BYTES, Rejection};
 use super::kind::ActorKind;
 use super::placement_record::RELEASED_TERM;
+use super::{ActorError, Hosted};
 use crate::lease::RETRY_BACKOFF;
 
 /// How long a message waits for its actor.
@@ -34,6 +36,42 @@ pub(super) struct HeldMessages {
     by_id: BTreeMap<String, Vec<Bytes>>,
     bytes: usize,
     warned_at: Option<Instant>,
+}
+
+/// Sends a one-way message to its actor's host, or holds it if that is handing the actor over.
+pub(super) fn send<A: Hosted>(
+    kind: &Arc<ActorKind>,
+    cells: &Arc<ActorCells<A>>,
+    id: &str,
+    request: Bytes,
+) -> Result<(), ActorError> {
+    let requests = Requests::new(&kind.services.dispatcher);
+    requests.check_size(&request).map_err(ActorError::invalid)?;
+    let claim = kind
+        .claim(id)?
+        .ok_or_else(|| ActorError::NoSuchActor { id: id.to_owned() })?;
+    if &*claim.term == RELEASED_TERM || cells.held.lock().by_id.contains_key(id) {
+        handle_rejected(kind, cells, id, &Rejection::Moving, || Ok(request));
+    } else {
+        send_to(claim.node, kind, cells, id, request);
+    }
+    Ok(())
+}
+
+fn send_to<A: Hosted>(
+    host: NodeId,
+    kind: &Arc<ActorKind>,
+    cells: &Arc<ActorCells<A>>,
+    id: &str,
+    request: Bytes,
+) {
+    match kind.send_one_way(host, &request) {
+        Ok(()) => {}
+        Err(RequestError::NotServed { .. }) => {
+            handle_rejected(kind, cells, id, &Rejection::Moving, || Ok(request));
+        }
+        Err(error) => record_dropped(kind, cells, id, 1, &error.to_string()),
+    }
 }
 
 /// Handles a one-way message that was rejected. `encode` returns its request.
@@ -70,17 +108,22 @@ fn hold<A: Hosted>(
     if queue.len() == 1 {
         let (task_kind, cells, id) = (Arc::clone(kind), Arc::clone(cells), id.to_owned());
         let node = &kind.services.threads.node;
-        node.spawn(async move || forward(&task_kind, &cells, &id).await);
+        let forwarding = kind.services.forwarders.token();
+        node.spawn(async move || {
+            forward(&task_kind, &cells, &id).await;
+            drop(forwarding);
+        });
     }
     Ok(())
 }
 
 /// Waits until an actor runs again, and sends it its held messages in order.
-async fn forward<A: Hosted>(kind: &ActorKind, cells: &ActorCells<A>, id: &str) {
+async fn forward<A: Hosted>(kind: &Arc<ActorKind>, cells: &Arc<ActorCells<A>>, id: &str) {
     let deadline = Instant::now() + HOLD_TIMEOUT;
     let mut backoff = RETRY_BACKOFF;
     let host = loop {
-        sleep(backoff.next_span()).await;
+        let ended = &kind.services.forwarding_ended;
+        ended.run_until_cancelled(sleep(backoff.next_span())).await;
         let Ok(Some(claim)) = kind.claim(id) else {
             break Ok(None);
         };
@@ -92,7 +135,10 @@ async fn forward<A: Hosted>(kind: &ActorKind, cells: &ActorCells<A>, id: &str) {
         if is_running {
             break Ok(Some(claim.node));
         }
-        if Instant::now() >= deadline {
+        if kind.services.leaving.is_cancelled() && !kind.has_other_host() {
+            break Err("this node is leaving, and no other hosts its kind");
+        }
+        if Instant::now() >= deadline || ended.is_cancelled() {
             break Err("no host has started it in time");
         }
     };
@@ -105,7 +151,7 @@ async fn forward<A: Hosted>(kind: &ActorKind, cells: &ActorCells<A>, id: &str) {
     match host {
         Ok(Some(host)) => {
             for request in requests {
-                kind.send_one_way(host.clone(), request);
+                send_to(host.clone(), kind, cells, id, request);
             }
         }
         // The actor has ended.
@@ -121,6 +167,10 @@ fn record_dropped<A: Hosted>(
     count: u64,
     reason: &str,
 ) {
+    if kind.is_matchmaker() {
+        // Only a cancellation is sent this way, and its ticket times out.
+        return;
+    }
     let total = kind.counters().dropped.fetch_add(count, Ordering::Relaxed) + count;
     let mut held = cells.held.lock();
     if held

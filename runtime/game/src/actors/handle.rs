@@ -16,7 +16,7 @@ use super::kind::ActorKind;
 use super::matchmaking::Matchmaker;
 use super::router::ActorRouter;
 use super::wire::ActorCall;
-use super::{ActorError, ActorRef, Hosted, Pool, Rules, Seat};
+use super::{ActorError, ActorRef, Hosted, Matchmaking, Pool, Rules, Seat};
 use crate::lease::NodeServices;
 
 /// A handle to the actors of one kind on all nodes. Clones are cheap and can be used from any
@@ -249,7 +249,8 @@ impl<A: Hosted> Actors<A> {
     /// Seats a player in an actor, using the seat reserved for that player or else a free one.
     ///
     /// # Errors
-    /// [`ActorError::NoSeat`], [`ActorError::NoSuchActor`], or any other error of a call.
+    /// [`ActorError::NoSeat`], [`ActorError::Refused`], [`ActorError::NoSuchActor`], or any
+    /// other error of a call.
     pub async fn join(
         &self,
         id: impl AsRef<str>,
@@ -261,7 +262,13 @@ impl<A: Hosted> Actors<A> {
     /// Returns the pool with this name, whose matches have `seats` seats each. Encode options in
     /// the name, as in `duel/eu`.
     pub fn pool(&self, name: impl AsRef<str>, seats: usize) -> Pool<A> {
-        Pool::new(self.clone(), name.as_ref(), seats)
+        Pool::new(self.matchmaking(), name.as_ref(), seats)
+    }
+
+    /// Returns the kind's matchmaking, through which players answer ready checks and learn of
+    /// their matches. Unlike `Node::matchmaking`, its tickets fail while the kind has no host.
+    pub fn matchmaking(&self) -> Matchmaking {
+        Matchmaking::for_actors(self.router.clone())
     }
 
     /// Returns the matches of a pool, sorted by id, from the local replica.
@@ -323,8 +330,8 @@ impl<A: Hosted> Actors<A> {
 
 impl Hosting {
     /// Stops taking new actors, and waits until those on this host have ended. They keep running
-    /// here and still accept players. The host keeps draining if the future is dropped after its
-    /// first poll.
+    /// here and can be joined by id, but pools send them new players only if no other host has
+    /// room. The host keeps draining if the future is dropped after its first poll.
     ///
     /// Wrap it in a timeout if some actors may never end. They move when this guard is dropped.
     pub async fn drain(&self) {

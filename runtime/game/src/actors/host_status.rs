@@ -103,6 +103,25 @@ impl Hosts {
             .or_else(|| among(|_| true))
     }
 
+    /// The hosts whose matches may get new players: the draining ones only if no other has room.
+    pub(super) fn for_new_players(&self) -> Vec<NodeId> {
+        let has_room = self.has_room(|_| true);
+        let hosts = self
+            .0
+            .iter()
+            .filter(|(_, status)| !(has_room && status.unwrap_or_default().is_draining));
+        hosts.map(|(node, _)| node.clone()).collect()
+    }
+
+    /// How many more actors all hosts accept together.
+    pub(super) fn room(&self) -> usize {
+        let each = self
+            .0
+            .iter()
+            .map(|(_, status)| status.unwrap_or_default().room());
+        each.fold(0, usize::saturating_add)
+    }
+
     pub(super) fn all_have_status(&self) -> bool {
         self.0.iter().all(|(_, status)| status.is_some())
     }

@@ -50,12 +50,23 @@ pub trait Hosted: Actor<Context = Context<Self>> {
     #[doc(alias = "snapshot")]
     fn save(&self) -> Self::Saved;
 
+    /// Decides whether a player may take a seat or return to it. The caller gets the reason as
+    /// [`ActorError::Refused`](super::ActorError::Refused), while [`Pool::join`](super::Pool::join)
+    /// and backfill look for another match. It may be called several times for one join.
+    ///
+    /// # Errors
+    /// Why the player is refused.
+    #[doc(alias("match_join_attempt", "on_auth"))]
+    fn check_join(&self, _player: &str) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Called when a player takes a seat or returns to it. The player receives the events emitted
     /// from this point on.
     fn joined(&mut self, _player: &str, _ctx: &mut Self::Context) {}
 
-    /// Called when a player's seat is freed, because the player dropped it or was absent for
-    /// [`COMEBACK`](Self::COMEBACK). In a match created by a queue, it is also called for a player
+    /// Called when a player's seat is freed, because the player dropped it, was removed, or was
+    /// absent for [`COMEBACK`](Self::COMEBACK). In a match created by a queue, it is also called for a player
     /// who never joined, provided that another player did.
     fn left(&mut self, _player: &str, _ctx: &mut Self::Context) {}
 

@@ -22,6 +22,16 @@ pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>, String> {
     append(&mut json, value).map(|()| json)
 }
 
+pub(super) fn to_value(value: &impl Serialize) -> Result<serde_json::Value, String> {
+    measure(value)?;
+    serde_json::to_value(value).map_err(|error| error.to_string())
+}
+
+/// Encodes one of this crate's own records.
+pub(super) fn record(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("a record has only strings as keys")
+}
+
 /// Returns the bytes of a value's strings and numbers, without encoding it. Fails only for a
 /// non-finite float.
 pub(super) fn measure(value: &impl Serialize) -> Result<usize, String> {

@@ -4,19 +4,25 @@
 //! `docs/internals/actors.md` lists them.
 
 use std::sync::{Arc, Once, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use headcount_cluster::NodeId;
+use headcount_cluster::executor::timeout;
 use headcount_presence::core::Replica;
 use headcount_presence::{Error, Owner, Presence as _};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
+use super::json;
+use super::matchmaking::status;
 use super::placement_record::PlacementClaim;
 use super::seat_assignment::Seating;
 use super::wire::{CallStatus, EventHeader, with_header};
 use crate::lease::counters::KindCounters;
 use crate::lease::{NodeServices, expect_ready};
 use headcount_rpc::transport::Recipients;
-use headcount_rpc::{Requests, Responder};
+use headcount_rpc::{RequestError, Requests, Responder};
 
 /// The tombstone snapshot of an actor that has ended. It prevents the next host from restoring the
 /// actor.
@@ -33,7 +39,13 @@ const CRASHES_FIELD: &str = "crashes";
 /// How many processes a durable room may end before it fails.
 const MAX_CRASHES: u32 = 2;
 
-const MAX_REASON_BYTES: usize = 500;
+pub(super) const MAX_REASON_BYTES: usize = 500;
+
+/// The suffix of the kinds of matchmakers for game servers.
+pub(super) const SERVER_POOLS: &str = "%servers%pools";
+
+/// How long matchmaking waits for the other nodes to confirm a record.
+const REPLICATION_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) struct ActorKind {
     pub(super) services: Arc<NodeServices>,
@@ -55,11 +67,19 @@ impl ActorKind {
         Self::with_escaped_name(&self.services, format!("{}%pools", self.name))
     }
 
+    /// The kind of the matchmakers that assign this kind's matches to game servers.
+    pub(super) fn server_matchmaker_kind(&self) -> Arc<Self> {
+        Self::with_escaped_name(&self.services, format!("{}{SERVER_POOLS}", self.name))
+    }
+
     /// The kind for which these matchmakers create matches.
     pub(super) fn match_kind(&self) -> Arc<Self> {
         Self::with_escaped_name(
             &self.services,
-            self.name.trim_end_matches("%pools").to_owned(),
+            self.name
+                .trim_end_matches(SERVER_POOLS)
+                .trim_end_matches("%pools")
+                .to_owned(),
         )
     }
 
@@ -93,20 +113,58 @@ impl ActorKind {
         ["headcount:", category, ":1:", &self.name, ":", name].concat()
     }
 
+    /// Reads a JSON record from the local replica.
+    pub(super) fn read_record<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
+        serde_json::from_slice(&expect_ready(self.services.presence.get(key)).ok()??).ok()
+    }
+
+    pub(super) fn write_record(
+        &self,
+        key: &str,
+        record: &impl Serialize,
+        ttl: Duration,
+    ) -> Result<(), Error> {
+        let seconds = ttl.as_secs() as i64;
+        expect_ready(
+            self.services
+                .presence
+                .setex(key, json::record(record), seconds),
+        )
+    }
+
+    pub(super) fn delete_record(&self, key: &str) {
+        // This fails only if the node has stopped.
+        drop(expect_ready(self.services.presence.del(key)));
+    }
+
+    /// Waits briefly until the other nodes have this node's writes.
+    pub(super) async fn replicate(&self) {
+        let shared = self.services.presence.shared();
+        let _ = timeout(REPLICATION_TIMEOUT, shared.confirm_replication()).await;
+    }
+
+    pub(super) fn is_linked(&self, node: &NodeId) -> bool {
+        let shared = self.services.presence.shared();
+        *node == self.services.me || shared.read(|state, _| state.is_linked(node)) == Some(true)
+    }
+
     /// The reachable nodes that host this kind.
     pub(super) fn hosts(&self) -> Vec<NodeId> {
         Requests::new(&self.services.dispatcher).nodes(&self.request_name)
     }
 
     /// Sends a request that gets no reply.
-    pub(super) fn send_one_way(&self, host: NodeId, request: Bytes) {
+    pub(super) fn send_one_way(&self, host: NodeId, request: &Bytes) -> Result<(), RequestError> {
         let dispatcher = &self.services.dispatcher;
         if host == self.services.me {
-            dispatcher.send_to_self(&self.request_name, request);
-        } else {
-            let host = Recipients::Nodes(vec![host]);
-            dispatcher.send_one_way(&host, &self.request_name, &[&request]);
+            dispatcher.send_to_self(&self.request_name, request.clone());
+            return Ok(());
         }
+        dispatcher.try_send_one_way(
+            &Recipients::Nodes(vec![host]),
+            &self.request_name,
+            &[request],
+        )
     }
 
     /// Reads an actor's claim from the local replica.
@@ -378,6 +436,7 @@ impl ActorKind {
             drop(expect_ready(presence.sadd(key, id)));
         } else {
             drop(expect_ready(presence.srem(key, id)));
+            status::leave_match(self, player, id);
         }
     }
 

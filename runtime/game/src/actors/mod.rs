@@ -54,7 +54,12 @@ pub use self::error::ActorError;
 pub use self::failed::FailedActor;
 pub use self::handle::{Actors, Hosting, Listed};
 pub use self::hosted::Hosted;
-pub use self::matchmaking::{Found, Lineup, Pool, Rules, Ticket};
+#[doc(hidden)] // for the npm package
+pub use self::matchmaking::ServerInbox;
+pub use self::matchmaking::{
+    Assignment, Found, GameServer, Lineup, MatchStatus, MatchStatuses, Matchmaking, Pool,
+    QueueStats, Rules, ServerMatch, ServerOptions, Ticket,
+};
 pub use self::message_registry::Calls;
 pub use self::seat::Seat;
 pub use self::updates::{Update, Updates};

@@ -99,24 +99,6 @@ impl ActorRouter {
         }
     }
 
-    /// Sends a one-way call, without retries.
-    pub(super) fn tell(
-        &self,
-        id: &str,
-        call: ActorCall<'_>,
-        value: &[u8],
-    ) -> Result<(), ActorError> {
-        let (kind, request) = (&self.kind, call.encode(id, value));
-        Requests::new(&kind.services.dispatcher)
-            .check_size(&request)
-            .map_err(ActorError::invalid)?;
-        let claim = kind
-            .claim(id)?
-            .ok_or_else(|| ActorError::NoSuchActor { id: id.to_owned() })?;
-        kind.send_one_way(claim.node, request);
-        Ok(())
-    }
-
     /// Returns an actor's claim, waiting for it to replicate if necessary.
     pub(super) async fn wait_for_claim(&self, id: &str) -> Result<PlacementClaim, ActorError> {
         let (deadline, mut backoff) = (Instant::now() + self.timeout, RETRY_BACKOFF);
@@ -224,6 +206,14 @@ impl ActorRouter {
             })?;
         let (status, value) = envelope::decode::<CallStatus>(&reply)
             .map_err(|error| ActorError::unknown(id, error))?;
+        if matches!(status, CallStatus::NoSeat)
+            && let Ok(reason) = serde_json::from_slice(&value)
+        {
+            return Err(ActorError::Refused {
+                id: id.to_owned(),
+                reason,
+            });
+        }
         status.into_result(id).map(|()| value)
     }
 
@@ -232,8 +222,9 @@ impl ActorRouter {
         not_reached(
             id,
             format!(
-                "no reachable node hosts {kind:?}; call `host()` on a node, and keep the value \
-                 that it returns"
+                "no reachable node hosts {kind:?}; call `host()` on a Rust node, and keep the \
+                 value that it returns. To queue for game servers or Colyseus rooms, use \
+                 `node.matchmaking` instead of `node.actors`"
             ),
         )
     }

@@ -8,15 +8,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::time::Instant;
 
-use super::matchmaking::{Criteria, Ticket};
+use super::matchmaking::{Criteria, Ticket, Vacancy};
 use super::wire::SeatCall;
 
 /// The maximum number of seats in a match. Every join writes all of them to the snapshot.
 pub(super) const MAX_SEATS: usize = 1000;
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[allow(clippy::struct_excessive_bools)] // every combination occurs
 pub(super) struct Seating {
@@ -35,6 +36,16 @@ pub(super) struct Seating {
     pub(super) tickets: Vec<Ticket>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     wants_backfill: bool,
+    /// The match's value of each compared attribute. Releases before 0.1.4 drop this field and the
+    /// next.
+    #[serde(skip_serializing_if = "Value::is_null")]
+    attributes: Value,
+    /// The last `MAX_SEATS` players who have left or were refused. Backfill passes them over.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    excluded: Vec<String>,
+    /// The removed players whom the driver has yet to report, each with whether to notify the actor.
+    #[serde(skip)]
+    pub(super) removed: Vec<(String, bool)>,
     /// Whether the snapshot and the pool's list are out of date.
     #[serde(skip)]
     pub(super) has_changed: bool,
@@ -46,7 +57,7 @@ pub(super) struct Seating {
     pub(super) next_expiry: Option<Instant>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct SeatedPlayer {
     has_joined: bool,
     #[serde(skip)]
@@ -71,12 +82,19 @@ impl Seating {
     }
 
     /// Creates the seating of a match that a queue has formed.
-    pub(super) fn for_tickets(pool: &str, criteria: Criteria, tickets: Vec<Ticket>) -> Self {
+    pub(super) fn for_tickets(
+        pool: &str,
+        criteria: Criteria,
+        tickets: Vec<Ticket>,
+        attributes: Value,
+    ) -> Self {
+        let seats = criteria.seats;
         let players: Vec<String> = tickets.iter().flat_map(|it| it.players.clone()).collect();
         Self {
             tickets,
+            attributes,
             criteria: Some(criteria),
-            ..Self::for_match(pool, players.len(), &players, true)
+            ..Self::for_match(pool, seats, &players, true)
         }
     }
 
@@ -148,6 +166,67 @@ impl Seating {
         seats.saturating_sub(self.players.len())
     }
 
+    pub(super) fn attributes(&self) -> Value {
+        match &self.criteria {
+            Some(criteria) if self.attributes.is_null() => {
+                criteria.choose_attributes(&self.tickets, &Value::Null)
+            }
+            _ => self.attributes.clone(),
+        }
+    }
+
+    pub(super) fn team_count(&self) -> usize {
+        self.criteria.as_ref().map_or(0, |it| it.teams)
+    }
+
+    /// What the match asks of a queue with these criteria.
+    pub(super) fn vacancy(&self, criteria: &Criteria) -> Option<Vacancy> {
+        (self.backfill_seats() > 0 && self.criteria.as_ref() == Some(criteria)).then(|| Vacancy {
+            tickets: self.seated_tickets(),
+            free: self.backfill_seats(),
+            attributes: self.attributes(),
+            excluded: self.excluded.clone(),
+        })
+    }
+
+    /// Keeps backfill from choosing a player.
+    pub(super) fn exclude(&mut self, player: &str) {
+        if self.criteria.is_some() && !self.excluded.iter().any(|other| other == player) {
+            if self.excluded.len() >= MAX_SEATS {
+                self.excluded.remove(0);
+            }
+            self.excluded.push(player.to_owned());
+            self.has_changed = true;
+        }
+    }
+
+    /// Frees a seat at once. Returns whether the player had one.
+    pub(super) fn remove(&mut self, player: &str, should_notify: bool) -> bool {
+        let had_seat = self.players.remove(player).is_some();
+        if had_seat {
+            self.exclude(player);
+            self.removed.push((player.to_owned(), should_notify));
+            self.has_changed = true;
+            self.needs_expiry_check = true;
+        }
+        had_seat
+    }
+
+    /// Frees the seat of a player who has never joined.
+    pub(super) fn cancel_reservation(&mut self, player: &str) {
+        if self.players.get(player).is_some_and(|it| !it.has_joined) {
+            self.remove(player, self.is_group);
+        }
+    }
+
+    /// Undoes [`admit`](Self::admit). Returns whether the ticket had seats.
+    pub(super) fn revoke(&mut self, ticket: &Ticket) -> bool {
+        let had_seats = self.tickets.extract_if(.., |other| other == ticket).count() > 0;
+        self.players
+            .retain(|player, _| !(had_seats && ticket.players.contains(player)));
+        had_seats
+    }
+
     /// The tickets, without the players who have left.
     pub(super) fn seated_tickets(&self) -> Vec<Ticket> {
         let mut tickets = self.tickets.clone();
@@ -167,13 +246,17 @@ impl Seating {
         }
         if !self.players.keys().eq(seated)
             || ticket.players.len() > self.backfill_seats()
-            || ticket.players.iter().any(|player| self.contains(player))
+            || ticket
+                .players
+                .iter()
+                .any(|player| self.contains(player) || self.excluded.contains(player))
         {
             return false;
         }
         let seat = |player: &String| (player.clone(), SeatedPlayer::default());
         self.players.extend(ticket.players.iter().map(seat));
         tickets.push(ticket.clone());
+        self.attributes = self.attributes();
         self.tickets = tickets;
         self.has_changed = true;
         self.needs_expiry_check = true;
@@ -229,6 +312,9 @@ impl Seating {
         let gone: Vec<_> = gone
             .map(|(name, player)| (name, player.has_joined || reports_no_shows))
             .collect();
+        for (player, _) in &gone {
+            self.exclude(player);
+        }
         self.next_expiry = self
             .players
             .values()

@@ -157,6 +157,10 @@ impl UpdateReader {
     ) -> Option<Update<E>> {
         match message {
             Some((EventHeader::Seated, _)) => None,
+            Some((EventHeader::Removed, name)) => {
+                self.has_ended = self.player.as_ref().is_some_and(|own| *own == name);
+                None
+            }
             Some((header @ (EventHeader::Event | EventHeader::EventFor(_)), json)) => {
                 let number = sequence_number(&json);
                 if self.next_number.zip(number).is_some_and(|(a, b)| a != b) {

@@ -36,6 +36,7 @@ pub(super) enum CallStatus {
     /// The call was not delivered, for this reason. The caller retries.
     Retry(String),
     Ended,
+    /// If the actor has refused the player, its reason follows.
     NoSeat,
     Invalid(String),
     /// The call may have been executed, but there is no reply.
@@ -55,6 +56,9 @@ pub(super) enum EventHeader {
     Seated,
     /// An event for these players only. Release 0.1.2 reports it as a gap.
     EventFor(Vec<String>),
+    /// The actor has removed a player, whose name follows. Releases before 0.1.4 report it as a
+    /// gap, and then check the seat.
+    Removed,
 }
 
 /// The digits of an event's sequence number, which follows its JSON in base 4. They are whitespace,

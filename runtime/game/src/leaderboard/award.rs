@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use headcount_cluster::executor::sleep;
 use headcount_presence::internal::Score;
-use headcount_presence::{ClusterPresence, Error, Owner, Presence as _, TryAgain};
+use headcount_presence::{ClusterPresence, Error, Presence as _, TryAgain};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
@@ -91,6 +91,11 @@ pub(super) async fn commit(
     for_match: &str,
     operator: Operator,
 ) -> Result<Score, Error> {
+    for (what, name) in [("player name", player), ("match id", for_match)] {
+        if name.is_empty() {
+            return Err(Error::EmptyName { what });
+        }
+    }
     let services = NodeServices::of(presence).ok_or(Error::Closed)?;
     let (reply, total) = oneshot::channel();
     let award = Award {
@@ -334,7 +339,7 @@ impl Committer {
                 && !(is_visible && record.is_copied)
                 && !seems_deleted(state, now, (&self.leaderboard, &self.player), record);
             if must_write {
-                state.replica.hset(Owner::SHARED, key, &pair, now)?;
+                state.replica.copy_award_total(key, pair, now)?;
             }
             Ok::<_, Error>(must_write)
         })?;

@@ -197,7 +197,8 @@ impl Leaderboard {
     ///
     /// # Errors
     /// The errors of [`compare_and_set`](headcount_presence::Presence::compare_and_set). It is safe
-    /// to retry. [`Error::Overflow`] if the total would not fit into an `i64`.
+    /// to retry. [`Error::Overflow`] if the total would not fit into an `i64`, and
+    /// [`Error::EmptyName`].
     pub async fn award(&self, player: &str, for_match: &str, points: i64) -> Result<i64, Error> {
         award::award(
             &self.services.presence,

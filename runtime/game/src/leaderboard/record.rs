@@ -9,6 +9,10 @@
 //! trailer, and cuts them to 64 matches.
 
 use headcount_presence::internal::Score;
+use headcount_presence::internal::award_record::{IS_COPIED, VERSION};
+pub(super) use headcount_presence::internal::award_record::{
+    KEY_PREFIX as RECORD_PREFIX, key as record_key,
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A record keeps this many matches, or all those of its latest batch if that was larger.
@@ -17,10 +21,6 @@ const KEPT_MATCHES: usize = 64;
 /// The most bytes that a record has in addition to its matches.
 pub(super) const MAX_OVERHEAD_BYTES: usize = 8 + 8 + 7;
 
-pub(super) const RECORD_PREFIX: &str = "headcount:awarded:1:";
-
-const VERSION: u8 = 2;
-const IS_COPIED: u8 = 1;
 const HAS_DOUBLE: u8 = 2;
 
 pub(super) type MatchHash = [u8; 8];
@@ -31,13 +31,6 @@ pub(super) type Salt = [u8; 5];
 
 pub(super) fn match_hash(for_match: &str) -> MatchHash {
     xxh3_64(for_match.as_bytes()).to_le_bytes()
-}
-
-pub(super) fn record_key(leaderboard: &str, player: &str) -> String {
-    format!(
-        "{RECORD_PREFIX}{}:{leaderboard}:{player}",
-        leaderboard.len()
-    )
 }
 
 /// Splits `PREFIX` `LENGTH:LEADERBOARD` `REST` into the leaderboard and the rest.

@@ -22,10 +22,11 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 pub(crate) use headcount_cluster::backoff::RETRY_BACKOFF;
-use headcount_cluster::executor::{sleep, timeout};
+use headcount_cluster::executor::{sleep, timeout, timeout_at};
 use headcount_cluster::{Member, NodeId, Origin};
 use headcount_presence::{Change, ClusterPresence, Error};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -51,6 +52,10 @@ pub struct NodeServices {
     pub(crate) leaving: CancellationToken,
     /// Tracks the hosts that have not finished handing over.
     pub(crate) hosts: TaskTracker,
+    /// Tracks the tasks that hold one-way messages for moving actors.
+    pub(crate) forwarders: TaskTracker,
+    /// Cancelled when a leave can wait no longer for those tasks.
+    pub(crate) forwarding_ended: CancellationToken,
     /// The longest time that a host on this node gives its handlers when it stops.
     pub(crate) handover_timeout: Mutex<Duration>,
     /// By escaped kind name.
@@ -78,6 +83,8 @@ impl NodeServices {
             leases: LeaseState::new(timing),
             leaving: CancellationToken::new(),
             hosts: TaskTracker::new(),
+            forwarders: TaskTracker::new(),
+            forwarding_ended: CancellationToken::new(),
             handover_timeout: Mutex::default(),
             kind_counters: Mutex::default(),
             actor_count: AtomicUsize::new(0),
@@ -184,6 +191,15 @@ impl NodeServices {
         if self.actor_count.load(Ordering::Acquire) == 0 {
             let _ = timeout(RELEASE_TIMEOUT, self.release_lease()).await;
         }
+    }
+
+    /// Waits until the one-way messages that this node holds have been sent on. At the deadline,
+    /// the remaining ones are dropped, counted and logged.
+    pub async fn finish_forwarding(&self, deadline: Instant) {
+        self.forwarders.close();
+        let _ = timeout_at(deadline, self.forwarders.wait()).await;
+        self.forwarding_ended.cancel();
+        let _ = timeout(RELEASE_TIMEOUT, self.forwarders.wait()).await;
     }
 
     /// Stops the lease and all tasks. Called when the node has stopped.

@@ -28,6 +28,7 @@ mod introspection;
 mod key_positions;
 mod keys;
 mod lists;
+mod matchmaking;
 mod multi_key;
 mod pops;
 mod primary_pops;
@@ -86,6 +87,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     sorted_set_ranges::COMMANDS,
     sorted_set_operations::COMMANDS,
     ephemeral::COMMANDS,
+    matchmaking::COMMANDS,
     pubsub::COMMANDS,
     #[cfg(feature = "lua")]
     crate::scripting::COMMANDS,

@@ -84,7 +84,7 @@ fn waitaof_in_transaction(call: WriteContext<'_>, args: Args<'_>) -> RespResult 
 }
 
 /// Counts the client as blocked while it waits, so that the wait ends with its connection.
-async fn while_blocked<T>(client: &Client, wait: impl Future<Output = T>) -> T {
+pub(super) async fn while_blocked<T>(client: &Client, wait: impl Future<Output = T>) -> T {
     client.is_blocked.store(true, Ordering::Relaxed);
     let output = wait.await;
     client.is_blocked.store(false, Ordering::Relaxed);

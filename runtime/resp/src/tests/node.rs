@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use headcount::{ClusterPresence, Config, Member, MemberDetails, Requests, RespMode};
+use serde_json::Value;
 
 use crate::store::Store;
 use crate::{DiskHealth, Node, ServerHandle, ServerState, Settings};
@@ -64,6 +65,15 @@ impl Node for TestHost {
 
     fn ready(&self) -> LocalBoxFuture<'_, bool> {
         self.0.ready().map(|ready| ready.is_ok()).boxed_local()
+    }
+
+    fn matchmaking<'a>(
+        &'a self,
+        _: &'a str,
+        _: &'a str,
+        _: &'a [String],
+    ) -> LocalBoxFuture<'a, Result<Value, String>> {
+        Box::pin(async { Err("ERR there is no matchmaking".to_owned()) })
     }
 
     fn disk(&self) -> Option<DiskHealth> {

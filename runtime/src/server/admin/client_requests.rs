@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use crate::Node;
 use crate::server::admin::console::AdminSession;
 use crate::server::admin::console::remote::{CONSOLE_REQUEST, MESSAGES_REQUEST};
-use headcount_game::rooms::Relay;
+use headcount_rooms::rooms::Relay;
 use headcount_rpc::client::MAX_OPEN_REQUESTS;
 use headcount_rpc::client::connection::{ClientConnection, CloseReason};
 use headcount_rpc::client::envelope::{

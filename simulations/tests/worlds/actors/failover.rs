@@ -359,3 +359,27 @@ fn keys_without_an_actor_are_deleted_after_a_crash() {
         assert_eq!(tally_keys(world, other), before);
     });
 }
+
+#[test]
+fn a_graceful_leave_loses_no_tell() {
+    for seed in seeds(0..2) {
+        run_scenario(cluster(seed, Any), |world| {
+            let [host, senders @ ..] = create(world, "a");
+            let sending = senders.map(|node| {
+                spawn(world, node, async |node| {
+                    for _ in 0..300 {
+                        tallies(&node).get("a").tell(TallyCommand::Add(1)).unwrap();
+                        tokio::time::sleep(secs(1) / 200).await;
+                    }
+                })
+            });
+            world.run_for(secs(1) / 4);
+            world.leave(host);
+            for task in sending {
+                wait_for_task(world, task);
+            }
+            world.run_for(secs(1));
+            assert_eq!(ask(world, senders[0], "a", TallyCommand::Read), Ok(600));
+        });
+    }
+}

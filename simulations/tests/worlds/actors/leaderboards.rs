@@ -276,7 +276,11 @@ async fn award_as_released(node: &Node, id: u32) {
         let (sum, recent) = old.unwrap_or(&[0; 8]).as_chunks().0.split_first().unwrap();
         let sum = i64::from_le_bytes(*sum);
         if is_counted || recent.contains(&hash) {
-            presence.hset("wins", "ann", sum).await.unwrap();
+            let sum = sum.to_string();
+            presence.shared().write(|state, now| {
+                let pair = [b"ann", sum.as_bytes()];
+                state.replica.copy_award_total(b"wins", pair, now).unwrap();
+            });
             if presence.compare_and_set(key, old, old).await.unwrap() {
                 return;
             }
@@ -621,5 +625,44 @@ fn a_deleted_score_stays_deleted_while_a_member_has_no_link() {
             });
             assert_eq!(wait_for_task(world, task), Ok(1));
         }
+    });
+}
+
+#[test]
+fn a_score_that_is_written_after_a_deletion_does_not_regain_the_old_sum() {
+    run_default(|world| {
+        for (at, node) in NODES.into_iter().enumerate() {
+            run_awards(world, "n0", 100..150);
+            world.run_for(secs(1) / 10);
+            let task = spawn(world, node, async move |node| {
+                let presence = node.presence();
+                presence.del("wins").await.unwrap();
+                match at {
+                    0 => drop(presence.hset("wins", "ann", 7).await.unwrap()),
+                    1 => drop(presence.hincrby("wins", "ann", 7).await.unwrap()),
+                    _ => drop(presence.atomic().hincrby("wins", "ann", 7).await.unwrap()),
+                }
+                award_all(node, 0..1).await;
+            });
+            wait_for_task(world, task);
+            assert_points(world, 8);
+        }
+    });
+}
+
+#[test]
+fn empty_accounts_players_and_match_ids_are_refused() {
+    run_alone(|world| {
+        let task = spawn(world, "n0", async |node| {
+            let wins = node.leaderboard("wins").await.unwrap();
+            [
+                node.players().login("", "idle").await.err(),
+                wins.award("", "m", 1).await.err(),
+                wins.keep_best("ann", "", 1.0).await.err(),
+            ]
+        });
+        let expected =
+            ["account", "player name", "match id"].map(|what| Some(Error::EmptyName { what }));
+        assert_eq!(wait_for_task(world, task), expected);
     });
 }

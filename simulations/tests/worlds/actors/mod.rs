@@ -5,7 +5,7 @@
 //!   or leave
 //! - `results`: saves and awards; `supervision`: panics and full mailboxes; `events`
 //! - `deploys`: rebalancing, capacity, draining, and hosts of an incompatible version
-//! - `pools`, `queues`, `tickets`: matchmaking; `locks`, `leaderboards`
+//! - `pools`, `queues`, `tickets`, `fairness`, `servers`: matchmaking; `locks`, `leaderboards`
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `large_state`: large snapshots, and those that cannot be saved
 //! - `durable_rooms`: the Colyseus rooms of the npm package, and their migration
@@ -18,6 +18,7 @@ mod deploys;
 mod durable_rooms;
 mod events;
 mod failover;
+mod fairness;
 mod large_state;
 mod leaderboards;
 mod leases;
@@ -25,6 +26,7 @@ mod locks;
 mod pools;
 mod queues;
 mod results;
+mod servers;
 mod storm;
 mod supervision;
 mod tally;

@@ -8,11 +8,11 @@ use headcount_cluster::codec;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::actors::Hosted;
 use crate::actors::cell::{ActorCells, ActorTurn, Rejection};
 use crate::actors::forwarding::handle_rejected;
 use crate::actors::kind::ActorKind;
 use crate::actors::wire::{ActorCall, CallStatus, SeatCall};
+use crate::actors::{Hosted, json};
 use headcount_rpc::{IncomingRequest, ReceiverEvent, RequestReceiver, Responder};
 
 /// A request to create an actor.
@@ -72,12 +72,13 @@ pub(super) fn receiver<A: Hosted>(
                 let player = player.to_owned();
                 let queued = QueuedCall::new(&request, responder, deadline);
                 queued.enqueue(&cells, id, move |mut turn, responder| {
-                    if turn.handle_seat_call(call, &player) {
-                        CallStatus::Done
-                    } else {
-                        CallStatus::NoSeat
+                    match turn.handle_seat_call(call, &player) {
+                        Ok(true) => CallStatus::Done.send(responder, &[]),
+                        Ok(false) => CallStatus::NoSeat.send(responder, &[]),
+                        Err(reason) => {
+                            CallStatus::NoSeat.send(responder, json::record(&reason).as_bytes());
+                        }
                     }
-                    .send(responder, &[]);
                 });
             }
             ActorCall::Admit => {
@@ -111,6 +112,7 @@ fn enqueue_one_way<A: Hosted>(
         // After a pause of this node, the message may be arbitrarily old.
         let rejection = match kind.services.term() {
             Some(_) => Rejection::Moving,
+            None if kind.services.leaving.is_cancelled() => Rejection::Moving,
             None => Rejection::NoLease,
         };
         return handle_rejected(kind, cells, id, &rejection, || Ok(request));

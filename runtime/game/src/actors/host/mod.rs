@@ -237,7 +237,7 @@ pub(super) async fn start_host<A: Hosted>(
 impl<A: Hosted> ActorHost<A> {
     async fn hand_over_on_stop(&self, serving: Serving) {
         self.stop.cancelled().await;
-        drop(serving);
+        serving.withdraw();
         for (desired, timeout) in [
             (DesiredState::Drain, self.options.handover_timeout),
             (DesiredState::Move, FINAL_SNAPSHOT_TIMEOUT),

@@ -5,10 +5,11 @@
 //! snapshot may be stale, so the match refuses unless its players are still the same.
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use super::grouping::{Criteria, Ticket, Vacancy};
+use super::Ticket;
+use super::ticket::players_by_team;
 use crate::actors::cell::ActorTurn;
-use crate::actors::kind::ActorKind;
 use crate::actors::wire::CallStatus;
 use crate::actors::{Here, Hosted};
 
@@ -18,12 +19,6 @@ pub(super) struct Admission {
     /// The players that the match had when the ticket was chosen, sorted.
     pub(super) seated: Vec<String>,
     pub(super) ticket: Ticket,
-}
-
-/// A running match that asks for players.
-pub(super) struct OpenMatch {
-    pub(super) id: String,
-    pub(super) seated: Vec<String>,
 }
 
 impl<A: Hosted> Here<A> {
@@ -38,8 +33,13 @@ impl<A: Hosted> Here<A> {
     /// Returns the players of the match's [`tickets`](Self::tickets), by team.
     pub fn teams(&self) -> Vec<Vec<String>> {
         let seating = self.0.seating.borrow();
-        let count = seating.criteria.as_ref().map_or(0, |it| it.teams);
-        players_by_team(&seating.tickets, count)
+        players_by_team(&seating.tickets, seating.team_count())
+    }
+
+    /// Returns the match's value of each attribute that its pool compares, such as its region.
+    /// Backfill never changes them.
+    pub fn attributes(&self) -> Value {
+        self.0.seating.borrow().attributes()
     }
 
     /// Sets whether the pool's queue fills this match's free seats with tickets that suit it. The
@@ -60,7 +60,13 @@ impl<A: Hosted> ActorTurn<'_, A> {
             Ok(admission) => admission,
             Err(error) => return CallStatus::Invalid(error.to_string()),
         };
+        for player in &ticket.players {
+            if self.actor.check_join(player).is_err() {
+                self.here.0.seating.borrow_mut().exclude(player);
+            }
+        }
         if !self.here.0.seating.borrow_mut().admit(&seated, &ticket) {
+            self.prepare_reply();
             return CallStatus::NoSeat;
         }
         let cell = &self.here.0.cell;
@@ -70,41 +76,4 @@ impl<A: Hosted> ActorTurn<'_, A> {
         self.prepare_reply();
         CallStatus::Done
     }
-}
-
-/// Returns the matches of a pool that ask for players with these criteria and run on a reachable
-/// host, the fullest first.
-pub(super) fn vacancies(
-    kind: &ActorKind,
-    pool: &str,
-    criteria: &Criteria,
-    is_excluded: impl Fn(&str) -> bool,
-) -> (Vec<OpenMatch>, Vec<Vacancy>) {
-    let mut listed = kind.listed_matches("backfill", pool);
-    if listed.is_empty() {
-        return Default::default();
-    }
-    listed.retain(|(_, id)| !is_excluded(id));
-    listed.sort();
-    let hosts = kind.hosts();
-    let vacancy = |(_, id): (usize, String)| {
-        let claim = kind.claim(&id).ok()?;
-        let seating = kind.stored_seating(&claim.filter(|it| hosts.contains(&it.node))?)?;
-        let vacancy = Vacancy {
-            tickets: seating.seated_tickets(),
-            free: seating.backfill_seats(),
-        };
-        let seated = seating.players();
-        (vacancy.free > 0 && seating.criteria.as_ref() == Some(criteria))
-            .then_some((OpenMatch { id, seated }, vacancy))
-    };
-    listed.into_iter().filter_map(vacancy).unzip()
-}
-
-pub(super) fn players_by_team(tickets: &[Ticket], count: usize) -> Vec<Vec<String>> {
-    let team = |team| {
-        let members = tickets.iter().filter(move |ticket| ticket.team == team);
-        members.flat_map(|ticket| ticket.players.clone()).collect()
-    };
-    (0..count).map(team).collect()
 }

@@ -22,14 +22,12 @@ const REGISTER_TTL_SECS: i64 = 600;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Makes this the latest ticket of its players.
-pub(super) async fn register(kind: &ActorKind, request: &Enqueue) -> Result<(), Error> {
+pub(super) fn register(kind: &ActorKind, request: &Enqueue) -> Result<(), Error> {
     let presence = &kind.services.presence;
     for player in &request.ticket.players {
         let key = kind.key("ticket", player);
         expect_ready(presence.setex(key, &request.id, REGISTER_TTL_SECS))?;
     }
-    // If a node does not confirm in time, the matchmaker's own check covers its tickets.
-    presence.shared().confirm_replication().await;
     Ok(())
 }
 

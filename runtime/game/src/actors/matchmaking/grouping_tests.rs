@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::grouping::{
-    Criteria, Entry, HOLD_AFTER, Lineup, Outcome, Pass, Placed, Ticket, Vacancy,
+    Criteria, Entry, HOLD_AFTER, Lineup, Outcome, Pass, Placed, Site, Ticket, Vacancy,
 };
 
 impl std::fmt::Debug for Pass {
@@ -26,6 +26,7 @@ fn entry(size: usize, rating: i32, waited_ms: u64) -> Entry {
         }),
         waited: Duration::from_millis(waited_ms),
         widening: (50, 25),
+        max_tolerance: None,
     }
 }
 
@@ -42,6 +43,10 @@ fn pass(teams: usize, team_size: usize, entries: Vec<Entry>) -> Pass {
         },
         entries,
         vacancies: Vec::new(),
+        sites: vec![Site {
+            attributes: json!(null),
+            free: usize::MAX,
+        }],
         rule: None,
         wide_from: 0,
         stop: Arc::default(),
@@ -193,7 +198,7 @@ proptest! {
         let attributes = json!({ "mode": false, "regions": [0, 1] });
         let seated = Ticket::clone(&with(entry(1, rating, 9999), attributes).ticket);
         let Criteria { seats, teams, .. } = pass.criteria;
-        pass.vacancies.push(Vacancy { tickets: vec![seated], free: seats - 1 });
+        pass.vacancies.push(Vacancy { attributes: seated.attributes.clone(), tickets: vec![seated], free: seats - 1, excluded: Vec::new() });
         let largest = seats / teams - usize::from(teams == 1);
         let suits = |entry: &&Entry| {
             let ticket = &entry.ticket;
@@ -313,6 +318,71 @@ fn a_rule_that_panics_on_a_running_match_fails_no_waiting_ticket() {
     pass.vacancies.push(Vacancy {
         tickets: vec![Ticket::clone(&entry(1, 1001, 0).ticket)],
         free: 1,
+        ..Vacancy::default()
     });
     assert_eq!(pass.run().panics, []);
+}
+
+#[test]
+fn scarce_room_goes_to_the_oldest_tickets_that_a_site_suits() {
+    let regions = [
+        json!("asia"),
+        json!(["asia", "eu"]),
+        json!("eu"),
+        json!("eu"),
+        json!("eu"),
+        json!("us"),
+        json!("us"),
+    ];
+    let entries = (0..)
+        .zip(regions)
+        .map(|(at, region)| with(entry(1, 0, 900 - at), json!({ "region": region })));
+    let mut pass = pass(1, 2, entries.collect());
+    pass.criteria.overlapping = vec!["region".into()];
+    let site = |region| Site {
+        attributes: json!({ "region": region }),
+        free: 1,
+    };
+    pass.sites = vec![site(json!(["us", "br"])), site(json!("eu"))];
+    let outcome = pass.run();
+    assert_eq!(members(&outcome.matches), [[1, 2], [5, 6]]);
+    assert_eq!((outcome.sites, outcome.without_site), (vec![1, 0], Some(0)));
+}
+
+#[test]
+fn after_the_wait_the_largest_match_with_equal_teams_starts() {
+    for has_rule in [false, true] {
+        for (sizes, waited_ms, expected) in [
+            (&[1; 7][..], 2999, 0),
+            (&[1; 7], 3000, 6),
+            (&[1; 3], 3000, 0),
+            (&[1; 11], 3000, 10),
+            (&[3, 1, 1], 3000, 0),
+            (&[3, 1, 2], 3000, 6),
+        ] {
+            let mut entries: Vec<_> = (0..)
+                .zip(sizes)
+                .map(|(at, size)| entry(*size, at, 0))
+                .collect();
+            entries[0].waited = Duration::from_millis(waited_ms);
+            let mut pass = pass(2, 5, entries);
+            pass.criteria.minimum = Some((4, Duration::from_secs(3)));
+            pass.rule = has_rule.then(|| Arc::new(|_: &Lineup<'_>| true) as _);
+            let mut teams = [0; 2];
+            for (at, team) in pass.run().matches.concat() {
+                teams[team] += sizes[at];
+            }
+            assert_eq!(teams, [expected / 2; 2], "{sizes:?}");
+        }
+    }
+}
+
+#[test]
+fn the_tolerance_stops_growing_at_its_cap() {
+    for (rating, matches) in [(200, 1), (201, 0)] {
+        let mut entries = vec![entry(1, 0, 600_000), entry(1, rating, 600_000)];
+        entries[1].max_tolerance = Some(200);
+        let outcome = pass(1, 2, entries).run();
+        assert_eq!((outcome.matches.len(), outcome.held.len()), (matches, 0));
+    }
 }

@@ -1,8 +1,9 @@
 //! The messages between a player's node and a matchmaker, and the checks that both apply to them.
 //!
-//! Release 0.1.2 ignores fields that it does not know. A ticket that depends on such fields is
-//! therefore sent as [`EnqueueExtended`], which that release rejects.
+//! Older releases ignore fields that they do not know. A ticket that depends on such fields is
+//! therefore sent under a name that they reject: see [`Enqueue::message_name`].
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Found;
-use super::grouping::{Criteria, Ticket};
+use super::grouping::{Criteria, Ticket, elements};
 use crate::actors::error::check_name;
 use crate::actors::seat_assignment::MAX_SEATS;
 use crate::actors::{ActorError, json};
@@ -32,6 +33,9 @@ const MAX_COMPARED_ATTRIBUTES: usize = 16;
 /// The maximum product of the lengths of a ticket's `overlapping` lists. The ticket is indexed once
 /// for each combination.
 const MAX_COMBINATIONS: usize = 64;
+
+const READY_CHECK_TIMEOUTS: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_mins(10);
 
 /// Requests a seat. The reply is `None` if the caller should retry.
 #[derive(Message, Serialize, Deserialize)]
@@ -66,11 +70,12 @@ pub(super) struct Enqueue {
     pub(super) credit: Duration,
     #[serde(default)]
     pub(super) is_exclusive: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) max_tolerance: Option<u32>,
+    /// The ready check that the ticket's node knows of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) known_check: Option<String>,
 }
-
-#[derive(Message, Serialize, Deserialize)]
-#[rtype(result = "Offer")]
-pub(super) struct EnqueueExtended(pub(super) Enqueue);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Offer {
@@ -79,8 +84,30 @@ pub(super) enum Offer {
     Replaced,
     /// Release 0.1.2 cannot read this, and keeps resubmitting its ticket.
     Refused(String),
+    /// Like `NotYet`, while the party must accept a match.
+    ReadyCheck {
+        id: String,
+        time_left: Duration,
+    },
+    Cancelled {
+        player: String,
+    },
+    Declined {
+        players: Vec<String>,
+    },
 }
 
+/// A player's answer to a ready check, or request to leave the queue. The reply is whether it took
+/// effect, or `None` if the caller should retry.
+#[derive(Clone, Message, Serialize, Deserialize)]
+#[rtype(result = "Option<bool>")]
+pub(super) struct Answer {
+    pub(super) ticket: String,
+    pub(super) player: String,
+    pub(super) is_ready: bool,
+}
+
+/// Says that a ticket's caller has stopped waiting.
 #[derive(Message, Serialize, Deserialize)]
 #[rtype(result = "()")]
 pub(super) struct Cancel {
@@ -88,6 +115,26 @@ pub(super) struct Cancel {
 }
 
 impl Enqueue {
+    /// The names of this message since the releases 0.1.2, 0.1.3 and 0.1.4.
+    pub(super) const NAMES: [&str; 3] = ["ticket", "ticket-with-criteria", "ticket-with-options"];
+
+    /// The name of the oldest release that understands all of it.
+    pub(super) fn message_name(&self) -> &'static str {
+        let [plain, with_criteria, with_options] = Self::NAMES;
+        let Criteria {
+            minimum,
+            ready_check,
+            ..
+        } = self.criteria;
+        if minimum.is_some() || ready_check.is_some() || self.max_tolerance.is_some() {
+            with_options
+        } else if self.is_extended() {
+            with_criteria
+        } else {
+            plain
+        }
+    }
+
     /// Whether a matchmaker or host of release 0.1.2 would ignore a part of it.
     pub(super) fn is_extended(&self) -> bool {
         self.criteria != Criteria::new(self.criteria.seats) || !self.ticket.attributes.is_null()
@@ -130,7 +177,23 @@ fn check_criteria(criteria: &Criteria) -> Result<(), ActorError> {
             "{seats} seats cannot be divided into {teams} teams of equal size"
         )));
     }
-    let compared = criteria.equal.len() + criteria.overlapping.len();
+    if let Some((players, _)) = criteria.minimum
+        && !((1..=*seats).contains(&players) && players.is_multiple_of(*teams))
+    {
+        return Err(ActorError::invalid(format!(
+            "a minimum of {players} players must be from 1 to the {seats} seats, and a multiple of \
+             the {teams} teams"
+        )));
+    }
+    if let Some(timeout) = criteria
+        .ready_check
+        .filter(|it| !READY_CHECK_TIMEOUTS.contains(it))
+    {
+        return Err(ActorError::invalid(format!(
+            "a ready check of {timeout:?} is out of range; give the players 100 ms to 10 minutes"
+        )));
+    }
+    let compared = criteria.compared().count();
     if compared > MAX_COMPARED_ATTRIBUTES {
         return Err(ActorError::invalid(format!(
             "the pool compares {compared} attributes, but the limit is {MAX_COMPARED_ATTRIBUTES}"
@@ -144,32 +207,18 @@ fn check_attributes(ticket: &Ticket, criteria: &Criteria) -> Result<(), String> 
     if let Some(error) = &ticket.error {
         return Err(error.clone());
     }
-    if !attributes.is_null() && !attributes.is_object() {
-        return Err("a ticket's attributes must be a JSON object".to_owned());
-    }
-    if is_deeper_than(attributes, MAX_ATTRIBUTE_DEPTH) {
-        return Err(format!(
-            "the ticket's attributes are nested more than {MAX_ATTRIBUTE_DEPTH} levels deep"
-        ));
-    }
-    let bytes = json::encode(attributes)?.len();
-    let limit = MAX_ATTRIBUTE_BYTES.min(MAX_MATCH_ATTRIBUTE_BYTES / criteria.seats);
-    if bytes > limit {
-        return Err(format!(
-            "the ticket's attributes have {bytes} bytes as JSON, but the limit is {limit}"
-        ));
-    }
+    check_object("a ticket's attributes", attributes, criteria.seats)?;
     let mut equal = criteria.equal.iter();
     let mut overlapping = criteria.overlapping.iter();
     if let Some(name) = equal
         .find(|name| attributes[name].is_null())
-        .or_else(|| overlapping.find(|name| ticket.elements(name).is_empty()))
+        .or_else(|| overlapping.find(|name| elements(&attributes[name]).is_empty()))
     {
         return Err(format!(
             "the pool compares the attribute {name:?}, but the ticket has no value for it"
         ));
     }
-    let lengths = (criteria.overlapping.iter()).map(|name| ticket.elements(name).len());
+    let lengths = (criteria.overlapping.iter()).map(|name| elements(&attributes[name]).len());
     let combinations = lengths.fold(1, usize::saturating_mul);
     if combinations > MAX_COMBINATIONS {
         return Err(format!(
@@ -178,6 +227,32 @@ fn check_attributes(ticket: &Ticket, criteria: &Criteria) -> Result<(), String> 
         ));
     }
     Ok(())
+}
+
+/// Checks the game's own values, of which a match stores up to `count`.
+pub(super) fn check_object(what: &str, value: &Value, count: usize) -> Result<(), String> {
+    if !value.is_null() && !value.is_object() {
+        return Err(format!("{what} must be a JSON object"));
+    }
+    check_size(
+        what,
+        value,
+        MAX_ATTRIBUTE_BYTES.min(MAX_MATCH_ATTRIBUTE_BYTES / count),
+    )
+}
+
+pub(super) fn check_size(what: &str, value: &Value, limit: usize) -> Result<(), String> {
+    if is_deeper_than(value, MAX_ATTRIBUTE_DEPTH) {
+        return Err(format!(
+            "{what} may be nested at most {MAX_ATTRIBUTE_DEPTH} levels deep"
+        ));
+    }
+    match json::encode(value)?.len() {
+        bytes if bytes > limit => Err(format!(
+            "the JSON of {what} has {bytes} bytes, but the limit is {limit}"
+        )),
+        _ => Ok(()),
+    }
 }
 
 fn is_deeper_than(value: &Value, levels: usize) -> bool {
@@ -199,10 +274,16 @@ pub(super) fn disagreement(pool: &str, in_use: &Criteria, requested: &Criteria) 
             equal,
             overlapping,
             rule,
+            minimum,
+            ready_check,
         } => format!(
             "{seats} seats (teams: {teams}, equal: {equal:?}, overlapping: {overlapping:?}, rule: \
-             {})",
-            rule.as_deref().unwrap_or("none")
+             {}, minimum: {}, ready check: {})",
+            rule.as_deref().unwrap_or("none"),
+            minimum.map_or("none".to_owned(), |(players, after)| format!(
+                "{players} after {after:?}"
+            )),
+            ready_check.map_or("none".to_owned(), |timeout| format!("{timeout:?}")),
         ),
     };
     format!(
@@ -281,7 +362,31 @@ mod tests {
             check(criteria, Ticket::new(party, 0))
         };
         let float = |value: f64| check(Criteria::new(2), ann().attribute("a", [value]));
+        let minimum = |players| {
+            check(
+                Criteria {
+                    teams: 2,
+                    minimum: Some((players, Duration::ZERO)),
+                    ..Criteria::new(4)
+                },
+                ann(),
+            )
+        };
+        let ready = |ms| {
+            check(
+                Criteria {
+                    ready_check: Some(Duration::from_millis(ms)),
+                    ..Criteria::new(4)
+                },
+                ann(),
+            )
+        };
         for (within, beyond, expected) in [
+            (minimum(2), minimum(0), "minimum of 0"),
+            (minimum(2), minimum(3), "minimum of 3"),
+            (minimum(4), minimum(6), "minimum of 6"),
+            (ready(100), ready(99), "out of range"),
+            (ready(600_000), ready(600_001), "out of range"),
             (bytes(2, 1024), bytes(2, 1025), "the limit is 1024"),
             (bytes(1000, 262), bytes(1000, 263), "the limit is 262"),
             (depth(16), depth(17), "16 levels"),

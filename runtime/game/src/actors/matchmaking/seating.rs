@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use super::Found;
-use super::backfill::{Admission, OpenMatch, players_by_team};
+use super::backfill::Admission;
+use super::formation::MatchPlan;
 use super::grouping::{Criteria, Ticket};
 use super::protocol::{Reservation, disagreement};
-use crate::actors::ActorError;
 use crate::actors::host_status::{HostStatus, Hosts};
 use crate::actors::kind::ActorKind;
 use crate::actors::router::ActorRouter;
 use crate::actors::seat_assignment::Seating;
 use crate::actors::wire::{ActorCall, SeatCall};
+use crate::actors::{ActorError, json};
 
 /// The timeout for reserving a seat in a match. Other joins are blocked in the meantime.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -19,53 +19,34 @@ const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How many ids are tried for a match that must not start on a host of release 0.1.2.
 const MAX_ID_ATTEMPTS: usize = 64;
 
-/// Tickets that a pass has chosen for one match.
-pub(super) struct Group {
-    /// The ids of the tickets that wait for this group's offer.
-    pub(super) waiting: Vec<String>,
-    /// All tickets of the match. For a backfill, the new one is last.
-    pub(super) tickets: Vec<Ticket>,
-    pub(super) criteria: Criteria,
-    pub(super) is_extended: bool,
-    /// The running match, or `None` for a new one.
-    pub(super) backfill: Option<OpenMatch>,
+/// Reserves a group's seats in a new or a running actor, and returns its id.
+pub(super) async fn seat(matches: &ActorRouter, plan: &MatchPlan) -> Result<String, ActorError> {
+    if let Some((open, ticket)) = plan.admission() {
+        let admission = json::record(&Admission {
+            seated: open.seated.clone(),
+            ticket: ticket.clone(),
+        });
+        matches
+            .call(&open.id, ActorCall::Admit, admission.as_bytes())
+            .await?;
+        return Ok(open.id.clone());
+    }
+    let needs_tickets = plan.criteria != Criteria::new(plan.criteria.seats)
+        || plan.tickets.iter().any(|it| !it.attributes.is_null());
+    let id = new_match_id(&matches.kind, needs_tickets).ok_or_else(|| {
+        ActorError::invalid("no host of release 0.1.3 or later has room for the match")
+    })?;
+    matches
+        .call(&id, ActorCall::Create, &plan.seating().encode())
+        .await?;
+    Ok(id)
 }
 
-impl Group {
-    /// Reserves the group's seats.
-    pub(super) async fn seat(
-        &self,
-        matches: &ActorRouter,
-        pool: &str,
-    ) -> Result<Found, ActorError> {
-        let id = if let Some((open, ticket)) = self.backfill.as_ref().zip(self.tickets.last()) {
-            let admission = Admission {
-                seated: open.seated.clone(),
-                ticket: ticket.clone(),
-            };
-            let json = serde_json::to_vec(&admission).map_err(ActorError::invalid)?;
-            matches.call(&open.id, ActorCall::Admit, &json).await?;
-            open.id.clone()
-        } else {
-            let id = new_match_id(&matches.kind, self.is_extended).ok_or_else(|| {
-                ActorError::invalid("no host of release 0.1.3 or later has room for the match")
-            })?;
-            let seating = Seating::for_tickets(pool, self.criteria.clone(), self.tickets.clone());
-            let snapshot = seating.encode();
-            matches.call(&id, ActorCall::Create, &snapshot).await?;
-            id
-        };
-        let parties = self.tickets.iter().map(|ticket| ticket.players.clone());
-        let teams = match self.criteria.teams {
-            // The caller derives a single team from the players.
-            1 => Vec::new(),
-            count => players_by_team(&self.tickets, count),
-        };
-        Ok(Found {
-            id,
-            players: parties.flatten().collect(),
-            teams,
-        })
+/// Frees seats that nobody was offered. If that fails, their reservations expire.
+pub(super) async fn free_seats(matches: ActorRouter, id: String, tickets: Vec<Ticket>) {
+    for player in tickets.iter().flat_map(|it| &it.players) {
+        let leave = ActorCall::Seat(SeatCall::Leave, player);
+        drop(matches.call(&id, leave, &[]).await);
     }
 }
 
@@ -93,21 +74,26 @@ pub(super) async fn reserve(
     let kind = &matches.kind;
     let mut open = kind.listed_matches("open", pool);
     let mut hosts = kind.hosts();
+    let preferred = Hosts::read(kind).for_new_players();
     open.sort();
     for (_, id) in open {
         let claim = kind.claim(&id).ok()?;
         let seating = claim.as_ref().and_then(|claim| kind.stored_seating(claim));
+        let has_seat = seating.as_ref().is_some_and(|it| it.contains(&player));
         if let Some(in_use) = seating.and_then(|it| it.seats).filter(|it| *it != seats) {
             let reason = disagreement(pool, &Criteria::new(in_use), &Criteria::new(seats));
             return Some(Reservation::Refused { reason });
         }
         let host = claim.map(|claim| claim.node);
-        if host.as_ref().is_none_or(|host| hosts.contains(host)) {
+        if host
+            .as_ref()
+            .is_none_or(|host| hosts.contains(host) && (has_seat || preferred.contains(host)))
+        {
             let call = ActorCall::Seat(SeatCall::Reserve, &player);
             match matches.timeout(RESERVE_TIMEOUT).call(&id, call, &[]).await {
                 Ok(_) => return Some(Reservation::Match(id)),
                 Err(ActorError::NoSuchActor { .. }) => kind.update_listing(pool, &id, None),
-                Err(ActorError::NoSeat { .. }) => {}
+                Err(ActorError::NoSeat { .. } | ActorError::Refused { .. }) => {}
                 Err(_) => hosts.retain(|other| Some(other) != host.as_ref()),
             }
         }

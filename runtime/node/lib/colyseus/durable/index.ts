@@ -43,6 +43,7 @@ const DURABLE = Symbol("durable");
 const hostedRooms = new WeakMap<object, HostedRoom>();
 const hosts = new WeakMap<HostedRoom, Host>();
 const gameClasses = new WeakMap<object, GameClass>();
+const drainingMatchMakers = new WeakSet();
 const watchedMatchMakers = new WeakSet<MatchMaker>();
 
 /** The room that Colyseus is constructing, which it does synchronously. */
@@ -125,8 +126,11 @@ export async function moveRoom<Target extends object>(room: Target): Promise<Tar
  */
 export async function drainRooms(matchMaker: object): Promise<void> {
   if (!watchedMatchMakers.has(matchMaker as MatchMaker)) throw createError("BADOPTION", "drainRooms needs the matchMaker that was passed to durable");
+  drainingMatchMakers.add(matchMaker);
   if (!isDevMode(matchMaker as MatchMaker)) await hostOf(matchMaker as MatchMaker)?.drain();
 }
+
+export const isDraining = (matchMaker: object): boolean => drainingMatchMakers.has(matchMaker);
 
 function gameClassOf(roomClass: object): GameClass {
   const gameClass = gameClasses.get(roomClass) ?? describeClass(roomClass);

@@ -50,7 +50,7 @@ impl<'a> Search<'a> {
             None => NEIGHBOURS,
         };
         let mut ranks = Vec::new();
-        for bucket in self.buckets.shared_by(criteria, seated) {
+        for bucket in self.buckets.of(criteria, &vacancy.attributes) {
             ranks.extend(self.index.nearest(bucket, average, i64::MAX, limit));
         }
         ranks.retain(|rank| {
@@ -65,8 +65,11 @@ impl<'a> Search<'a> {
         }
         for rank in ranks {
             let party = &self.parties[rank].entry.ticket.players;
-            let mut present = seated.iter().flat_map(|ticket| &ticket.players);
-            if present.any(|player| party.contains(player)) {
+            let mut barred = seated
+                .iter()
+                .flat_map(|ticket| &ticket.players)
+                .chain(&vacancy.excluded);
+            if barred.any(|player| party.contains(player)) {
                 continue;
             }
             for team in teams.iter().filter(|team| free[**team] >= party.len()) {

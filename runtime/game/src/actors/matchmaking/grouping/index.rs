@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde_json::Value;
 
-use super::{Criteria, Party, Ticket};
+use super::ticket::{allows, elements};
+use super::{Criteria, Party, Site};
 
 /// Numbers the buckets in order of first use, so that no result depends on a hash.
 #[derive(Default)]
@@ -18,13 +19,13 @@ pub(super) struct BucketNumbers<'a>(HashMap<Vec<&'a Value>, usize>);
 pub(super) struct Index(Vec<BTreeMap<usize, BTreeSet<(i64, usize)>>>);
 
 impl<'a> BucketNumbers<'a> {
-    /// Returns the buckets of a ticket.
-    pub(super) fn of(&mut self, criteria: &Criteria, ticket: &'a Ticket) -> Vec<usize> {
-        let equal = criteria.equal.iter().map(|name| &ticket.attributes[name]);
+    /// Returns the buckets of a ticket or a match with these attributes.
+    pub(super) fn of(&mut self, criteria: &Criteria, values: &'a Value) -> Vec<usize> {
+        let equal = criteria.equal.iter().map(|name| &values[name]);
         let mut key = Vec::with_capacity(criteria.equal.len() + criteria.overlapping.len());
         key.extend(equal);
         let mut buckets = Vec::new();
-        self.combine(ticket, &criteria.overlapping, &mut key, &mut buckets);
+        self.combine(values, &criteria.overlapping, &mut key, &mut buckets);
         buckets.sort_unstable();
         buckets.dedup();
         buckets
@@ -33,7 +34,7 @@ impl<'a> BucketNumbers<'a> {
     /// Adds the buckets whose keys continue with one element of each of these attributes.
     fn combine(
         &mut self,
-        ticket: &'a Ticket,
+        values: &'a Value,
         attributes: &[String],
         key: &mut Vec<&'a Value>,
         buckets: &mut Vec<usize>,
@@ -44,21 +45,23 @@ impl<'a> BucketNumbers<'a> {
             return buckets
                 .push(known.unwrap_or_else(|| *self.0.entry(key.clone()).or_insert(next)));
         };
-        for element in ticket.elements(name) {
+        for element in elements(&values[name]) {
             key.push(element);
-            self.combine(ticket, rest, key, buckets);
+            self.combine(values, rest, key, buckets);
             key.pop();
         }
     }
 
-    /// Returns the buckets that all of these tickets are in.
-    pub(super) fn shared_by(&mut self, criteria: &Criteria, tickets: &'a [Ticket]) -> Vec<usize> {
-        let each = tickets.iter().map(|ticket| self.of(criteria, ticket));
-        each.reduce(|mut shared, buckets| {
-            shared.retain(|bucket| buckets.contains(bucket));
-            shared
-        })
-        .unwrap_or_default()
+    /// Returns, for each bucket, the positions of the sites that can run its matches.
+    pub(super) fn sites(&self, criteria: &Criteria, sites: &[Site]) -> Vec<Vec<usize>> {
+        let mut suitable = vec![Vec::new(); self.0.len()];
+        for (key, bucket) in &self.0 {
+            suitable[*bucket].extend((0..sites.len()).filter(|site| {
+                let mut values = criteria.compared().zip(key);
+                values.all(|(name, value)| allows(&sites[*site].attributes[name], value))
+            }));
+        }
+        suitable
     }
 }
 

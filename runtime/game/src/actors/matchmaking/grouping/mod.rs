@@ -7,7 +7,10 @@
 //! 2. Each ticket, oldest first, is the *anchor* of a search among its neighbours by rating
 //!    (`windows`, or `rule_search` if the pool has a rule). If an old anchor's only partners do not
 //!    accept it yet, they are *held*: they stay out of other groups until their tolerance has grown.
+//!    An anchor that has waited long enough gets a smaller match instead (`minimum`).
 //! 3. Without a rule, a sweep in `windows` finds every valid group that remains.
+//!
+//! A match is formed only if a [`Site`] has room for it, so scarce room goes to the oldest tickets.
 //!
 //! A search looks at a bounded number of neighbours, so a pass takes O(n log n).
 //!
@@ -16,6 +19,7 @@
 mod backfill;
 mod balance;
 mod index;
+mod minimum;
 mod packing;
 mod rule_search;
 mod ticket;
@@ -26,10 +30,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use serde_json::Value;
+
 use self::balance::{Member, balance};
 use self::index::{BucketNumbers, Index};
 use self::packing::Packer;
-pub(crate) use self::ticket::Criteria;
+pub(crate) use self::ticket::{Criteria, elements};
 pub use self::ticket::{Lineup, Ticket};
 
 /// How long a ticket must have waited before partners are held for it.
@@ -45,6 +51,7 @@ pub(crate) struct Pass {
     pub(crate) criteria: Criteria,
     pub(crate) entries: Vec<Entry>,
     pub(crate) vacancies: Vec<Vacancy>,
+    pub(crate) sites: Vec<Site>,
     pub(crate) rule: Option<Arc<Rule>>,
     /// How many of the oldest tickets get no wide search; see [`Outcome::wide_until`].
     pub(crate) wide_from: usize,
@@ -59,13 +66,25 @@ pub(crate) struct Entry {
     pub(crate) waited: Duration,
     /// The rating tolerance at first, and its growth in each second.
     pub(crate) widening: (u32, u32),
+    pub(crate) max_tolerance: Option<u32>,
+}
+
+/// Room for new matches: all hosts of a kind, or the servers that have the same attributes.
+pub(crate) struct Site {
+    pub(crate) attributes: Value,
+    pub(crate) free: usize,
 }
 
 /// A running match that asks for players.
+#[derive(Default)]
 pub(crate) struct Vacancy {
     /// The tickets of the players who have a seat.
     pub(crate) tickets: Vec<Ticket>,
     pub(crate) free: usize,
+    /// The match's value of each compared attribute.
+    pub(crate) attributes: Value,
+    /// The players who have left or were refused.
+    pub(crate) excluded: Vec<String>,
 }
 
 /// A ticket and its team. In an [`Outcome`], the ticket is a position in [`Pass::entries`]. During
@@ -76,6 +95,10 @@ pub(crate) type Placed = (usize, usize);
 pub(crate) struct Outcome {
     /// The tickets of each new match, by rating.
     pub(crate) matches: Vec<Vec<Placed>>,
+    /// The position of each new match's site.
+    pub(crate) sites: Vec<usize>,
+    /// The oldest ticket for which no site had room.
+    pub(crate) without_site: Option<usize>,
     /// Each with the position of its vacancy.
     pub(crate) backfills: Vec<(usize, Placed)>,
     /// The groups that become valid by waiting.
@@ -103,6 +126,10 @@ struct Search<'a> {
     /// By rank.
     parties: Vec<Party<'a>>,
     buckets: BucketNumbers<'a>,
+    /// By bucket, the sites that suit it.
+    suitable_sites: Vec<Vec<usize>>,
+    /// By site, how many more matches it takes.
+    free: Vec<usize>,
     index: Index,
     packer: Packer,
     /// The remaining steps for searches that fail.
@@ -139,7 +166,7 @@ impl Entry {
     pub(crate) fn tolerance_after(&self, waited: Duration) -> i64 {
         let (at_first, each_second) = self.widening;
         let tolerance = f64::from(at_first) + f64::from(each_second) * waited.as_secs_f64();
-        i64::from(tolerance as u32)
+        i64::from(self.max_tolerance.unwrap_or(u32::MAX).min(tolerance as u32))
     }
 }
 
@@ -158,7 +185,7 @@ impl<'a> Search<'a> {
             class: packer.class_of(entry.ticket.players.len()),
             rating: entry.ticket.rating.into(),
             tolerance: entry.tolerance_after(entry.waited),
-            buckets: buckets.of(criteria, &entry.ticket),
+            buckets: buckets.of(criteria, &entry.ticket.attributes),
             is_free: true,
         };
         let mut parties: Vec<Party<'a>> = entries.iter().enumerate().map(party).collect();
@@ -171,6 +198,8 @@ impl<'a> Search<'a> {
         Self {
             pass,
             parties,
+            suitable_sites: buckets.sites(criteria, &pass.sites),
+            free: pass.sites.iter().map(|site| site.free).collect(),
             buckets,
             index,
             packer,
@@ -183,8 +212,13 @@ impl<'a> Search<'a> {
     fn serve(&mut self, rank: usize) {
         self.index.remove(rank, &self.parties[rank]);
         let mut neighbourhoods = Vec::new();
+        let mut has_site = false;
         for at in 0..self.parties[rank].buckets.len() {
             let bucket = self.parties[rank].buckets[at];
+            if self.site_for(bucket).is_none() {
+                continue;
+            }
+            has_site = true;
             let neighbours = self.neighbours(rank, bucket, EXTRA_NEIGHBOURS);
             if !self.can_fill(rank, &neighbours) {
                 continue;
@@ -194,9 +228,16 @@ impl<'a> Search<'a> {
                 is_holding: false,
             };
             if let Some(group) = self.find(anchor, bucket, &neighbours) {
-                return self.add_match(&group);
+                return self.add_match(&group, bucket);
             }
             neighbourhoods.push((bucket, neighbours));
+        }
+        if !has_site {
+            self.outcome
+                .without_site
+                .get_or_insert(self.parties[rank].position);
+        } else if self.match_with_fewer(rank) {
+            return;
         }
         if neighbourhoods.is_empty() {
             // The parties within its tolerance cannot fill a match, so no group can include it.
@@ -210,13 +251,21 @@ impl<'a> Search<'a> {
             };
             for (bucket, neighbours) in neighbourhoods {
                 if let Some(group) = self.find(anchor, bucket, &neighbours) {
-                    return self.hold(&group);
+                    return self.hold(&group, bucket);
                 }
             }
         }
         if self.parties[rank].is_free {
             self.index.insert(rank, &self.parties[rank]);
         }
+    }
+
+    /// The suitable site with the most room, if any has room.
+    fn site_for(&self, bucket: usize) -> Option<usize> {
+        let sites = self.suitable_sites[bucket].iter().copied();
+        sites
+            .max_by_key(|site| self.free[*site])
+            .filter(|site| self.free[*site] > 0)
     }
 
     fn neighbours(&self, rank: usize, bucket: usize, extra: usize) -> Vec<usize> {
@@ -235,7 +284,7 @@ impl<'a> Search<'a> {
             players += party.size;
         }
         let class = self.parties[rank].class;
-        players >= self.pass.criteria.seats && self.packer.pack(class, &counts).is_some()
+        players >= self.packer.seats() && self.packer.pack(class, &counts).is_some()
     }
 
     fn find(&mut self, anchor: Anchor, bucket: usize, neighbours: &[usize]) -> Option<Vec<Placed>> {
@@ -260,7 +309,7 @@ impl<'a> Search<'a> {
         neighbours.iter().filter_map(candidate).collect()
     }
 
-    fn add_match(&mut self, group: &[Placed]) {
+    fn add_match(&mut self, group: &[Placed], bucket: usize) {
         let (ranks, mut teams): (Vec<usize>, Vec<usize>) = group.iter().copied().unzip();
         let member = |rank: &usize| Member {
             size: self.parties[*rank].size,
@@ -275,19 +324,23 @@ impl<'a> Search<'a> {
             self.pass.rule.is_none()
                 || self.outcome.panics.len() == panics && self.accepts(&[], &placed(teams))
         });
-        if self.outcome.panics.len() == panics {
+        if self.outcome.panics.len() == panics
+            && let Some(site) = self.site_for(bucket)
+        {
+            self.free[site] -= 1;
+            self.outcome.sites.push(site);
             let group = self.take_group(placed(&teams));
             self.outcome.matches.push(group);
         }
     }
 
-    fn hold(&mut self, group: &[Placed]) {
+    fn hold(&mut self, group: &[Placed], bucket: usize) {
         let parties = || group.iter().map(|(rank, _)| &self.parties[*rank]);
         let ratings = || parties().map(|party| party.rating);
         let spread = ratings().max().unwrap_or(0) - ratings().min().unwrap_or(0);
         // A bounded search may have missed this group, although it is valid already.
         if parties().all(|party| spread <= party.tolerance) {
-            return self.add_match(group);
+            return self.add_match(group, bucket);
         }
         let group = self.take_group(group.to_vec());
         self.outcome.held.push(group);

@@ -16,8 +16,9 @@ pub(super) struct Packer {
     /// The party sizes that occur, largest first. A position in it is a *size class*.
     sizes: Vec<usize>,
     teams: usize,
-    team_size: usize,
-    /// By the number of parties of each class, followed by the class of the first party.
+    /// Less than the pool's while a search tries a smaller match.
+    pub(super) team_size: usize,
+    /// By the number of parties of each class, the class of the first party, and the team size.
     plans: HashMap<Vec<usize>, Option<Plan>>,
     key: Vec<usize>,
 }
@@ -43,6 +44,10 @@ impl Packer {
         }
     }
 
+    pub(super) fn seats(&self) -> usize {
+        self.teams * self.team_size
+    }
+
     pub(super) fn classes(&self) -> usize {
         self.sizes.len()
     }
@@ -63,7 +68,7 @@ impl Packer {
         for (count, size) in counts.iter().zip(&self.sizes) {
             self.key.push(self.capacity(*size).min(*count));
         }
-        self.key.push(first);
+        self.key.extend([first, self.team_size]);
         if let Some(plan) = self.plans.get(&self.key) {
             return plan.clone();
         }

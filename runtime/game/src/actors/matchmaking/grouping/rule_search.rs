@@ -81,7 +81,7 @@ impl Search<'_> {
         let mut attempt = Attempt {
             candidates: self.candidates(anchor, neighbours),
             group: vec![(anchor.rank, 0)],
-            free: vec![criteria.team_size(); criteria.teams],
+            free: vec![self.packer.team_size; criteria.teams],
             steps,
         };
         attempt.candidates.sort_unstable();
@@ -106,7 +106,7 @@ impl Search<'_> {
         if attempt.free.iter().all(|free| *free == 0) {
             return true;
         }
-        let team_size = self.pass.criteria.team_size();
+        let team_size = self.packer.team_size;
         let panics = self.outcome.panics.len();
         for at in from..attempt.candidates.len() {
             if attempt.steps == 0 {
@@ -189,7 +189,7 @@ impl Search<'_> {
         }
         let lineup = Lineup {
             teams,
-            is_full: players == self.pass.criteria.seats,
+            is_full: players == self.packer.seats(),
             waited: group
                 .first()
                 .map_or(Duration::ZERO, |(rank, _)| entry(*rank).waited),

@@ -51,6 +51,12 @@ pub(crate) struct Criteria {
     /// The name of the game's rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rule: Option<String>,
+    /// How many players are enough once one of them has waited how long.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) minimum: Option<(usize, Duration)>,
+    /// How long the players have to accept a match.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ready_check: Option<Duration>,
 }
 
 /// A proposed match, which a game's rule accepts or rejects. It may still have free seats.
@@ -61,15 +67,18 @@ pub struct Lineup<'a> {
     pub(super) waited: Duration,
 }
 
-impl Ticket {
-    /// The elements of an attribute that is used as a set. A single value is a set of one.
-    pub(crate) fn elements(&self, name: &str) -> &[Value] {
-        match &self.attributes[name] {
-            Value::Array(elements) => elements,
-            Value::Null => &[],
-            value => std::slice::from_ref(value),
-        }
+/// The elements of an attribute that is used as a set. A single value is a set of one.
+pub(crate) fn elements(attribute: &Value) -> &[Value] {
+    match attribute {
+        Value::Array(elements) => elements,
+        Value::Null => &[],
+        value => std::slice::from_ref(value),
     }
+}
+
+/// Whether a server's attribute allows a match with this value. A missing one allows any.
+pub(super) fn allows(attribute: &Value, value: &Value) -> bool {
+    attribute.is_null() || attribute == value || elements(attribute).contains(value)
 }
 
 impl Criteria {
@@ -78,6 +87,39 @@ impl Criteria {
             seats,
             ..Self::default()
         }
+    }
+
+    /// The names of the compared attributes.
+    pub(crate) fn compared(&self) -> impl Iterator<Item = &String> {
+        self.equal.iter().chain(&self.overlapping)
+    }
+
+    /// Chooses a match's value of each compared attribute: the first that suits all its tickets and
+    /// its server.
+    pub(crate) fn choose_attributes(&self, tickets: &[Ticket], server: &Value) -> Value {
+        let mut chosen = Value::Null;
+        let Some(first) = tickets.first() else {
+            return chosen;
+        };
+        for name in &self.equal {
+            chosen[name] = first.attributes[name].clone();
+        }
+        for name in self
+            .overlapping
+            .iter()
+            .filter(|name| !self.equal.contains(name))
+        {
+            let mut shared = elements(&first.attributes[name]).iter().filter(|value| {
+                tickets
+                    .iter()
+                    .all(|it| elements(&it.attributes[name]).contains(value))
+            });
+            chosen[name] = shared
+                .find(|value| allows(&server[name], value))
+                .cloned()
+                .into();
+        }
+        chosen
     }
 
     pub(crate) fn team_size(&self) -> usize {
@@ -93,6 +135,8 @@ impl Default for Criteria {
             equal: Vec::new(),
             overlapping: Vec::new(),
             rule: None,
+            minimum: None,
+            ready_check: None,
         }
     }
 }
@@ -108,7 +152,8 @@ impl<'a> Lineup<'a> {
         self.teams.iter().flatten().copied()
     }
 
-    /// Whether every seat is taken.
+    /// Whether the match would start with these tickets: every seat is taken, or it starts with
+    /// fewer players after a wait.
     pub fn is_full(&self) -> bool {
         self.is_full
     }

@@ -22,7 +22,7 @@ impl Search<'_> {
         neighbours: &[usize],
     ) -> Option<Vec<Placed>> {
         let mut players = self.parties[anchor.rank].size;
-        if players == self.pass.criteria.seats {
+        if players == self.packer.seats() {
             return Some(vec![(anchor.rank, 0)]);
         }
         if self.budget == 0 {
@@ -37,7 +37,7 @@ impl Search<'_> {
             let at = by_rating.partition_point(|other| self.parties[*other].rating < party.rating);
             by_rating.insert(at, rank);
             players += party.size;
-            if players < self.pass.criteria.seats {
+            if players < self.packer.seats() {
                 continue;
             }
             if let Some(group) = self.fit_window(anchor.rank, &by_rating, width) {
@@ -63,12 +63,15 @@ impl Search<'_> {
                 return;
             }
             let group = (0..self.parties[rank].buckets.len()).find_map(|at| {
-                let mut others = self.neighbours(rank, self.parties[rank].buckets[at], 0);
+                let bucket = self.parties[rank].buckets[at];
+                self.site_for(bucket)?;
+                let mut others = self.neighbours(rank, bucket, 0);
                 others.sort_unstable_by_key(|other| self.parties[*other].rating);
                 self.fit_window(rank, &others, self.parties[rank].tolerance)
+                    .zip(Some(bucket))
             });
             match group {
-                Some(group) => self.add_match(&group),
+                Some((group, bucket)) => self.add_match(&group, bucket),
                 None => self.index.insert(rank, &self.parties[rank]),
             }
         }
@@ -98,7 +101,7 @@ impl Search<'_> {
                 players -= party.size;
                 window.start += 1;
             }
-            if players >= self.pass.criteria.seats
+            if players >= self.packer.seats()
                 && let Some(plan) = self.packer.pack(own.class, &counts)
             {
                 let mut oldest_first = by_rating[window].to_vec();

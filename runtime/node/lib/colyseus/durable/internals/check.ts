@@ -59,7 +59,7 @@ export function checkLibraries(roomClass: unknown): string {
 export function checkMatchMaker(matchMaker: object): void {
   const table: Record<keyof MatchMaker, Check> = {
     state: "own", processId: "own", driver: "own", presence: "own", publicAddress: "own", onReady: "own", stats: "own",
-    getAllHandlers: "own", getLocalRoomById: "own", handleCreateRoom: "own", buildSeatReservation: "own",
+    getAllHandlers: "own", getLocalRoomById: "own", handleCreateRoom: "own", reserveSeatFor: "own", buildSeatReservation: "own",
   };
   const peer = "@colyseus/core";
   checkMembers(peer, "matchMaker", matchMaker, table);

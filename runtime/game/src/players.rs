@@ -6,8 +6,6 @@
 //! login returns only after the other nodes have applied it, so a login that starts later sorts
 //! later, regardless of clocks.
 
-mod listeners;
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
@@ -22,10 +20,10 @@ use headcount_cluster::executor;
 use headcount_cluster::sync_stream::SyncStream;
 use headcount_presence::{Arg, ClusterPresence, Error, Presence as _};
 
-use self::listeners::Listener;
-use crate::disconnect_reason::DisconnectReason;
+use crate::key_listener::Listener;
 use crate::lease::{NodeServices, expect_ready};
-use crate::name_lists::Names;
+use headcount_rooms::DisconnectReason;
+use headcount_rooms::Names;
 
 const KEY_PREFIX: &str = "headcount:player:1:";
 
@@ -74,7 +72,8 @@ impl Players {
     /// ended.
     ///
     /// # Errors
-    /// [`Error::TooLarge`], [`Error::OutOfMemory`], [`Error::TooMany`] watches, [`Error::Closed`].
+    /// [`Error::EmptyName`], [`Error::TooLarge`], [`Error::OutOfMemory`], [`Error::TooMany`]
+    /// watches, [`Error::Closed`].
     pub async fn login(
         &self,
         account: impl AsRef<str>,
@@ -82,7 +81,10 @@ impl Players {
     ) -> Result<PlayerSession, Error> {
         let services = &self.services;
         let account = account.as_ref();
-        let listener = Listener::open(services, &self.check_accounts(account)?)?;
+        if account.is_empty() {
+            return Err(Error::EmptyName { what: "account" });
+        }
+        let listener = Listener::open(services, KEY_PREFIX, &self.check_accounts(account)?)?;
         if !services.wait_until_ready().await {
             return Err(Error::Closed);
         }
@@ -127,7 +129,7 @@ impl Players {
     /// As [`online`](Self::online), and [`Error::TooMany`] watches.
     pub fn follow(&self, accounts: impl Names) -> Result<StatusChanges, Error> {
         let reader = StatusReader {
-            listener: Listener::open(&self.services, &self.check_accounts(accounts)?)?,
+            listener: Listener::open(&self.services, KEY_PREFIX, &self.check_accounts(accounts)?)?,
             reported: BTreeMap::new(),
         };
         let changes = futures::stream::unfold(reader, async |mut reader| {

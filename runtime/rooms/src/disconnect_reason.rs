@@ -1,6 +1,6 @@
 //! Why a socket or a player's session has ended.
 
-/// Why a [`Socket`](crate::Socket) or a [`PlayerSession`](crate::PlayerSession) has ended. It tells
+/// Why a [`Socket`](crate::Socket) or a `PlayerSession` has ended. It tells
 /// a server whether the client should reconnect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]

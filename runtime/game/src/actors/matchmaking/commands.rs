@@ -1,0 +1,205 @@
+//! Matchmaking as text commands with JSON arguments: `MATCH` on the Redis port, and the npm package.
+//!
+//! No command depends on an earlier one having reached the same node, and each can be repeated.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use headcount_cluster::executor::timeout;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::servers::{MatchRecord, Proposal};
+use super::{Matchmaking, Pool, QueueStats, ServerInbox, Ticket, detached};
+use crate::actors::error::check_name;
+use crate::actors::{ActorError, json};
+
+/// Longer JSON is refused before it is parsed.
+const MAX_JSON_BYTES: usize = 2 << 20;
+
+/// Times are in milliseconds.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct PoolOptions {
+    name: String,
+    seats: usize,
+    teams: Option<usize>,
+    #[serde(default)]
+    equal: Vec<String>,
+    #[serde(default)]
+    overlapping: Vec<String>,
+    rule: Option<String>,
+    widening: Option<(u32, u32)>,
+    max_tolerance: Option<u32>,
+    min_players: Option<(usize, u64)>,
+    ready_check: Option<u64>,
+    #[serde(default)]
+    exclusive: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct TicketFields {
+    players: Vec<String>,
+    rating: i32,
+    attributes: Map<String, Value>,
+    waited: u64,
+}
+
+impl Matchmaking {
+    /// Executes a command. The reply is null, a boolean, or a string that contains JSON.
+    #[doc(hidden)]
+    pub async fn execute(&self, command: &str, args: &[String]) -> Result<Value, ActorError> {
+        let kind = self.kind();
+        if self.server_pools.is_some() {
+            check_name("the kind", &kind.display_name())?;
+        }
+        let has_changed = match (command, args) {
+            ("submit", [pool, ticket]) => {
+                let outcome = self.parse_pool(pool)?.submit(parse_ticket(ticket)?).await;
+                return Ok(detached::describe(outcome)?.into());
+            }
+            ("queue", [id, pool, ticket]) => {
+                return Ok(self.queue_detached(id, pool, ticket).await?.into());
+            }
+            ("status", [player]) => return Ok(reply(&self.status(player)?)),
+            ("accept", [player]) => return Ok(self.accept(player).await?.into()),
+            ("cancel", [player]) => return Ok(self.cancel(player).await?.into()),
+            ("stats", [pool]) => return Ok(reply(&QueueStats::read(kind, pool))),
+            ("result", [id]) => return Ok(self.result(id).as_ref().map(reply).into()),
+            ("offer", [server, seconds]) => return Ok(self.offer(server, seconds).await?.into()),
+            ("start", [assignment, reservations @ ..]) => {
+                let reservations = reservations.first().map(|it| parse("the reservations", it));
+                let reservations: Option<BTreeMap<String, Value>> = reservations.transpose()?;
+                return Ok(
+                    Proposal::accept(kind, assignment, reservations.unwrap_or_default())
+                        .await?
+                        .into(),
+                );
+            }
+            ("reject", [assignment, reason @ ..]) => {
+                return Ok(Proposal::reject(kind, assignment, reason.first().cloned())
+                    .await?
+                    .into());
+            }
+            ("remove", [id, player]) => MatchRecord::remove_player(kind, id, player)?,
+            ("end", [id]) => check_name("the match id", id).map(|()| MatchRecord::end(kind, id))?,
+            ("end", [id, result]) => {
+                MatchRecord::finish(kind, id, &parse::<Value>("the result", result)?)?
+            }
+            _ => {
+                return Err(ActorError::invalid(format!(
+                    "there is no matchmaking command {command:?} with {} arguments",
+                    args.len()
+                )));
+            }
+        };
+        kind.replicate().await;
+        Ok(has_changed.into())
+    }
+
+    async fn queue_detached(
+        &self,
+        id: &str,
+        pool: &str,
+        ticket: &str,
+    ) -> Result<String, ActorError> {
+        check_name("the ticket id", id)?;
+        let pool = self.parse_pool(pool)?;
+        let matchmaker = pool.matchmaker();
+        let mut request = pool.request(String::new(), parse_ticket(ticket)?)?;
+        // Clients need not coordinate their ids, and a changed ticket replaces the earlier one.
+        let Ticket {
+            players,
+            rating,
+            attributes,
+            ..
+        } = &*request.ticket;
+        let identity = json::record(&(
+            id,
+            matchmaker.pool(),
+            &request.criteria,
+            players,
+            rating,
+            attributes,
+        ));
+        request.id = format!("{:032x}", xxh3_128(identity.as_bytes()));
+        detached::poll(matchmaker, request).await
+    }
+
+    /// Offers a server until it gets an assignment. As in `BLPOP`, zero seconds mean no timeout.
+    async fn offer(&self, server: &str, seconds: &str) -> Result<Option<String>, ActorError> {
+        let limit = seconds
+            .parse()
+            .ok()
+            .and_then(|it| Duration::try_from_secs_f64(it).ok());
+        let limit = limit.ok_or(headcount_presence::Error::BadTimeout)?;
+        let inbox = ServerInbox::from_json(self, server)?;
+        let limit = if limit.is_zero() {
+            Duration::MAX
+        } else {
+            limit
+        };
+        timeout(limit, inbox.next_json()).await.ok().transpose()
+    }
+
+    fn parse_pool(&self, json: &str) -> Result<Pool, ActorError> {
+        let options: PoolOptions = parse("the pool", json)?;
+        let mut pool = self
+            .pool(options.name, options.seats)
+            .teams(options.teams.unwrap_or(1));
+        pool = options.equal.iter().fold(pool, Pool::equal);
+        pool = options.overlapping.iter().fold(pool, Pool::overlapping);
+        if let Some(rule) = options.rule {
+            pool = pool.rule(rule);
+        }
+        if let Some((at_first, each_second)) = options.widening {
+            pool = pool.widening(at_first, each_second);
+        }
+        if let Some(difference) = options.max_tolerance {
+            pool = pool.max_tolerance(difference);
+        }
+        if let Some((players, after)) = options.min_players {
+            pool = pool.min_players(players, Duration::from_millis(after));
+        }
+        if let Some(timeout) = options.ready_check {
+            pool = pool.ready_check(Duration::from_millis(timeout));
+        }
+        Ok(if options.exclusive {
+            pool.exclusive()
+        } else {
+            pool
+        })
+    }
+}
+
+fn parse_ticket(json: &str) -> Result<Ticket, ActorError> {
+    let fields: TicketFields = parse("the ticket", json)?;
+    let ticket =
+        Ticket::new(fields.players, fields.rating).waited(Duration::from_millis(fields.waited));
+    Ok(fields
+        .attributes
+        .into_iter()
+        .fold(ticket, |it, (name, value)| it.attribute(name, value)))
+}
+
+pub(super) fn parse<T: DeserializeOwned>(what: &str, json: &str) -> Result<T, ActorError> {
+    if json.len() > MAX_JSON_BYTES {
+        return Err(ActorError::invalid(format!(
+            "the JSON of {what} has {} bytes, but the limit is {MAX_JSON_BYTES}",
+            json.len()
+        )));
+    }
+    serde_json::from_str(json).map_err(|error| {
+        ActorError::invalid(format!(
+            "the JSON of {what} is invalid: {:.400}",
+            error.to_string()
+        ))
+    })
+}
+
+fn reply(value: &impl Serialize) -> Value {
+    json::record(value).into()
+}

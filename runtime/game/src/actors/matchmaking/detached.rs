@@ -1,0 +1,128 @@
+//! Detached tickets: those of Redis clients, which belong to no call and no connection.
+//!
+//! The client repeats its command, on any node, to keep the ticket alive and to read its state. The
+//! first node submits the ticket. If that submission disappears, the node that gets the next
+//! command continues it under the same id, so the ticket keeps its place and gets one match.
+//!
+//! The ticket's record is a hash, so that renewals and the outcome do not overwrite each other.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headcount_cluster::executor::sleep;
+use headcount_presence::{Error, Presence as _};
+use serde_json::json;
+
+use super::client::MatchmakerRef;
+use super::protocol::Enqueue;
+use super::servers::PROPOSAL_TTL;
+use super::status::TicketEntry;
+use super::submission::Submission;
+use super::{Found, MatchStatus};
+use crate::actors::kind::ActorKind;
+use crate::actors::{ActorError, json};
+use crate::lease::expect_ready;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The checks without a renewal after which a ticket leaves the queue: ten seconds. They are
+/// counted, so that a pause of this node is not blamed on the client.
+const MAX_IDLE_CHECKS: u32 = 40;
+
+#[derive(Clone)]
+struct Record {
+    kind: Arc<ActorKind>,
+    key: String,
+}
+
+/// Starts, continues or renews a ticket, and returns its state as JSON.
+pub(super) async fn poll(
+    matchmaker: MatchmakerRef,
+    request: Enqueue,
+) -> Result<String, ActorError> {
+    let kind = Arc::clone(&matchmaker.kind);
+    let record = Record {
+        key: kind.key("detached", &request.id),
+        kind: Arc::clone(&kind),
+    };
+    // The outcome is written before the entry is removed.
+    let entry = TicketEntry::find(&kind, &request.ticket.players[0], &request.id)?;
+    if let Some(outcome) = record.get("outcome") {
+        return Ok(outcome);
+    }
+    let now = kind.services.presence.shared().now().0;
+    record.set("renewed", &now.to_string())?;
+    if let Some(entry) = entry {
+        return Ok(json::record(&entry.status(&kind)));
+    }
+    let since: Option<u64> = record.get("since").and_then(|it| it.parse().ok());
+    let age = since.map(|since| Duration::from_millis(now.saturating_sub(since)));
+    let pool = matchmaker.pool().to_owned();
+    let submission = Submission::new(matchmaker, request, age)?;
+    record.set("since", &since.unwrap_or(now).to_string())?;
+    record.set("owner", &submission.token)?;
+    submission.spawn(async move |submission| record.run(submission).await);
+    // The client's next command may reach another node.
+    kind.replicate().await;
+    Ok(json::record(&MatchStatus::Queued { pool }))
+}
+
+impl Record {
+    async fn run(&self, submission: &mut Submission) {
+        let token = submission.token.clone();
+        tokio::select! {
+            biased;
+            is_taken_over = self.abandoned(&token) => submission.cancels = !is_taken_over,
+            outcome = submission.run() => match describe(outcome) {
+                // If this fails, the next command asks the matchmaker again.
+                Ok(outcome) => drop(self.set("outcome", &outcome)),
+                Err(_) => submission.cancels = false,
+            },
+        }
+    }
+
+    /// Returns true once another submission has taken over, and false once the client is silent.
+    async fn abandoned(&self, token: &str) -> bool {
+        let mut renewed = None;
+        let mut idle_checks = 0;
+        while idle_checks < MAX_IDLE_CHECKS {
+            if self.get("owner").is_some_and(|owner| owner != token) {
+                return true;
+            }
+            let previous = std::mem::replace(&mut renewed, self.get("renewed"));
+            idle_checks = if previous == renewed {
+                idle_checks + 1
+            } else {
+                0
+            };
+            sleep(CHECK_INTERVAL).await;
+        }
+        false
+    }
+
+    fn get(&self, field: &str) -> Option<String> {
+        let value = expect_ready(self.kind.services.presence.hget(&self.key, field)).ok()??;
+        String::from_utf8(value.into()).ok()
+    }
+
+    fn set(&self, field: &str, value: &str) -> Result<(), Error> {
+        let presence = &self.kind.services.presence;
+        expect_ready(presence.hset(&self.key, field, value))?;
+        expect_ready(presence.expire(&self.key, PROPOSAL_TTL.as_secs() as i64)).map(drop)
+    }
+}
+
+/// Returns a ticket's final state as JSON. Fails with an error of this node, after which another
+/// can continue the ticket.
+pub(super) fn describe(outcome: Result<Found, ActorError>) -> Result<String, Error> {
+    let error = match outcome {
+        Ok(found) => return Ok(json::record(&MatchStatus::Matched(found))),
+        Err(error) => error,
+    };
+    let code = error.code().map_err(Error::clone)?;
+    let mut failed = json!({ "state": "failed", "code": code, "message": error.to_string() });
+    if let ActorError::Declined { players } = error {
+        failed["players"] = players.into();
+    }
+    Ok(failed.to_string())
+}

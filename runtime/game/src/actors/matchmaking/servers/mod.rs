@@ -1,0 +1,21 @@
+//! Game servers: matches that run outside the actor runtime.
+//!
+//! A server states how much room it has, and nobody else counts for it, so no failure can leave an
+//! idle server marked as busy. All state is in the replicated data, so a Redis client can continue
+//! on any node.
+//!
+//! - `inbox`: a server's offer, and the delivery of its assignments
+//! - `proposal`: the atomic decision whether an assignment is accepted
+//! - `record`: the players of a running match
+//! - `game_server`: the Rust API
+
+mod game_server;
+mod inbox;
+mod proposal;
+mod record;
+
+pub use self::game_server::{Assignment, GameServer, ServerMatch, ServerOptions};
+pub use self::inbox::ServerInbox;
+pub(super) use self::inbox::ServerOffer;
+pub(super) use self::proposal::{PROPOSAL_TTL, Proposal};
+pub(super) use self::record::{MATCH_TTL, MatchRecord};

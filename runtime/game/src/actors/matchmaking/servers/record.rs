@@ -1,0 +1,125 @@
+//! The record of a match on a game server: its players, for backfill and for their status.
+//!
+//! Only the server changes it. A second key shows that the server still runs the match, so one
+//! that was silent for a while can continue.
+
+use std::time::Duration;
+
+use headcount_presence::{Error, Presence as _};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use crate::actors::ActorError;
+use crate::actors::error::check_name;
+use crate::actors::kind::ActorKind;
+use crate::actors::matchmaking::status;
+use crate::actors::seat_assignment::Seating;
+use crate::lease::expect_ready;
+
+/// How long the keys of a match that never ends properly remain.
+pub(in crate::actors) const MATCH_TTL: Duration = Duration::from_hours(24);
+
+/// How long a match counts as running after its server has last listed it.
+pub(super) const HEARTBEAT_TTL: Duration = Duration::from_secs(30);
+
+/// Keeps two threads of a server from overwriting each other's change.
+static UPDATES: Mutex<()> = Mutex::new(());
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::actors) struct MatchRecord {
+    pub(in crate::actors) address: String,
+    pub(in crate::actors) seating: Seating,
+}
+
+impl MatchRecord {
+    pub(in crate::actors) fn read(kind: &ActorKind, id: &str) -> Option<Self> {
+        kind.read_record(&kind.key("match", id))
+    }
+
+    pub(in crate::actors) fn is_running(kind: &ActorKind, id: &str) -> bool {
+        kind.read_record::<bool>(&kind.key("running", id)).is_some()
+    }
+
+    pub(super) fn create(
+        kind: &ActorKind,
+        id: &str,
+        address: String,
+        mut seating: Seating,
+    ) -> Result<(), Error> {
+        // The server's offer says whether it wants players.
+        seating.set_backfill(true);
+        kind.write_record(
+            &kind.key("match", id),
+            &Self { address, seating },
+            MATCH_TTL,
+        )?;
+        Self::renew(kind, id)
+    }
+
+    pub(super) fn renew(kind: &ActorKind, id: &str) -> Result<(), Error> {
+        let seconds = MATCH_TTL.as_secs() as i64;
+        if expect_ready(
+            kind.services
+                .presence
+                .expire(kind.key("match", id), seconds),
+        )? {
+            kind.write_record(&kind.key("running", id), &true, HEARTBEAT_TTL)?;
+        }
+        Ok(())
+    }
+
+    /// Stores the record if `change` returns true. Returns false if the match has ended.
+    pub(super) fn update(
+        kind: &ActorKind,
+        id: &str,
+        change: impl FnOnce(&mut Self) -> bool,
+    ) -> Result<bool, Error> {
+        let _guard = UPDATES.lock();
+        let Some(mut record) = Self::read(kind, id) else {
+            return Ok(false);
+        };
+        let has_changed = change(&mut record);
+        if has_changed {
+            kind.write_record(&kind.key("match", id), &record, MATCH_TTL)?;
+        }
+        Ok(has_changed)
+    }
+
+    pub(in crate::actors) fn remove_player(
+        kind: &ActorKind,
+        id: &str,
+        player: &str,
+    ) -> Result<bool, ActorError> {
+        check_name("the match id", id)?;
+        let had_seat = Self::update(kind, id, |it| it.seating.remove(player, false))?;
+        status::leave_match(kind, player, id);
+        Ok(had_seat)
+    }
+
+    /// Like [`end`](Self::end), with a result.
+    pub(in crate::actors) fn finish(
+        kind: &ActorKind,
+        id: &str,
+        result: &impl Serialize,
+    ) -> Result<bool, ActorError> {
+        check_name("the match id", id)?;
+        if let Some(record) = Self::read(kind, id) {
+            status::set_result(kind, id, &record.seating, result)?;
+        }
+        Ok(Self::end(kind, id))
+    }
+
+    /// Returns false if the match had ended before.
+    pub(in crate::actors) fn end(kind: &ActorKind, id: &str) -> bool {
+        let _guard = UPDATES.lock();
+        let Some(record) = Self::read(kind, id) else {
+            return false;
+        };
+        for player in record.seating.players() {
+            status::leave_match(kind, &player, id);
+        }
+        kind.delete_record(&kind.key("running", id));
+        kind.delete_record(&kind.key("match", id));
+        true
+    }
+}

@@ -1,0 +1,146 @@
+//! A ticket on its caller's node: a task that resubmits it, and keeps its players' status current.
+//!
+//! The task runs on the matchmaking thread, so a caller that polls rarely keeps its place.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headcount_cluster::executor::sleep;
+use headcount_presence::{ClusterPresence, Error, Presence as _};
+use tokio::time::Instant;
+
+use super::client::MatchmakerRef;
+use super::protocol::{Enqueue, Offer};
+use super::status::{self, TicketEntry};
+use super::{Found, exclusive};
+use crate::actors::ActorError;
+use crate::lease::RETRY_BACKOFF;
+
+pub(super) struct Submission {
+    matchmaker: MatchmakerRef,
+    request: Enqueue,
+    /// Tells it apart from another node's submission of the same ticket.
+    pub(super) token: String,
+    started_at: Instant,
+    /// How long the ticket had waited by then.
+    waited: Duration,
+    /// Owns the players' ticket entries.
+    session: Option<ClusterPresence>,
+    /// Whether dropping it removes the ticket from the queue.
+    pub(super) cancels: bool,
+}
+
+impl Submission {
+    /// `age` is given if another submission has begun this ticket.
+    pub(super) fn new(
+        matchmaker: MatchmakerRef,
+        request: Enqueue,
+        age: Option<Duration>,
+    ) -> Result<Self, Error> {
+        let kind = Arc::clone(&matchmaker.kind);
+        let submission = Self {
+            token: kind.services.unique_token(),
+            started_at: Instant::now(),
+            waited: request.credit.saturating_add(age.unwrap_or_default()),
+            session: Some(kind.services.presence.session()),
+            cancels: true,
+            matchmaker,
+            request,
+        };
+        submission.list(None)?;
+        if age.is_none() {
+            status::forget_matches(&kind, &submission.request.ticket.players);
+            if submission.request.is_exclusive {
+                exclusive::register(&kind, &submission.request)?;
+            }
+        }
+        Ok(submission)
+    }
+
+    pub(super) fn spawn(mut self, task: impl AsyncFnOnce(&mut Self) + Send + 'static) {
+        let services = &self.matchmaker.kind.services;
+        let thread = services.threads.for_matchmaker(&services.me);
+        thread.spawner.spawn(async move || task(&mut self).await);
+    }
+
+    /// Waits until the ticket has left the queue.
+    pub(super) async fn run(&mut self) -> Result<Found, ActorError> {
+        let kind = &self.matchmaker.kind;
+        if self.request.is_exclusive {
+            // If a node does not confirm in time, the matchmaker's own check covers its tickets.
+            kind.services.presence.shared().confirm_replication().await;
+        }
+        let mut found = tokio::select! {
+            biased;
+            () = exclusive::replaced(kind, &self.request) => return Err(ActorError::Replaced),
+            found = self.wait_for_offer() => found?,
+        };
+        self.cancels = false;
+        if exclusive::is_replaced(kind, &self.request) {
+            return Err(ActorError::Replaced);
+        }
+        if found.teams.is_empty() {
+            found.teams = vec![found.players.clone()];
+        }
+        status::enter_match(kind, &self.request.ticket.players, &found);
+        Ok(found)
+    }
+
+    async fn wait_for_offer(&self) -> Result<Found, ActorError> {
+        let mut backoff = RETRY_BACKOFF;
+        let mut attempt = self.request.clone();
+        loop {
+            Arc::make_mut(&mut attempt.ticket).waited =
+                self.waited.saturating_add(self.started_at.elapsed());
+            let check = match self
+                .matchmaker
+                .ask(attempt.message_name(), attempt.clone())
+                .await?
+            {
+                Some(Offer::Match(found)) => return Ok(found),
+                Some(Offer::Replaced) => return Err(ActorError::Replaced),
+                Some(Offer::Refused(reason)) => return Err(ActorError::Invalid { reason }),
+                Some(Offer::Cancelled { player }) => return Err(ActorError::Cancelled { player }),
+                Some(Offer::Declined { players }) => return Err(ActorError::Declined { players }),
+                Some(Offer::ReadyCheck { id, time_left }) => Some((id, time_left)),
+                Some(Offer::NotYet) => None,
+                None => {
+                    sleep(backoff.next_span()).await;
+                    continue;
+                }
+            };
+            let (id, time_left) = check.unzip();
+            if attempt.known_check != id {
+                attempt.known_check = id;
+                self.list(time_left)?;
+            }
+        }
+    }
+
+    /// Shows the ticket in its players' status, with the time left of its ready check.
+    fn list(&self, time_left: Option<Duration>) -> Result<(), Error> {
+        let kind = &self.matchmaker.kind;
+        let now = kind.services.presence.shared().now();
+        let entry = TicketEntry {
+            ticket: self.request.id.clone(),
+            pool: self.matchmaker.pool().to_owned(),
+            ready_by_ms: time_left.map(|left| now.plus_ms(left.as_millis() as u64).0),
+        };
+        let players = &self.request.ticket.players;
+        self.session
+            .iter()
+            .try_for_each(|session| entry.write(kind, session, &self.token, players))
+    }
+
+    pub(super) fn unlist(&mut self) {
+        self.session = None;
+    }
+}
+
+impl Drop for Submission {
+    fn drop(&mut self) {
+        if self.cancels {
+            self.matchmaker.cancel(self.request.id.clone());
+        }
+    }
+}

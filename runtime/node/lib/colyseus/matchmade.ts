@@ -1,0 +1,169 @@
+// Matchmade rooms: each process is a game server whose matches are Colyseus rooms.
+//
+// The assignment is in the room's options and each player in its seat's auth data, so a durable room takes both along.
+import { randomUUID } from "node:crypto";
+
+import { type HeadcountError, createError } from "../errors.js";
+import type { Assignment, AssignmentData, GameServer, ServerMatch } from "../game-server.js";
+import { checkInteger } from "../json-arguments.js";
+import { Matchmaking } from "../matchmaking.js";
+import { isDraining } from "./durable/index.js";
+import { type MatchMaker, type Room, isAccepting } from "./durable/internals/core.js";
+import { listingOf, onRemoved, seatsOf } from "./durable/internals/seats.js";
+import { warn } from "./warnings.js";
+
+export interface MatchmadeOptions {
+  /** The `matchMaker` that your application imports from Colyseus. */
+  matchMaker: object;
+  /** The result of `node.matchmaking(kind)`, whose queues fill the rooms. */
+  matchmaking: Matchmaking;
+  /** How many of these rooms a process runs at once. By default there is no limit. */
+  capacity?: number;
+  /** The value, or the list of values, that this process supports of each attribute that a pool compares. */
+  attributes?: Record<string, unknown>;
+}
+
+interface Tracked {
+  room: Room;
+  match: ServerMatch;
+  /** By session id. */
+  players: Map<string, string>;
+}
+
+interface Hooks {
+  onCreate?(options: object): unknown;
+  onDispose?(): unknown;
+}
+
+/** How often the state of Colyseus and the rooms' seats are read. It has no event for an expired reservation. */
+const POLL_MS = 250;
+
+const UNLIMITED = 2 ** 31 - 1;
+
+const NOT_FROM_QUEUE = "this room is filled by a matchmaking queue; queue the player, and pass the reservation to consumeSeatReservation";
+
+const matches = new WeakMap<object, ServerMatch>();
+
+/**
+ * Returns a subclass of a Colyseus room class whose rooms are created and filled by matchmaking queues. `onCreate` gets
+ * the assignment as `options.match`, and each `client.auth` is `{ player, team }`.
+ *
+ * ```js
+ * const matchmaking = (await presence.node).matchmaking("battle");
+ * const rooms = { battle: defineRoom(matchmade(Battle, { matchMaker, matchmaking })) };
+ * ```
+ *
+ * Throws `BADOPTION` for an invalid option, or a version of Colyseus before 0.17. See `docs/colyseus-matchmaking.md`.
+ */
+export function matchmade<Class extends abstract new (...args: never[]) => object>(roomClass: Class, options: MatchmadeOptions): Class {
+  class Matchmade extends (roomClass as unknown as new () => Hooks) {
+    /** Colyseus calls this only for a client's own request to create or join a room. */
+    static onAuth(): never {
+      throw new Error(NOT_FROM_QUEUE);
+    }
+
+    override onCreate(created: { match?: AssignmentData }): unknown {
+      if (!created.match) throw new Error(NOT_FROM_QUEUE);
+      server.track(this as unknown as Room, created.match.matchId);
+      return super.onCreate?.(created);
+    }
+
+    override async onDispose(): Promise<void> {
+      try {
+        await super.onDispose?.();
+      } finally {
+        matches.get(this)?.end();
+      }
+    }
+  }
+  const server: RoomServer = new RoomServer(Matchmade, options);
+  return Object.defineProperty(Matchmade, "name", { value: roomClass.name }) as unknown as Class;
+}
+
+/** Returns the match of a matchmade room, from `onCreate` on. */
+export function matchOf(room: object): ServerMatch {
+  const match = matches.get(room);
+  if (match) return match;
+  throw createError("BADOPTION", "matchOf needs a room whose class was passed to matchmade, and whose onCreate has begun");
+}
+
+/** The game server of one room class. */
+class RoomServer {
+  readonly #roomClass: object;
+  readonly #matchMaker: MatchMaker;
+  readonly #capacity: number;
+  readonly #server: GameServer;
+  /** By match id. */
+  readonly #rooms = new Map<string, Tracked>();
+  #isOffering = false;
+
+  constructor(roomClass: object, options: Partial<MatchmadeOptions> = {}) {
+    const { matchMaker, matchmaking, capacity = UNLIMITED, attributes = {}, ...others } = options;
+    const [unknown] = Object.keys(others);
+    if (unknown !== undefined) throw createError("BADOPTION", `matchmade has no option \`${unknown}\`; its options are matchMaker, matchmaking, capacity and attributes`);
+    if (!matchMaker || !("buildSeatReservation" in matchMaker)) throw createError("BADOPTION", "matchmade needs the option matchMaker, as exported by Colyseus 0.17 or later");
+    if (!(matchmaking instanceof Matchmaking)) throw createError("BADOPTION", 'matchmade needs the option matchmaking, such as (await presence.node).matchmaking("battle")');
+    this.#roomClass = roomClass;
+    this.#matchMaker = matchMaker as MatchMaker;
+    this.#capacity = checkInteger("a capacity", Math.min(capacity, UNLIMITED), 0);
+    this.#server = matchmaking.serve({ address: `colyseus/${randomUUID()}`, capacity: 0, attributes }, (assignment) => this.#seat(assignment));
+    setInterval(() => this.#poll(), POLL_MS).unref();
+  }
+
+  track(room: Room, id: string): void {
+    const match = this.#server.adopt(id);
+    matches.set(room, match);
+    this.#rooms.set(id, { room, match, players: new Map() });
+    onRemoved(room, () => {
+      if (this.#rooms.get(id)?.room !== room) return;
+      this.#rooms.delete(id);
+      match.release();
+    });
+  }
+
+  get #roomName(): string | undefined {
+    const isOwn = (klass: object) => klass === this.#roomClass || Object.prototype.isPrototypeOf.call(this.#roomClass, klass);
+    return Object.entries(this.#matchMaker.getAllHandlers()).find(([, { klass }]) => isOwn(klass))?.[0];
+  }
+
+  #poll(): void {
+    const canOffer = isAccepting(this.#matchMaker) && !isDraining(this.#matchMaker) && this.#roomName !== undefined;
+    if (canOffer !== this.#isOffering) this.#server.setCapacity(canOffer ? this.#capacity : 0);
+    this.#isOffering = canOffer;
+    for (const tracked of this.#rooms.values()) updateSeats(tracked);
+  }
+
+  async #seat({ accept, ...match }: Assignment): Promise<void> {
+    if (!match.isBackfill) await this.#matchMaker.handleCreateRoom(this.#roomName ?? "", { match });
+    const tracked = this.#rooms.get(match.matchId);
+    if (!tracked) throw new Error("its room has ended or moved");
+    const { room } = tracked;
+    const reserve = async (player: string, team: number) => [player, await this.#matchMaker.reserveSeatFor(listingOf(room), {}, { player, team })] as const;
+    try {
+      await room.lock();
+      const reservations = await Promise.all(match.tickets.flatMap(({ players, team }) => players.map((player) => reserve(player, team))));
+      updateSeats(tracked);
+      await accept(Object.fromEntries(reservations));
+    } catch (error) {
+      if (!match.isBackfill) await room.disconnect();
+      throw error;
+    }
+  }
+}
+
+/** Notes a room's players, and frees the seats of those who have left or never came. */
+function updateSeats({ room, match, players }: Tracked): void {
+  const seats = seatsOf(room);
+  for (const [sessionId, auth] of seats) {
+    const player = (auth as { player?: unknown } | undefined)?.player;
+    if (typeof player === "string" && !players.has(sessionId)) players.set(sessionId, player);
+  }
+  for (const [sessionId, player] of players) {
+    if (seats.has(sessionId)) continue;
+    players.delete(sessionId);
+    if ([...players.values()].includes(player)) continue;
+    match.removePlayer(player).catch((error: unknown) => {
+      if ((error as HeadcountError).code !== "CLOSED") warn(`a seat in the match ${match.id} was not freed`, error);
+    });
+  }
+}
