@@ -170,7 +170,7 @@ fn players_keep_their_place_when_servers_reject_stay_silent_or_die() {
         let accepted = world.on("n0", async |_| late.accept().await);
         assert!(matches!(accepted, Err(ActorError::Withdrawn { .. })));
         let rejected = serve_with(world, "n0", ServerOptions::new("broken"), async |it| {
-            it.reject("no map")
+            it.reject("no map");
         });
         world.until("a rejection", TIMEOUT, |_| !rejected.borrow().is_empty());
         let dying = serve_with(world, "n0", ServerOptions::new("dying"), async |it| it);

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::grouping::{
-    Criteria, Entry, HOLD_AFTER, Lineup, Outcome, Pass, Placed, Site, Ticket, Vacancy,
+    Criteria, Entry, HOLD_AFTER, Lineup, Outcome, Pass, Placed, Site, Ticket, Vacancy, elements,
 };
 
 impl std::fmt::Debug for Pass {
@@ -88,10 +88,11 @@ fn is_valid(pass: &Pass, group: &[Placed], waited: Duration) -> bool {
     let ratings = || tickets().map(|ticket| i64::from(ticket.rating));
     let spread = ratings().max().unwrap() - ratings().min().unwrap();
     let first = tickets().next().unwrap();
-    let is_shared = |region| tickets().all(|it| it.elements("regions").contains(region));
+    let is_shared =
+        |region| tickets().all(|it| elements(&it.attributes["regions"]).contains(region));
     entries().all(|entry| spread <= entry.tolerance_after(entry.waited.max(waited)))
         && tickets().all(|ticket| ticket.attributes["mode"] == first.attributes["mode"])
-        && first.elements("regions").iter().any(is_shared)
+        && elements(&first.attributes["regions"]).iter().any(is_shared)
 }
 
 /// Tries every assignment of these tickets to a team or to none.
