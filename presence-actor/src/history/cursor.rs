@@ -31,7 +31,7 @@ const MAX_CURSOR_BRANCHES: usize = 16;
 const MAX_NODE_BRANCHES: usize = 100_000;
 
 /// By a history's key and a branch's last message, an id that was current when this node first saw
-/// that branch. Whoever has received a later message has been told of the branch.
+/// that branch. A subscriber that has received a later message has already had its gap.
 type KnownBranches = Mutex<BTreeMap<(Blob, MessageId), MessageId>>;
 
 /// An item of a [`HistorySubscription`](crate::HistorySubscription).

@@ -43,7 +43,7 @@ pub(super) struct Seating {
     /// The last `MAX_SEATS` players who have left or were refused. Backfill passes them over.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     excluded: Vec<String>,
-    /// The removed players whom the driver has yet to report, each with whether to notify the actor.
+    /// Removals that the driver has not reported yet, each with whether to notify the actor.
     #[serde(skip)]
     pub(super) removed: Vec<(String, bool)>,
     /// Whether the snapshot and the pool's list are out of date.

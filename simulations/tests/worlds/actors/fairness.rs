@@ -1,4 +1,4 @@
-//! Whom hosted matches get and keep: full and draining hosts, partitions, refusals and removals.
+//! Seating in hosted matches: full and draining hosts, partitions, refusals and removals.
 
 use std::time::Duration;
 

@@ -173,7 +173,7 @@ impl Proposal {
             check_size("a reservation", reservation, MAX_RESERVATION_BYTES)
                 .map_err(ActorError::invalid)?;
         }
-        // The seats are stored first, so that whoever learns of the decision also finds them.
+        // The seats are stored first, so that a node that has the decision also has the seats.
         let decision = if proposal.is_pending() && proposal.store_seats(kind)? {
             Decision::Accepted(reservations)
         } else {
