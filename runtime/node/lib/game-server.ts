@@ -73,11 +73,10 @@ export class ServerMatch {
     return this.#matchmaking.call("remove", [this.id, player]);
   }
 
-  /** Ends the match, and stores its result for an hour as its players' status. Resolves with `false` if it had ended before. */
-  async finish(result: unknown): Promise<boolean> {
-    const wasRunning = await this.#matchmaking.call<boolean>("end", [this.id, toJson(result)]);
+  /** Ends the match, and stores its result for an hour as its players' status. Rejects if it has ended without this result. */
+  async finish(result: unknown): Promise<void> {
+    await this.#matchmaking.call("end", [this.id, toJson(result)]);
     this.release();
-    return wasRunning;
   }
 
   /** Ends the match without a result. */
@@ -117,9 +116,9 @@ export class GameServer implements Ending {
   }
 
   /** @internal */
-  adopt(id: string): ServerMatch {
-    native.adoptMatch(this.#assignments.stream, id);
-    return new ServerMatch(this.#matchmaking, this.#assignments.stream, id);
+  adopt(id: string): { match: ServerMatch; players: string[] } {
+    const players = native.adoptMatch(this.#assignments.stream, id);
+    return { match: new ServerMatch(this.#matchmaking, this.#assignments.stream, id), players };
   }
 
   async #handle(data: AssignmentData, handler: AssignmentHandler): Promise<void> {

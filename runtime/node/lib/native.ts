@@ -115,7 +115,7 @@ export interface Native {
   openServer(kind: ActorKind, server: string, stream: number): void;
   setServerCapacity(stream: number, capacity: number): void;
   setBackfill(stream: number, id: string, isWanted: boolean): void;
-  adoptMatch(stream: number, id: string): void;
+  adoptMatch(stream: number, id: string): string[];
   releaseMatch(stream: number, id: string): void;
   closeServer(stream: number): void;
 

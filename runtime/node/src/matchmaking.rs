@@ -97,8 +97,8 @@ pub fn open_server(kind: Kind, server: String, stream: CallId) -> Result<(), Cod
     })
 }
 
-fn with_server(stream: CallId, change: impl FnOnce(&ServerInbox)) {
-    SERVERS.with_borrow(|servers| servers.get(&stream).map(|inbox| change(inbox)));
+fn with_server<T>(stream: CallId, change: impl FnOnce(&ServerInbox) -> T) -> Option<T> {
+    SERVERS.with_borrow(|servers| servers.get(&stream).map(|inbox| change(inbox)))
 }
 
 #[napi]
@@ -112,8 +112,8 @@ pub fn set_backfill(stream: CallId, id: String, is_wanted: bool) {
 }
 
 #[napi]
-pub fn adopt_match(stream: CallId, id: String) {
-    with_server(stream, |inbox| inbox.adopt(&id));
+pub fn adopt_match(stream: CallId, id: String) -> Vec<String> {
+    with_server(stream, |inbox| inbox.adopt(&id)).unwrap_or_default()
 }
 
 #[napi]

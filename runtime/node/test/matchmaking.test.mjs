@@ -31,7 +31,8 @@ test("a party accepts a ready check, gets a server and reads the result", async 
   await until(() => match && status, { state: "matched", ...found });
   assert.match(warnings.splice(0).join(), /no map/);
   await assert.rejects(match.finish({ score: NaN }), { code: "BADOPTION" });
-  assert.equal(await match.finish({ score: 3 }), true);
+  await match.finish({ score: 3 });
+  await assert.rejects(match.finish({ score: 4 }), /the result was not stored/);
   await until(() => status, { state: "finished", id: found.id, result: { score: 3 } });
   assert.deepEqual([matchmaking.result(found.id), matchmaking.result("other")], [{ score: 3 }, null]);
   following.end();
@@ -57,8 +58,12 @@ class Duel extends Room {
 }
 
 for (const kind of ["plain", "durable"]) {
-  test(`a ${kind} Colyseus room is created, filled and backfilled by the queue alone`, async () => {
+  test(`a ${kind} Colyseus room is created, filled and backfilled by the queue alone`, async (t) => {
     const matchmaking = node.matchmaking(kind);
+    // Bob leaves before the moved room's seats are first polled.
+    let isPolling = true;
+    const { setInterval } = globalThis;
+    t.mock.method(globalThis, "setInterval", (poll, period) => setInterval(() => isPolling && poll(), period), { times: 1 });
     const roomClass = matchmade(Duel, { matchMaker, matchmaking, capacity: 1 });
     if (kind === "plain") server.define(kind, roomClass);
     else define(roomClass, {}, kind);
@@ -70,10 +75,13 @@ for (const kind of ["plain", "durable"]) {
     let room = matchMaker.getLocalRoomById(ann.roomId);
     await assert.rejects(sdk.create(kind, { match: { matchId: "forged" } }), /filled by a matchmaking queue/);
     for (const client of [ann, bob]) await settle(room, client);
+    isPolling = false;
     if (kind === "durable") room = await moveRoom(room);
     for (const client of [ann, bob]) await settle(room, client);
 
     await bob.leave();
+    await until(() => room.clients.length, 1);
+    isPolling = true;
     await until(() => matchmaking.status("bob").state, "idle");
     await assert.rejects(sdk.joinById(room.roomId), /locked/);
     assert.equal((await play("cat")).roomId, room.roomId);

@@ -80,6 +80,7 @@ fn bad_input_is_refused_with_its_reason() {
         (r#"QUEUE arena 1 {"name":"p","seats":2} {}"#, "a party of 0"),
         ("STATUS arena ", "player name has 0 bytes"),
         ("STATUS  ann", "kind has 0 bytes"),
+        ("END arena unknown [1]", "the result was not stored"),
         ("END arena ", "match id has 0 bytes"),
         ("OFFER arena {} 1", "address has 0 bytes"),
         (

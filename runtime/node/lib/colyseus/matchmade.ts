@@ -26,8 +26,8 @@ export interface MatchmadeOptions {
 interface Tracked {
   room: Room;
   match: ServerMatch;
-  /** By session id. */
-  players: Map<string, string>;
+  /** Those who have a seat according to the queue. */
+  players: Set<string>;
 }
 
 interface Hooks {
@@ -111,9 +111,9 @@ class RoomServer {
   }
 
   track(room: Room, id: string): void {
-    const match = this.#server.adopt(id);
+    const { match, players } = this.#server.adopt(id);
     matches.set(room, match);
-    this.#rooms.set(id, { room, match, players: new Map() });
+    this.#rooms.set(id, { room, match, players: new Set(players) });
     onRemoved(room, () => {
       if (this.#rooms.get(id)?.room !== room) return;
       this.#rooms.delete(id);
@@ -130,7 +130,10 @@ class RoomServer {
     const canOffer = isAccepting(this.#matchMaker) && !isDraining(this.#matchMaker) && this.#roomName !== undefined;
     if (canOffer !== this.#isOffering) this.#server.setCapacity(canOffer ? this.#capacity : 0);
     this.#isOffering = canOffer;
-    for (const tracked of this.#rooms.values()) updateSeats(tracked);
+    for (const tracked of this.#rooms.values()) {
+      // A room that is still being restored lacks its seats.
+      if (this.#matchMaker.getLocalRoomById(tracked.room.roomId) === tracked.room) freeSeats(tracked);
+    }
   }
 
   async #seat({ accept, ...match }: Assignment): Promise<void> {
@@ -142,8 +145,8 @@ class RoomServer {
     try {
       await room.lock();
       const reservations = await Promise.all(match.tickets.flatMap(({ players, team }) => players.map((player) => reserve(player, team))));
-      updateSeats(tracked);
       await accept(Object.fromEntries(reservations));
+      for (const [player] of reservations) tracked.players.add(player);
     } catch (error) {
       if (!match.isBackfill) await room.disconnect();
       throw error;
@@ -151,17 +154,12 @@ class RoomServer {
   }
 }
 
-/** Notes a room's players, and frees the seats of those who have left or never came. */
-function updateSeats({ room, match, players }: Tracked): void {
-  const seats = seatsOf(room);
-  for (const [sessionId, auth] of seats) {
-    const player = (auth as { player?: unknown } | undefined)?.player;
-    if (typeof player === "string" && !players.has(sessionId)) players.set(sessionId, player);
-  }
-  for (const [sessionId, player] of players) {
-    if (seats.has(sessionId)) continue;
-    players.delete(sessionId);
-    if ([...players.values()].includes(player)) continue;
+/** Frees the seats of the players who have left, never came, or were lost in a failover. */
+function freeSeats({ room, match, players }: Tracked): void {
+  const seated = new Set([...seatsOf(room).values()].map((auth) => (auth as { player?: unknown } | undefined)?.player));
+  for (const player of players) {
+    if (seated.has(player)) continue;
+    players.delete(player);
     match.removePlayer(player).catch((error: unknown) => {
       if ((error as HeadcountError).code !== "CLOSED") warn(`a seat in the match ${match.id} was not freed`, error);
     });

@@ -266,13 +266,11 @@ impl ServerMatch {
     ///
     /// # Errors
     /// [`ActorError::Invalid`] unless the result is at most 64 KiB of JSON, or if the match has
-    /// already ended; [`ActorError::Node`].
+    /// already ended without this result; [`ActorError::Node`].
     pub fn finish(&self, result: &impl Serialize) -> Result<(), ActorError> {
-        let was_running = MatchRecord::finish(self.kind(), self.id(), result)?;
+        MatchRecord::finish(self.kind(), self.id(), result)?;
         self.0.server.inbox.release(self.id());
-        was_running.then_some(()).ok_or_else(|| {
-            ActorError::invalid(format!("the match {:?} has already ended, or its node has left, so the result was not stored", self.id()))
-        })
+        Ok(())
     }
 
     fn kind(&self) -> &ActorKind {

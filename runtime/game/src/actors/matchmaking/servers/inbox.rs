@@ -207,10 +207,11 @@ impl ServerInbox {
         });
     }
 
-    /// Counts a match that has moved here.
-    pub fn adopt(&self, id: &str) {
+    /// Counts a match that has moved here, and returns its players.
+    pub fn adopt(&self, id: &str) -> Vec<String> {
         self.update(|state| state.matches.insert(id.to_owned()));
         drop(MatchRecord::renew(&self.kind, id));
+        MatchRecord::read(&self.kind, id).map_or_else(Vec::new, |it| it.seating.players())
     }
 
     /// Frees the room of a match or of its assignment.

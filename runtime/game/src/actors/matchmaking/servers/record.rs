@@ -9,11 +9,11 @@ use headcount_presence::{Error, Presence as _};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::actors::ActorError;
 use crate::actors::error::check_name;
 use crate::actors::kind::ActorKind;
 use crate::actors::matchmaking::status;
 use crate::actors::seat_assignment::Seating;
+use crate::actors::{ActorError, json};
 use crate::lease::expect_ready;
 
 /// How long the keys of a match that never ends properly remain.
@@ -96,7 +96,7 @@ impl MatchRecord {
         Ok(had_seat)
     }
 
-    /// Like [`end`](Self::end), with a result.
+    /// Like [`end`](Self::end), with a result. Repeating it with the same result is no error.
     pub(in crate::actors) fn finish(
         kind: &ActorKind,
         id: &str,
@@ -105,6 +105,13 @@ impl MatchRecord {
         check_name("the match id", id)?;
         if let Some(record) = Self::read(kind, id) {
             status::set_result(kind, id, &record.seating, result)?;
+        } else if json::to_value(result)
+            .ok()
+            .is_none_or(|it| Some(it) != kind.read_record(&kind.key("result", id)))
+        {
+            return Err(ActorError::invalid(format!(
+                "the match {id:?} is unknown or has already ended, so the result was not stored"
+            )));
         }
         Ok(Self::end(kind, id))
     }
