@@ -1,6 +1,6 @@
 // Game servers: processes that offer capacity to the matchmaking queues, and get matches assigned.
 import { type HeadcountError, createError } from "./errors.js";
-import { checkInteger, toJson } from "./json-arguments.js";
+import { checkInteger, toJson, toJsonObject } from "./json-arguments.js";
 import type { Matchmaking } from "./matchmaking.js";
 import { native } from "./native.js";
 import type { Ending } from "./presence.js";
@@ -124,7 +124,7 @@ export class GameServer implements Ending {
   async #handle(data: AssignmentData, handler: AssignmentHandler): Promise<void> {
     const match = new ServerMatch(this.#matchmaking, this.#assignments.stream, data.matchId);
     const start = async (reservations: unknown): Promise<ServerMatch> => {
-      if (await this.#matchmaking.call("start", [data.id, toJson(reservations)])) return match;
+      if (await this.#matchmaking.call("start", [data.id, toJsonObject("the reservations", reservations)])) return match;
       throw createError("WITHDRAWN", `the assignment ${data.id} was withdrawn or rejected, so its players will not come; wait for the next`);
     };
     let accepting = undefined as Promise<ServerMatch> | undefined;

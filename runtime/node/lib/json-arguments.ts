@@ -10,7 +10,17 @@ export function toJson(root: unknown): string {
   });
 }
 
-export function checkInteger(what: string, value: number, min: number): number {
-  if (Number.isInteger(value) && value >= min && value < 2 ** 31) return value;
-  throw createError("BADOPTION", `${what} must be an integer from ${String(min)} to 2^31 - 1, not ${String(value)}`);
+export function checkInteger(what: string, value: number, min: number, max = 2 ** 31 - 1): number {
+  if (Number.isInteger(value) && value >= min && value <= max) return value;
+  throw createError("BADOPTION", `${what} must be an integer from ${String(min)} to ${String(max)}, not ${String(value)}`);
+}
+
+export function checkString(what: string, value: unknown): string {
+  if (typeof value === "string") return value;
+  throw createError("BADOPTION", `${what} must be a string, not ${String(value)}`);
+}
+
+export function toJsonObject(what: string, value: unknown): string {
+  if (typeof value === "object" && value !== null && !(Symbol.iterator in value)) return toJson(value);
+  throw createError("BADOPTION", `${what} must be a plain object`);
 }

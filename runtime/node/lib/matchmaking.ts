@@ -2,7 +2,7 @@
 import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
 import { createError } from "./errors.js";
 import { type AssignmentHandler, GameServer, type ServerOptions } from "./game-server.js";
-import { checkInteger, toJson } from "./json-arguments.js";
+import { checkInteger, checkString, toJson } from "./json-arguments.js";
 import { type ActorKind, native } from "./native.js";
 import type { Ending } from "./presence.js";
 import { callAsStream } from "./streams.js";
@@ -88,7 +88,7 @@ export class Matchmaking {
 
   /** Calls `listener` with a player's status and each change, whichever node has queued the player's party. */
   follow(player: string, listener: (status: MatchStatus) => void): Ending {
-    return this.listen((stream) => native.followStatus(this.kind, player, stream), checkFunction(listener) as (status: unknown) => void);
+    return this.listen((stream) => native.followStatus(this.kind, checkString("a player", player), stream), checkFunction(listener) as (status: unknown) => void);
   }
 
   /** Returns the result that a match has stored within the last hour, or `null`. */
@@ -108,7 +108,7 @@ export class Matchmaking {
 
   /** @internal */
   read(command: string, name: string): unknown {
-    return JSON.parse(native.readMatchmaking(this.kind, command, name));
+    return JSON.parse(native.readMatchmaking(this.kind, command, checkString(`the argument of ${command}`, name)));
   }
 
   /** @internal */
@@ -186,7 +186,7 @@ export class MatchPool {
 
   /** Returns a pool whose matches start only if all players accept within this time. */
   readyCheck(milliseconds: number): this {
-    return this.#with({ readyCheck: checkInteger("the milliseconds of a ready check", milliseconds, 100) });
+    return this.#with({ readyCheck: checkInteger("the milliseconds of a ready check", milliseconds, 100, 600_000) });
   }
 
   /** Returns the queue's length and waiting times, from this node's replica. */
@@ -198,10 +198,12 @@ export class MatchPool {
    * Queues a party and resolves once it is placed in a match with players of a similar rating. Aborting the signal
    * removes the party from the queue. Rejects with `CANCELLED`, `REPLACED`, or `DECLINED`, whose `players` did not accept.
    */
-  async queue(party: string | string[], rating: number, { attributes = {}, waited = 0, signal }: QueueOptions = {}): Promise<Matched> {
+  async queue(party: string | string[], rating: number, { attributes = {}, waited = 0, signal, ...others }: QueueOptions = {}): Promise<Matched> {
+    const unknown = Object.keys(others).join(", ");
+    if (unknown) process.emitWarning(`queue ignores the options ${unknown}; pass a ticket's own values in \`attributes\``, "HeadcountWarning");
     if (!toJson(attributes).startsWith("{")) throw createError("BADOPTION", "the attributes are not a JSON object");
     const ticket = {
-      players: [party].flat(),
+      players: [party].flat().map((player) => checkString("a player", player)),
       rating: checkInteger("a rating", Math.round(rating), -(2 ** 31)),
       attributes,
       waited: checkInteger("a waiting time", Math.round(waited), 0),

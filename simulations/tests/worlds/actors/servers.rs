@@ -187,6 +187,32 @@ fn players_keep_their_place_when_servers_reject_stay_silent_or_die() {
 }
 
 #[test]
+fn queueing_again_during_a_ready_check_is_a_decline() {
+    type PoolOf = fn(&Matchmaking) -> Pool;
+    let pools: [[PoolOf; 2]; 2] = [
+        [checked, checked],
+        [
+            |it| checked(it).exclusive(),
+            |it| it.pool("other", 2).exclusive(),
+        ],
+    ];
+    for [first, second] in pools {
+        run(|world| {
+            let _matches = serve(world, "n0", ServerOptions::new("s"));
+            let party = queue(world, "n1", first, "ann bob cat");
+            accept(world, "n2", &["ann"]);
+            drop(queue(world, "n2", second, "bob"));
+            assert_eq!(
+                wait_for_task(world, party),
+                Err(ActorError::Declined {
+                    players: vec!["bob".into()]
+                })
+            );
+        });
+    }
+}
+
+#[test]
 fn a_decline_or_a_timeout_starts_no_match_and_the_others_keep_their_place() {
     run(|world| {
         let matches = serve(world, "n0", ServerOptions::new("s"));

@@ -33,11 +33,18 @@ pub(super) fn register(kind: &ActorKind, request: &Enqueue) -> Result<(), Error>
 
 /// Whether the local replica has a later ticket of one of the players.
 pub(super) fn is_replaced(kind: &ActorKind, request: &Enqueue) -> bool {
-    let has_other = |player: &String| {
+    request.is_exclusive && requeued_players(kind, request).next().is_some()
+}
+
+/// The players of an exclusive ticket who have a later one.
+pub(super) fn requeued_players<'a>(
+    kind: &ActorKind,
+    request: &'a Enqueue,
+) -> impl Iterator<Item = &'a String> {
+    request.ticket.players.iter().filter(|player| {
         let latest = expect_ready(kind.services.presence.get(kind.key("ticket", player)));
         matches!(latest, Ok(Some(id)) if id != request.id)
-    };
-    request.is_exclusive && request.ticket.players.iter().any(has_other)
+    })
 }
 
 /// Completes when the ticket has been replaced.

@@ -161,7 +161,17 @@ impl Queue {
             return offer;
         }
         for id in &conflicts {
-            self.end(id, Offer::Replaced);
+            let offer = match self.waiting.get(id).filter(|it| it.check.is_some()) {
+                Some(old) => Offer::Declined {
+                    players: players
+                        .clone()
+                        .filter(|it| old.request.ticket.players.contains(it))
+                        .cloned()
+                        .collect(),
+                },
+                None => Offer::Replaced,
+            };
+            self.end(id, offer);
         }
         let id: Arc<str> = ticket.request.id.as_str().into();
         self.by_player

@@ -70,11 +70,22 @@ impl Submission {
             // If a node does not confirm in time, the matchmaker's own check covers its tickets.
             kind.services.presence.shared().confirm_replication().await;
         }
-        let mut found = tokio::select! {
+        let mut attempt = self.request.clone();
+        let offer = tokio::select! {
             biased;
-            () = exclusive::replaced(kind, &self.request) => return Err(ActorError::Replaced),
-            found = self.wait_for_offer() => found?,
+            () = exclusive::replaced(kind, &self.request) => Err(ActorError::Replaced),
+            offer = self.wait_for_offer(&mut attempt) => offer,
         };
+        if offer == Err(ActorError::Replaced)
+            && attempt.known_check.is_some()
+            && exclusive::is_replaced(kind, &attempt)
+        {
+            let players = exclusive::requeued_players(kind, &attempt)
+                .cloned()
+                .collect();
+            return Err(ActorError::Declined { players });
+        }
+        let mut found = offer?;
         self.cancels = false;
         if exclusive::is_replaced(kind, &self.request) {
             return Err(ActorError::Replaced);
@@ -86,9 +97,8 @@ impl Submission {
         Ok(found)
     }
 
-    async fn wait_for_offer(&self) -> Result<Found, ActorError> {
+    async fn wait_for_offer(&self, attempt: &mut Enqueue) -> Result<Found, ActorError> {
         let mut backoff = RETRY_BACKOFF;
-        let mut attempt = self.request.clone();
         loop {
             Arc::make_mut(&mut attempt.ticket).waited =
                 self.waited.saturating_add(self.started_at.elapsed());
