@@ -2,13 +2,48 @@
 groups:
   - name: headcount
     rules:
+      - alert: HeadcountNoNodes
+        expr: absent(headcount_ready)
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "No node can be scraped."
+          description: "Check the processes, and the targets in Prometheus."
       - alert: HeadcountNotReady
-        expr: headcount_ready == 0
+        expr: headcount_condition{condition="joining"} == 1
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "The node is waiting for other nodes, or for their data."
           description: "Its log says which."
+      - alert: HeadcountNoMajority
+        expr: headcount_condition{condition="no_majority"} == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Atomic commands fail, and in primary mode all commands."
+          description: "Start or reconnect the nodes that headcount doctor names. After a full shutdown, all voters must meet once."
+      - alert: HeadcountNoPrimary
+        expr: headcount_condition{condition="no_primary"} == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "The node reaches no primary, so the commands of its Redis clients fail."
+          description: "Open TCP between all nodes, in both directions."
+      - alert: HeadcountMemoryFull
+        expr: headcount_condition{condition="memory_full"} == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Writes that may add data fail with OOM."
+          description: "Remove keys, or restart with a higher max_memory_bytes."
+      - alert: HeadcountMixedModes
+        expr: headcount_condition{condition="mixed_modes"} == 1
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "A Redis port bypasses the primary, so two clients can take the same job or lock."
+          description: "Restart the nodes that headcount doctor names in primary mode."
       - alert: HeadcountAlone
         expr: headcount_links == 0
         for: 1m
@@ -38,19 +73,19 @@ groups:
           summary: "Writes that may add data will soon fail."
           description: "Remove keys, or restart with a higher max_memory_bytes."
       - alert: HeadcountDiskBehind
-        expr: headcount_disk_behind_seconds > 5
+        expr: headcount_condition{condition="disk_failing"} == 1
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "The disk is full, broken or slow."
           description: "The log says which. Do not stop all nodes."
-      - alert: HeadcountPersistentNodeMissing
-        expr: headcount_disks_absent > 0
-        for: 15m
+      - alert: HeadcountNodesMissing
+        expr: headcount_condition{condition="nodes_missing"} == 1
+        for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "A missing node may have writes that only its data file holds."
-          description: "Start it, or remove it with FORGET."
+          summary: "A voter or a persistent node is missing, or fewer than fleet_size nodes are up."
+          description: "Start the nodes that headcount doctor names."
       - alert: HeadcountReplicasDiffered
         expr: increase(headcount_differing_rows_total[1h]) > 0
         for: 1m

@@ -2,7 +2,7 @@
 #
 #   docker compose --file examples/deploy/compose.yaml up --build --wait
 #   redis-cli -p 6379 -a local-password SADD lobby alice
-#   redis-cli -p 6380 -a local-password SMEMBERS lobby
+#   redis-cli -p 6380 --user game -a local-game-password SMEMBERS lobby
 #
 # The dashboard is at http://127.0.0.1:7948/, with the token local-dashboard-token.
 name: headcount
@@ -10,6 +10,7 @@ name: headcount
 x-node: &node
   build: ../..
   restart: unless-stopped
+  configs: [{ source: users, target: /etc/headcount/users.acl }]
   # On SIGTERM a node finishes its open calls and leaves gracefully.
   stop_grace_period: 30s
   healthcheck:
@@ -27,6 +28,12 @@ x-settings: &settings
   HEADCOUNT_HTTP_TOKEN: ${HTTP_TOKEN:-local-dashboard-token}
   HEADCOUNT_RESP_LISTEN: 0.0.0.0:6379
   HEADCOUNT_RESP_PASSWORD: ${RESP_PASSWORD:-local-password}
+  HEADCOUNT_RESP_ACL_FILE: /etc/headcount/users.acl
+  # All nodes act as one Redis. In local mode, a client could miss a write at another node.
+  HEADCOUNT_RESP_MODE: primary
+  # A crash or a partition loses no acknowledged write. It needs two nodes, and after a full shutdown all three.
+  HEADCOUNT_HOME_REQUIRES: majority
+  HEADCOUNT_VOTERS: a,b,c
 
 services:
   a:
@@ -63,6 +70,9 @@ networks:
     ipam:
       config:
         - subnet: 172.29.46.0/24
+
+configs:
+  users: { file: ./users.acl }
 
 volumes:
   data-a:

@@ -3,7 +3,8 @@
 #
 #   docker build --tag headcount:0.1.4 .
 #   kubectl create secret generic headcount --from-literal=keys="$(headcount keygen)" \
-#     --from-literal=http-token="$(headcount keygen)" --from-literal=resp-password="$(headcount keygen)"
+#     --from-literal=http-token="$(headcount keygen)" --from-literal=resp-password="$(headcount keygen)" \
+#     --from-literal=users.acl="$(sed "s|local-game-password|$(headcount keygen)|" examples/deploy/users.acl)"
 #   kubectl apply -f examples/deploy/kubernetes.yaml
 #
 # Without a local CLI, `docker run --rm headcount:0.1.4 keygen` makes the secrets.
@@ -94,6 +95,12 @@ spec:
             - { name: HEADCOUNT_RESP_LISTEN, value: "0.0.0.0:6379" }
             - name: HEADCOUNT_RESP_PASSWORD
               valueFrom: { secretKeyRef: { name: headcount, key: resp-password } }
+            - { name: HEADCOUNT_RESP_ACL_FILE, value: /etc/headcount/users.acl }
+            # All nodes act as one Redis. In local mode, a client could miss a write at another node.
+            - { name: HEADCOUNT_RESP_MODE, value: primary }
+            # A crash or a partition loses no acknowledged write. It needs two nodes, and after a full shutdown all three.
+            - { name: HEADCOUNT_HOME_REQUIRES, value: majority }
+            - { name: HEADCOUNT_VOTERS, value: "headcount-0,headcount-1,headcount-2" }
             # Each pod holds all data. Keep the memory limit and the volume at four times this, or more.
             - { name: HEADCOUNT_LIMITS_MAX_MEMORY_BYTES, value: 512MiB }
           ports:
@@ -126,6 +133,7 @@ spec:
             defaultMode: 0440
             items:
               - { key: keys, path: keys }
+              - { key: users.acl, path: users.acl }
   volumeClaimTemplates:
     - metadata:
         name: data

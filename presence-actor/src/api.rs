@@ -102,6 +102,13 @@ use crate::values::Values;
 /// over `max_memory_bytes`. Through an [acknowledging](Self::acknowledged) handle it can also fail
 /// with [`Error::TooFewPeers`], or with [`Error::NotConfirmed`], in which case the write is kept.
 pub trait Presence: Clone + Send + Sync + 'static {
+    /// The `ClusterPresence` behind this handle, if it writes shared entries to a replica in this
+    /// process. An import uses it for the types that this trait lacks.
+    #[doc(hidden)]
+    fn as_replica(&self) -> Option<&dyn std::any::Any> {
+        None
+    }
+
     /// Subscribes to a topic. Returns once every connected peer has confirmed the subscription or
     /// left, so that later publishes on any node are delivered, or after a bounded wait. Dropping
     /// the [`Subscription`] unsubscribes.

@@ -18,6 +18,9 @@ use crate::blob::Blob;
 /// (the Space-Saving algorithm), so that no frequent name is missed.
 const MAX_NAMES: usize = 64;
 
+/// Readers report one of this many reads, because each report takes a lock.
+pub const READS_PER_SAMPLE: u32 = 32;
+
 /// The number of samples after which the sampling rate is halved.
 const SAMPLES_PER_HALVING: u32 = 64;
 

@@ -13,13 +13,14 @@
 //!   metrics; `uptime`: the node's running time; `session_numbers`: allocation of session numbers
 //! - `borrowed_bytes`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and
 //!   collections
-//! - `hot_names`: the most frequently used names
+//! - `hot_names`: the most frequently used names; `health`: the conditions that affect a node
 //! - `database`: the numbered databases of the Redis protocol; `notification_flags`: which keyspace
 //!   notifications are enabled
 //! - `message_id`: ids of history messages and stream entries
 //! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
 //!   they may carry
 //! - `encoding/`: how transaction markers, fences, expiries, histories and streams are encoded
+//! - `dump`: the value of a key, for copying it
 //! - [`pubsub`]: topics, patterns, interest, subscriptions
 //! - [`checks`]: command validation that needs no stored data
 //! - `wire`: frames; `chunking`: chunking of large messages; `outbox`: the send queue for each peer
@@ -46,10 +47,12 @@ mod chunking;
 pub mod core;
 mod database;
 mod dot;
+mod dump;
 mod element;
 mod encoding;
 pub mod error;
 pub mod handle;
+mod health;
 mod history;
 mod home_requires;
 mod hot_names;
@@ -100,9 +103,12 @@ pub mod internal {
     pub use crate::core::replica::table_view::{NamedValue, Table};
     pub use crate::core::write_mark::WriteMark;
     pub use crate::database::Database;
+    pub use crate::dump::{Contents, KeyDump, Loaded, StreamDump};
     pub use crate::element::{ElementKey, End};
     pub use crate::encoding::award_record;
     pub use crate::encoding::stream::{StreamEntry, StreamTotals};
+    pub use crate::health::{Condition, Health};
+    pub use crate::hot_names::READS_PER_SAMPLE;
     pub use crate::message_id::StreamId;
     pub use crate::notification_flags::NotificationFlags;
     pub use crate::presences::keys::client_presence_location;

@@ -50,6 +50,9 @@ pub(crate) const LINK_PROTOCOL_WITH_EXPIRY_CHECKS: u16 = 7;
 /// The first link protocol version that sends large frames in fragments.
 pub(crate) const LINK_PROTOCOL_WITH_FRAGMENTS: u16 = 7;
 
+/// The first link protocol version with `Restored` and `RedisHost`.
+pub(crate) const LINK_PROTOCOL_WITH_RESTORES: u16 = 7;
+
 /// A version vector on the wire.
 pub(crate) type WireVector = Vec<(Origin, u64)>;
 
@@ -244,6 +247,11 @@ pub(crate) enum Frame {
     /// The next bytes of a large frame follow. Snapshots use a link's bulk queue, whose frames are
     /// reassembled separately. It goes only to nodes that speak [`LINK_PROTOCOL_WITH_FRAGMENTS`].
     Fragment { is_bulk: bool, is_last: bool },
+    /// When a backup was last restored, if ever. It precedes `Hello`. This and the next go only to
+    /// nodes that speak [`LINK_PROTOCOL_WITH_RESTORES`].
+    Restored { at: WallMs },
+    /// The host and port at which clients reach the sender's Redis port, if those are configured.
+    RedisHost { host: String, port: u16 },
 }
 
 /// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
@@ -451,6 +459,8 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::Vote { .. }
         | Frame::Forget { .. }
         | Frame::RedisRole(_)
+        | Frame::Restored { .. }
+        | Frame::RedisHost { .. }
         | Frame::ExpiryCheck { .. }
         | Frame::Fragment { .. }
         | Frame::Missed { .. } => None,
@@ -794,6 +804,14 @@ mod tests {
             ),
             (Frame::RedisRole(RedisRole::default()), 35),
             (Frame::ExpiryCheck { number: 1 }, 36),
+            (Frame::Restored { at: WallMs(1) }, 39),
+            (
+                Frame::RedisHost {
+                    host: "a".into(),
+                    port: 1,
+                },
+                40,
+            ),
             (
                 Frame::ExpiryReport {
                     number: 1,

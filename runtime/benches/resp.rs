@@ -4,6 +4,7 @@
 //! time per command. Rounds alternate between the servers, and the median is shown. An argument
 //! selects commands by name, with `leaderboard` only the sorted set of a million members, and with
 //! `primary` only primary mode. `against OTHER` compares this build with another `headcount` binary.
+//! `acl` measures permission checks, and `transfer` the commands that copy a million keys.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -11,6 +12,8 @@
 mod competitor;
 #[allow(dead_code)] // other benchmarks use the rest
 mod measure;
+#[path = "compare/operations.rs"]
+mod operations;
 #[path = "../../cluster/tests/ports/mod.rs"]
 mod ports;
 #[allow(dead_code)] // other benchmarks use the rest
@@ -59,6 +62,7 @@ const JOB: &str = "redis.call('HSET', KEYS[1], 'data', ARGV[1], 'attempts', 0) \
 struct Server {
     processes: Vec<Competitor>,
     ports: Vec<u16>,
+    seeds: String,
 }
 
 impl Server {
@@ -79,16 +83,17 @@ impl Server {
         Ok(Self {
             processes: vec![process],
             ports: vec![port],
+            seeds: String::new(),
         }
         .wait_until_ready())
     }
 
     /// Starts nodes with the given `--resp-mode`. The first is the oldest, and so the primary.
     fn nodes(count: usize, mode: &str) -> Self {
-        Self::nodes_of(env!("CARGO_BIN_EXE_headcount"), count, mode)
+        Self::nodes_of(env!("CARGO_BIN_EXE_headcount"), count, mode, &[])
     }
 
-    fn nodes_of(binary: &str, count: usize, mode: &str) -> Self {
+    fn nodes_of(binary: &str, count: usize, mode: &str, variables: &[(&str, &str)]) -> Self {
         let listens: Vec<String> = (0..count)
             .map(|_| format!("127.0.0.1:{}", free_port()))
             .collect();
@@ -110,7 +115,9 @@ impl Server {
                 "--fleet-size",
                 &count.to_string(),
             ]);
-            command.args(["--resp-mode", mode]);
+            command
+                .args(["--resp-mode", mode])
+                .envs(variables.iter().copied());
             let process =
                 Competitor::start(command.args(["--resp-listen", &format!("127.0.0.1:{port}")]))
                     .expect("the program runs");
@@ -120,6 +127,7 @@ impl Server {
         Self {
             processes: listens.iter().zip(&ports).enumerate().map(start).collect(),
             ports,
+            seeds: listens.join(","),
         }
         .wait_until_ready()
     }
@@ -347,7 +355,7 @@ fn compare_builds(other: &str) -> Result<(), Unavailable> {
         "CPU us per command", "other", "this", "ratio"
     );
     let servers = [
-        Server::nodes_of(other, 1, "primary"),
+        Server::nodes_of(other, 1, "primary", &[]),
         Server::nodes(1, "primary"),
     ];
     let scripts =
@@ -381,6 +389,8 @@ fn compare() -> Result<(), Unavailable> {
     match filter.as_deref() {
         Some("against") => return compare_builds(&args.next().expect("the other binary's path")),
         Some("leaderboard") => return compare_leaderboard(),
+        Some("acl") => return operations::compare_users(),
+        Some("transfer") => return operations::transfer(),
         Some("primary") => return compare_primary_mode(),
         None => compare_leaderboard().and_then(|()| compare_primary_mode())?,
         Some(_) => {}

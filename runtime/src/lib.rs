@@ -127,6 +127,7 @@
 //! - `persistence/`: the data file in the node's data directory
 //! - [`node`]: [`Node`] and its builder; `redis_node`: their equivalents for the Redis
 //!   backend
+//! - `backup/`: backup and restore; `doctor/`: checks of settings and of a running cluster
 //! - `metrics/`: counters and gauges, and their export
 //! - `server/`: servers for processes that are not cluster members
 //!   - `server/admin`: the operator console, also available through [`RemoteConsole`]
@@ -139,8 +140,12 @@
 //! `headcount-redis` (the Redis backend), `headcount-rooms` ([`Rooms`]), `headcount-game` ([actors]
 //! and the other game features) and `headcount-resp` (the Redis protocol server).
 
+#[doc(hidden)] // for the CLI
+pub mod backup;
 mod call;
 pub mod config;
+#[doc(hidden)] // for the CLI
+pub mod doctor;
 mod metrics;
 pub mod node;
 mod persistence;

@@ -12,13 +12,16 @@
 //! - `expiry`: the removal of expired keys
 //! - `staging`: transactions that can be rolled back
 //! - `disk/`: writing and restoring the data file
+//! - `health_checks`: the node's health; `mark_sweep`: garbage collection for sorted sets
 //! - [`State`]: the type that combines them
 
 pub(crate) mod atomic;
 mod disk;
 mod event;
 mod expiry;
+mod health_checks;
 mod invariants;
+mod mark_sweep;
 mod membership;
 pub(crate) mod notices;
 pub(crate) mod peer;
@@ -36,6 +39,7 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use headcount_cluster::{Member, NodeId, Origin, WallMs};
+use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
@@ -44,6 +48,7 @@ use self::disk::DiskState;
 pub use self::disk::{Checkpoint, Restore};
 pub use self::event::StateEvent;
 use self::expiry::ExpiryChecks;
+use self::health_checks::HealthHistory;
 use self::notices::Notices;
 use self::peer::acks::DelayedAcks;
 use self::peer::comparison::Comparison;
@@ -63,7 +68,7 @@ use self::topics::gaps::Gaps;
 pub use self::write_mark::WriteMark;
 use crate::batch_sizes::BatchSizes;
 use crate::dot::Owner;
-use crate::hot_names::HotNames;
+use crate::hot_names::{HotNames, READS_PER_SAMPLE};
 pub use crate::journal::Journal;
 use crate::limits::Limits;
 use crate::op::Action;
@@ -112,6 +117,11 @@ pub struct State {
     /// Counts only messages published on this node, so that the numbers of several nodes can be
     /// summed.
     hot_topics: HotNames,
+    /// It has its own lock, because readers share the state lock.
+    hot_reads: Mutex<HotNames>,
+    health: HealthHistory,
+    /// Where the sweep of the marks of sorted sets continues.
+    mark_cursor: u32,
 }
 
 /// Gives every part read access to the replica. Writes must go through `self.replica` explicitly.
@@ -175,6 +185,9 @@ impl State {
             stats: Stats::default(),
             notices: Notices::default(),
             hot_topics: HotNames::default(),
+            hot_reads: Mutex::default(),
+            health: HealthHistory::default(),
+            mark_cursor: 0,
         }
     }
 
@@ -227,6 +240,18 @@ impl State {
     /// with its approximate rate per second.
     pub fn hottest(&self, limit: usize) -> [Vec<(Bytes, f64)>; 2] {
         [&self.hot_keys, &self.hot_topics].map(|hot| hot.top(limit, self.limits.gossip_interval))
+    }
+
+    /// Counts [`READS_PER_SAMPLE`] reads of a key.
+    pub fn record_read_sample(&self, key: &[u8]) {
+        self.hot_reads.lock().record(key);
+    }
+
+    /// Like [`hottest`](Self::hottest), for the keys whose reads were sampled most.
+    pub fn most_read(&self, limit: usize) -> Vec<(Bytes, f64)> {
+        self.hot_reads
+            .lock()
+            .top(limit, self.limits.gossip_interval / READS_PER_SAMPLE)
     }
 
     /// Whether a snapshot is being loaded. Its entries become visible before the version vector

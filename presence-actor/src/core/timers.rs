@@ -79,6 +79,7 @@ impl State {
         self.replica.uptime.handle_round(now);
         self.replica.hot_keys.end_round();
         self.hot_topics.end_round();
+        self.hot_reads.get_mut().end_round();
         self.notify_gap();
         self.count_rounds_alone();
         self.anti_entropy_round();
@@ -90,9 +91,11 @@ impl State {
         self.forget_origins(now);
         self.expire_unknown_origins(now);
         self.expiry_round(now);
+        self.sweep_marks(now);
         self.atomic_round(now);
         self.update_readiness();
         self.trust_clock_if_alone();
+        self.health_round(now);
         self.report_changes();
     }
 

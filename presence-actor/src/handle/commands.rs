@@ -33,6 +33,11 @@ macro_rules! confirmed {
 }
 
 impl<T: HasHandle> Presence for T {
+    fn as_replica(&self) -> Option<&dyn std::any::Any> {
+        let handle = self.handle();
+        handle.scope.owner.is_shared().then_some(handle)
+    }
+
     async fn subscribe(&self, topic: impl Arg) -> Result<Subscription> {
         let topic = Bytes::copy_from_slice(&topic.arg_bytes());
         self.handle()

@@ -89,6 +89,16 @@ impl ClusterPresence {
         self.with_new_scope(|state| state.replica.open_client_session().owner())
     }
 
+    /// Writes to the replica, and waits for as many peers as this handle demands.
+    #[doc(hidden)]
+    pub async fn write_confirmed<R>(
+        &self,
+        write: impl FnOnce(&mut Replica, WallMs) -> Result<R>,
+    ) -> Result<R> {
+        self.confirm(self.begin_write(|replica, _, now| write(replica, now)))
+            .await
+    }
+
     /// The shared state that this handle accesses.
     #[doc(hidden)]
     pub fn shared(&self) -> &Arc<Shared> {

@@ -33,8 +33,6 @@ pub(crate) struct Fields {
     /// A cached value derived from the entries, with the [`Authors::visibility_version`] at which
     /// it was computed. Every path to a `&mut Fields` clears it.
     cache: Mutex<Option<(u32, Arc<dyn Any + Send + Sync>)>>,
-    /// Whether it is known not to be a sorted set. This is neither replicated nor stored.
-    pub(crate) is_marked_as_hash: bool,
 }
 
 impl Fields {
@@ -44,7 +42,6 @@ impl Fields {
             registers: SegmentedMap::new(seed),
             counts: OwnerCounts::default(),
             cache: Mutex::default(),
-            is_marked_as_hash: false,
         }
     }
 

@@ -30,6 +30,9 @@ use crate::encoding::award_record;
 use crate::op::{Action, CounterStep, Op};
 use crate::segmented_map::SegmentedMap;
 
+/// The set of the keys that are sorted sets.
+pub(crate) const SORTED_SETS_KEY: &[u8] = b"headcount:sorted-sets:1";
+
 /// How much of an operation is applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ApplyMode {
@@ -62,6 +65,8 @@ pub(crate) struct Keyspace {
     pub(crate) change_count: u64,
     /// Whether an award record was ever stored. Until then, writes to hashes need not look for one.
     pub(crate) may_have_award_records: bool,
+    /// The same for [`SORTED_SETS_KEY`].
+    pub(crate) may_have_sorted_sets: bool,
 }
 
 impl Keyspace {
@@ -82,6 +87,7 @@ impl Keyspace {
             undo: UndoLog::default(),
             change_count: 0,
             may_have_award_records: false,
+            may_have_sorted_sets: false,
         }
     }
 
@@ -433,6 +439,7 @@ impl Keyspace {
         let state = self.keys.get_or_insert_with(key, || {
             ledger.key_added(key);
             self.may_have_award_records |= key.starts_with(award_record::KEY_PREFIX.as_bytes());
+            self.may_have_sorted_sets |= key == SORTED_SETS_KEY;
             KeyState::default()
         });
         let had_deadline = !self.deadlines.is_empty() && state.deadline(authors).is_some();

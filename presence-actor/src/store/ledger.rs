@@ -173,6 +173,11 @@ impl Ledger {
             .flat_map(|((origin, owner), _)| self.owned.keys(*origin, *owner))
     }
 
+    /// The keys in which an owner has entries.
+    pub(crate) fn keys_of(&self, origin: OriginIx, owner: Owner) -> impl Iterator<Item = &Blob> {
+        self.owned.keys(origin, owner)
+    }
+
     /// The owners of an origin that have entries.
     pub(crate) fn owners(&self, origin: OriginIx) -> Vec<Owner> {
         self.owned.owners(origin).collect()

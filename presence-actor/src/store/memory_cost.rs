@@ -8,7 +8,7 @@
 
 use super::key_state::KeyState;
 use super::ledger::Slot;
-use super::register::{Content, ValueExpiry};
+use super::register::{Content, Register, ValueExpiry};
 use crate::blob::Blob;
 
 /// A key, with room for a string.
@@ -115,6 +115,33 @@ pub(crate) fn of_containers(key_state: &KeyState) -> usize {
         + key_state.set().map_or(0, |_| TABLE)
         + key_state.hash().map_or(0, |_| TABLE)
         + key_state.list().map_or(0, |_| LIST)
+}
+
+/// The cost of a whole key, extrapolated from at most `samples` of its items.
+pub(crate) fn estimate(key: &[u8], state: &KeyState, samples: usize) -> usize {
+    let of_register = |slot: Slot<'_>, register: &Register| -> usize {
+        let costs = register.entries.iter().map(|entry| {
+            let bytes = match entry.content() {
+                Content::Value { value, .. } => value.len(),
+                Content::Count(_) => 0,
+            };
+            of_entry(key, slot, bytes) + of_content(key, entry.content())
+        });
+        costs.sum()
+    };
+    let members = state.set().into_iter().flat_map(|it| it.entries.iter());
+    let fields = state.hash().into_iter().flat_map(|it| it.registers.iter());
+    let elements = state.list().into_iter().flat_map(|it| &it.elements);
+    let items = members
+        .map(|(member, tags)| tags.len() * of_entry(key, Slot::Member(member), 0))
+        .chain(fields.map(|(field, it)| of_register(Slot::Field(field), it)))
+        .chain(elements.map(|(name, it)| of_entry(key, Slot::Element(name), it.value.len())));
+    let count = state.stored_items();
+    items.take(samples).sum::<usize>().saturating_mul(count) / samples.min(count).max(1)
+        + of_key(key)
+        + of_containers(state)
+        + of_register(Slot::String, state.string())
+        + state.expiry().len() * of_entry(key, Slot::Expiry, 0)
 }
 
 /// Bytes beyond those that an entry has room for.

@@ -298,14 +298,20 @@ impl Register {
 
     /// Computes the visible value by scanning all entries.
     pub(crate) fn compute_view(&self, authors: &Authors) -> Option<VisibleValue<'_>> {
-        let winner = self
-            .winner(authors, |tag| authors.is_visible(tag))
-            .map(|(_, value, _)| value);
+        self.view_of(authors, |tag| authors.is_visible(tag))
+    }
+
+    /// The value that the selected entries alone would have.
+    pub(crate) fn view_of(
+        &self,
+        authors: &Authors,
+        is_selected: impl Fn(&Tag) -> bool + Copy,
+    ) -> Option<VisibleValue<'_>> {
+        let winner = self.winner(authors, is_selected).map(|(_, value, _)| value);
         let mut counted = false;
         let mut sum = 0_i128;
         for entry in self.entries.iter() {
-            if let (Content::Count(count), true) = (entry.content(), authors.is_visible(&entry.tag))
-            {
+            if let (Content::Count(count), true) = (entry.content(), is_selected(&entry.tag)) {
                 counted = true;
                 sum += i128::from(count.total) - i128::from(count.erased);
             }

@@ -41,7 +41,6 @@ enum SavedSlot {
     Field {
         name: Blob,
         entries: InlineVec<Entry>,
-        is_marked_as_hash: bool,
     },
     Member(Blob, Tags),
     Element(ElementKey, Option<Element>),
@@ -214,12 +213,7 @@ impl KeySaver<'_> {
 
     fn stored_field(&mut self, name: Blob, register: Option<&Register>) {
         if let Some(entries) = self.unsaved_entries(register) {
-            let hash = self.state.and_then(KeyState::hash);
-            self.push(SavedSlot::Field {
-                name,
-                entries,
-                is_marked_as_hash: hash.is_some_and(|hash| hash.is_marked_as_hash),
-            });
+            self.push(SavedSlot::Field { name, entries });
         }
     }
 
@@ -294,14 +288,7 @@ impl SavedSlot {
         };
         match self {
             Self::String(entries) => restore_register(None, &entries),
-            Self::Field {
-                name,
-                entries,
-                is_marked_as_hash,
-            } => {
-                restore_register(Some(&name), &entries);
-                state.hash_or_insert(seed).is_marked_as_hash = is_marked_as_hash;
-            }
+            Self::Field { name, entries } => restore_register(Some(&name), &entries),
             Self::Member(member, tags) => {
                 let set = state.set_or_insert(seed);
                 set.drop_member(key, &member, all, ledger);

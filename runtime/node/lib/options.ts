@@ -56,6 +56,10 @@ export interface NodeOptions {
     password?: string;
     /** Each as `"user:password"`. */
     users?: string[];
+    /** Further users and their permissions, in Redis' ACL syntax. `ACL LOAD` reloads it. */
+    aclFile?: string;
+    /** The `host` or `host:port` that Sentinel clients are given for this node. */
+    advertise?: string;
     tlsCertificate?: string;
     tlsKey?: string;
     maxConnections?: number;

@@ -18,17 +18,20 @@
 //!   `removal_guard`: removals from it; `lease`: renewal, recovery and sweeping
 //! - `membership`: the backend's part of a `RedisNode`; `members`: the member list; `transport`:
 //!   the request transport
-//! - `import`: [`Import`], which copies Redis data into any presence
+//! - `import`: [`Import`], which copies Redis data into any presence; `export`: the opposite
+//!   direction; `bulk`: the connection of both
 
 // Some types are public only for the other crates of headcount.
 #![allow(missing_debug_implementations)]
 
 mod backend;
 mod blocking_pops;
+mod bulk;
 mod command_connection;
 mod commands;
 mod connect;
 mod error;
+mod export;
 mod import;
 mod lease;
 mod members;
@@ -44,6 +47,7 @@ mod scripts;
 mod server_checks;
 mod transport;
 
+pub use self::export::Export;
 pub use self::import::{Import, ImportError, ImportRefusal, ImportRefusedKeys, ImportReport};
 pub use self::members::{RedisMember, RedisMemberEvent, RedisMembers};
 pub use self::membership::{Membership, RedisStats};

@@ -15,10 +15,10 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::ServerState;
-use super::auth::DEFAULT_USER;
+use super::acl::DEFAULT_USER;
 use super::output::OutputBuffer;
 use super::replies::{Protocol, ReplyWriter};
-use crate::store::{ListenerMessage, MessageListener, SHARD_PREFIX};
+use crate::store::{ListenerMessage, MessageListener, Owner, SHARD_PREFIX};
 
 #[derive(Debug, Default)]
 pub(super) struct ClientRegistry {
@@ -40,6 +40,11 @@ pub(super) struct Client {
     /// The number of its selected database.
     pub(super) database: AtomicU8,
     pub(super) info: Mutex<ClientInfo>,
+    /// The owner of its ephemeral entries.
+    pub(super) owner: Mutex<Option<Owner>>,
+    pub(super) commands: AtomicU64,
+    pub(super) bytes_in: AtomicU64,
+    pub(super) bytes_out: AtomicU64,
     inbox: Mutex<Inbox>,
     max_unread_bytes: usize,
 }
@@ -66,7 +71,8 @@ struct Inbox {
 /// Why the node closes a connection. A later variant takes precedence over an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DisconnectReason {
-    Leaving,
+    /// The commands that were received are still answered.
+    Reconnect,
     Killed,
     SlowReader,
     /// A subscriber missed messages. Disconnecting is the only way to signal that in this protocol.
@@ -115,6 +121,10 @@ impl Client {
             follows_failovers: AtomicBool::new(false),
             database: AtomicU8::new(0),
             info,
+            owner: Mutex::default(),
+            commands: AtomicU64::new(0),
+            bytes_in: AtomicU64::new(0),
+            bytes_out: AtomicU64::new(0),
             inbox,
             max_unread_bytes,
         }

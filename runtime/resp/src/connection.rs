@@ -14,6 +14,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -134,7 +135,7 @@ impl Connection<'_> {
             .poll(&mut self.session.out.output, context.waker())
         {
             None => {}
-            Some(DisconnectReason::Leaving) => self.is_reading = false,
+            Some(DisconnectReason::Reconnect) => self.is_reading = false,
             Some(DisconnectReason::Killed) => return Err(AbortReason::Silent),
             Some(DisconnectReason::SlowReader) => {
                 return Err(AbortReason::Logged(
@@ -170,7 +171,12 @@ impl Connection<'_> {
         ) else {
             return false;
         };
-        self.is_reading = read.is_ok_and(|bytes| bytes > 0);
+        let bytes = read.unwrap_or(0) as u64;
+        self.session
+            .client
+            .bytes_in
+            .fetch_add(bytes, Ordering::Relaxed);
+        self.is_reading = bytes > 0;
         self.needs_input = false;
         true
     }
@@ -229,6 +235,10 @@ impl Connection<'_> {
                 return Err(io::ErrorKind::WriteZero.into());
             }
             output.advance(sent);
+            self.session
+                .client
+                .bytes_out
+                .fetch_add(sent as u64, Ordering::Relaxed);
             has_written = true;
         }
         if has_written || self.needs_flush {

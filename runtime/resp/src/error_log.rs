@@ -41,7 +41,12 @@ impl ErrorLog {
         ErrorReply(error, _): &ErrorReply,
     ) {
         let error = error.split(ARGS_SEPARATOR).next().unwrap_or_default();
-        let Some(kinds) = self.insert(error) else {
+        // Each denied key would otherwise be a kind of its own.
+        let kind = error
+            .split(" no permissions to access")
+            .next()
+            .unwrap_or(error);
+        let Some(kinds) = self.insert(kind) else {
             return;
         };
         let (node, client) = (&self.node, client.describe());

@@ -5,50 +5,90 @@
 //! `SENTINEL` would give it, which depends on the interface that it has connected to.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use headcount_cluster::NodeId;
-use tokio::time::sleep;
 
 use super::ServerState;
-use crate::store::{ListenerMessage, MessageListener as _, Reader};
+use crate::store::{Condition, ListenerMessage, MessageListener as _};
 
 pub(super) const CHANNEL: &[u8] = b"+switch-master";
 
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// A host name or an IP address, and a port.
+pub(super) type Address = (String, u16);
 
-/// What a node knows of the other nodes' Redis ports.
+/// What a node knows of the cluster's Redis ports.
 #[derive(Clone, Default, PartialEq)]
 pub(super) struct Topology {
-    peers: BTreeMap<NodeId, SocketAddr>,
+    advertised: Option<Address>,
+    peers: BTreeMap<NodeId, Address>,
+    /// Those of the peers to which there is no link, as when they have just crashed.
+    pub(super) disconnected: Vec<Address>,
     /// It is not among `peers` if it is this node or has no Redis port.
     primary: Option<NodeId>,
+    /// Why this node cannot serve. It then knows no master.
+    pub(super) outage: Option<Condition>,
 }
 
 impl Topology {
-    fn of(store: Reader<'_>) -> Self {
-        let peers = store.redis_addresses();
-        Self {
-            peers: peers.map(|(node, port)| (node.clone(), port)).collect(),
+    fn of(server: &ServerState) -> Self {
+        // Read before and after, so that the view of a minority is never taken for a healthy one.
+        let outage = server.node.health().outage();
+        let mut topology = server.store.read(|store| Self {
+            advertised: None,
+            peers: store
+                .redis_addresses()
+                .map(|(node, it)| (node.clone(), it))
+                .collect(),
+            disconnected: store
+                .redis_addresses()
+                .filter(|it| store.is_linked(it.0) != Some(true))
+                .map(|it| it.1)
+                .collect(),
             primary: store.primary().cloned(),
-        }
+            outage,
+        });
+        topology.advertised = server.advertised();
+        topology.outage = outage.or_else(|| server.node.health().outage());
+        topology
     }
 
-    /// The master for a client that has connected to `local`: the primary, unless that listens on
-    /// loopback and the client is on another machine.
-    pub(super) fn master(&self, local: SocketAddr) -> SocketAddr {
-        let local = SocketAddr::new(local.ip().to_canonical(), local.port());
+    /// This node's address, for a client that has connected to `local`.
+    pub(super) fn own(&self, local: SocketAddr) -> Address {
+        self.advertised
+            .clone()
+            .unwrap_or_else(|| (local.ip().to_canonical().to_string(), local.port()))
+    }
+
+    /// The other nodes that such a client can reach.
+    pub(super) fn others(&self, local: SocketAddr) -> impl Iterator<Item = Address> {
+        self.peers
+            .values()
+            .filter(move |it| self.is_reachable(it, local))
+            .cloned()
+    }
+
+    /// The master for such a client: the primary if it can reach that, or else this node.
+    pub(super) fn master(&self, local: SocketAddr) -> Address {
         let primary = self.primary.as_ref().and_then(|node| self.peers.get(node));
         primary
-            .filter(|primary| local.ip().is_loopback() || !primary.ip().is_loopback())
-            .map_or(local, |primary| *primary)
+            .filter(|it| self.is_reachable(it, local))
+            .map_or_else(|| self.own(local), Clone::clone)
+    }
+
+    /// A client on another machine cannot reach a port on loopback.
+    fn is_reachable(&self, address: &Address, local: SocketAddr) -> bool {
+        let is_loopback =
+            |(host, _): &Address| host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        !is_loopback(address)
+            || local.ip().to_canonical().is_loopback()
+            || is_loopback(&self.own(local))
     }
 
     /// The old and the new master for such a client, if it must switch. Without a primary, a client
     /// may be using any node as its master, so it switches to this one whenever another is lost.
-    fn switch_from(&self, before: &Self, local: SocketAddr) -> Option<[SocketAddr; 2]> {
+    fn switch_from(&self, before: &Self, local: SocketAddr) -> Option<[Address; 2]> {
         let old = before.master(local);
         let new = self.master(local);
         if old != new {
@@ -56,15 +96,7 @@ impl Topology {
         }
         let mut peers = before.peers.iter().filter(|_| self.primary.is_none());
         let (_, lost) = peers.find(|(node, _)| !self.peers.contains_key(*node))?;
-        Some([*lost, new])
-    }
-}
-
-/// Sends the events until the server stops.
-pub(super) async fn announce(server: &ServerState) {
-    loop {
-        sleep(POLL_INTERVAL).await;
-        refresh(server);
+        Some([lost.clone(), new])
     }
 }
 
@@ -72,8 +104,9 @@ pub(super) async fn announce(server: &ServerState) {
 /// named a master that came and went between two polls, no event would correct that.
 pub(super) fn refresh(server: &ServerState) -> Topology {
     let mut known = server.topology.lock();
-    let current = server.store.read(Topology::of);
-    if current != *known {
+    let current = Topology::of(server);
+    *server.outage.lock() = current.outage;
+    if current.outage.is_none() && current != *known {
         notify_subscribers(server, &known, &current);
         known.clone_from(&current);
     }
@@ -89,7 +122,7 @@ fn notify_subscribers(server: &ServerState, before: &Topology, after: &Topology)
                 && let Some(local) = client.local_addr
                 && let Some(masters) = after.switch_from(before, local)
             {
-                let [old, new] = masters.map(|it| format!("{} {}", it.ip(), it.port()));
+                let [old, new] = masters.map(|(host, port)| format!("{host} {port}"));
                 client.on_message(&mut ListenerMessage {
                     topic: CHANNEL,
                     pattern: None,
@@ -110,15 +143,16 @@ mod tests {
         let peers = peers.iter();
         Topology {
             peers: peers
-                .map(|it| (node(it.0), it.1.parse().unwrap()))
+                .map(|it| (node(it.0), Topology::default().own(it.1.parse().unwrap())))
                 .collect(),
             primary: primary.map(node),
+            ..Topology::default()
         }
     }
 
     fn switch(before: &Topology, after: &Topology, local: &str) -> Option<[String; 2]> {
         let masters = after.switch_from(before, local.parse().unwrap())?;
-        Some(masters.map(|it| it.to_string()))
+        Some(masters.map(|(host, port)| format!("{host}:{port}")))
     }
 
     #[test]

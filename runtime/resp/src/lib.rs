@@ -6,13 +6,14 @@
 //!
 //! - `node`: what the server needs from its node; `store`: its view of the node's data
 //! - `listener`: listeners and TLS; `stream`: a client's socket; `simulated`: connections in a
-//!   simulation; `auth`: authentication
+//!   simulation; `acl/`: users and their permissions
 //! - `connection`: one client's I/O loop; `clients`: the client registry and pending messages
 //! - `parser`: request parsing; `replies`, `error`, `output`: reply encoding and buffering
 //! - `error_log`: logging of error replies
 //! - `session`: per-client state and dispatch; `transaction`: `MULTI`; `subscriptions`: pub/sub
 //! - `rollback`: scripts and transactions that reach a limit
 //! - `primary/`: primary mode; `watch`: `WATCH`; `failover_events`: `+switch-master`
+//! - `outage`: sending clients to other nodes; `flush`: `FLUSHALL` and its safeguards
 //! - `blocking`: blocking commands other than list pops
 //! - `notifications`: keyspace notifications; `command_stats`, `slowlog`: execution times
 //! - `commands/`: one file for each family of commands; `context`: what a command's handler gets
@@ -21,7 +22,7 @@
 //! - `sorted_index`: indexes of sorted sets
 //! - `console`: execution of table commands for the console
 
-mod auth;
+mod acl;
 mod blocking;
 mod clients;
 mod command_stats;
@@ -32,9 +33,11 @@ mod context;
 mod error;
 mod error_log;
 mod failover_events;
+mod flush;
 mod listener;
 mod node;
 mod notifications;
+mod outage;
 mod output;
 mod ownership;
 mod parser;
@@ -66,8 +69,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-pub use self::auth::DEFAULT_USER;
-use self::auth::Users;
+use self::acl::AccessList;
+pub use self::acl::{DEFAULT_USER, UserSettings, Users};
 use self::blocking::Waiters;
 use self::clients::{ClientRegistry, DisconnectReason};
 use self::command_stats::CommandStats;
@@ -76,7 +79,7 @@ use self::listener::RespListener;
 pub use self::node::{DiskHealth, Node, ServerHandle, SettingError, Settings};
 use self::slowlog::SlowLog;
 use self::sorted_index::SortedIndexes;
-use self::store::{ClusterPresence, Store};
+use self::store::{ClusterPresence, Condition, Store};
 use self::watch::WatchedKeys;
 
 /// The Redis version whose replies the node matches.
@@ -96,10 +99,12 @@ struct ServerState {
     presence: ClusterPresence,
     requests: Requests,
     settings: Settings,
-    users: Users,
+    access: AccessList,
     clients: ClientRegistry,
     /// What Sentinel clients were last told. Lock it before the store.
     topology: parking_lot::Mutex<failover_events::Topology>,
+    /// A copy of the topology's outage, for code that holds the state lock.
+    outage: parking_lot::Mutex<Option<Condition>>,
     indexes: SortedIndexes,
     waiters: Waiters,
     watched: WatchedKeys,
@@ -113,13 +118,14 @@ struct ServerState {
 }
 
 impl ServerState {
-    fn new(node: Box<dyn Node>, settings: Settings) -> Self {
-        Self {
+    fn new(node: Box<dyn Node>, settings: Settings) -> Result<Self, SettingError> {
+        Ok(Self {
             handle: node.server_handle(),
             store: Store::new(&node.presence()),
             presence: node.presence(),
             requests: node.requests(),
-            users: Users::new(settings.logins.clone()),
+            access: AccessList::new(Users::load(settings.users.clone())?),
+            outage: parking_lot::Mutex::default(),
             clients: ClientRegistry::default(),
             topology: parking_lot::Mutex::default(),
             indexes: SortedIndexes::default(),
@@ -133,7 +139,13 @@ impl ServerState {
             is_leaving: AtomicBool::new(false),
             node,
             settings,
-        }
+        })
+    }
+
+    /// The host and port that `resp.advertise` gives this node.
+    fn advertised(&self) -> Option<(String, u16)> {
+        let (host, port) = self.settings.advertise.clone()?;
+        Some((host, port.or(self.handle.address().map(|it| it.port()))?))
     }
 
     /// Counts a connection that the node rejected or closed, and logs it if the count is a power of
@@ -170,47 +182,51 @@ impl RespServer {
     /// the node's thread.
     pub fn start(node: Box<dyn Node>, settings: Settings) -> Result<Self, SettingError> {
         let shutdown = CancellationToken::new();
-        let mut server = Self::without_clients(node, settings, &shutdown);
+        let mut server = Self::without_clients(node, settings, &shutdown)?;
         let state = &server.state;
         if !state.settings.tcp_addrs.is_empty() || state.settings.unix_socket.is_some() {
             let listener = RespListener::bind(Arc::clone(state), shutdown.clone())?;
             server.tasks.spawn_local(listener.run());
+            let state = Arc::clone(state);
+            server
+                .tasks
+                .spawn_local(async move { outage::monitor(&state).await });
         }
         let (commands, queue) = mpsc::unbounded_channel();
         state.handle.console.get_or_init(|| commands);
         server
             .services
             .spawn_local(console::serve(Arc::clone(state), queue, shutdown));
+        server.services.spawn_local(flush::serve(Arc::clone(state)));
         if let Some(mut address) = state.handle.address() {
             if address.ip().is_unspecified() {
                 address.set_ip(state.node.me().addr.ip());
             }
-            state.store.write(|store| store.set_redis_address(address));
-            let state = Arc::clone(state);
-            server
-                .tasks
-                .spawn_local(async move { failover_events::announce(&state).await });
+            state
+                .store
+                .write(|store| store.set_redis_address(address, state.advertised()));
         }
         Ok(server)
     }
 
     /// Starts serving the clients of a simulated node, without sockets or further threads.
-    pub fn start_simulated(node: Box<dyn Node>, settings: Settings) -> Self {
-        let mut server = Self::without_clients(node, settings, &CancellationToken::new());
+    pub fn start_simulated(node: Box<dyn Node>, settings: Settings) -> Result<Self, SettingError> {
+        let mut server = Self::without_clients(node, settings, &CancellationToken::new())?;
         let (sender, streams) = mpsc::unbounded_channel();
         server.state.handle.simulated.get_or_init(|| sender);
         server
             .tasks
             .spawn_local(simulated::accept(Arc::clone(&server.state), streams));
-        server
+        Ok(server)
     }
 
     fn without_clients(
         node: Box<dyn Node>,
         settings: Settings,
         shutdown: &CancellationToken,
-    ) -> Self {
-        let state = Arc::new(ServerState::new(node, settings));
+    ) -> Result<Self, SettingError> {
+        let state = Arc::new(ServerState::new(node, settings)?);
+        state.handle.server.get_or_init(|| Arc::downgrade(&state));
         let mut services = JoinSet::new();
         let for_indexes = Arc::clone(&state);
         services
@@ -220,12 +236,12 @@ impl RespServer {
             let server = Arc::clone(&state);
             services.spawn_local(async move { watch::sweep(&server).await });
         }
-        Self {
+        Ok(Self {
             state,
             tasks: JoinSet::new(),
             services,
             _workers: shutdown.clone().drop_guard(),
-        }
+        })
     }
 
     /// Stops accepting clients, and closes each connection once it has answered the requests
@@ -234,7 +250,7 @@ impl RespServer {
         self.state.is_leaving.store(true, Ordering::Relaxed);
         self.tasks.shutdown().await;
         for client in self.state.clients.all() {
-            client.close(DisconnectReason::Leaving);
+            client.close(DisconnectReason::Reconnect);
         }
         let drained = async {
             while self.state.clients.count() > 0 {

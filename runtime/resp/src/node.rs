@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use futures::future::LocalBoxFuture;
-use headcount_cluster::{Member, MemberDetails};
+use futures::future::{BoxFuture, LocalBoxFuture};
+use headcount_cluster::{Member, MemberDetails, NodeId};
 use headcount_rpc::Requests;
 use serde_json::Value;
 use tokio::io::DuplexStream;
@@ -15,7 +15,8 @@ use tokio::sync::mpsc;
 
 use crate::console::ConsoleCommand;
 use crate::listener::tls::Tls;
-use crate::store::{ClusterPresence, Limits, Stats};
+use crate::store::{ClusterPresence, Health, Limits, Stats};
+use crate::{ServerState, UserSettings, Users};
 
 /// The node that a server belongs to.
 pub trait Node: Send + Sync {
@@ -31,6 +32,8 @@ pub trait Node: Send + Sync {
     fn member_details(&self) -> Vec<MemberDetails>;
     /// Whether it has loaded the cluster's data.
     fn is_ready(&self) -> bool;
+    /// Whether it can serve. This takes the state lock.
+    fn health(&self) -> Health;
     /// Waits until it is ready. Returns `false` if it stops first.
     fn ready(&self) -> LocalBoxFuture<'_, bool>;
     /// Executes a subcommand of `MATCH`. The reply is null, a boolean or a string. An error begins
@@ -43,6 +46,8 @@ pub trait Node: Send + Sync {
     ) -> LocalBoxFuture<'a, Result<Value, String>>;
     /// The state of its data file, if it has one.
     fn disk(&self) -> Option<DiskHealth>;
+    /// Keeps a copy of its data file, if it has one, before this many keys are deleted.
+    fn keep_data_file(&self, keys: usize) -> BoxFuture<'_, ()>;
     /// Waits until its data is on one disk: its own, if it has one.
     fn save(&self, timeout: Duration) -> LocalBoxFuture<'_, Result<(), String>>;
     /// Waits until `wanted` other nodes have its data on disk. `saved` counts them meanwhile.
@@ -67,8 +72,9 @@ pub struct Settings {
     /// The server listens on the first that is free.
     pub tcp_addrs: Vec<SocketAddr>,
     pub unix_socket: Option<PathBuf>,
-    /// Each user name with a password.
-    pub logins: Vec<(String, String)>,
+    /// The host and port that Sentinel clients get for this node.
+    pub advertise: Option<(String, Option<u16>)>,
+    pub users: UserSettings,
     /// The files of the certificate and of its key.
     pub tls_files: Option<(PathBuf, PathBuf)>,
     pub max_connections: usize,
@@ -78,6 +84,14 @@ pub struct Settings {
     pub liveness_timeout: Duration,
     pub max_owned_entries: usize,
     pub max_presence_subscriptions: usize,
+}
+
+impl Settings {
+    /// Reads the files that the settings name, as a starting server does.
+    pub fn check(&self, node: &NodeId) -> Result<Users, SettingError> {
+        Tls::load(node, self)?;
+        Users::load(self.users.clone())
+    }
 }
 
 /// A setting that the server cannot use.
@@ -93,6 +107,7 @@ pub struct SettingError {
 #[derive(Debug, Default)]
 pub struct ServerHandle {
     pub(crate) address: OnceLock<SocketAddr>,
+    pub(crate) server: OnceLock<Weak<ServerState>>,
     pub(crate) tls: OnceLock<Tls>,
     /// The queue of console commands. It is never set on a simulated node.
     pub(crate) console: OnceLock<mpsc::UnboundedSender<ConsoleCommand>>,
@@ -108,6 +123,8 @@ pub struct ServerHandle {
     pub(crate) wrong_logins: AtomicU64,
     /// Error replies.
     pub(crate) refused: AtomicU64,
+    /// Commands that failed because no primary could serve.
+    pub(crate) unavailable: AtomicU64,
 }
 
 impl ServerHandle {
@@ -123,6 +140,21 @@ impl ServerHandle {
         stats.resp_dropped = self.dropped.load(Ordering::Relaxed);
         stats.resp_wrong_logins = self.wrong_logins.load(Ordering::Relaxed);
         stats.resp_refused = self.refused.load(Ordering::Relaxed);
+        stats.calls_to_try_again += self.unavailable.load(Ordering::Relaxed);
+    }
+
+    /// The users, while the server runs.
+    pub fn users(&self) -> Option<Arc<Users>> {
+        Some(self.server.get()?.upgrade()?.access.users())
+    }
+
+    /// Replaces the users. After an error, the present ones remain.
+    pub fn reload_users(&self, mut users: UserSettings) -> Result<(), SettingError> {
+        let Some(server) = self.server.get().and_then(Weak::upgrade) else {
+            return Ok(());
+        };
+        users.is_exposed = server.settings.users.is_exposed;
+        server.reload_users(users)
     }
 
     /// Reads the certificate and its key again. Returns `false` if the server uses no TLS.

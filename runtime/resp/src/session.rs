@@ -13,10 +13,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::LocalBoxFuture;
 use headcount_cluster::NodeId;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use tokio::time::Instant;
 
 use super::ServerState;
+use super::acl::Permissions;
 use super::blocking::{Blocked, Waiter};
 use super::clients::{Client, ClientGuard};
 use super::command_stats::{CommandMeter, Counter};
@@ -32,7 +34,7 @@ use super::rollback::Rollback;
 use super::subscriptions::Subscriptions;
 use super::transaction::{self, Transaction};
 use super::watch::WatchGuard;
-use crate::store::{Database, LiveIndex, Reader, Writer};
+use crate::store::{Database, LiveIndex, READS_PER_SAMPLE, Reader, Writer};
 
 /// The maximum number of commands in a batch.
 const MAX_BATCH: usize = 256;
@@ -64,6 +66,16 @@ pub(super) struct Session {
     /// When the authentication timeout started. `None` if the client is authenticated or does not
     /// need to be.
     pub(super) unauthenticated_since: Option<Instant>,
+    /// `None` if everything is allowed.
+    pub(super) permissions: Option<Arc<Permissions>>,
+    /// The version of the users that they are from, for a client of this node.
+    pub(super) access_version: Option<u64>,
+    /// Whether the client has sent `INFO`.
+    pub(super) has_asked_info: bool,
+    /// The number of the last request that was logged. A request can be attempted several times.
+    logged_request: Option<u64>,
+    /// How many reads are left until one is sampled for the busiest keys.
+    reads_to_skip: u32,
     /// Whether the session accepts no more requests.
     pub(super) is_closed: bool,
     /// Whether the client may believe that it uses another database. It gets no access to keys
@@ -130,7 +142,9 @@ pub(super) enum ReplyMode {
 
 impl Session {
     pub(super) fn new(ClientGuard { server, client }: &ClientGuard) -> Self {
-        Self::for_client(server, client)
+        let mut session = Self::for_client(server, client);
+        session.reset_user();
+        session
     }
 
     /// Creates an authenticated session that is not registered as a client.
@@ -142,7 +156,6 @@ impl Session {
             server.settings.max_unread_bytes,
         ));
         Self {
-            unauthenticated_since: None,
             can_block: false,
             routing: Routing::default(),
             ..Self::for_client(server, &client)
@@ -168,7 +181,6 @@ impl Session {
         ));
         client.info.lock().name = format!("forwarded-by-{node}");
         let mut session = Self {
-            unauthenticated_since: None,
             // Only a ready node can be the primary.
             is_node_ready: true,
             max_output_bytes,
@@ -179,13 +191,18 @@ impl Session {
     }
 
     fn for_client(server: &Arc<ServerState>, client: &Arc<Client>) -> Self {
+        let mut rng: SmallRng = rand::make_rng();
         Self {
             server: Arc::clone(server),
             client: Arc::clone(client),
             out: ReplyWriter::default(),
             reply_mode: ReplyMode::On,
-            unauthenticated_since: (!server.users.allows_anonymous())
-                .then_some(client.connected_at),
+            unauthenticated_since: None,
+            permissions: None,
+            access_version: None,
+            has_asked_info: false,
+            logged_request: None,
+            reads_to_skip: rng.random_range(0..READS_PER_SAMPLE),
             is_closed: false,
             is_select_refused: false,
             is_watch_refused: false,
@@ -209,7 +226,7 @@ impl Session {
             pending_subscribe: None,
             command: "",
             is_node_ready: false,
-            rng: rand::make_rng(),
+            rng,
             meter: server.command_stats.meter(),
         }
     }
@@ -422,6 +439,7 @@ impl Session {
                 self.block(blocked, parser);
             }
         }
+        self.client.commands.fetch_add(done, Ordering::Relaxed);
         if self.client.id != CONSOLE_ID {
             (self.server.handle.commands).fetch_add(done, Ordering::Relaxed);
         }
@@ -451,6 +469,7 @@ impl Session {
             return 0;
         };
         let (args, mark) = (&request[1..], self.out.mark());
+        self.refresh_permissions();
         let resolved = self.resolve_command(request[0], args);
         if let Ok(command) = resolved
             && let Some(index) = self.awaited_index(command, args)
@@ -491,6 +510,14 @@ impl Session {
         command: &'static CommandSpec,
         parser: &mut RequestParser,
     ) -> u64 {
+        if command.has(LOGGED)
+            && self.routing.forwarded_by.is_none()
+            && self.logged_request.replace(parser.popped()) != Some(parser.popped())
+        {
+            let user = self.client.info.lock().user.clone();
+            tracing::warn!(node = %self.server.node.me().node, "{} was sent by the Redis client {} user={user} db={}",
+                command.name.to_uppercase(), self.client.describe(), self.database.number());
+        }
         if self.needs_primary(command)
             && let Some(done) = self.execute_on_primary(command, parser)
         {
@@ -570,6 +597,12 @@ impl Session {
         }
         if !self.is_authenticated() && !command.has(BEFORE_AUTH) {
             return Err("NOAUTH Authentication required.".into());
+        }
+        if let Err(reason) = self.check_permissions(command, args) {
+            self.is_watch_refused |= command.is_watch();
+            self.is_select_refused |= matches!(command.role, Role::Select)
+                && commands::parse_database(args[0]) != Ok(self.database);
+            return Err(format!("NOPERM {reason}").into());
         }
         if self.is_subscriber_mode() && !command.has(WHILE_SUBSCRIBED) {
             let allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are \
@@ -700,6 +733,7 @@ impl Session {
                     is_eligible(self, next)
                         && next.accepts_arity(&request[1..])
                         && !next.has(UNBATCHED)
+                        && self.may_run(next, &request[1..])
                 };
                 let next = if command.is_named(request[0]) {
                     Some(command)
@@ -712,9 +746,10 @@ impl Session {
                 command = next;
                 self.meter.continue_batch();
             }
-            let is_script = matches!(command.handler, Handler::Script(_));
-            let scripts_since =
-                is_script.then(|| *first_script_at.get_or_insert_with(Instant::now));
+
+            let scripts_since = command
+                .is_script()
+                .then(|| *first_script_at.get_or_insert_with(Instant::now));
             run(self, command, &request[1..]);
             drop(request);
             if self.blocked.is_some() {
@@ -749,6 +784,7 @@ impl Session {
         let database = self.database;
         let result = match command.handler {
             Handler::Read(read) => command.with_stored_keys(database, args, |args| {
+                self.count_read(command, args, store.reader());
                 read(self.command_context(command, store.reader(), ()), args)
             }),
             Handler::Write(write) => command.with_stored_keys(database, args, |args| {
@@ -787,9 +823,20 @@ impl Session {
         };
         let start = self.start_command();
         let result = command.with_stored_keys(self.database, args, |args| {
+            self.count_read(command, args, store);
             read(self.command_context(command, store, ()), args)
         });
         self.finish_command(command, args, start, result);
+    }
+
+    #[inline]
+    fn count_read(&mut self, command: &CommandSpec, args: Args<'_>, store: Reader<'_>) {
+        self.reads_to_skip = self.reads_to_skip.checked_sub(1).unwrap_or_else(|| {
+            command
+                .key_indexes(args)
+                .for_each(|index| store.record_read_sample(args[index]));
+            self.rng.random_range(0..2 * READS_PER_SAMPLE - 1)
+        });
     }
 
     /// Returns where a command's reply will begin, and when it started.

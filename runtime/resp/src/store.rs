@@ -18,12 +18,12 @@ use headcount_presence::core::{QuorumShortfall, State};
 use headcount_presence::handle::Shared;
 pub(crate) use headcount_presence::integer::parse_integer;
 pub(crate) use headcount_presence::internal::{
-    AtomicCommand, AtomicReply, Blob, ClientSession, ClientSlot, Confirmation, Database, Edit,
-    ElementKey, End, Isolation, ListEdit, ListenerMessage, LiveIndex, MessageListener, NamedValue,
-    NewEntry, NewEntryId, NotificationFlags, PrimaryStatus, ReplacePolicy, ReplaceScore,
-    SHARD_PREFIX, Score, ScoreUpdate, SetExpiry, SortedScores, StreamEntry, StreamId, StreamTrim,
-    StreamView, SubscriptionId, Table, TrimThreshold, WriteCondition, WriteMark,
-    client_presence_location, matches,
+    AtomicCommand, AtomicReply, Blob, ClientSession, ClientSlot, Condition, Confirmation, Database,
+    Edit, ElementKey, End, Health, Isolation, ListEdit, ListenerMessage, LiveIndex,
+    MessageListener, NamedValue, NewEntry, NewEntryId, NotificationFlags, PrimaryStatus,
+    READS_PER_SAMPLE, ReplacePolicy, ReplaceScore, SHARD_PREFIX, Score, ScoreUpdate, SetExpiry,
+    SortedScores, StreamEntry, StreamId, StreamTrim, StreamView, SubscriptionId, Table,
+    TrimThreshold, WriteCondition, WriteMark, client_presence_location, matches,
 };
 pub(crate) use headcount_presence::limits::SLICE_ENTRIES;
 pub(crate) use headcount_presence::pubsub::SubscriptionKind;
@@ -131,7 +131,8 @@ impl<S: Deref<Target = State>> Locked<S> {
         exists(keys: Names<'_>) now -> Result<usize>;
         type_of(key: Key<'_>) now -> Option<Type>;
         type_name(key: Key<'_>) now -> Option<&'static str>;
-        is_marked_as_hash(key: Key<'_>) -> bool;
+        memory_usage(key: Key<'_>, samples: usize) now -> Option<usize>;
+        record_read_sample(key: Key<'_>);
         expires_at(key: Key<'_>) now -> Option<Option<WallMs>>;
         keys_in(database: Database) now -> Table<'_>;
         stored_keys(database: Database) -> (usize, usize);
@@ -152,6 +153,7 @@ impl<S: Deref<Target = State>> Locked<S> {
         check_value_is_shared(key: Key<'_>, field: Option<&[u8]>) now -> Result<()>;
         owns(owner: Owner, key: Key<'_>, slot: ClientSlot<'_>) -> bool;
         count_owned(owner: Owner) -> usize;
+        owners_in(databases: &[Database]) -> Vec<Owner>;
         is_session_lost(session: ClientSession) -> bool;
         // Topics
         subscribed(kind: SubscriptionKind, is_match: impl Fn(&[u8]) -> bool) -> BTreeSet<&[u8]>;
@@ -171,13 +173,14 @@ impl<S: Deref<Target = State>> Locked<S> {
         stats() -> Stats;
         memory_bytes() -> usize;
         check_memory() -> Result<()>;
+        is_disk_failing() -> bool;
         quorum_shortfall() -> Option<QuorumShortfall>;
         primary() -> Option<&NodeId>;
         is_primary() -> bool;
         can_read_as_primary(now: WallMs) -> bool;
         is_linked(node: &NodeId) -> Option<bool>;
         is_congested(node: &NodeId, bytes: usize) -> bool;
-        redis_addresses() -> impl Iterator<Item = (&NodeId, SocketAddr)>;
+        redis_addresses() -> impl Iterator<Item = (&NodeId, (String, u16))>;
     }
 }
 
@@ -213,7 +216,7 @@ impl Writer<'_> {
         persist(key: Key<'_>) now -> Result<bool>;
         rename_key(source: Key<'_>, target: Key<'_>) now -> Result<()>;
         copy_key(source: Key<'_>, target: Key<'_>) now -> Result<()>;
-        mark_as_hash(key: Key<'_>);
+        mark_sorted_set(key: Key<'_>) now;
         // Values
         set(owner: Owner, key: Key<'_>, value: &[u8], seconds: Option<i64>) now -> Result<()>;
         set_with_expiry(key: Key<'_>, value: &[u8], expiry: SetExpiry) now -> Result<()>;
@@ -221,7 +224,7 @@ impl Writer<'_> {
         hset(owner: Owner, key: Key<'_>, pairs: Names<'_>) now -> Result<usize>;
         hdel(key: Key<'_>, fields: Names<'_>) now -> Result<usize>;
         drop_fields(key: Key<'_>, fields: Names<'_>) now -> Result<usize>;
-        store_hash(key: Key<'_>, fields: &[(Blob, Blob)]) now -> Result<()>;
+        store_sorted_set(key: Key<'_>, fields: &[(Blob, Blob)]) now -> Result<()>;
         sadd(owner: Owner, key: Key<'_>, members: Names<'_>) now -> Result<usize>;
         srem(key: Key<'_>, members: Names<'_>) now -> Result<usize>;
         drop_members(key: Key<'_>, members: Names<'_>) now -> Result<usize>;
@@ -255,7 +258,7 @@ impl Writer<'_> {
         execute_as_primary(command: &AtomicCommand) now -> Result<AtomicReply>;
         end_primary_batch() now -> Option<Confirmation>;
         order_after_primary();
-        set_redis_address(address: SocketAddr);
+        set_redis_address(address: SocketAddr, host: Option<(String, u16)>);
         // Topics
         publish(topic: &[u8], payload: &[u8]) -> Result<usize>;
         notify_keyspace_event(class: NotificationFlags, event: &str, key: Key<'_>);

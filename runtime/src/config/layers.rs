@@ -15,7 +15,12 @@ use super::setting::{SETTINGS, Setting, VARIABLE_PREFIX, Value};
 use super::{Config, encoding, paste_artifacts};
 
 /// Variables with the `HEADCOUNT_` prefix that belong to the CLI and are not settings.
-const CLI_VARIABLES: [&str; 3] = ["HEADCOUNT_CONFIG", "HEADCOUNT_LOG", "HEADCOUNT_IMPORT_FROM"];
+const CLI_VARIABLES: [&str; 4] = [
+    "HEADCOUNT_CONFIG",
+    "HEADCOUNT_LOG",
+    "HEADCOUNT_IMPORT_FROM",
+    "HEADCOUNT_EXPORT_TO",
+];
 
 /// Builds a configuration from layers, each of which overrides the previous ones.
 ///

@@ -4,7 +4,8 @@
 //! build. Passwords never appear in [`Debug`] output or errors.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -25,8 +26,13 @@ pub struct RespConfig {
     pub unix_socket: Option<PathBuf>,
     /// The password of the default user.
     pub password: Option<String>,
-    /// Additional logins, each as `user:password`. All users have the same permissions.
+    /// Additional logins, each as `user:password`. They have all permissions.
     pub users: Vec<String>,
+    /// A file of further users and their permissions, in Redis' ACL syntax.
+    pub acl_file: Option<PathBuf>,
+    /// The `host` or `host:port` that Sentinel clients are given for this node, such as the name in
+    /// its certificate. Default: its IP address and port.
+    pub advertise: Option<String>,
     /// A PEM file with this node's certificate chain, its own certificate first. If it is set,
     /// `listen` accepts only TLS. `Node::reload_tls` reloads it.
     pub tls_certificate: Option<PathBuf>,
@@ -84,6 +90,8 @@ impl Default for RespConfig {
             unix_socket: None,
             password: None,
             users: Vec::new(),
+            acl_file: None,
+            advertise: None,
             tls_certificate: None,
             tls_key: None,
             max_connections: 10_000,
@@ -105,6 +113,8 @@ impl fmt::Debug for RespConfig {
             .field("unix_socket", &self.unix_socket)
             .field("password", &self.password.as_ref().map(|_| ".."))
             .field("users", &self.users.len())
+            .field("acl_file", &self.acl_file)
+            .field("advertise", &self.advertise)
             .field("tls_certificate", &self.tls_certificate)
             .field("tls_key", &self.tls_key)
             .field("max_connections", &self.max_connections)
@@ -144,7 +154,38 @@ impl RespConfig {
         logins.map(|(user, password)| (user, password.trim_end_matches(['\r', '\n'])))
     }
 
-    fn check(&self) -> Result<(), ConfigError> {
+    #[cfg(feature = "resp")]
+    pub(crate) fn user_settings(&self, tcp_addrs: &[SocketAddr]) -> headcount_resp::UserSettings {
+        let logins = self.logins(headcount_resp::DEFAULT_USER);
+        headcount_resp::UserSettings {
+            logins: logins
+                .map(|(user, password)| (user.into(), password.into()))
+                .collect(),
+            acl_file: self.acl_file.clone(),
+            is_exposed: tcp_addrs.iter().any(|it| !it.ip().is_loopback()),
+        }
+    }
+
+    /// The host and the port of `advertise`, unless it is unset or invalid.
+    fn advertised(&self) -> Option<(String, Option<u16>)> {
+        let text = self.advertise.as_deref()?;
+        let (host, port) = match text.rsplit_once(':') {
+            Some((host, port)) if text.parse::<IpAddr>().is_err() => (
+                host.trim_matches(['[', ']']),
+                Some(port.parse::<NonZeroU16>().ok()?.get()),
+            ),
+            Some(_) | None => (text, None),
+        };
+        let is_name = (1..=253).contains(&host.len())
+            && host
+                .bytes()
+                .all(|it| it.is_ascii_alphanumeric() || b".-_".contains(&it));
+        host.parse()
+            .map_or(is_name, |ip: IpAddr| !ip.is_unspecified())
+            .then(|| (host.to_owned(), port))
+    }
+
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
         let is_bad = |(user, password): (&str, &str)| {
             user.is_empty()
                 || password.is_empty()
@@ -172,6 +213,11 @@ impl RespConfig {
                 "resp.tls_key",
                 "set alone",
                 "set together with `resp.tls_certificate`",
+            ),
+            _ if self.advertise.is_some() && self.advertised().is_none() => (
+                "resp.advertise",
+                "not an address that clients can connect to",
+                "a host name or an IP address, optionally with `:port`",
             ),
             _ if self.is_enabled() && cfg!(not(feature = "resp")) => (
                 if self.listen.is_some() {
@@ -202,9 +248,12 @@ impl Config {
             return Ok(Vec::new());
         };
         let (addr, spare_ports) = self.listen_range("resp.listen", text)?;
-        if !addr.ip().is_loopback() && self.resp.logins("").next().is_none() {
+        if !addr.ip().is_loopback()
+            && self.resp.logins("").next().is_none()
+            && self.resp.acl_file.is_none()
+        {
             let given = format!("{addr}, while no password is set");
-            let allowed = "a loopback address, unless `resp.password` or `resp.users` is set";
+            let allowed = "a loopback address, unless `resp.password`, `resp.users` or `resp.acl_file` is set";
             return Err(ConfigError::bad_value("resp.listen", given, allowed));
         }
         Ok(ports::addrs(addr, spare_ports).collect())
@@ -213,16 +262,14 @@ impl Config {
     #[cfg(feature = "resp")]
     pub(crate) fn resp_settings(&self, tcp_addrs: Vec<SocketAddr>) -> headcount_resp::Settings {
         let resp = &self.resp;
-        let logins = resp.logins(headcount_resp::DEFAULT_USER);
         headcount_resp::Settings {
             cluster: self.cluster.clone(),
             limits: self.presence_limits(),
             is_primary_mode: resp.mode == RespMode::Primary,
+            users: resp.user_settings(&tcp_addrs),
+            advertise: resp.advertised(),
             tcp_addrs,
             unix_socket: resp.unix_socket.clone(),
-            logins: logins
-                .map(|(user, password)| (user.into(), password.into()))
-                .collect(),
             tls_files: resp.tls_certificate.clone().zip(resp.tls_key.clone()),
             max_connections: resp.max_connections,
             max_unread_bytes: resp.max_unread_bytes,

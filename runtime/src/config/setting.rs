@@ -137,6 +137,14 @@ pub(super) const SETTINGS: &[Setting] = &[
         field: Field::Secrets(|c| &mut c.resp.users),
     },
     Setting {
+        key: "resp.acl_file",
+        field: Field::Path(|c| &mut c.resp.acl_file),
+    },
+    Setting {
+        key: "resp.advertise",
+        field: Field::OptionalText(|c| &mut c.resp.advertise),
+    },
+    Setting {
         key: "resp.tls_certificate",
         field: Field::Path(|c| &mut c.resp.tls_certificate),
     },

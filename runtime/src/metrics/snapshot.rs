@@ -5,6 +5,7 @@
 //! queue here.
 
 use headcount_cluster::{MemberDetails, MemberState};
+use headcount_presence::internal::Condition;
 
 use super::metric_names;
 use crate::{Node, VERSION};
@@ -156,6 +157,28 @@ pub(crate) fn collect(node: &Node) -> Vec<Metric> {
         "headcount_ready",
         "Whether this node has loaded the data that the cluster had when it joined.",
         single(node.is_ready().into()),
+    );
+    let health = node.health();
+    add(
+        "headcount_serving",
+        "Whether this node can serve its clients.",
+        single(health.outage().is_none().into()),
+    );
+    let conditions = Condition::ALL.map(|it| {
+        (
+            vec![("condition", it.name().to_owned())],
+            health.conditions.contains(&it).into(),
+        )
+    });
+    add(
+        "headcount_condition",
+        "Whether the condition affects this node.",
+        conditions.into(),
+    );
+    add(
+        "headcount_primary",
+        "Whether this node is the primary.",
+        single((node.primary() == Some(node.me().node)).into()),
     );
     add(
         "headcount_build_info",

@@ -77,6 +77,11 @@ pub enum StopReason {
         /// The process that now has the name.
         by: Member,
     },
+    /// A backup was restored while this node was not running, and its data file would undo that.
+    ObsoleteFile {
+        /// The data file.
+        path: std::path::PathBuf,
+    },
     /// The node's thread exited for an unknown reason.
     Failed,
 }
@@ -89,6 +94,12 @@ impl fmt::Display for StopReason {
                 "another live process has the name {}: it runs at {} (incarnation {}); give each \
                  node a unique name. Writes that this node had not yet replicated are lost",
                 by.node, by.addr, by.incarnation
+            ),
+            Self::ObsoleteFile { path } => write!(
+                f,
+                "a backup was restored while this node was not running, so {} is out of date; move \
+                 that file away and start the node again. It then loads the data from its peers",
+                path.display()
             ),
             Self::Failed => f.write_str("the node's thread exited; see its log for the reason"),
         }

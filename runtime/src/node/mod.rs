@@ -21,6 +21,7 @@ use headcount_cluster::sync_stream::SyncStream;
 use headcount_cluster::{ClusterStats, Member, MemberDetails, NodeId, Origin};
 use headcount_presence::core::QuorumShortfall;
 use headcount_presence::handle::Shared;
+use headcount_presence::internal::Health;
 pub use headcount_presence::{ClusterPresence, ReadyBy};
 use headcount_presence::{Error, ForgetError, ImmediatePresence, Stats};
 use tokio::runtime::Handle;
@@ -54,7 +55,7 @@ pub const FINISH_DEADLINE: Duration = Duration::from_secs(2);
 pub const FLUSH_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The name of the request that asks a node to sync its data file.
-const SAVE_REQUEST: &str = "headcount:save";
+pub(crate) const SAVE_REQUEST: &str = "headcount:save";
 
 /// A running node. Clones are handles to the same node, which stops immediately when the last one
 /// is dropped.
@@ -264,6 +265,21 @@ impl Node {
     /// Whether the node has loaded all data that the cluster had when it joined.
     pub(crate) fn is_ready(&self) -> bool {
         self.ready.borrow().is_some()
+    }
+
+    /// Whether the node can serve, and what is wrong with it.
+    pub(crate) fn health(&self) -> Health {
+        let (is_ready, is_leaving) = (self.is_ready(), self.services.is_leaving());
+        self.shared
+            .read(|state, _| state.health(is_ready, is_leaving))
+    }
+
+    /// The primary, unless this node cannot use one.
+    pub(crate) fn primary(&self) -> Option<NodeId> {
+        let primary = self
+            .shared
+            .read(|state, _| state.primary().filter(|_| !state.lacks_majority()).cloned());
+        primary.filter(|_| self.health().outage().is_none())
     }
 
     /// The runtime of the node's own thread. Tasks on it receive messages without a thread switch,

@@ -4,16 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::LocalBoxFuture;
+use futures::future::{BoxFuture, LocalBoxFuture};
 use headcount_cluster::{Member, MemberDetails};
 use headcount_game::actors::ActorError;
 use headcount_presence::Error;
+use headcount_presence::internal::Health;
 use headcount_resp::{DiskHealth, ServerHandle, SettingError};
 use headcount_rpc::Requests;
 use serde_json::Value;
 use tokio::io::DuplexStream;
+use tracing::warn;
 
 use super::{ClusterPresence, Node, NodeError};
+use crate::config::RespConfig;
+use crate::persistence::flush_copies;
 
 impl Node {
     /// Reads the files `resp.tls_certificate` and `resp.tls_key` again, and uses them for new
@@ -27,6 +31,18 @@ impl Node {
     /// certificate.
     pub fn reload_tls(&self) -> Result<bool, NodeError> {
         Ok(self.resp.reload_tls(&self.me())?)
+    }
+
+    /// Replaces the users of the Redis port with those of `password`, `users` and `acl_file`. The new
+    /// rules also apply to open connections, and the clients of a removed user are disconnected.
+    ///
+    /// The CLI calls this on SIGHUP. The call blocks while it reads the file.
+    ///
+    /// # Errors
+    /// If a setting or a line of the file is invalid. The node keeps its present users.
+    pub fn reload_users(&self, settings: &RespConfig) -> Result<(), NodeError> {
+        settings.check()?;
+        Ok(self.resp.reload_users(settings.user_settings(&[]))?)
     }
 
     /// Connects to the Redis protocol server of a simulated node. Returns `None` if the node is not
@@ -92,6 +108,27 @@ impl headcount_resp::Node for Served {
                 }
                 _ => format!("ERR {error}"),
             })
+        })
+    }
+
+    fn health(&self) -> Health {
+        self.0.health()
+    }
+
+    fn keep_data_file(&self, keys: usize) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let Some(disk) = &self.0.disk else { return };
+            // After a failure, which the writer logs, an older file is still worth keeping.
+            drop(disk.sync().await);
+            let node = self.0.me().node;
+            match flush_copies::keep(disk.path.clone(), keys, self.0.shared.now()).await {
+                Ok(copy) => {
+                    warn!(%node, "a FLUSHALL or FLUSHDB is deleting {keys} keys; `headcount restore {}`, with this node's --config, brings them back", copy.display());
+                }
+                Err(error) => {
+                    warn!(%node, "a FLUSHALL or FLUSHDB is deleting {keys} keys, and this node cannot keep a copy: {error}");
+                }
+            }
         })
     }
 

@@ -53,9 +53,8 @@ pub enum DiskError {
     },
     /// The file is a copy of another node's.
     #[error(
-        "{path} was copied from the node {node:?}; move it to the directory of that name and \
-         start a node with that `name`. This node does not need a file: it loads the data from \
-         its peers"
+        "{path} was copied from the node {node:?}; move it away, because this node loads the data \
+         from its peers. To restore a backup, start the cluster and run `headcount restore`"
     )]
     OtherNode {
         /// The file.

@@ -149,10 +149,30 @@ impl DiskStorage for FileStorage {
 }
 
 #[allow(clippy::disallowed_methods)] // simulations use their own storage
-async fn run_blocking<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await?
+}
+
+/// Durably creates or replaces a file, unless `write` fails. It gets a temporary file and its path.
+pub(crate) fn write_atomically<T>(
+    path: &Path,
+    write: impl FnOnce(&File, &Path) -> io::Result<T>,
+) -> io::Result<T> {
+    let path = std::path::absolute(path)?;
+    let temporary = path.with_added_extension("partial");
+    let file = owner_only()
+        .create(true)
+        .truncate(true)
+        .write(true)
+        .open(&temporary)?;
+    let written = write(&file, &temporary).and_then(|result| {
+        file.sync_all()?;
+        fs::rename(&temporary, &path)?;
+        sync_dir(path.parent().unwrap_or(&path)).map(|()| result)
+    });
+    written.inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
 /// Replaces colons, which have a special meaning to Windows, `scp` and `tar`.

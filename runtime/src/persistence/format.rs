@@ -14,7 +14,7 @@ use super::error::DiskError;
 
 const SIGNATURE: &[u8] = b"headcount data\n\0";
 
-pub(super) const VERSION: u32 = 1;
+pub(crate) const VERSION: u32 = 1;
 
 /// A block header: the content length, the content checksum, and a checksum of those two and the
 /// block's offset.
@@ -22,16 +22,16 @@ const BLOCK_HEADER_BYTES: usize = 24;
 
 /// The valid part of a file.
 #[derive(Debug)]
-pub(super) struct ParsedFile {
+pub(crate) struct ParsedFile {
     /// The record blocks, each with its offset.
-    pub(super) blocks: Vec<(usize, Bytes)>,
+    pub(crate) blocks: Vec<(usize, Bytes)>,
     /// The minimum length at which the file holds a complete state.
-    pub(super) complete_from: usize,
-    pub(super) length: usize,
+    pub(crate) complete_from: usize,
+    pub(crate) length: usize,
 }
 
 /// The header of a node's data file.
-pub(super) fn file_header(cluster: &str, node: &str) -> Vec<u8> {
+pub(crate) fn file_header(cluster: &str, node: &str) -> Vec<u8> {
     let mut bytes = [SIGNATURE, &VERSION.to_le_bytes()].concat();
     bytes.extend(encode_block(
         bytes.len() as u64,
@@ -41,7 +41,7 @@ pub(super) fn file_header(cluster: &str, node: &str) -> Vec<u8> {
 }
 
 /// Encodes a block for the file offset `at`.
-pub(super) fn encode_block(at: u64, content: &[u8]) -> Vec<u8> {
+pub(crate) fn encode_block(at: u64, content: &[u8]) -> Vec<u8> {
     let header = [content.len() as u64, xxh3_64(content)]
         .map(u64::to_le_bytes)
         .concat();
@@ -53,12 +53,12 @@ pub(super) fn encode_block(at: u64, content: &[u8]) -> Vec<u8> {
     .concat()
 }
 
-/// Parses and verifies a node's data file, omitting a torn tail.
-pub(super) fn parse(
+/// Parses and verifies a node's data file, omitting a torn tail. `owner` is the cluster and the node
+/// that must have written it.
+pub(crate) fn parse(
     file: &Bytes,
     path: &Path,
-    cluster: &str,
-    node: &str,
+    owner: Option<(&str, &str)>,
 ) -> Result<ParsedFile, DiskError> {
     let path = || path.to_owned();
     let damaged = |at, is_whole_before| DiskError::Damaged {
@@ -85,13 +85,13 @@ pub(super) fn parse(
         .split_once(' ')
         .ok_or_else(|| damaged(at, false))?
     {
-        (_, other) if other != cluster => {
+        (_, other) if owner.is_some_and(|(cluster, _)| other != cluster) => {
             return Err(DiskError::OtherCluster {
                 path: path(),
                 cluster: other.into(),
             });
         }
-        (other, _) if other != node => {
+        (other, _) if owner.is_some_and(|(_, node)| other != node) => {
             return Err(DiskError::OtherNode {
                 path: path(),
                 node: other.into(),
@@ -147,8 +147,7 @@ mod tests {
         parse(
             &Bytes::copy_from_slice(file),
             Path::new("data"),
-            "my game",
-            "a",
+            Some(("my game", "a")),
         )
         .ok()
         .map(|content| content.length)

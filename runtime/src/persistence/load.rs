@@ -45,7 +45,7 @@ pub(crate) async fn read(
         blocks,
         complete_from,
         length,
-    } = format::parse(&file, &path, cluster, node.whole())?;
+    } = format::parse(&file, &path, Some((cluster, node.whole())))?;
     for (at, records) in blocks {
         let damaged = |_| DiskError::Damaged {
             path: path.clone(),

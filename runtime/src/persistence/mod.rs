@@ -7,18 +7,20 @@
 //! - `storage`: the storage interface; `file_storage`: its file system implementation
 //! - `format`: version, blocks and checksums; `error`: startup errors
 //! - `load`: loading at startup; `writer`: appending and rewriting; `free_space`: the free space
-//!   reserve
+//!   reserve; `flush_copies`: copies from before a `FLUSHALL`
 
 mod error;
 mod file_storage;
-mod format;
+#[cfg(feature = "resp")]
+pub(crate) mod flush_copies;
+pub(crate) mod format;
 mod free_space;
 mod load;
 mod storage;
 mod writer;
 
 pub use self::error::DiskError;
-pub(crate) use self::file_storage::FileStorage;
+pub(crate) use self::file_storage::{FileStorage, write_atomically};
 pub(crate) use self::load::read;
 pub use self::storage::{DiskStorage, FileKind, StorageOp};
 pub(crate) use self::writer::{DataFile, DiskHandle, DiskWriter};

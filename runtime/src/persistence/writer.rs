@@ -7,6 +7,7 @@
 //! write. Instead it starts a rewrite, and retries until one succeeds.
 
 use std::io;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -62,10 +63,7 @@ pub(crate) struct DiskHandle {
     requests: mpsc::Sender<Waiter>,
     /// Set when the node has left with all data in its file.
     pub(crate) is_finalized: Arc<AtomicBool>,
-    #[cfg_attr(
-        not(any(feature = "http", feature = "metrics", feature = "resp")),
-        allow(dead_code)
-    )]
+    pub(crate) path: PathBuf,
     pub(crate) status: Arc<Mutex<DiskStatus>>,
 }
 
@@ -110,6 +108,7 @@ impl DiskWriter {
     ) -> (DiskHandle, JoinSet<()>) {
         let (sender, receiver) = mpsc::channel(MAX_WAITERS);
         let status = Arc::default();
+        let path = file.storage.path();
         let writer = Self {
             status: Arc::clone(&status),
             node,
@@ -130,6 +129,7 @@ impl DiskWriter {
             DiskHandle {
                 requests: sender,
                 is_finalized: Arc::default(),
+                path,
                 status,
             },
             task,

@@ -34,19 +34,22 @@ pub(super) struct ExternalListeners {
 
 impl ExternalListeners {
     /// Those of a simulated node: the Redis protocol, if its settings enable that.
-    #[cfg_attr(not(feature = "resp"), allow(unused_variables))]
-    pub(super) fn simulated(node: &Node, config: &Config) -> Self {
-        Self {
+    #[cfg_attr(
+        not(feature = "resp"),
+        allow(unused_variables, clippy::unnecessary_wraps)
+    )]
+    pub(super) fn simulated(node: &Node, config: &Config) -> Result<Self, NodeError> {
+        Ok(Self {
             #[cfg(feature = "resp")]
-            resp: (config.resp.is_enabled() || config.resp.mode == crate::RespMode::Primary).then(
-                || {
+            resp: (config.resp.is_enabled() || config.resp.mode == crate::RespMode::Primary)
+                .then(|| {
                     headcount_resp::RespServer::start_simulated(
                         node.for_resp_server(),
                         config.resp_settings(Vec::new()),
                     )
-                },
-            ),
-        }
+                })
+                .transpose()?,
+        })
     }
 
     #[cfg_attr(not(feature = "resp"), allow(clippy::unused_async))]
@@ -90,6 +93,11 @@ impl ExternalServices {
                 keyring,
             ));
         }
+        tokio::task::spawn_local(crate::doctor::service::run(
+            node.clone(),
+            self.config.clone(),
+            self.is_exposed,
+        ));
         #[cfg(feature = "http")]
         crate::server::http::start(node, &self.config)?;
         Ok(ExternalListeners {

@@ -67,8 +67,34 @@ impl Runner {
                     }
                 }
                 Some(Ok(by)) = self.first_sync.join_next() => self.set_ready(by),
-                _ = refresh.tick() => self.node.member_cache.refresh(&self.cluster),
+                _ = refresh.tick() => {
+                    if let Some(reason) = self.refresh() {
+                        self.stopped.send_replace(Some(reason));
+                        return;
+                    }
+                }
             }
+        }
+    }
+
+    /// Does the periodic work. Returns the reason if the node must stop.
+    fn refresh(&self) -> Option<StopReason> {
+        self.node.member_cache.refresh(&self.cluster);
+        if self.node.is_ready() {
+            self.end_legacy_sorted_sets();
+        }
+        let disk = self.node.disk.as_ref()?;
+        let is_obsolete = self.node.shared.read(|state, _| state.has_obsolete_file());
+        is_obsolete.then(|| StopReason::ObsoleteFile {
+            path: disk.path.clone(),
+        })
+    }
+
+    fn end_legacy_sorted_sets(&self) {
+        if self.node.dispatcher.limits().is_primary_candidate {
+            self.node
+                .shared
+                .write(|state, now| state.replica.end_legacy_sorted_sets(now));
         }
     }
 
@@ -105,6 +131,7 @@ impl Runner {
     }
 
     fn set_ready(&mut self, by: ReadyBy) {
+        self.end_legacy_sorted_sets();
         self.ready.send_replace(Some(by));
         self.serve_clients();
     }

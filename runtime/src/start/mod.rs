@@ -201,7 +201,7 @@ async fn run(
     let (commands, command_rx) = mpsc::channel(1);
     let listeners = match host {
         Host::OwnThread(external) => external.start(&node),
-        Host::Simulation(config) => Ok(ExternalListeners::simulated(&node, &config)),
+        Host::Simulation(config) => ExternalListeners::simulated(&node, &config),
     };
     match listeners {
         Err(error) => drop(started.send(Err(error))),

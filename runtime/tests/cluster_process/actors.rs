@@ -137,3 +137,54 @@ fn an_actor_outlives_sigstop_and_sigkill_and_ticks_in_one_place() {
         "each resumes from a snapshot: {runs:?}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_into_a_new_cluster_resumes_actors_and_counts_no_award_twice() {
+    let directory = tempfile::tempdir().unwrap();
+    let (backup, ticks) = (
+        directory.path().join("backup"),
+        directory.path().join("ticks"),
+    );
+    let run = |tool: &str, node: &headcount::Node| {
+        let mut command = crate::process::program();
+        let output = command
+            .args([tool, "--seeds", &node.me().addr.to_string()])
+            .arg(&backup)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    for name in ["0", "1"] {
+        let node = headcount::Node::builder(name)
+            .listen("127.0.0.1:0")
+            .start()
+            .await
+            .unwrap();
+        node.ready().await.unwrap();
+        if name == "1" {
+            run("restore", &node);
+        }
+        let board = node.leaderboard("wins").await.unwrap();
+        board.add("ann", "match-1", 5.0).await.unwrap();
+        let clocks = node.actors::<Clock>("clock");
+        let _hosting = clocks
+            .host_with(File::create(&ticks).unwrap())
+            .await
+            .unwrap();
+        if name == "0" {
+            clocks.create("only").await.unwrap();
+            wait_for_ticks(&ticks);
+            run("backup", &node);
+        } else {
+            assert!(wait_for_ticks(&ticks)[0][2] > 1);
+            assert_eq!(
+                headcount::Presence::hget(&node.presence(), "wins", "ann")
+                    .await
+                    .unwrap()
+                    .unwrap(),
+                "5"
+            );
+        }
+        node.leave().await;
+    }
+}

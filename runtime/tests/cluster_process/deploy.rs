@@ -17,6 +17,7 @@ const UNIT: &str = include_str!("../../../examples/deploy/headcount.service");
 const MANIFEST: &str = include_str!("../../../examples/deploy/kubernetes.yaml");
 const COMPOSE: &str = include_str!("../../../examples/deploy/compose.yaml");
 const ALERTS: &str = include_str!("../../../examples/deploy/alerts.yaml");
+const USERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/deploy/users.acl");
 const DOCKERFILE: &str = include_str!("../../../Dockerfile");
 
 fn assert_leaves(node: &mut Node) {
@@ -38,6 +39,8 @@ fn the_systemd_unit_starts_a_node_that_leaves_on_sigterm() {
         .replace(r#", "10.0.0.2:7946", "10.0.0.3:7946""#, "")
         .replace("/etc/headcount/keys", keys.to_str().unwrap())
         .replace("/var/lib/headcount", directory.path().to_str().unwrap())
+        .replace("/etc/headcount/users.acl", USERS)
+        .replace("0.0.0.0:6379", &free_address())
         .replace("fleet_size = 3", "fleet_size = 1")
         .replace("127.0.0.1:7948", &http_address);
     std::fs::write(&settings, text).unwrap();
@@ -123,6 +126,7 @@ fn the_services_of_the_compose_file_form_a_cluster_and_pass_their_health_check()
             (ip(plan).to_owned(), "127.0.0.1".to_owned()),
             ("0.0.0.0:7946".to_owned(), plan.address.clone()),
             ("0.0.0.0:7948".to_owned(), free_address()),
+            ("/etc/headcount/users.acl".to_owned(), USERS.to_owned()),
             ("0.0.0.0:6379".to_owned(), free_address()),
             (
                 "/var/lib/headcount".to_owned(),
@@ -292,6 +296,7 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
             ("POD", "127.0.0.1"),
             (&format!("{name}:7946"), &first.address),
             ("0.0.0.0:7948", &http_address),
+            ("/etc/headcount/users.acl", USERS),
             ("0.0.0.0:6379", &redis),
             (
                 volume["mountPath"].as_str().unwrap(),
@@ -313,10 +318,12 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
             .1
             .parse()
             .unwrap();
+        let mut client = crate::wire::Client::connect(redis);
         assert_eq!(
-            crate::wire::Client::connect(redis).call("AUTH secret"),
-            "+OK"
+            ["AUTH secret", "AUTH game local-game-password"].map(|it| client.call(it)),
+            ["+OK"; 2]
         );
+        assert!(client.call("FLUSHALL").starts_with("-NOPERM"));
         for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
             let path = container[probe]["httpGet"]["path"].as_str().unwrap();
             assert_eq!(get(&pod.http_address, path, "").0, 200, "{path}");

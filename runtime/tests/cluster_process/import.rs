@@ -105,15 +105,14 @@ async fn keys_that_cannot_be_copied_are_listed_and_the_exit_code_is_1() {
     let server = Server::start().await;
     for command in [
         &["ZADD", "ranks", "1", "alice"][..],
-        &["XADD", "log", "*", "f", "v"],
+        &["XGROUP", "CREATE", "log", "g", "$", "MKSTREAM"],
         &["SET", "k", "v"],
     ] {
         server.other(command).await;
     }
     let [mut a] = cluster(["a"]);
-    let expected = "1: 1 strings, 0 sets, 0 hashes, 0 lists\n1 cannot be copied (type stream; \
-                    headcount has strings, sets, hashes and lists): log\n1 cannot be copied (type \
-                    zset; headcount has strings, sets, hashes and lists): ranks\n";
+    let expected = "1: 1 strings, 0 sets, 0 hashes, 0 lists\n1 cannot be copied (type zset, which this import does not copy): ranks\n\
+                    1 cannot be copied (a stream with consumer groups, which headcount does not have): log\n";
     let mut dry = program();
     let dry = dry
         .args(["import", &url(&server), "--dry-run"])
@@ -307,7 +306,7 @@ async fn an_import_that_cannot_start_reports_why() {
         .unwrap();
     let (code, _, error) = outcome(&without_seeds);
     assert!(
-        code == Some(1) && error.contains("--seeds") && error.contains("--dry-run"),
+        code == Some(1) && error.contains("--seeds") && error.contains("--config"),
         "{error}"
     );
     let (code, _, error) = outcome(&import(

@@ -5,6 +5,7 @@
 //! reply for forbidden states. A failing test prints the logs of all its processes.
 //!
 //! - `process`: the harness for one `headcount node` process
+//! - `redis_cluster`: the harness for `alerts`, `backups` and `health`, which test operators' tasks
 //! - `actors`: actor failover when hosts are killed or paused
 //! - `soak`: hundreds of matches and their awards under kills, pauses and restarts
 //! - `ask`: the remote console
@@ -35,7 +36,11 @@
 #![allow(clippy::unwrap_used)]
 
 mod actors;
+#[cfg(all(feature = "http", feature = "resp"))]
+mod alerts;
 mod ask;
+#[cfg(all(feature = "http", feature = "resp"))]
+mod backups;
 #[cfg(feature = "http")]
 mod blocked_actor;
 #[cfg(feature = "http")]
@@ -49,6 +54,8 @@ mod faults;
 #[cfg(target_os = "linux")]
 mod firewall;
 mod full_shutdown;
+#[cfg(all(feature = "http", feature = "resp"))]
+mod health;
 #[cfg(feature = "http")]
 mod http;
 #[cfg(feature = "redis")]
@@ -64,6 +71,8 @@ mod ports;
 mod process;
 #[cfg(feature = "redis")]
 mod redis;
+#[cfg(all(feature = "http", feature = "resp"))]
+mod redis_cluster;
 #[cfg(feature = "resp")]
 mod redis_port;
 mod restarts;

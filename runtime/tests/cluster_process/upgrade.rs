@@ -293,3 +293,33 @@ fn beside_a_released_node_keys_expire_and_large_values_are_refused() {
     });
     assert_eq!(client.call(&large), "+OK");
 }
+
+#[cfg(feature = "resp")]
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_sorted_set_that_a_release_has_stored_keeps_its_type() {
+    if is_before_0_1_3() {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().to_str().unwrap();
+    let plan = Plan::new("a").flags(&[
+        "--resp-listen",
+        "127.0.0.1:0",
+        "--resp-mode",
+        "primary",
+        "--data-dir",
+        path,
+    ]);
+    let mut old = plan.clone().binary(released_binary()).spawn();
+    assert_eq!(
+        connect_when_ready(&mut old).call("ZADD delayed 1 job"),
+        ":1"
+    );
+    old.signal(Signal::TERM);
+    old.exit();
+    let mut new = plan.spawn();
+    let mut client = connect_when_ready(&mut new);
+    let replies = ["TYPE delayed", "HSET counts a 1", "TYPE counts"].map(|it| client.call(it));
+    assert_eq!(replies, ["+zset", ":1", "+hash"]);
+}

@@ -130,6 +130,8 @@ fn trait_methods() -> BTreeSet<&'static str> {
     let mut methods = methods(include_str!("../../../presence-actor/src/api.rs"));
     // The former name of `atomic`, which calls it.
     assert!(methods.remove("homed"));
+    // Hidden, and no command.
+    assert!(methods.remove("as_replica"));
     assert!(
         methods.len() > 40 && methods.contains("hset_multiple"),
         "{methods:?}"

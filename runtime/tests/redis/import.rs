@@ -185,7 +185,6 @@ async fn rejected_keys_are_counted_by_reason_and_the_rest_is_copied() {
     assert_eq!(
         refused,
         [
-            (&of("stream"), 1),
             (&of("zset"), 1),
             (&ImportRefusal::Limit("max_key_bytes"), 1),
             (&ImportRefusal::Limit("max_value_bytes"), 3)
@@ -194,11 +193,11 @@ async fn rejected_keys_are_counted_by_reason_and_the_rest_is_copied() {
     assert_eq!(report.refused[&of("zset")].examples, ["ranks"]);
     assert_eq!(
         (report.copied(), report.seen(), report.total),
-        (2, 8, Some(8))
+        (3, 8, Some(8))
     );
     assert_eq!(
         target
-            .exists(["ranks", "log", "large", "large field", "large element"])
+            .exists(["ranks", "large", "large field", "large element"])
             .await,
         Ok(0)
     );
@@ -467,4 +466,13 @@ async fn a_hash_whose_fields_expire_one_by_one_is_refused_and_others_are_copied(
         report.refused[&ImportRefusal::ExpiringFields].examples,
         ["passing"]
     );
+}
+
+#[tokio::test]
+async fn an_import_can_be_spawned() {
+    let server = Server::start().await;
+    server.other(&["SET", "k", "v"]).await;
+    let import = import(&server);
+    let task = tokio::spawn(async move { import.run(&LocalPresence::new(), |_| {}).await });
+    assert_eq!(task.await.unwrap().unwrap().copied(), 1);
 }

@@ -45,6 +45,7 @@ fn sample(name: &str, arity: i64) -> String {
         "xtrim" => "stream MAXLEN 5",
         "xdel" => "stream 9-9",
         "delex" => "string IFEQ 1",
+        "memory" => "USAGE missing",
         "scan" => "0 MATCH string COUNT 100",
         "hscan" | "zscan" => "hash 0",
         "sscan" => "set 0",

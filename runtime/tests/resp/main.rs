@@ -4,11 +4,13 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods)] // all of this is a test, and waits in real time
 
 mod access;
+mod acl;
 mod cluster;
 mod console;
 mod databases;
 mod durability;
 mod ephemeral;
+mod key_types;
 mod large;
 mod lifecycle;
 mod manual;

@@ -109,3 +109,39 @@ fn commandstats_counts_calls_and_errors_until_it_is_reset() {
     let all = client.call("INFO all");
     assert!(all.contains("cmdstat_get:calls=1,") && !all.contains("cmdstat_set"));
 }
+
+#[test]
+fn the_client_list_counts_commands_and_bytes() {
+    let node = single_node();
+    let mut client = connect(&node);
+    client.send("GET a\r\n".repeat(100));
+    until("the commands are counted", || {
+        connect(&node)
+            .call("CLIENT LIST")
+            .contains("tot-net-in=700 tot-net-out=500 tot-cmds=100\\n")
+    });
+}
+
+#[test]
+fn memory_usage_is_a_keys_share_of_the_accounted_memory() {
+    let node = single_node();
+    let mut client = connect(&node);
+    assert_eq!(client.call("MEMORY USAGE none"), "$-1");
+    for command in ["SADD set", "RPUSH list", "ZADD sorted 1", "APPEND text"] {
+        let before = node.stats().presence.memory_bytes;
+        for n in 0..1000 {
+            client.call(&format!("{command} {n:0100}"));
+        }
+        let added = node.stats().presence.memory_bytes - before;
+        for samples in ["", " SAMPLES 0"] {
+            let reply = client.call(&format!(
+                "MEMORY USAGE {}{samples}",
+                command.split(' ').nth(1).unwrap()
+            ));
+            assert!(
+                added.abs_diff(reply[1..].parse().unwrap()) < added / 10,
+                "{command}: {reply} of {added}"
+            );
+        }
+    }
+}

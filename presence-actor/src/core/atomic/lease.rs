@@ -311,7 +311,7 @@ impl State {
             .all(|(origin, seq)| self.origins.applied(*origin) >= *seq)
     }
 
-    fn has_lease(&self, now: WallMs) -> bool {
+    pub(super) fn has_lease(&self, now: WallMs) -> bool {
         let Some(missing) = self.missing_grants(now) else {
             return false;
         };

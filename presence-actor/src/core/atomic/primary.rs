@@ -25,7 +25,7 @@ use crate::atomic::{AtomicCommand, AtomicReply, Dot};
 use crate::core::State;
 use crate::core::peer::Peer;
 use crate::error::{Error, Result};
-use crate::wire::{Frame, LINK_PROTOCOL_WITH_PRIMARY, RedisRole};
+use crate::wire::{Frame, LINK_PROTOCOL_WITH_PRIMARY, LINK_PROTOCOL_WITH_RESTORES, RedisRole};
 
 /// Gossip rounds for which unconfirmed batches wait for an expired lease to be granted again.
 const MAX_LAPSE_ROUNDS: u64 = 25;
@@ -53,6 +53,7 @@ pub type Confirmation = oneshot::Receiver<()>;
 pub(crate) struct PrimaryState {
     incarnation: Option<Incarnation>,
     redis_address: Option<SocketAddr>,
+    redis_host: Option<(String, u16)>,
     /// The latest primary and the one before.
     recent: [Option<Origin>; 2],
     /// The batches that wait for a quorum, each with the last operation that it needs.
@@ -265,8 +266,10 @@ impl State {
             .find(|peer| peer.known_version.is_some_and(is_older))
     }
 
-    /// Announces the address of this node's Redis port to its peers.
-    pub fn set_redis_address(&mut self, address: SocketAddr) {
+    /// Announces the address of this node's Redis port to its peers, and the host and port that
+    /// clients must use instead.
+    pub fn set_redis_address(&mut self, address: SocketAddr, host: Option<(String, u16)>) {
+        self.atomic.primary.redis_host = host;
         self.atomic.primary.redis_address = Some(address);
         for peer in self.linked_peers() {
             self.send_redis_role(peer);
@@ -274,22 +277,67 @@ impl State {
     }
 
     /// The Redis ports of the peers in this node's view.
-    pub fn redis_addresses(&self) -> impl Iterator<Item = (&NodeId, SocketAddr)> {
-        self.peers_in_view()
-            .filter_map(|(_, peer)| Some((&peer.member.node, peer.redis_role.address?)))
+    pub fn redis_addresses(&self) -> impl Iterator<Item = (&NodeId, (String, u16))> {
+        self.peers_in_view().filter_map(|(_, peer)| {
+            let address = peer.redis_role.address?;
+            let bound = || (address.ip().to_canonical().to_string(), address.port());
+            Some((
+                &peer.member.node,
+                peer.redis_host.clone().unwrap_or_else(bound),
+            ))
+        })
+    }
+
+    /// The nodes whose Redis port is in local mode, although there is a primary.
+    pub fn nodes_bypassing_primary(&self) -> Vec<&NodeId> {
+        let me = self.node.iter().map(|me| (me, self.redis_role()));
+        let peers = self
+            .peers_in_view()
+            .map(|(_, it)| (&it.member.node, it.redis_role));
+        me.chain(peers)
+            .filter(|(_, role)| {
+                role.address.is_some() && !role.is_candidate && self.primary().is_some()
+            })
+            .map(|(node, _)| node)
+            .collect()
+    }
+
+    /// Whether the commands of this node's Redis clients have to wait for a primary.
+    pub(crate) fn lacks_primary(&self, now: WallMs) -> bool {
+        self.limits.is_primary_candidate
+            && match self.view().primary {
+                None => self.peer_without_primary_mode().is_none(),
+                Some(_) if self.is_primary() => !self.has_lease(now),
+                Some(primary) => !self.peers.get(&primary).is_some_and(Peer::is_linked),
+            }
+    }
+
+    fn redis_role(&self) -> RedisRole {
+        RedisRole {
+            is_candidate: self.limits.is_primary_candidate,
+            address: self.atomic.primary.redis_address,
+        }
     }
 
     pub(crate) fn send_redis_role(&mut self, to: Origin) {
-        let role = RedisRole {
-            is_candidate: self.limits.is_primary_candidate,
-            address: self.atomic.primary.redis_address,
-        };
+        let role = self.redis_role();
         if let Some(peer) = self.peers.get_mut(to)
             && peer.link.version >= LINK_PROTOCOL_WITH_PRIMARY
             && role != RedisRole::default()
         {
+            if peer.link.version >= LINK_PROTOCOL_WITH_RESTORES
+                && let Some((host, port)) = self.atomic.primary.redis_host.clone()
+            {
+                peer.outbox.send(&Frame::RedisHost { host, port });
+            }
             peer.outbox.send(&Frame::RedisRole(role));
             self.has_output = true;
+        }
+    }
+
+    pub(crate) fn handle_redis_host(&mut self, from: Origin, host: (String, u16)) {
+        if let Some(peer) = self.peers.get_mut(from) {
+            peer.redis_host = Some(host);
         }
     }
 

@@ -5,9 +5,11 @@
 //! that is normally garbage collected, so collection pauses while a persistent node (one with a
 //! data file) is absent.
 //!
-//! `checkpoint` writes the start of a file, and `restore` reads a file.
+//! `checkpoint` writes the start of a file, and `restore` reads a file. `obsolete_file` keeps an old
+//! file from undoing the restore of a backup.
 
 mod checkpoint;
+mod obsolete_file;
 mod restore;
 
 use std::collections::BTreeSet;
@@ -26,6 +28,7 @@ use crate::limits::{DISK_STALL_TIMEOUT, MAX_UNSAVED_BYTES, TOMBSTONE_RETENTION};
 use crate::uptime::Uptime;
 
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // they are independent
 pub(super) struct DiskState {
     /// When the shell last took the journal.
     taken_at: Uptime,
@@ -43,6 +46,9 @@ pub(super) struct DiskState {
     pub(super) has_merged_all_files: bool,
     /// Whether the node that last wrote the file had no peers when it stopped.
     was_alone: bool,
+    /// When this node loaded its file, unless that was empty.
+    loaded_at: Option<WallMs>,
+    is_obsolete: bool,
 }
 
 impl State {

@@ -90,12 +90,18 @@ impl Restore {
         Ok(())
     }
 
+    /// Returns the restored state, only for reading its data.
+    pub fn into_state(self) -> State {
+        self.state
+    }
+
     /// Returns the restored state, which runs as member `me` and keeps a journal.
     pub fn finish(mut self, me: &Member) -> State {
         self.state.disk.was_alone = self
             .peers
             .iter()
             .all(|peer| self.state.origins.is_gone(*peer));
+        self.state.disk.loaded_at = (self.state.keyspace.ledger.entries() > 0).then_some(self.now);
         self.switch_writer(me.origin());
         let mut state = self.state;
         state.atomic.primary.set_incarnation(me.incarnation);

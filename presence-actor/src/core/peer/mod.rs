@@ -37,8 +37,8 @@ use crate::core::atomic::quorum::PeerVote;
 use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::pubsub::interest::SubscriptionKind;
 use crate::wire::{
-    Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_PARTS, RedisRole,
-    WireVector,
+    Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_PARTS,
+    LINK_PROTOCOL_WITH_RESTORES, RedisRole, WireVector,
 };
 
 /// Gossip rounds to wait for the first link to a peer: three seconds by default.
@@ -78,6 +78,7 @@ pub(crate) struct Peer {
     pub(crate) broken_links: u32,
     pub(crate) vote: PeerVote,
     pub(crate) redis_role: RedisRole,
+    pub(crate) redis_host: Option<(String, u16)>,
     /// Whether the peer reports that it is ready.
     pub(crate) ready: bool,
     /// The peer's reported version vector, limited to origins that it or this node still tracks.
@@ -154,6 +155,7 @@ impl Peer {
             broken_links: 0,
             vote: PeerVote::default(),
             redis_role: RedisRole::default(),
+            redis_host: None,
             ready: false,
             vector: BTreeMap::new(),
             retired: BTreeMap::new(),
@@ -293,6 +295,7 @@ impl State {
             (Vec::new(), Vec::new())
         };
         let vote = self.vote_frame(version);
+        let restored_at = self.restored_at();
         let names = self.topics.names().chain(
             self.direct
                 .local_topics()
@@ -302,6 +305,9 @@ impl State {
         peer.broken_links += u32::from(is_replaced);
         peer.link.handshake = Handshake::Linked;
         peer.link.acks = LinkAcks::new(version);
+        if let Some(at) = restored_at.filter(|_| version >= LINK_PROTOCOL_WITH_RESTORES) {
+            peer.outbox.send(&Frame::Restored { at });
+        }
         peer.outbox.send(&Frame::Hello {
             known,
             ready,

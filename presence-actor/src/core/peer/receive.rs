@@ -86,6 +86,9 @@ impl State {
         if !self.peers.get(&from).is_some_and(Peer::is_linked) {
             return Ok(()); // the link is already closed
         }
+        if self.has_obsolete_file() {
+            return Ok(());
+        }
         self.has_output = true;
         self.finish_backlog(now);
         let handled = self.decode_and_dispatch(from, payload, now);
@@ -258,6 +261,8 @@ impl State {
             } => self.handle_lease_response(from, number, vector, used, now),
             Frame::Vote { voters, votes } => self.handle_vote(from, voters, votes),
             Frame::RedisRole(role) => self.handle_redis_role(from, role),
+            Frame::RedisHost { host, port } => self.handle_redis_host(from, (host, port)),
+            Frame::Restored { at } => self.handle_restored(at),
             // A node that is Up here is not removed, whatever another node believes about it.
             Frame::Forget { node } => drop(self.forget_node(&node)),
             // These have trailing data and are handled by the caller.

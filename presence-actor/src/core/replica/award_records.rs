@@ -15,17 +15,20 @@ impl Replica {
     pub fn copy_award_total(&mut self, key: &[u8], pair: [&[u8]; 2], now: WallMs) -> Result<()> {
         self.check_key_and_memory(key)?;
         self.limits.check_values("hset", &pair)?;
-        self.write_fields(Owner::SHARED, key, &pair, now).map(drop)
+        self.write_fields(Owner::SHARED, key, &pair, now)?;
+        self.mark_sorted_set(key, now);
+        Ok(())
     }
 
     /// Must be called before a command writes these fields.
     #[inline]
-    pub(super) fn remove_stale_award_records<'a>(
+    pub(super) fn prepare_fields<'a>(
         &mut self,
         key: &[u8],
         fields: impl IntoIterator<Item = &'a [u8]>,
         now: WallMs,
     ) {
+        self.remove_stale_mark(key, now);
         if self.keyspace.may_have_award_records {
             for field in fields {
                 self.remove_stale_award_record(key, field, now);

@@ -8,6 +8,7 @@ use headcount_cluster::{Hlc, WallMs};
 use super::Replica;
 use super::observe::Observed;
 use crate::borrowed_bytes::{Raw, RawList};
+use crate::database::Database;
 use crate::dot::{Owner, Tag};
 use crate::encoding::op::OwnerRestriction;
 use crate::error::{Error, Result};
@@ -30,6 +31,19 @@ impl Replica {
     /// How many entries a session of this node owns.
     pub fn count_owned(&self, owner: Owner) -> usize {
         self.keyspace.ledger.location_count(self.me, owner)
+    }
+
+    /// This node's owners that have entries in any of these databases.
+    pub fn owners_in(&self, databases: &[Database]) -> Vec<Owner> {
+        let ledger = &self.keyspace.ledger;
+        let mut owners = ledger.owners(self.me);
+        owners.retain(|owner| {
+            let mut used = ledger
+                .keys_of(self.me, *owner)
+                .filter_map(|key| Database::of(key));
+            used.any(|it| databases.contains(&it))
+        });
+        owners
     }
 
     /// Whether a session of this node has an entry in a slot.

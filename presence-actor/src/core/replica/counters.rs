@@ -48,7 +48,9 @@ impl Replica {
         self.check_key_and_memory(key)?;
         field.map_or(Ok(()), |field| self.limits.check_counter_field(field))?;
         self.purge_expired(key, now)?;
-        self.remove_stale_award_records(key, field, now);
+        if let Some(field) = field {
+            self.prepare_fields(key, [field], now);
+        }
         let register = match field {
             None => self
                 .lookup_for_write(key, Type::String, now)?

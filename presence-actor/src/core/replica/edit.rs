@@ -151,7 +151,7 @@ impl Replica {
         if value.is_some() {
             self.check_key_and_memory(key)?;
             self.purge_expired(key, now)?;
-            self.remove_stale_award_records(key, [field], now);
+            self.prepare_fields(key, [field], now);
         }
         let mut observed = Observed::new(self.me);
         if let Some(register) = self

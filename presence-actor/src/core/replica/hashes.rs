@@ -47,7 +47,7 @@ impl Replica {
         {
             return Ok(0);
         }
-        self.remove_stale_award_records(key, pairs.iter().copied().step_by(2), now);
+        self.prepare_fields(key, pairs.iter().copied().step_by(2), now);
         self.write_fields(owner, key, pairs, now)
     }
 
@@ -101,19 +101,6 @@ impl Replica {
             },
         );
         Ok(added)
-    }
-
-    /// Notes on this node that a hash is not a sorted set. The mark lasts as long as the key.
-    pub fn mark_as_hash(&mut self, key: &[u8]) {
-        if let Some(fields) = self.keyspace.keys.get_mut(key).and_then(KeyState::hash_mut) {
-            fields.is_marked_as_hash = true;
-        }
-    }
-
-    /// Whether [`mark_as_hash`](Self::mark_as_hash) was called for this key.
-    pub fn is_marked_as_hash(&self, key: &[u8]) -> bool {
-        let fields = self.keyspace.keys.get(key).and_then(KeyState::hash);
-        fields.is_some_and(|fields| fields.is_marked_as_hash)
     }
 
     /// `HGET key field`.

@@ -11,6 +11,7 @@ use crate::checks::expiry;
 use crate::error::Result;
 use crate::op::Action;
 use crate::reply::{Ttl, Type};
+use crate::store::memory_cost;
 
 impl Replica {
     /// `EXISTS key..`
@@ -92,10 +93,21 @@ impl Replica {
         self.lookup(key, now).map(|(_, key_type)| key_type)
     }
 
-    /// The name of a key's type, which tells streams from lists.
+    /// The name of a key's type, which tells streams from lists, and sorted sets from hashes.
     pub fn type_name(&self, key: &[u8], now: WallMs) -> Option<&'static str> {
-        self.lookup(key, now)
-            .map(|(key_state, key_type)| key_state.type_name(key_type))
+        let (key_state, key_type) = self.lookup(key, now)?;
+        let is_sorted_set = key_type == Type::Hash && self.is_sorted_set(key);
+        Some(if is_sorted_set {
+            "zset"
+        } else {
+            key_state.type_name(key_type)
+        })
+    }
+
+    /// `MEMORY USAGE key`, extrapolated from at most `samples` members, fields or elements.
+    pub fn memory_usage(&self, key: &[u8], samples: usize, now: WallMs) -> Option<usize> {
+        let (key_state, _) = self.lookup(key, now)?;
+        Some(memory_cost::estimate(key, key_state, samples))
     }
 
     pub(super) fn write_expiry(&mut self, key: &[u8], deadline: Option<WallMs>, now: WallMs) {

@@ -16,16 +16,6 @@ use crate::element::ElementKey;
 use crate::error::Result;
 use crate::limits::{MAX_OP_BATCH_BYTES, MAX_POSITION};
 use crate::op::{Action, ObservedEntries};
-use crate::reply::Type;
-
-/// The visible contents of a key.
-enum Contents {
-    String(Blob),
-    Set(Vec<Blob>),
-    Hash(Vec<(Blob, Blob)>),
-    /// The values with their positions, which in a stream are the ids of its entries.
-    List(Vec<(i64, Blob)>),
-}
 
 /// A change at an index of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,67 +46,24 @@ impl Replica {
     }
 
     fn duplicate(&mut self, source: &[u8], target: &[u8], now: WallMs) -> Result<()> {
-        let Some(contents) = self.contents(source, now)? else {
-            return Ok(());
-        };
-        let deadline = self.expires_at(source, now).flatten();
-        self.clear(target, now)?;
-        match &contents {
-            Contents::String(value) => {
-                self.write_value(Owner::SHARED, target, value, deadline, None, now);
-                return Ok(());
-            }
-            Contents::Set(members) => {
-                let members: Vec<&[u8]> = members.iter().map(|member| &**member).collect();
-                self.add_all_members(target, &members, now);
-            }
-            Contents::Hash(fields) => {
-                self.add_all_fields(target, fields, now);
-                if self.is_marked_as_hash(source) {
-                    self.mark_as_hash(target);
-                }
-            }
-            Contents::List(elements) => self.in_bulk(target, elements.len(), now, |replica| {
-                replica.push_at_positions(target, elements, now);
-            }),
-        }
-        if deadline.is_some() {
-            self.write_expiry(target, deadline, now);
+        if let Some(dump) = self.dump_entries(source, now, |tag| self.origins.is_visible(tag)) {
+            self.clear(target, now)?;
+            self.write_dump(target, &dump, now);
         }
         Ok(())
     }
 
-    fn contents(&self, key: &[u8], now: WallMs) -> Result<Option<Contents>> {
-        let Some((key_state, key_type)) = self.lookup(key, now) else {
-            return Ok(None);
-        };
-        Ok(Some(match key_type {
-            Type::String => Contents::String((*self.value(key, now)?.unwrap_or_default()).into()),
-            Type::Set => {
-                let members = self.members_of(key, now)?.iter();
-                Contents::Set(members.map(|(member, _)| member.into()).collect())
-            }
-            Type::Hash => {
-                let fields = self.hash(key, now)?.iter();
-                let fields = fields.map(|(field, value)| (field.into(), (*value).into()));
-                Contents::Hash(fields.collect())
-            }
-            Type::List => {
-                // Unlike `elements`, this also reads a stream.
-                let lists = key_state.list().into_iter();
-                let elements = lists
-                    .flat_map(|list| list.iter(&self.origins))
-                    .map(|(name, element)| (name.position, element.value.clone()));
-                Contents::List(elements.collect())
-            }
-        }))
-    }
-
-    /// Replaces a key with a hash of any size, as `ZUNIONSTORE` does. The fields must be distinct.
-    pub fn store_hash(&mut self, key: &[u8], fields: &[(Blob, Blob)], now: WallMs) -> Result<()> {
+    /// Replaces a key with a sorted set of any size, whose members must be distinct.
+    pub fn store_sorted_set(
+        &mut self,
+        key: &[u8],
+        fields: &[(Blob, Blob)],
+        now: WallMs,
+    ) -> Result<()> {
         self.check_key_and_memory(key)?;
         self.clear(key, now)?;
         self.add_all_fields(key, fields, now);
+        self.mark_sorted_set(key, now);
         Ok(())
     }
 
@@ -130,8 +77,8 @@ impl Replica {
     }
 
     /// Adds fields to a key that has none.
-    fn add_all_fields(&mut self, key: &[u8], mut fields: &[(Blob, Blob)], now: WallMs) {
-        self.remove_stale_award_records(key, fields.iter().map(|(field, _)| &**field), now);
+    pub(super) fn add_all_fields(&mut self, key: &[u8], mut fields: &[(Blob, Blob)], now: WallMs) {
+        self.prepare_fields(key, fields.iter().map(|(field, _)| &**field), now);
         self.in_bulk(key, fields.len(), now, |replica| {
             while !fields.is_empty() {
                 let mut pairs = RawList(smallvec::SmallVec::new());
@@ -154,7 +101,7 @@ impl Replica {
     }
 
     /// Adds elements at the given positions, behind any that those positions already have.
-    fn push_at_positions(&mut self, key: &[u8], elements: &[(i64, Blob)], now: WallMs) {
+    pub(super) fn push_at_positions(&mut self, key: &[u8], elements: &[(i64, Blob)], now: WallMs) {
         for group in elements.chunk_by(|left, right| left.0 == right.0) {
             let values: Vec<&[u8]> = group.iter().map(|(_, value)| &**value).collect();
             for batch in split_into_ops(&values) {

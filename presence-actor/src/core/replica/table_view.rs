@@ -18,7 +18,7 @@ use crate::store::set::{Members, Tags, any_visible};
 /// faster.
 const MAX_RANDOM_PROBES: usize = 512;
 
-/// A name and its value. A set member's value is empty, and a key's value is the name of its type.
+/// A name and its value. That of a set member or a key is empty.
 pub type NamedValue<'a> = (&'a [u8], Cow<'a, [u8]>);
 
 /// A read-only view of the visible keys, set members or hash fields, with their values.
@@ -46,10 +46,10 @@ macro_rules! with_entries {
                 let $entries = &replica.keyspace.keys;
                 let $visible =
                     move |(key, key_state): (&'a Blob, &'a KeyState)| -> Option<NamedValue<'a>> {
-                        let (_, shape) = replica
+                        replica
                             .filter_live(key_state, now)
                             .filter(|_| Database::of(key) == Some(database))?;
-                        Some((key, key_state.type_name(shape).as_bytes().into()))
+                        Some((key, Cow::default()))
                     };
                 $read
             }

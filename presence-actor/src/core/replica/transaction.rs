@@ -115,6 +115,11 @@ impl Replica {
         std::mem::replace(&mut self.ignores_memory_limit, ignores)
     }
 
+    /// Changes `max_memory_bytes`.
+    pub fn set_memory_limit(&mut self, bytes: usize) {
+        self.limits.max_memory_bytes = bytes;
+    }
+
     /// Runs a write that moves or replaces data, and so is allowed at the memory limit.
     pub fn beyond_memory_limit<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
         let ignored = self.ignore_memory_limit(true);

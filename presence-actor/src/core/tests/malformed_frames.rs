@@ -150,6 +150,11 @@ fn rare_frames() -> Vec<Frame> {
             is_last: true,
         },
         Frame::AckRequest { seq: 2 },
+        Frame::Restored { at: WallMs(1) },
+        Frame::RedisHost {
+            host: "a".into(),
+            port: 1,
+        },
         Frame::RedisRole(wire::RedisRole {
             is_candidate: true,
             address: Some(member(7, 1).addr),
@@ -209,6 +214,8 @@ fn kind(frame: &Frame) -> usize {
         Frame::CompareRequest { .. } => 33,
         Frame::CompareReply { .. } => 34,
         Frame::RedisRole(_) => 35,
+        Frame::Restored { .. } => 39,
+        Frame::RedisHost { .. } => 40,
         Frame::ExpiryCheck { .. } => 36,
         Frame::ExpiryReport { .. } => 37,
         Frame::Fragment { .. } => 38,
@@ -223,7 +230,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=38).collect());
+    assert_eq!(kinds, (0..=40).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.

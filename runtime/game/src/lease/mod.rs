@@ -111,6 +111,11 @@ impl NodeServices {
         self.threads.is_simulated()
     }
 
+    /// Whether a graceful leave has begun.
+    pub fn is_leaving(&self) -> bool {
+        self.leaving.is_cancelled()
+    }
+
     /// Returns a token that is unique across all nodes and restarts.
     pub(crate) fn unique_token(&self) -> String {
         self.token_of(self.initial_origin)

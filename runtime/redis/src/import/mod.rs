@@ -7,22 +7,18 @@
 //! creating duplicates, and existing data is overwritten only on request. No checkpoint is needed,
 //! so a crash cannot leave a stale one.
 //!
-//! Connection failures are not retried: Redis may come back empty, and the import would then
-//! wrongly report success.
-//!
 //! - `source`: reads keys; `target`: writes what is missing; `report`: the results
 
 mod report;
 mod source;
 mod target;
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
 use bytes::Bytes;
-use futures::stream::{self, StreamExt};
-use headcount_presence::internal::Database;
-use headcount_presence::{Error, Limits, Presence};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use headcount_cluster::{SystemClock, WallClock as _, WallMs};
+use headcount_presence::internal::{Database, KeyDump};
+use headcount_presence::{Error, Limits, LocalPresence, Presence};
+use parking_lot::Mutex;
 
 pub use self::report::{ImportRefusal, ImportRefusedKeys, ImportReport};
 
@@ -31,14 +27,14 @@ use self::source::{ImportSource, SourceKey};
 use self::target::ImportTarget;
 use super::options::RedisBuilder;
 
-/// The number of keys that are copied concurrently.
-const MAX_CONCURRENT_KEYS: usize = 32;
+/// The estimated size at which a batch takes no further key.
+const BATCH_BYTES: usize = 2 << 20;
 
-/// The minimum command timeout, because a large key is read in one command. The [`RedisBuilder`]
-/// can set a longer one.
-const MIN_COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+/// The pages of the scan that are in progress, so that Redis, this process and the peers work at once.
+const CONCURRENT_PAGES: usize = 6;
 
-/// Copies the strings, sets, hashes and lists in Redis, with their TTLs, into a presence.
+/// Copies the strings, sets, hashes and lists in Redis, with their TTLs, into a presence. A node
+/// also receives streams.
 ///
 /// Data that already exists in the target is not written again, so an interrupted import can safely
 /// be rerun.
@@ -79,9 +75,8 @@ pub struct ImportError {
 
 impl From<RedisBuilder> for Import {
     fn from(redis: RedisBuilder) -> Self {
-        let timeout = redis.timeouts.command.max(MIN_COMMAND_TIMEOUT);
         Self {
-            redis: redis.command_timeout(timeout),
+            redis,
             pattern: None,
             limits: Limits::default(),
             replace: false,
@@ -138,8 +133,8 @@ impl Import {
     /// have returned. With an [`acknowledged`](Presence::acknowledged) handle, that means once
     /// peers have received it.
     ///
-    /// Changes made in Redis during the import may be missed. TTLs are rounded up to whole seconds,
-    /// so no key expires early.
+    /// Changes made in Redis during the import may be missed. On the Redis backend, TTLs are rounded
+    /// up to whole seconds.
     ///
     /// # Errors
     /// [`ImportError`]. Keys that were already copied remain in the target.
@@ -152,16 +147,10 @@ impl Import {
             presence: into,
             limits: &self.limits,
             replace: self.replace,
+            database: self.target_database,
+            completing: futures::lock::Mutex::default(),
         };
-        self.for_each_key(progress, async |key, found| match found {
-            SourceKey::Data(data) => {
-                let stored = self.target_database.stored_key(key);
-                target.copy(&stored, data).await
-            }
-            SourceKey::Gone => Ok(KeyOutcome::Gone),
-            SourceKey::Refused(refusal) => Ok(KeyOutcome::Refused(refusal)),
-        })
-        .await
+        self.copy(Some(target), progress).await
     }
 
     /// Counts the keys that would be copied into an empty presence and those that would be refused,
@@ -173,62 +162,102 @@ impl Import {
         &self,
         progress: impl FnMut(&ImportReport),
     ) -> Result<ImportReport, ImportError> {
-        self.for_each_key(progress, async |_, found| {
-            Ok(match found {
-                SourceKey::Data(data) => KeyOutcome::Copied(data.content.key_type()),
-                SourceKey::Gone => KeyOutcome::Gone,
-                SourceKey::Refused(refusal) => KeyOutcome::Refused(refusal),
-            })
-        })
-        .await
+        self.copy::<LocalPresence>(None, progress).await
     }
 
-    async fn for_each_key(
+    async fn copy<P: Presence>(
         &self,
-        mut progress: impl FnMut(&ImportReport),
-        process: impl AsyncFn(&[u8], SourceKey) -> Result<KeyOutcome, Error>,
+        target: Option<ImportTarget<'_, P>>,
+        progress: impl FnMut(&ImportReport),
     ) -> Result<ImportReport, ImportError> {
         let mut report = ImportReport::default();
-        match self.scan_keys(&mut report, &mut progress, process).await {
+        match Box::pin(self.scan_keys(target.as_ref(), &mut report, progress)).await {
             Ok(()) => Ok(report),
             Err(cause) => Err(ImportError { cause, report }),
         }
     }
 
-    async fn scan_keys(
+    async fn scan_keys<P: Presence>(
         &self,
+        target: Option<&ImportTarget<'_, P>>,
         report: &mut ImportReport,
-        progress: &mut impl FnMut(&ImportReport),
-        process: impl AsyncFn(&[u8], SourceKey) -> Result<KeyOutcome, Error>,
+        mut progress: impl FnMut(&ImportReport),
     ) -> Result<(), Error> {
-        let mut source =
-            ImportSource::connect(&self.redis, self.pattern.as_deref(), &self.limits).await?;
-        source.imports_sorted_sets = self.sorted_sets;
-        report.total = source.total().await?;
+        let now = || target.map_or_else(|| SystemClock.now(), ImportTarget::now);
+        let source =
+            ImportSource::connect(self, target.is_none_or(|it| it.replica().is_some()), now)
+                .await?;
+        let describe = |fault| source.redis.error(fault);
+        report.total = source.total().await.map_err(describe)?;
         progress(report);
-        let mut cursor = Bytes::from_static(b"0");
-        loop {
-            let (next, keys) = source.scan(&cursor).await?;
-            // `SCAN` may return a key twice, and two concurrent copies of a list would both append
-            // it.
-            let keys: BTreeSet<Bytes> = keys.into_iter().collect();
-            let copies = keys.into_iter().map(|key| async {
-                let outcome = match source.read(&key).await? {
-                    None => KeyOutcome::Skipped,
-                    Some(found) => process(&key, found).await?,
-                };
-                Ok::<_, Error>((key, outcome))
-            });
-            let mut copies = stream::iter(copies).buffer_unordered(MAX_CONCURRENT_KEYS);
-            while let Some(copied) = copies.next().await {
-                let (key, outcome) = copied?;
-                report.record(key, outcome);
-            }
-            progress(report);
-            if next == "0" {
-                return Ok(());
-            }
-            cursor = next;
+        let (source, report) = (&source, &Mutex::new(report));
+        let pages = stream::try_unfold(Some(0), |cursor| async move {
+            let Some(cursor) = cursor else {
+                return Ok(None);
+            };
+            let (next, keys) = source.scan(cursor).await.map_err(describe)?;
+            Ok(Some((keys, (next != 0).then_some(next))))
+        });
+        let record = &|key, outcome| report.lock().record(key, outcome);
+        let copies = pages.map_ok(|keys| copy_page(source, target, keys, record, now));
+        let mut copies = copies.try_buffer_unordered(CONCURRENT_PAGES).boxed();
+        while copies.try_next().await?.is_some() {
+            progress(&report.lock());
         }
+        Ok(())
     }
+}
+
+async fn copy_page<P: Presence>(
+    source: &ImportSource<'_>,
+    target: Option<&ImportTarget<'_, P>>,
+    keys: Vec<Bytes>,
+    record: &impl Fn(Bytes, KeyOutcome),
+    now: impl Fn() -> WallMs + Copy,
+) -> Result<(), Error> {
+    let describe = |fault| source.redis.error(fault);
+    let mut unread = source.measure(keys, record).await.map_err(describe)?;
+    while !unread.is_empty() {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while bytes < BATCH_BYTES
+            && let Some(found) = unread.pop()
+        {
+            bytes = found.bytes.saturating_add(bytes);
+            batch.push(found);
+        }
+        let read = source.read(&batch, now).await.map_err(describe)?;
+        let mut dumps = Vec::with_capacity(batch.len());
+        for (found, read) in batch.into_iter().zip(read) {
+            match read {
+                Some(SourceKey::Data(dump)) => dumps.push((found.key, dump)),
+                Some(SourceKey::Done(outcome)) => record(found.key, outcome),
+                None => unread.extend(
+                    source
+                        .measure(vec![found.key], record)
+                        .await
+                        .map_err(describe)?,
+                ),
+            }
+        }
+        write(target, dumps, record).await?;
+    }
+    Ok(())
+}
+
+async fn write<P: Presence>(
+    target: Option<&ImportTarget<'_, P>>,
+    dumps: Vec<(Bytes, KeyDump)>,
+    record: &impl Fn(Bytes, KeyOutcome),
+) -> Result<(), Error> {
+    let outcomes = match target {
+        Some(target) => target.copy_all(&dumps).await?,
+        None => dumps
+            .iter()
+            .map(|it| KeyOutcome::copied(&it.1.contents))
+            .collect(),
+    };
+    for ((key, _), outcome) in dumps.into_iter().zip(outcomes) {
+        record(key, outcome);
+    }
+    Ok(())
 }

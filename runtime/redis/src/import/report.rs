@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use headcount_presence::Type;
+use headcount_presence::internal::Contents;
 
 /// The maximum number of example keys for each reason.
 const MAX_EXAMPLES: usize = 10;
@@ -15,8 +16,12 @@ pub struct ImportReport {
     /// The number of keys in Redis at the start. `None` with a pattern or key prefix, for which
     /// Redis has no count.
     pub total: Option<u64>,
-    /// Keys that were copied, by type.
+    /// Keys that were copied, by type. Sorted sets count as hashes, and streams as lists.
     pub copied: BTreeMap<Type, u64>,
+    /// How many of the copied keys are sorted sets.
+    pub sorted_sets: u64,
+    /// How many of the copied keys are streams.
+    pub streams: u64,
     /// Keys that already existed in full in the target.
     pub present: u64,
     /// Keys that were deleted or expired in Redis before they were read.
@@ -45,7 +50,7 @@ pub struct ImportRefusedKeys {
 #[doc(alias = "Refusal")]
 pub enum ImportRefusal {
     /// The key has a type that headcount does not support. Contains the type's Redis name.
-    #[error("type {0}; headcount has strings, sets, hashes and lists")]
+    #[error("type {0}, which this import does not copy")]
     ForeignType(String),
     /// The key or one of its values exceeds the named limit.
     #[error("over the limit `{0}`")]
@@ -60,6 +65,9 @@ pub enum ImportRefusal {
     /// The key is a sorted set with a score that is NaN. Before 0.1.3, fractions were refused too.
     #[error("a sorted set with a score that is not a number")]
     Fractions,
+    /// The key is a stream with consumer groups, whose positions would be lost.
+    #[error("a stream with consumer groups, which headcount does not have")]
+    ConsumerGroups,
 }
 
 impl ImportReport {
@@ -81,6 +89,14 @@ impl ImportReport {
     pub(super) fn record(&mut self, key: Bytes, outcome: KeyOutcome) {
         match outcome {
             KeyOutcome::Copied(kind) => *self.copied.entry(kind).or_default() += 1,
+            KeyOutcome::CopiedSortedSet => {
+                self.sorted_sets += 1;
+                self.record(key, KeyOutcome::Copied(Type::Hash));
+            }
+            KeyOutcome::CopiedStream => {
+                self.streams += 1;
+                self.record(key, KeyOutcome::Copied(Type::List));
+            }
             KeyOutcome::Present => self.present += 1,
             KeyOutcome::Gone => self.gone += 1,
             KeyOutcome::Skipped => self.skipped += 1,
@@ -99,8 +115,23 @@ impl ImportReport {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum KeyOutcome {
     Copied(Type),
+    CopiedSortedSet,
+    CopiedStream,
     Present,
     Gone,
     Skipped,
     Refused(ImportRefusal),
+}
+
+impl KeyOutcome {
+    pub(super) fn copied(contents: &Contents) -> Self {
+        match contents {
+            Contents::String(_) => Self::Copied(Type::String),
+            Contents::Set(_) => Self::Copied(Type::Set),
+            Contents::Hash(_) => Self::Copied(Type::Hash),
+            Contents::List(_) => Self::Copied(Type::List),
+            Contents::SortedSet(_) => Self::CopiedSortedSet,
+            Contents::Stream(_) => Self::CopiedStream,
+        }
+    }
 }

@@ -1,14 +1,28 @@
 //! Import target: determines which part of a key is missing and writes it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use bytes::Bytes;
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use headcount_cluster::{SystemClock, WallClock as _, WallMs};
 use headcount_presence::api::Result;
-use headcount_presence::{Limits, Presence, Ttl};
+use headcount_presence::internal::{Blob, Contents, Database, KeyDump, Loaded};
+use headcount_presence::{ClusterPresence, Limits, Presence, Ttl};
 
 use super::report::{ImportRefusal, KeyOutcome};
-use super::source::{KeyContent, KeyData, classify_error};
+use super::source::classify_error;
+
+/// The number of keys that are compared and completed concurrently.
+const MAX_CONCURRENT_KEYS: usize = 32;
+
+/// A key's content, in the types that [`Presence`] has.
+#[derive(Debug, Clone)]
+enum KeyContent {
+    String(Bytes),
+    Set(BTreeSet<Bytes>),
+    Hash(BTreeMap<Bytes, Bytes>),
+    List(Vec<Bytes>),
+}
 
 /// Where keys are copied to.
 #[derive(Debug)]
@@ -16,20 +30,98 @@ pub(super) struct ImportTarget<'a, P> {
     pub(super) presence: &'a P,
     pub(super) limits: &'a Limits,
     pub(super) replace: bool,
+    pub(super) database: Database,
+    /// Held while keys are compared and completed, because a scan can return a key in two pages.
+    pub(super) completing: futures::lock::Mutex<()>,
 }
 
 impl<P: Presence> ImportTarget<'_, P> {
-    /// Writes the missing part of a key.
-    pub(super) async fn copy(&self, key: &[u8], data: KeyData) -> Result<KeyOutcome> {
-        match self.try_copy(key, data).await {
-            Ok(outcome) => Ok(outcome),
-            Err(error) => classify_error(error).map(KeyOutcome::Refused),
-        }
+    pub(super) fn replica(&self) -> Option<&ClusterPresence> {
+        self.presence.as_replica()?.downcast_ref()
     }
 
-    async fn try_copy(&self, key: &[u8], data: KeyData) -> Result<KeyOutcome> {
-        let KeyData { content, ttl } = data;
-        let kind = content.key_type();
+    pub(super) fn now(&self) -> WallMs {
+        self.replica()
+            .map_or_else(|| SystemClock.now(), |it| it.shared().now())
+    }
+
+    /// Returns an outcome for each key.
+    pub(super) async fn copy_all(&self, keys: &[(Bytes, KeyDump)]) -> Result<Vec<KeyOutcome>> {
+        let mut outcomes = self.load_new(keys).await?;
+        let pending = outcomes
+            .iter_mut()
+            .zip(keys)
+            .filter(|(outcome, _)| outcome.is_none());
+        let copies: Vec<_> = pending
+            .map(|(outcome, (key, dump))| async move {
+                *outcome = Some(
+                    self.complete(&self.database.stored_key(key), dump)
+                        .await
+                        .or_else(to_refusal)?,
+                );
+                Result::Ok(())
+            })
+            .collect();
+        let _completing = self.completing.lock().await;
+        stream::iter(copies)
+            .buffer_unordered(MAX_CONCURRENT_KEYS)
+            .try_collect::<()>()
+            .await?;
+        Ok(outcomes.into_iter().flatten().collect())
+    }
+
+    /// Writes new keys and streams directly into a replica, with one acknowledgement for all.
+    async fn load_new(&self, keys: &[(Bytes, KeyDump)]) -> Result<Vec<Option<KeyOutcome>>> {
+        let Some(handle) = self.replica() else {
+            return Ok(vec![None; keys.len()]);
+        };
+        // A key that is being replaced looks new.
+        drop(self.completing.lock().await);
+        let loading = handle.write_confirmed(|replica, now| {
+            let outcomes = keys.iter().map(|(key, dump)| {
+                let key = self.database.stored_key(key);
+                if replica.type_of(&key, now).is_some()
+                    && !matches!(dump.contents, Contents::Stream(_))
+                {
+                    return Ok(None);
+                }
+                Ok(Some(match replica.load(&key, dump, self.replace, now) {
+                    Ok(Loaded::Written) => KeyOutcome::copied(&dump.contents),
+                    Ok(Loaded::Equal) => KeyOutcome::Present,
+                    Ok(Loaded::Occupied) => KeyOutcome::Refused(ImportRefusal::Occupied),
+                    Err(error) => to_refusal(error)?,
+                }))
+            });
+            outcomes.collect()
+        });
+        loading.await
+    }
+
+    /// Writes the missing part of a key.
+    async fn complete(&self, key: &[u8], dump: &KeyDump) -> Result<KeyOutcome> {
+        let bytes = |blob: &Blob| Bytes::copy_from_slice(blob);
+        let content = match &dump.contents {
+            Contents::String(value) => KeyContent::String(bytes(value)),
+            Contents::Set(members) => KeyContent::Set(members.iter().map(bytes).collect()),
+            Contents::Hash(fields) | Contents::SortedSet(fields) => KeyContent::Hash(
+                fields
+                    .iter()
+                    .map(|it| (bytes(&it.0), bytes(&it.1)))
+                    .collect(),
+            ),
+            Contents::List(elements) => {
+                KeyContent::List(elements.iter().map(|it| bytes(&it.1)).collect())
+            }
+            Contents::Stream(_) => {
+                return Ok(KeyOutcome::Refused(ImportRefusal::ForeignType(
+                    "stream".into(),
+                )));
+            }
+        };
+        // Rounded up, so that no key expires early.
+        let ttl = dump
+            .deadline
+            .map(|at| at.since_ms(self.now()).div_ceil(1000).max(1) as i64);
         let missing = match self.missing(key, &content).await {
             Ok(Some(missing)) => missing,
             Ok(None) if !self.replace => return Ok(KeyOutcome::Refused(ImportRefusal::Occupied)),
@@ -49,7 +141,7 @@ impl<P: Presence> ImportTarget<'_, P> {
             // Set the value and the TTL in one command, so that the string is never visible without
             // its TTL.
             Some(KeyContent::String(value)) => match ttl {
-                Some(ttl) => self.presence.setex(key, value, ceil_seconds(ttl)).await?,
+                Some(ttl) => self.presence.setex(key, value, ttl).await?,
                 None => self.presence.set(key, value).await?,
             },
             Some(KeyContent::Set(members)) => self.add_members(key, members).await?,
@@ -58,12 +150,22 @@ impl<P: Presence> ImportTarget<'_, P> {
             None => {}
         }
         if let (Some(ttl), Ttl::Never) = (ttl, self.presence.ttl(key).await?) {
-            self.presence.expire(key, ceil_seconds(ttl)).await?;
+            self.presence.expire(key, ttl).await?;
+        }
+        if let Some(handle) = self.replica() {
+            let finishing = handle.write_confirmed(|replica, now| {
+                if matches!(dump.contents, Contents::SortedSet(_)) {
+                    replica.mark_sorted_set(key, now);
+                }
+                let exact = dump.deadline.filter(|_| !is_present);
+                exact.map(|at| replica.expire_at(key, at, now)).transpose()
+            });
+            finishing.await?;
         }
         Ok(if is_present {
             KeyOutcome::Present
         } else {
-            KeyOutcome::Copied(kind)
+            KeyOutcome::copied(&dump.contents)
         })
     }
 
@@ -166,7 +268,6 @@ impl<P: Presence> ImportTarget<'_, P> {
     }
 }
 
-/// Rounds a duration up to whole seconds, so that no key expires early.
-fn ceil_seconds(ttl: Duration) -> i64 {
-    ttl.as_millis().div_ceil(1000) as i64
+fn to_refusal(error: headcount_presence::Error) -> Result<KeyOutcome> {
+    classify_error(error).map(KeyOutcome::Refused)
 }

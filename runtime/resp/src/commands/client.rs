@@ -13,7 +13,8 @@ use crate::session::{ReplyMode, Session};
 
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    unlocked("client", -2, &[CONNECTION], client).with(SETUP),
+    unlocked("client", -2, &[CONNECTION], client).with(SETUP)
+        .subcommands("id getname setname setinfo reply info no-touch", "list kill no-evict"),
 ];
 
 const MAX_LABEL_BYTES: usize = 1024;
@@ -150,7 +151,7 @@ fn info_line(client: &Client) -> String {
     format!(
         "id={} addr={} laddr={} name={name} age={} flags={flags} db={} sub={channels} \
          psub={patterns} ssub={shards} user={user} resp={} lib-name={library} \
-         lib-ver={library_version}\n",
+         lib-ver={library_version} tot-net-in={} tot-net-out={} tot-cmds={}\n",
         client.id,
         client.peer_addr(),
         client
@@ -159,5 +160,8 @@ fn info_line(client: &Client) -> String {
         client.connected_at.elapsed().as_secs(),
         client.database.load(Ordering::Relaxed),
         client.protocol().version(),
+        client.bytes_in.load(Ordering::Relaxed),
+        client.bytes_out.load(Ordering::Relaxed),
+        client.commands.load(Ordering::Relaxed),
     )
 }

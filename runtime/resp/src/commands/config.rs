@@ -15,6 +15,7 @@ use crate::{ServerState, slowlog};
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandSpec] = &[
     standalone("config", -2, Keys::NONE, &[ADMIN, DANGEROUS], config)
+        .subcommands("get set resetstat", "")
         .with(&[WHILE_LOADING, NO_SCRIPT])
         .secret_after(2)
         .when_queued(|_, args| check_subcommand("config", args, &[("get", 1), ("set", 2)]))

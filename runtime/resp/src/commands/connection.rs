@@ -1,12 +1,10 @@
 //! Connection setup and teardown commands.
 
-use tokio::time::Instant;
-
 use super::arguments::Options;
 use super::client::parse_label;
 use super::prelude::*;
 use crate::REDIS_VERSION;
-use crate::auth::DEFAULT_USER;
+use crate::acl::DEFAULT_USER;
 use crate::error::excerpt;
 use crate::replies::{Protocol, SimpleString};
 use crate::session::{ReplyMode, Session};
@@ -18,7 +16,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         .with(SETUP).with(&[BEFORE_AUTH, UNMUTED])
         .secret_after(1),
     unlocked("auth", -2, &[CONNECTION, FAST], auth).with(SETUP).with(&[BEFORE_AUTH]).secret_after(0),
-    unlocked("acl", -2, &[CONNECTION], acl).with(SETUP).secret_after(1),
     unlocked("ping", -1, &[CONNECTION, FAST], ping).with(&[WHILE_LOADING, WHILE_SUBSCRIBED]),
     unlocked("echo", 2, &[CONNECTION, FAST], |session, args| session.out.put(args[0])).with(&[WHILE_LOADING]),
     unlocked("select", 2, &[CONNECTION, FAST], select)
@@ -61,7 +58,7 @@ fn hello(session: &mut Session, args: Args<'_>) -> RespResult {
         }
     }
     if let Some((user, password)) = login {
-        log_in(session, user, password)?;
+        session.log_in(user, password)?;
     }
     if !session.is_authenticated() {
         return Err(
@@ -92,42 +89,15 @@ fn set_protocol(session: &mut Session, protocol: Protocol) {
 
 fn auth(session: &mut Session, args: Args<'_>) -> RespResult {
     match args {
-        [_] if session.server.users.allows_anonymous() => Err("ERR AUTH <password> called \
-                                                               without any password configured \
-                                                               for the default user. Are you \
-                                                               sure your configuration is \
-                                                               correct?"
-            .into()),
-        [password] => log_in(session, DEFAULT_USER.as_bytes(), password),
-        [user, password] => log_in(session, user, password),
+        [_] if session.server.access.users().allows_anonymous() => Err(ErrorReply::new(
+            "ERR AUTH <password> called without any password configured for the default user. Are \
+             you sure your configuration is correct?",
+        )),
+        [password] => session.log_in(DEFAULT_USER.as_bytes(), password),
+        [user, password] => session.log_in(user, password),
         _ => Err(ErrorReply::SYNTAX),
     }?;
     session.out.put(())
-}
-
-fn log_in(session: &mut Session, user: &[u8], password: &[u8]) -> RespResult {
-    if !session.server.users.authenticate(user, password) {
-        session
-            .server
-            .record_failed_login(&session.client.peer_addr());
-        return Err("WRONGPASS invalid username-password pair or user is disabled.".into());
-    }
-    session.unauthenticated_since = None;
-    session.client.info.lock().user = String::from_utf8_lossy(user).into_owned();
-    Ok(())
-}
-
-fn acl(session: &mut Session, args: Args<'_>) -> RespResult {
-    match args {
-        [subcommand] if subcommand.eq_ignore_ascii_case(b"whoami") => {
-            session.out.put(session.client.info.lock().user.as_str())
-        }
-        _ => Err(ErrorReply::unknown_subcommand(
-            "ACL",
-            args[0],
-            "WHOAMI; configure users with the setting resp.users",
-        )),
-    }
 }
 
 fn ping(session: &mut Session, args: Args<'_>) -> RespResult {
@@ -179,8 +149,7 @@ fn reset(session: &mut Session, _: Args<'_>) -> RespResult {
     session.subscriptions.clear();
     session.ownership.end();
     set_protocol(session, Protocol::Resp2);
-    session.unauthenticated_since = (!session.server.users.allows_anonymous()).then(Instant::now);
-    let mut info = session.client.info.lock();
-    (info.name, info.user) = (String::new(), DEFAULT_USER.to_owned());
+    session.reset_user();
+    session.client.info.lock().name.clear();
     session.out.put(SimpleString("RESET"))
 }

@@ -1,7 +1,6 @@
 //! `INCR`, `DECR`, `INCRBY`, `DECRBY` and `HINCRBY`. They run atomically on the key's home node, so
 //! concurrent increments return distinct results.
 
-use super::hashes::execute_on_hash;
 use super::prelude::*;
 use super::spec::ParseIncrement;
 use crate::store::{AtomicCommand, parse_integer};
@@ -38,13 +37,7 @@ fn increment(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         by,
         seconds: None,
     };
-    if is_hash {
-        execute_on_hash(call, command, |out, sum| {
-            out.put(sum).map(|()| events(true))
-        })
-    } else {
-        call.execute_atomic(command, events(false))
-    }
+    call.execute_atomic(command, events(is_hash))
 }
 
 pub(crate) const fn events(is_hash: bool) -> &'static [Event] {

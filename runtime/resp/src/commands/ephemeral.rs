@@ -17,11 +17,14 @@ use crate::store::{
 
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    standalone("owned", -2, Keys::NONE, &[WRITE, FAST], owned).with(&[NEEDS_CONNECTION]),
-    standalone("reclaim", -2, Keys::NONE, &[WRITE, FAST], reclaim).with(&[NEEDS_CONNECTION]),
-    standalone("track", -4, Keys::NONE, &[WRITE, FAST], track).with(&[NEEDS_CONNECTION, ANY_DATABASE]),
-    standalone("untrack", -3, Keys::NONE, &[WRITE, FAST], untrack).with(&[NEEDS_CONNECTION, ANY_DATABASE]),
-    standalone("presences", 2, Keys::NONE, &[READ], presences).with(&[ANY_DATABASE]),
+    standalone("owned", -2, Keys::NONE, &[WRITE, FAST], owned).with(&[NEEDS_CONNECTION]).resource(Resource::Wrapped),
+    standalone("reclaim", -2, Keys::NONE, &[WRITE, FAST], reclaim).with(&[NEEDS_CONNECTION]).resource(Resource::Wrapped),
+    standalone("track", -4, Keys::NONE, &[WRITE, FAST], track).with(&[NEEDS_CONNECTION, ANY_DATABASE])
+        .resource(Resource::Name(0)),
+    standalone("untrack", -3, Keys::NONE, &[WRITE, FAST], untrack).with(&[NEEDS_CONNECTION, ANY_DATABASE])
+        .resource(Resource::Name(0)),
+    standalone("presences", 2, Keys::NONE, &[READ], presences).with(&[ANY_DATABASE])
+        .resource(Resource::Name(0)),
 ];
 
 /// The entries that a command writes to one key.
@@ -180,7 +183,12 @@ fn write_key(
                 .zip(&scores)
                 .flat_map(|([_, member], score)| [member, score.as_bytes()])
                 .collect();
-            write_entries(session, key, Entries::Fields(&fields), on_conflict)
+            let written = write_entries(session, key, Entries::Fields(&fields), on_conflict)?;
+            session
+                .server
+                .store
+                .write(|store| store.mark_sorted_set(key));
+            Ok(written)
         }
         _ => Err(ErrorReply::wrong_arity(name)),
     }
@@ -194,6 +202,11 @@ fn write_entries(
     entries: Entries<'_>,
     on_conflict: OnConflict,
 ) -> RespResult<usize> {
+    // The other nodes would hide the entries.
+    if let Some(condition) = session.server.outage() {
+        session.redirect_during_outage();
+        return Err(condition.into());
+    }
     if let Entries::Members(values) | Entries::Fields(values) = entries {
         session
             .server
@@ -204,6 +217,7 @@ fn write_entries(
     let limit = session.server.settings.max_owned_entries;
     let slots = entries.slots();
     session.ownership.write(|store, owner| {
+        *session.client.owner.lock() = Some(owner);
         let new = slots.iter().filter(|slot| !store.owns(owner, key, **slot));
         let count = store.count_owned(owner) + new.count();
         if count > limit {

@@ -41,7 +41,6 @@ fn hincrbyfloat(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         .plus(increment)?;
     call.store
         .hset(Owner::SHARED, args[0], &[args[1], sum.as_bytes()])?;
-    call.store.mark_as_hash(args[0]);
     call.notify(&[Event::new(Class::HASH, call.name())], args[0]);
     call.out.put(sum)
 }

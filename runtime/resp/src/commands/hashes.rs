@@ -3,7 +3,6 @@
 use super::scan::{parse_sample_args, sample};
 
 use super::prelude::*;
-use crate::replies::ReplyWriter;
 use crate::store::{AtomicCommand, AtomicReply, Edit, Owner, WriteCondition};
 
 #[rustfmt::skip]
@@ -94,9 +93,6 @@ fn set_fields(call: &mut WriteContext<'_>, args: Args<'_>) -> RespResult<usize> 
         return Err(ErrorReply::wrong_arity(call.name()));
     }
     let added = call.store.hset(Owner::SHARED, args[0], &args[1..])?;
-    if call.is_primary {
-        call.store.mark_as_hash(args[0]);
-    }
     call.notify(HSET, args[0]);
     Ok(added)
 }
@@ -121,25 +117,9 @@ fn hsetnx(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         key: args[0].into(),
         edit,
     };
-    execute_on_hash(call, command, |out, previous| {
+    call.execute_atomic_with(command, |out, previous| {
         let is_set = previous == AtomicReply::Nil;
         out.put(is_set)?;
         Ok(if is_set { HSET } else { &[] })
     })
-}
-
-/// Executes an atomic command that may create a hash.
-#[inline]
-pub(super) fn execute_on_hash(
-    mut call: WriteContext<'_>,
-    command: AtomicCommand,
-    finish: fn(&mut ReplyWriter, AtomicReply) -> RespResult<Events>,
-) -> RespResult {
-    if !call.is_primary {
-        return call.execute_atomic_with(command, finish);
-    }
-    let events = finish(call.out, call.store.execute_as_primary(&command)?)?;
-    call.store.mark_as_hash(command.key());
-    call.notify(events, command.key());
-    Ok(())
 }

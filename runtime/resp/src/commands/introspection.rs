@@ -9,7 +9,8 @@ use crate::session::Session;
 
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    unlocked("command", -1, &[CONNECTION], command).with(&[WHILE_LOADING, NO_SCRIPT]),
+    unlocked("command", -1, &[CONNECTION], command).with(&[WHILE_LOADING, NO_SCRIPT])
+        .subcommands("count list info getkeys", ""),
 ];
 
 fn command(session: &mut Session, args: Args<'_>) -> RespResult {

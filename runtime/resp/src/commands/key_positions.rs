@@ -91,6 +91,11 @@ impl CommandSpec {
         run(&stored)
     }
 
+    #[inline]
+    pub(crate) fn has_only_first_key(&self) -> bool {
+        self.keys.fixed == Keys::FIRST.fixed && matches!(self.keys.movable, MovableKeys::None)
+    }
+
     /// The indexes of the keys in `args`.
     pub(crate) fn key_indexes(&self, args: Args<'_>) -> impl Iterator<Item = usize> + use<> {
         let [first, last, step] = self.keys.fixed;

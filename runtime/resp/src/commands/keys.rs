@@ -1,13 +1,10 @@
 //! Commands on keys of any type. Those without a key argument see only the selected database, and
 //! never headcount's internal keys.
 
-use bytes::Bytes;
-
-use super::arguments::Lowercase;
+use super::arguments::{Lowercase, parse_at_least};
 use super::prelude::*;
 use super::scan::glob_matches;
-use crate::session::Session;
-use crate::store::{Database, SLICE_ENTRIES, Writer};
+use crate::replies::SimpleString;
 
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandSpec] = &[
@@ -18,9 +15,12 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     read("dbsize", 1, Keys::NONE, &[KEYSPACE, FAST], dbsize).with(&[UNBATCHED]),
     write("del", -2, Keys::ALL, &[KEYSPACE], del).with(&[UNBATCHED]),
     write("unlink", -2, Keys::ALL, &[KEYSPACE, FAST], del).with(&[UNBATCHED]),
-    standalone("flushdb", -1, Keys::NONE, &[KEYSPACE, DANGEROUS], flushdb).with(&[ON_PRIMARY]).in_console(no_flush),
-    standalone("flushall", -1, Keys::NONE, &[KEYSPACE, DANGEROUS], flushall).with(&[ON_PRIMARY]).in_console(no_flush),
+    read("type", 2, Keys::FIRST, &[KEYSPACE, FAST], type_of),
+    read("memory", -2, Keys::fixed(2, 2, 1), &[READ], memory).with(&[UNBATCHED]).subcommands("usage", ""),
 ];
+
+/// How many members, fields or elements `MEMORY USAGE` examines unless it is given a number.
+const DEFAULT_SAMPLES: usize = 64;
 
 fn exists(call: ReadContext<'_>, keys: Args<'_>) -> RespResult {
     call.out.put(call.store.exists(keys)?)
@@ -61,58 +61,21 @@ fn dbsize(call: ReadContext<'_>, _: Args<'_>) -> RespResult {
     call.out.put(call.store.keys_in(call.database).len())
 }
 
-/// The console keeps no state between commands, so it could not stop a script that ignores a refused
-/// `SELECT` from flushing database 0.
-fn no_flush(_: Args<'_>) -> Option<&'static str> {
-    Some("is not available in the console, so nothing was deleted; use the Redis port")
+fn type_of(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
+    call.out.put(SimpleString(
+        call.store.type_name(args[0]).unwrap_or("none"),
+    ))
 }
 
-fn flushdb(session: &mut Session, args: Args<'_>) -> RespResult {
-    flush(session, args, vec![session.database])
-}
-
-fn flushall(session: &mut Session, args: Args<'_>) -> RespResult {
-    flush(session, args, Database::all().collect())
-}
-
-/// Removes the keys in batches, because a node that stalled to remove them all would be declared
-/// Down.
-fn flush(session: &mut Session, args: Args<'_>, databases: Vec<Database>) -> RespResult {
-    if args.len() > 1
-        || args
-            .iter()
-            .any(|mode| !matches!(Lowercase::new(mode).as_str(), "sync" | "async"))
-    {
-        return Err(ErrorReply::SYNTAX);
-    }
-    let as_primary = session.is_primary;
-    session.defer(async move |server, out| {
-        for database in databases {
-            let mut cursor = 0;
-            loop {
-                cursor = server
-                    .write_slice(as_primary, |store| flush_slice(store, database, cursor))
-                    .await??;
-                if cursor == 0 {
-                    break;
-                }
-                tokio::task::yield_now().await;
-            }
+fn memory(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
+    let samples = match (Lowercase::new(args[0]).as_str(), &args[1..]) {
+        ("usage", [_]) => DEFAULT_SAMPLES,
+        ("usage", [_, option, count]) if option.eq_ignore_ascii_case(b"samples") => {
+            parse_at_least(0, count, "ERR syntax error")?
         }
-        out.put(())
-    });
-    Ok(())
-}
-
-/// Deletes the keys that one step of a scan finds. Returns the next cursor.
-fn flush_slice(store: &mut Writer<'_>, database: Database, cursor: u32) -> RespResult<u32> {
-    let (found, next) = store.keys_in(database).scan(cursor, SLICE_ENTRIES);
-    let keys: Vec<Bytes> = found
-        .into_iter()
-        .map(|(key, _)| Bytes::copy_from_slice(key))
-        .collect();
-    for key in keys {
-        store.del(&[&key])?;
-    }
-    Ok(next)
+        ("usage", [_, ..]) => return Err(ErrorReply::SYNTAX),
+        _ => return Err(ErrorReply::unknown_subcommand("MEMORY", args[0], "USAGE")),
+    };
+    let samples = if samples == 0 { usize::MAX } else { samples };
+    call.out.put(call.store.memory_usage(args[1], samples))
 }

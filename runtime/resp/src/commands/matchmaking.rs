@@ -16,7 +16,9 @@ use crate::session::Session;
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandSpec] = &[
     standalone("match", -2, Keys::NONE, &[WRITE, BLOCKING], execute)
+        .subcommands("queue status accept cancel stats result offer start reject remove end", "")
         .with(&[ANY_DATABASE])
+        .resource(Resource::Name(1))
         .in_console(refuse_offer)
         .secret_after(3),
 ];

@@ -1,6 +1,6 @@
 //! The Redis commands. Each family is a file that begins with the definitions of its commands.
 //!
-//! - `spec`: a command's definition, with `acl` and `key_positions`; `prelude`: what a family imports
+//! - `spec`: a command's definition, with `categories` and `key_positions`; `prelude`: what a family imports
 //! - `arguments`: argument parsing; `unsupported`: alternatives to unsupported commands
 //!
 //! Tests fail until a new command is also in `docs/redis-commands.md` and in the templates of
@@ -13,9 +13,9 @@
     clippy::unit_arg
 )]
 
-mod acl;
 mod arguments;
 mod bitmaps;
+mod categories;
 mod client;
 mod config;
 mod connection;
@@ -39,7 +39,6 @@ mod server;
 mod sets;
 mod sorted_set_operations;
 mod sorted_set_ranges;
-mod sorted_set_type;
 mod sorted_sets;
 mod spec;
 mod stream_arguments;
@@ -49,13 +48,14 @@ mod unsupported;
 mod wait;
 
 pub(crate) mod prelude {
-    pub(crate) use super::acl::*;
+    pub(crate) use super::categories::*;
     pub(crate) use super::key_positions::Keys;
     #[cfg(feature = "lua")]
     pub(crate) use super::spec::ScriptHandler;
     pub(crate) use super::spec::define::*;
     pub(crate) use super::spec::flags::*;
     pub(crate) use super::spec::{CommandSpec, Flags, Handler, Role, check_subcommand};
+    pub(crate) use crate::acl::Resource;
     pub(crate) use crate::context::{Args, Events, ReadContext, WriteContext};
     pub(crate) use crate::error::{ErrorReply, RespResult};
     pub(crate) use crate::notifications::{Class, Event};
@@ -73,7 +73,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     floats::COMMANDS,
     bitmaps::COMMANDS,
     keys::COMMANDS,
-    sorted_set_type::COMMANDS,
+    crate::flush::COMMANDS,
     expiry::COMMANDS,
     scan::COMMANDS,
     multi_key::COMMANDS,
@@ -94,6 +94,7 @@ const FAMILIES: &[&[CommandSpec]] = &[
     crate::transaction::COMMANDS,
     crate::watch::COMMANDS,
     connection::COMMANDS,
+    crate::acl::COMMANDS,
     client::COMMANDS,
     server::COMMANDS,
     config::COMMANDS,

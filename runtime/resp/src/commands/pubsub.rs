@@ -12,12 +12,17 @@ use crate::subscriptions::ChannelKind::{self, Channel, Pattern, Shard};
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandSpec] = &[
     write("publish", 3, Keys::NONE, &[PUBSUB, FAST], |call, args| publish(call, args, Channel))
-        .with(&[ANY_DATABASE, ONE_WRITE]),
-    write("spublish", 3, Keys::NONE, &[PUBSUB, FAST], |call, args| publish(call, args, Shard)).with(&[ANY_DATABASE]),
-    read("pubsub", -2, Keys::NONE, &[PUBSUB], pubsub).with(&[ANY_DATABASE, UNBATCHED]),
-    standalone("subscribe", -2, Keys::NONE, &[PUBSUB], |it, args| subscribe(it, args, Channel)).with(SUBSCRIBING),
-    standalone("psubscribe", -2, Keys::NONE, &[PUBSUB], |it, args| subscribe(it, args, Pattern)).with(SUBSCRIBING),
-    standalone("ssubscribe", -2, Keys::NONE, &[PUBSUB], |it, args| subscribe(it, args, Shard)).with(SUBSCRIBING),
+        .with(&[ANY_DATABASE, ONE_WRITE]).resource(Resource::Channels(1)),
+    write("spublish", 3, Keys::NONE, &[PUBSUB, FAST], |call, args| publish(call, args, Shard))
+        .with(&[ANY_DATABASE]).resource(Resource::Channels(1)),
+    read("pubsub", -2, Keys::NONE, &[PUBSUB], pubsub).with(&[ANY_DATABASE, UNBATCHED])
+        .subcommands("channels numsub numpat shardchannels shardnumsub", ""),
+    standalone("subscribe", -2, Keys::NONE, &[PUBSUB], |it, args| subscribe(it, args, Channel))
+        .with(SUBSCRIBING).resource(Resource::Channels(usize::MAX)),
+    standalone("psubscribe", -2, Keys::NONE, &[PUBSUB], |it, args| subscribe(it, args, Pattern))
+        .with(SUBSCRIBING).resource(Resource::ChannelPatterns),
+    standalone("ssubscribe", -2, Keys::NONE, &[PUBSUB], |it, args| subscribe(it, args, Shard))
+        .with(SUBSCRIBING).resource(Resource::Channels(usize::MAX)),
     standalone("unsubscribe", -1, Keys::NONE, &[PUBSUB], |it, args| unsubscribe(it, args, Channel)).with(SUBSCRIBING),
     standalone("punsubscribe", -1, Keys::NONE, &[PUBSUB], |it, args| unsubscribe(it, args, Pattern)).with(SUBSCRIBING),
     standalone("sunsubscribe", -1, Keys::NONE, &[PUBSUB], |it, args| unsubscribe(it, args, Shard)).with(SUBSCRIBING),

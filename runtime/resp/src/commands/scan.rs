@@ -78,9 +78,6 @@ fn scan<'a>(
     if count == 0 {
         return Err(ErrorReply::SYNTAX);
     }
-    if key_type.is_some_and(|key_type| key_type.eq_ignore_ascii_case(b"zset")) {
-        return Err("ERR a sorted set is a hash in headcount; use TYPE hash".into());
-    }
     if cursor != 0 && cursor >> u32::BITS != node {
         return Err(
             "ERR invalid cursor: it is from another node, or from before a restart; start again \
@@ -90,15 +87,19 @@ fn scan<'a>(
     }
     call.server.settings.limits.check_key(pattern)?;
     let (mut found, next) = table.scan(cursor as u32, count);
+    if let Some(wanted) = key_type {
+        found.retain(|(key, _)| {
+            call.store
+                .type_name(key)
+                .is_some_and(|it| wanted.eq_ignore_ascii_case(it.as_bytes()))
+        });
+    }
     if is_keyspace {
         for (key, _) in &mut found {
             *key = call.database.client_key(key);
         }
     }
-    found.retain(|(name, value)| {
-        glob_matches(pattern, name)
-            && key_type.is_none_or(|key_type| key_type.eq_ignore_ascii_case(value))
-    });
+    found.retain(|(name, _)| glob_matches(pattern, name));
     Ok((
         (if next == 0 {
             0

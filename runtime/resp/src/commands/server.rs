@@ -21,16 +21,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     standalone("info", -1, Keys::NONE, &[DANGEROUS], info)
         .with(&[WHILE_LOADING, WHILE_SUBSCRIBED])
         .in_transaction(Handler::Read(|call, args| call.out.put(info_text(call.server, call.store, args)))),
-    unlocked("slowlog", -2, &[ADMIN, DANGEROUS], slowlog).with(&[WHILE_LOADING, NO_SCRIPT]),
+    unlocked("slowlog", -2, &[ADMIN, DANGEROUS], slowlog).with(&[WHILE_LOADING, NO_SCRIPT])
+        .subcommands("get len reset", ""),
     unlocked("time", 1, &[FAST], time).with(&[WHILE_LOADING]),
     standalone("save", 1, Keys::NONE, &[ADMIN, DANGEROUS], save).with(&[ANY_DATABASE]),
 ];
 
 const SAVE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// A disk that hangs reports no error, so it counts as failing when the file is this far behind.
-/// The dashboard has the same bound.
-const MAX_DISK_LAG_SECONDS: u64 = 5;
 
 /// The number of entries that `SLOWLOG GET` returns without a count.
 const DEFAULT_SLOWLOG_COUNT: usize = 10;
@@ -49,8 +46,9 @@ const SECTIONS: [Section; 9] = [
     ("Memory", memory_section),
     ("Persistence", persistence_section),
     ("Stats", stats_section),
-    ("Replication", |_, _| {
-        lines!["role" = "master", "connected_slaves" = 0]
+    ("Replication", |server, _| {
+        let role = server.outage().map_or("master", |_| "slave");
+        lines!["role" = role, "connected_slaves" = 0]
     }),
     ("Commandstats", |server, _| {
         server.command_stats.info_fields()
@@ -61,7 +59,13 @@ const SECTIONS: [Section; 9] = [
 
 fn info(session: &mut Session, args: Args<'_>) -> RespResult {
     let server = &session.server;
-    let text = server.store.read(|store| info_text(server, store, args));
+    let mut text = server.store.read(|store| info_text(server, store, args));
+    // A node can stand for a master or a replica, and ioredis' ready check accepts either only if
+    // no role is given.
+    let is_first = !std::mem::replace(&mut session.has_asked_info, true);
+    if is_first && args.is_empty() && session.client.info.lock().library.starts_with("ioredis") {
+        text.0 = text.0.replace("role:master\r\n", "");
+    }
     session.out.put(text)
 }
 
@@ -154,8 +158,7 @@ fn persistence_section(server: &ServerState, store: Reader<'_>) -> InfoFields {
     lines![
         "loading" = u8::from(!server.node.is_ready()),
         "aof_enabled" = u8::from(server.node.disk().is_some()),
-        "aof_last_write_status" =
-            ok_or_err(disk.has_write_failed || metrics.disk_behind_seconds > MAX_DISK_LAG_SECONDS),
+        "aof_last_write_status" = ok_or_err(disk.has_write_failed || store.is_disk_failing()),
         "aof_last_bgrewrite_status" = ok_or_err(disk.has_rewrite_failed),
         "aof_current_size" = metrics.disk_bytes,
         "headcount_disk_behind_seconds" = metrics.disk_behind_seconds,

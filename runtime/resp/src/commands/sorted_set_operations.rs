@@ -75,7 +75,7 @@ fn store(call: WriteContext<'_>, args: Args<'_>, op: SetOp) -> RespResult {
         .map(|(member, score)| stored_field(member.into(), score))
         .collect();
     call.store_result(Class::SORTED_SET, args[0], fields.len(), |store| {
-        store.store_hash(args[0], &fields)
+        store.store_sorted_set(args[0], &fields)
     })
 }
 

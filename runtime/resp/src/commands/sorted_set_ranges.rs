@@ -270,7 +270,7 @@ fn zrangestore(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let indexes = &call.server.indexes;
     let fields = indexes.read(call.store.reader(), args[1], select)?;
     call.store_result(Class::SORTED_SET, args[0], fields.len(), |store| {
-        store.store_hash(args[0], &fields)
+        store.store_sorted_set(args[0], &fields)
     })
 }
 

@@ -147,6 +147,7 @@ fn zadd(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         has_changed |= is_changed;
     }
     call.store.hset(Owner::SHARED, key, &fields)?;
+    call.store.mark_sorted_set(key);
     if has_changed {
         call.notify(ZADD, key);
     }
@@ -178,6 +179,7 @@ fn zadd_at_primary(
     }
     if !fields.is_empty() {
         call.store.hset(Owner::SHARED, key, &fields)?;
+        call.store.mark_sorted_set(key);
         call.notify(ZADD, key);
     }
     call.out.put(counted)
@@ -211,6 +213,7 @@ fn zadd_atomic(
                     .into());
                 }
             };
+            server.store.write(|store| store.mark_sorted_set(&key));
             match previous_score(&previous) {
                 Ok(previous) => match update.apply(previous)? {
                     Some(_) if previous.is_none() => added += 1,
@@ -300,26 +303,30 @@ fn increment(
         Ok(if is_changed { ZINCR } else { &[] })
     };
     // An increment that fails writes nothing. The replacement then succeeds, or fails too.
-    match count.map(|count| (call.try_now(&count), count)) {
-        Some((Ok(Some(sum)), _)) => {
-            let events = finish(call.out, sum)?;
-            call.notify(events, key);
-            Ok(())
-        }
-        Some((Ok(None), count)) => call.deferred_write(key, async move |server, out| {
-            let result = match server.presence.execute_atomic(count).await {
-                Err(Error::HashValueNotAnInteger | Error::Overflow) => {
-                    server.presence.execute_atomic(replace).await
-                }
-                result => result,
-            };
-            finish(out, result?)
-        }),
+    let (first, result) = match count.map(|count| (call.try_now(&count), count)) {
         Some((Err(Error::HashValueNotAnInteger | Error::Overflow), _)) | None => {
-            call.execute_atomic_with(replace, finish)
+            (replace.clone(), call.try_now(&replace))
         }
-        Some((Err(error), _)) => Err(error.into()),
+        Some((result, count)) => (count, result),
+    };
+    if let Some(reply) = result? {
+        let events = finish(call.out, reply)?;
+        call.store.mark_sorted_set(key);
+        call.notify(events, key);
+        return Ok(());
     }
+    call.deferred_write(key, async move |server, out| {
+        let key = first.key().clone();
+        let result = match server.presence.execute_atomic(first).await {
+            Err(Error::HashValueNotAnInteger | Error::Overflow) => {
+                server.presence.execute_atomic(replace).await
+            }
+            result => result,
+        };
+        let events = finish(out, result?)?;
+        server.store.write(|store| store.mark_sorted_set(&key));
+        Ok(events)
+    })
 }
 
 fn zscore(call: ReadContext<'_>, args: Args<'_>) -> RespResult {

@@ -1,8 +1,9 @@
 //! The definition of a command: everything that the dispatcher, `COMMAND`, transactions, scripts
 //! and the console know about it.
 
-use super::acl::{self, Categories};
+use super::categories::{self, Categories};
 use super::key_positions::Keys;
+use crate::acl::Resource;
 use crate::context::{Args, ReadContext, WriteContext};
 use crate::error::{ErrorReply, RespResult};
 use crate::session::Session;
@@ -25,6 +26,12 @@ pub(crate) struct CommandSpec {
     /// The dispatcher translates these arguments for the selected database.
     pub(super) keys: Keys,
     categories: Categories,
+    /// What ACL patterns apply to.
+    pub(crate) resource: Resource,
+    /// The names that ACL rules can use, separated by spaces.
+    pub(crate) subcommands: &'static str,
+    /// Further ones, which are also in `@admin` and `@dangerous`.
+    pub(crate) admin_subcommands: &'static str,
     flags: Flags,
     pub(crate) handler: Handler,
     /// Replaces a handler that blocks or takes the lock, inside a transaction or script.
@@ -103,6 +110,8 @@ pub(crate) mod flags {
     pub(crate) const ONE_WRITE: Flags = Flags(1 << 13);
     /// A script cannot call it.
     pub(crate) const NO_SCRIPT: Flags = Flags(1 << 14);
+    /// Each call is logged with its client.
+    pub(crate) const LOGGED: Flags = Flags(1 << 15);
 }
 
 /// The constructors of commands. Each takes a name, an arity, and ACL categories other than `@read`,
@@ -190,6 +199,9 @@ impl CommandSpec {
             arity,
             keys,
             categories: Categories::union(categories),
+            resource: Resource::Keys,
+            subcommands: "",
+            admin_subcommands: "",
             flags: Flags(0),
             handler,
             transaction_handler: None,
@@ -216,6 +228,16 @@ impl CommandSpec {
 
     pub(crate) const fn in_transaction(mut self, handler: Handler) -> Self {
         self.transaction_handler = Some(handler);
+        self
+    }
+
+    pub(crate) const fn resource(self, resource: Resource) -> Self {
+        Self { resource, ..self }
+    }
+
+    pub(crate) const fn subcommands(mut self, ordinary: &'static str, admin: &'static str) -> Self {
+        self.subcommands = ordinary;
+        self.admin_subcommands = admin;
         self
     }
 
@@ -280,6 +302,11 @@ impl CommandSpec {
         matches!(self.role, Role::Exec)
     }
 
+    #[inline]
+    pub(crate) fn is_script(&self) -> bool {
+        matches!(self.handler, Handler::Script(_))
+    }
+
     pub(crate) fn is_watch(&self) -> bool {
         matches!(self.role, Role::Watch)
     }
@@ -313,13 +340,20 @@ impl CommandSpec {
 
     /// All its ACL categories.
     pub(crate) fn categories(&self) -> Categories {
-        let access = match (self.categories.intersects(acl::DATA), self.is_read_only()) {
+        let access = match (
+            self.categories.intersects(categories::DATA),
+            self.is_read_only(),
+        ) {
             (false, _) => Categories::union(&[]),
-            (true, true) => acl::READ,
-            (true, false) => acl::WRITE,
+            (true, true) => categories::READ,
+            (true, false) => categories::WRITE,
         };
-        let is_fast = self.categories.intersects(acl::FAST);
-        let speed = if is_fast { acl::FAST } else { acl::SLOW };
+        let is_fast = self.categories.intersects(categories::FAST);
+        let speed = if is_fast {
+            categories::FAST
+        } else {
+            categories::SLOW
+        };
         Categories::union(&[self.categories, access, speed])
     }
 }

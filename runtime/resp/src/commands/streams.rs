@@ -26,6 +26,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     read("xrevrange", -4, Keys::FIRST, &[STREAM], |call, args| xrange(call, args, true)).with(&[UNBATCHED]),
     write("xread", -4, Keys::STREAMS, &[STREAM, BLOCKING], xread).with(&[UNBATCHED, READ_ONLY]),
     read("xinfo", -2, Keys::fixed(2, 2, 1), &[STREAM], xinfo)
+        .subcommands("stream", "")
         .with(&[UNBATCHED])
         .when_queued(|_, args| check_subcommand("xinfo", args, &[("stream", 1)])),
 ];

@@ -50,7 +50,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ),
     (
         "dump restore migrate sync psync replicaof slaveof failover",
-        "nodes replicate automatically. Copy data from Redis with `headcount import`",
+        "nodes replicate automatically. Copy data with `headcount import`, `export` or `backup`",
     ),
     (
         "bgsave bgrewriteaof lastsave",
@@ -58,7 +58,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ),
     ("shutdown", "send SIGTERM to stop a node"),
     (
-        "monitor debug object memory latency stats members",
+        "monitor debug object latency stats members",
         "use INFO, the dashboard, or `headcount ask ADDRESS STATS` with the address of `listen`",
     ),
 ];

@@ -21,6 +21,7 @@ use crate::parser::RequestParser;
 use crate::replies::{Protocol, ReplyWriter};
 use crate::session::{Session, Step};
 use crate::store::Database;
+use crate::transaction::Transaction;
 use crate::watch::{self, WatchHolder, WatchTicket};
 use headcount_rpc::RequestError;
 use headcount_rpc::transport::Recipients;
@@ -39,6 +40,10 @@ const READ_INTERRUPTED: ErrorReply = ErrorReply::new(
      changes nothing, so send it again",
 );
 
+const SCRIPT_NEEDS_UPGRADE: ErrorReply = ErrorReply::new(
+    "ERR a user with ACL rules can run scripts only when all nodes run 0.1.4 or later; upgrade them",
+);
+
 /// The header of a request to the primary.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Request {
@@ -52,6 +57,11 @@ pub(super) enum Request {
     },
     Unwatch {
         token: u64,
+    },
+    /// An `Execute` follows, whose scripts must obey these ACL rules. Since 0.1.4.
+    Restrict {
+        user: String,
+        rules: String,
     },
 }
 
@@ -80,7 +90,23 @@ impl Session {
         if first.is_watch() {
             watch::guard(self).holder = WatchHolder::Peer(primary.clone());
         }
-        let (request, batch) = self.encode_batch(first, parser);
+        let (mut request, batch) = self.encode_batch(first, parser);
+        if let Some(permissions) = &self.permissions
+            && self.has_script(first)
+        {
+            if self
+                .server
+                .store
+                .read(|store| store.limits().has_peer_before_0_1_4)
+            {
+                return self.fail_next(first, &SCRIPT_NEEDS_UPGRADE);
+            }
+            let header = Request::Restrict {
+                user: permissions.user().to_owned(),
+                rules: permissions.rules().to_owned(),
+            };
+            request = [codec::encode(&header), request].concat();
+        }
         let server = Arc::clone(&self.server);
         self.start_step(async move {
             let requests = server.requests.clone().timeout(REPLY_TIMEOUT);
@@ -110,6 +136,11 @@ impl Session {
         } else if first.is_watch() {
             watch::guard(self).ticket.commands += 1;
         }
+    }
+
+    fn has_script(&self, first: &CommandSpec) -> bool {
+        let mut queued = self.transaction.iter().flat_map(Transaction::commands);
+        first.is_script() || queued.any(|(command, _)| command.is_script())
     }
 
     /// Returns a request, and the commands that need a reply.
@@ -143,8 +174,13 @@ impl Session {
                     let has_room = out.mark() + bytes < batch_bytes(&self.server);
                     match self
                         .batchable_after(last, name)
-                        .filter(|next| has_room && next.accepts_arity(args))
-                    {
+                        .filter(|next| {
+                            has_room && next.accepts_arity(args) && self.may_run(next, args)
+                        })
+                        // Only a batch that begins with a script carries the user's rules.
+                        .filter(|next| {
+                            self.permissions.is_none() || first.is_script() || !next.is_script()
+                        }) {
                         Some(next) => next,
                         None => break,
                     }

@@ -112,7 +112,7 @@ impl Session {
             _ if self.routing.forwarded_by.is_some() => self.is_closed = true,
             PrimaryStatus::Elsewhere(node) => self.forward(node, first, parser),
             PrimaryStatus::Serving | PrimaryStatus::Pending => self.await_primary(first),
-            PrimaryStatus::Unavailable(error) => self.fail_next(first, &error.into()),
+            PrimaryStatus::Unavailable(error) => self.fail_unavailable(first, &error.into()),
             PrimaryStatus::PreventedBy(node) if self.requires_primary(first) => {
                 let message = format!(
                     "ERR '{}' needs a primary, and there is none while {node} runs a release \
@@ -249,13 +249,22 @@ impl Session {
         let outage = self.routing.outage.insert(outage);
         outage.last_attempt = now;
         if now >= outage.deadline {
-            return self.fail_next(command, &NO_PRIMARY);
+            return self.fail_unavailable(command, &NO_PRIMARY);
         }
         let delay = outage.backoff.next_delay(&mut self.rng);
         self.start_step(async move {
             sleep(delay).await;
             Step::default()
         });
+    }
+
+    fn fail_unavailable(&mut self, command: &'static CommandSpec, error: &ErrorReply) {
+        self.server
+            .handle
+            .unavailable
+            .fetch_add(1, Ordering::Relaxed);
+        self.redirect_during_outage();
+        self.fail_next(command, error);
     }
 
     /// Answers the next request with an error, without executing it.

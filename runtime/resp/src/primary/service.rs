@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 use super::forward::{REQUEST_NAME, Reply, Request, batch_bytes};
 use crate::ServerState;
+use crate::acl::Permissions;
 use crate::parser::RequestParser;
 use crate::replies::Protocol;
 use crate::session::Session;
@@ -66,18 +67,23 @@ async fn handle(
     request: IncomingRequest,
 ) {
     let mut commands = &request.value[..];
-    let (is_resp3, database, watch, is_transaction) =
-        match codec::decode_next_versioned(&mut commands) {
-            Ok(Request::Execute {
-                is_resp3,
-                database,
-                watch,
-                is_transaction,
-            }) => (is_resp3, database, watch, is_transaction),
-            Ok(Request::Unwatch { token }) => return server.watched.release(token),
-            // Dropping the responder reports the failure.
-            Err(_) => return,
-        };
+    let mut header = codec::decode_next_versioned(&mut commands);
+    let mut permissions = None;
+    if let Ok(Request::Restrict { user, rules }) = &header {
+        permissions = Some(Arc::new(Permissions::from_rules(user, rules)));
+        header = codec::decode_next_versioned(&mut commands);
+    }
+    let (is_resp3, database, watch, is_transaction) = match header {
+        Ok(Request::Execute {
+            is_resp3,
+            database,
+            watch,
+            is_transaction,
+        }) => (is_resp3, database, watch, is_transaction),
+        Ok(Request::Unwatch { token }) => return server.watched.release(token),
+        // Dropping the responder reports the failure.
+        Ok(Request::Restrict { .. }) | Err(_) => return,
+    };
     let mut executor = Executor::take(&server, &mut idle.borrow_mut(), &request.from);
     let session = &mut executor.session;
     session.out.protocol = if is_resp3 {
@@ -86,6 +92,7 @@ async fn handle(
         Protocol::Resp2
     };
     session.database = database;
+    session.permissions = permissions;
     session.watch = watch.map(|ticket| WatchGuard::new(&server, ticket, WatchHolder::None));
     if is_transaction {
         executor.queue_transaction(commands);

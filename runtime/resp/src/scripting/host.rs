@@ -48,6 +48,18 @@ impl Host<'_> {
         reply
     }
 
+    /// Whether the script's caller has the permissions for a command.
+    pub(super) fn may_call(&self, values: &MultiValue) -> RespResult<bool> {
+        let mut line = CommandLine::default();
+        line.extend(values, self.session.parse_limits().bytes)?;
+        let words = line.words();
+        let command = (words.first().and_then(|name| commands::find(name)))
+            .ok_or("ERR Invalid command passed to redis.acl_check_cmd()")?;
+        let args = &words[1..];
+        Ok(self.session.permissions.is_none()
+            || command.accepts_arity(args) && self.session.may_run(command, args))
+    }
+
     /// The reply of the command that has just run, if it is an error.
     fn error_reply(&self) -> Option<ErrorReply> {
         let (kind, text) = self.session.out.captured().next()?;
@@ -63,6 +75,8 @@ impl Host<'_> {
             .split_first()
             .ok_or("ERR Please specify at least one argument for this redis lib call")?;
         let command = resolve(name, args)?;
+        (self.session.check_permissions(command, args))
+            .map_err(|reason| format!("ERR ACL failure in script: {reason}"))?;
         let is_write = matches!(command.handler, Handler::Write(_)) && !command.is_read_only();
         if is_write && self.is_read_only {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());

@@ -42,6 +42,7 @@ pub(crate) const COMMANDS: &[CommandSpec] = &[
     evaluating("evalsha", |session, store, args| run_stored(session, store, args, Access::ReadWrite)),
     evaluating("evalsha_ro", |session, store, args| run_stored(session, store, args, Access::ReadOnly)),
     CommandSpec::new("script", -2, Keys::NONE, &[SCRIPTING], Handler::Script(script))
+        .subcommands("load exists flush kill", "")
         .with(&[PRIMARY_ONLY, NO_SCRIPT])
         .when_queued(|_, args| check_subcommand("script", args, &[("exists", 1), ("load", 1)])),
 ];

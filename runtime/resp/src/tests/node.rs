@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::LocalBoxFuture;
+use futures::future::{BoxFuture, LocalBoxFuture};
 use headcount::{ClusterPresence, Config, Member, MemberDetails, Requests, RespMode};
 use serde_json::Value;
 
-use crate::store::Store;
+use crate::store::{Health, Store};
 use crate::{DiskHealth, Node, ServerHandle, ServerState, Settings};
 
 pub(super) struct TestHost(pub(super) headcount::Node, pub(super) Arc<ServerHandle>);
 
 pub(crate) fn server_state(node: &headcount::Node, config: &Config) -> Arc<ServerState> {
     let host = TestHost(node.clone(), Arc::default());
-    Arc::new(ServerState::new(Box::new(host), settings(node, config)))
+    Arc::new(ServerState::new(Box::new(host), settings(node, config)).unwrap())
 }
 
 pub(super) fn settings(node: &headcount::Node, config: &Config) -> Settings {
@@ -26,7 +26,8 @@ pub(super) fn settings(node: &headcount::Node, config: &Config) -> Settings {
         is_primary_mode: resp.mode == RespMode::Primary,
         tcp_addrs: resp.listen.iter().map(|it| it.parse().unwrap()).collect(),
         unix_socket: None,
-        logins: Vec::new(),
+        advertise: None,
+        users: crate::UserSettings::default(),
         tls_files: None,
         max_connections: resp.max_connections,
         max_unread_bytes: resp.max_unread_bytes,
@@ -74,6 +75,17 @@ impl Node for TestHost {
         _: &'a [String],
     ) -> LocalBoxFuture<'a, Result<Value, String>> {
         Box::pin(async { Err("ERR there is no matchmaking".to_owned()) })
+    }
+
+    fn health(&self) -> Health {
+        self.0
+            .presence()
+            .shared()
+            .read(|state, _| state.health(self.is_ready(), false))
+    }
+
+    fn keep_data_file(&self, _: usize) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
     }
 
     fn disk(&self) -> Option<DiskHealth> {

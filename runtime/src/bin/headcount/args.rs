@@ -36,7 +36,19 @@ pub(crate) enum CliCommand {
     /// Run one node, with a console on standard input
     #[command(after_long_help = NODE_NOTES)]
     Node(Box<NodeArgs>),
-    /// Copy strings, sets, hashes and lists from Redis into a running cluster
+    /// Check a running cluster or a configuration, and say how to fix each problem
+    #[command(after_long_help = DOCTOR_NOTES)]
+    Doctor(DoctorArgs),
+    /// Write the data of a running cluster to a file, and verify it
+    #[command(after_long_help = BACKUP_NOTES)]
+    Backup(Box<BackupArgs>),
+    /// Write a backup, or some of its keys, into a running cluster
+    #[command(after_long_help = BACKUP_NOTES)]
+    Restore(Box<RestoreArgs>),
+    /// Copy the keys of a running cluster or a backup into Redis
+    #[command(after_long_help = BACKUP_NOTES)]
+    Export(Box<ExportArgs>),
+    /// Copy the keys of a Redis database into a running cluster
     #[command(after_long_help = IMPORT_NOTES)]
     Import(Box<ImportArgs>),
     /// Send a packet to the sockets of a running cluster, without joining it
@@ -155,7 +167,7 @@ pub(crate) struct ClusterFlags {
 
 const IMPORT_NOTES: &str = "\
 The import joins the cluster as a node named `import`, copies the keys, waits until they are replicated to other \
-nodes, and leaves. It only reads from Redis. Keys keep their expiry, rounded up to a second. Ephemeral entries that \
+nodes, and leaves. It only reads from Redis. Keys keep their types and deadlines. Ephemeral entries that \
 headcount nodes own in that Redis become shared data, so stop those nodes first.
 
 These settings of [redis] apply: `key_prefix` (only keys with this prefix are copied, and the prefix is removed), \
@@ -191,14 +203,112 @@ pub(crate) struct ImportArgs {
     /// Overwrite keys that have a different value in the cluster
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Also copy sorted sets, as the hashes that leaderboards and Redis clients
-    /// read
+    /// Also copy sorted sets
     #[arg(long)]
     pub(crate) sorted_sets: bool,
     /// The cluster's database that receives the keys, from 0 to 15, whichever database the URL
     /// names. Rust and Node.js programs see only 0
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     pub(crate) target_database: u8,
+    #[command(flatten)]
+    pub(crate) tool: ToolFlags,
+}
+
+const BACKUP_NOTES: &str = "\
+The command joins the cluster as a temporary node, so it needs the cluster's settings, and memory for all its data. \
+A node's own configuration file or environment will do. See docs/backups.md.
+
+  headcount backup monday.backup --seeds 127.0.0.1:7946
+  headcount restore monday.backup --seeds 127.0.0.1:7946 --prefix player: --replace
+  headcount export redis://127.0.0.1:6379/0 --seeds 127.0.0.1:7946";
+
+#[derive(Debug, Args)]
+pub(crate) struct BackupArgs {
+    /// The file to write
+    pub(crate) file: PathBuf,
+    /// Replace the file if it exists, once the new backup is verified
+    #[arg(long)]
+    pub(crate) replace: bool,
+    #[command(flatten)]
+    pub(crate) tool: ToolFlags,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    /// A backup, or a copy of a node's data file
+    pub(crate) file: PathBuf,
+    /// Restore only the keys that begin with this text, in any database
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) prefix: Option<String>,
+    /// Overwrite keys that have a different value in the cluster
+    #[arg(long)]
+    pub(crate) replace: bool,
+    /// Delete keys that the backup lacks; with --prefix, only those that begin with it
+    #[arg(long, requires = "replace")]
+    pub(crate) delete: bool,
+    /// Only verify the file and count its keys; it is not compared with a cluster
+    #[arg(long, conflicts_with_all = ["replace", "delete"])]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) tool: ToolFlags,
+}
+
+#[cfg_attr(not(feature = "redis"), allow(dead_code))]
+#[derive(Debug, Args)]
+pub(crate) struct ExportArgs {
+    /// The Redis server to copy to: redis://user:password@host:port/database, or rediss:// for TLS.
+    /// Put a URL with a password in `HEADCOUNT_EXPORT_TO`
+    #[arg(
+        env = "HEADCOUNT_EXPORT_TO",
+        hide_env_values = true,
+        value_name = "REDIS-URL"
+    )]
+    pub(crate) to: String,
+    /// Copy only the keys that match this glob
+    #[arg(long, value_name = "GLOB")]
+    pub(crate) pattern: Option<String>,
+    /// Overwrite keys that exist in Redis
+    #[arg(long)]
+    pub(crate) replace: bool,
+    /// The cluster's database to copy, from 0 to 15, whichever database the URL names
+    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+    pub(crate) source_database: u8,
+    /// Copy from this backup or data file; needs no cluster
+    #[arg(long)]
+    pub(crate) file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) tool: ToolFlags,
+}
+
+const DOCTOR_NOTES: &str = "\
+With an address, all nodes of the cluster are checked through that one, and the configuration supplies only the \
+cluster's name and key. Without one, the configuration file and the HEADCOUNT_* variables are checked. Nothing is \
+changed. The exit code is 1 if there is a problem, and 0 if there are only notes.
+
+  headcount doctor 127.0.0.1:7946
+  headcount doctor --config headcount.toml";
+
+#[derive(Debug, Args)]
+pub(crate) struct DoctorArgs {
+    /// The `listen` address of a running node; with a list, the first that responds is used
+    #[arg(value_name = "HOST:PORT,..")]
+    pub(crate) nodes: Option<String>,
+    /// A TOML configuration file
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "HEADCOUNT_CONFIG",
+        hide_env_values = true
+    )]
+    pub(crate) config: Option<PathBuf>,
+    /// The cluster's name [default: headcount]
+    #[arg(long)]
+    pub(crate) cluster: Option<String>,
+}
+
+// The options of a command that joins a cluster as a temporary node.
+#[derive(Debug, Args)]
+pub(crate) struct ToolFlags {
     /// The address to listen on while copying, for both UDP and TCP [default: a free port on the
     /// address that reaches the seeds]
     #[arg(long, value_name = "IP:PORT")]
@@ -278,6 +388,9 @@ pub(crate) struct AskArgs {
         default_value = "headcount"
     )]
     pub(crate) cluster: String,
+    /// A node's configuration file, from which the cluster's name and key are taken instead
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
     /// The command, as typed at the console. Put options before the node: everything after it is
     /// part of the command
     #[arg(
@@ -309,6 +422,10 @@ mod tests {
         match Cli::try_parse_from(line.split(' ')).unwrap().command {
             CliCommand::Node(args) => *args,
             CliCommand::Import(_)
+            | CliCommand::Export(_)
+            | CliCommand::Backup(_)
+            | CliCommand::Restore(_)
+            | CliCommand::Doctor(_)
             | CliCommand::Emit(_)
             | CliCommand::Ask(_)
             | CliCommand::Keygen

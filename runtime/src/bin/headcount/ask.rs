@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount::RemoteConsole;
+use headcount::config::Layers;
 use headcount::console::request::ConsoleRequest;
 use headcount::console::{reply, tokenizer};
 
-use crate::args::AskArgs;
+use crate::args::{AskArgs, ClusterFlags};
 use crate::console::{Input, Line, Output};
 use crate::emit::cluster_key;
-use crate::node::{CliError, failure};
+use crate::node::{CliError, failure, layers};
 
 /// The timeout for flushing the last reply.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -22,9 +23,19 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 /// If the node does not reply.
 pub(crate) async fn run(args: AskArgs) -> Result<ExitCode, CliError> {
-    let key = cluster_key().map_err(failure)?;
+    let (cluster, key) = if args.config.is_some() {
+        let flags = ClusterFlags {
+            config: args.config,
+            ..ClusterFlags::default()
+        };
+        let config = layers(&flags).and_then(Layers::finish).map_err(failure)?;
+        let keys = config.keys_in_use().map_err(failure)?;
+        (config.cluster, keys.into_iter().next())
+    } else {
+        (args.cluster, cluster_key().map_err(failure)?)
+    };
     let console = RemoteConsole::connect(
-        &args.cluster,
+        &cluster,
         key,
         args.nodes.split(',').map(str::trim).collect::<Vec<_>>(),
     )

@@ -37,6 +37,11 @@ pub(crate) trait CliNode {
         Ok(false)
     }
 
+    /// Replaces the users of its Redis port.
+    fn reload_users(&self, _: &headcount::Config) -> Result<(), NodeError> {
+        Ok(())
+    }
+
     /// Leaves gracefully. Returns a warning if the leave was incomplete.
     async fn leave(self) -> Option<String>;
 }
@@ -93,6 +98,11 @@ impl CliNode for ClusterNode {
     #[cfg(feature = "resp")]
     fn reload_tls(&self) -> Result<bool, NodeError> {
         self.node.reload_tls()
+    }
+
+    #[cfg(feature = "resp")]
+    fn reload_users(&self, config: &headcount::Config) -> Result<(), NodeError> {
+        self.node.reload_users(&config.resp)
     }
 
     async fn leave(self) -> Option<String> {

@@ -1,48 +1,32 @@
 //! `headcount import`: joins a cluster, copies a Redis database into it, and leaves.
 //!
-//! The importer joins as an ordinary node, and a write counts as done only once a peer has
-//! acknowledged it. Every importer uses the same node name, so the name acts as a lock: a second
-//! import waits for it to become free, for up to the join timeout. Without this lock, two
-//! concurrent imports would both find a list missing and both write it. The summary goes to
-//! standard output, and everything else to stderr.
+//! A key counts as copied only once a peer has acknowledged it.
 
+use std::cell::Cell;
 use std::fmt::Write as _;
-use std::io::Write as _;
-use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use headcount::config::{Config, ConfigError};
-use headcount::console::reply;
-use headcount::{
-    Ack, Bytes, Import, ImportError, ImportReport, Node, NodeBuilder, Presence as _, Type,
-};
-use headcount_cluster::ports;
-use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use tracing::warn;
+use headcount::{Ack, Import, ImportReport, Node, Presence as _, Type};
+use indicatif::HumanCount;
 
 use crate::args::ImportArgs;
-use crate::node::{CliError, EXIT_INTERRUPTED, failure, layers};
-use crate::signals::Signals;
-
-/// The node's name.
-const NODE_NAME: &str = "import";
+use crate::node::{CliError, failure};
+use crate::progress::{Progress, examples, print};
+use crate::tool_node::{
+    CONVERGENCE_ROUNDS, interrupted, listen_for_signals, load_config, until_signal, with_node,
+};
 
 /// The timeout for a peer to acknowledge a write.
 const ACK_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The gossip rounds to wait before comparing keys with the cluster's data. By then, writes that a
-/// recently killed import had sent to only one node have been replicated.
-const CONVERGENCE_ROUNDS: u32 = 10;
 
 /// Copies a Redis database into a cluster.
 ///
 /// # Errors
 /// If the import fails, or some keys could not be imported.
 pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
-    let mut signals =
-        Signals::new().map_err(|e| failure(format!("cannot listen for signals: {e}")))?;
-    let config = load_config(args).map_err(failure)?;
+    let mut signals = listen_for_signals()?;
+    let config = load_config("import", &args.tool)?;
     let redis = config.redis_options_at(&args.from).map_err(failure)?;
     let mut import = Import::from(redis)
         .limits(config.presence_limits())
@@ -54,27 +38,47 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
         import = import.pattern(pattern.as_bytes());
     }
     let convergence_wait = config.gossip_interval * CONVERGENCE_ROUNDS;
-    let node = tokio::select! {
-        biased;
-        signal = signals.next() => return Ok(interrupted(signal, 0)),
-        node = join(args, config) => node?,
+    let (progress, done) = (Progress::new("connecting"), Cell::new(0));
+    let show = |report: &ImportReport| {
+        done.set(report.seen());
+        progress.show(
+            "importing",
+            "keys",
+            done.get() as usize,
+            report.total.unwrap_or_default() as usize,
+        );
     };
-    let progress = Progress::new();
-    let copied = tokio::select! {
-        biased;
-        signal = signals.next() => Err(signal),
-        copied = copy(&import, node.as_ref(), convergence_wait, &progress) => Ok(copied),
+    let copied = if args.dry_run {
+        until_signal(&mut signals, import.dry_run(show)).await
+    } else {
+        let copying = async |node: &Node| {
+            // Freeing millions of keys would only delay the exit.
+            std::mem::forget(node.presence().shared().clone());
+            tokio::time::sleep(convergence_wait).await;
+            import
+                .run(
+                    &node.presence().acknowledged(Ack::Peers(1), ACK_TIMEOUT),
+                    show,
+                )
+                .await
+        };
+        with_node(config, &mut signals, copying).await?
     };
-    // Read the position first, because clearing the bar moves it to the end.
-    let done = progress.bar.position();
-    progress.bar.finish_and_clear();
-    if let Some(node) = node {
-        leave(node).await;
-    }
+    drop(progress);
     match copied {
-        Err(signal) => Ok(interrupted(signal, done)),
-        Ok(Ok(report)) => {
+        None => Ok(interrupted(&format!(
+            "the import stopped after {} keys; run the same command again to resume: it skips keys \
+             that are already copied",
+            HumanCount(done.get())
+        ))),
+        Some(Ok(report)) => {
             print(&summary(&report, args.dry_run));
+            if report
+                .refused
+                .contains_key(&headcount::ImportRefusal::ForeignType("zset".into()))
+            {
+                tracing::warn!("to copy the sorted sets, run the same command with --sorted-sets");
+            }
             match report.refused() {
                 0 => Ok(ExitCode::SUCCESS),
                 refused => Err(failure(format!(
@@ -83,7 +87,7 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
                 ))),
             }
         }
-        Ok(Err(failed)) => {
+        Some(Err(failed)) => {
             if failed.report.seen() > 0 {
                 print(&summary(&failed.report, args.dry_run));
             }
@@ -92,146 +96,26 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
     }
 }
 
-/// Joins the cluster, unless this is a dry run.
-async fn join(args: &ImportArgs, mut config: Config) -> Result<Option<Node>, CliError> {
-    if args.dry_run {
-        return Ok(None);
-    }
-    if config.redis.url.is_some() {
-        return Err(failure(
-            "an import copies into a cluster, but `backend` is set to Redis; remove that setting",
-        ));
-    }
-    if config.seeds.is_empty() {
-        return Err(failure(
-            "an import needs a node of the target cluster (--seeds 127.0.0.1:7946), or --dry-run, \
-             which only reads from Redis",
-        ));
-    }
-    // An importer without a cluster is useless.
-    config.require_join = true;
-    let node = NodeBuilder::from(config).start().await.map_err(failure)?;
-    node.ready().await.map_err(failure)?;
-    Ok(Some(node))
-}
-
-async fn copy(
-    import: &Import,
-    node: Option<&Node>,
-    convergence_wait: Duration,
-    progress: &Progress,
-) -> Result<ImportReport, ImportError> {
-    let show = |report: &ImportReport| progress.show(report);
-    let Some(node) = node else {
-        return import.dry_run(show).await;
-    };
-    tokio::time::sleep(convergence_wait).await;
-    import
-        .run(
-            &node.presence().acknowledged(Ack::Peers(1), ACK_TIMEOUT),
-            show,
-        )
-        .await
-}
-
-/// Leaves gracefully, even after a failure. Otherwise the node would be Down for a while, and its
-/// name unavailable to the next import.
-async fn leave(node: Node) {
-    let report = node.leave().await;
-    if !report.unconfirmed.is_empty() {
-        warn!("{report}");
-    }
-}
-
-fn interrupted(signal: &str, keys: u64) -> ExitCode {
-    let again = "run the same command again to resume: it skips keys that are already copied";
-    warn!(
-        "{signal}: the import stopped after {} keys; {again}",
-        HumanCount(keys)
-    );
-    ExitCode::from(EXIT_INTERRUPTED)
-}
-
-/// Loads the importer's settings. It may share a configuration file with a node, so it overrides
-/// the name and address.
-fn load_config(args: &ImportArgs) -> Result<Config, ConfigError> {
-    let layers = layers(&args.cluster)?.flag("--name", Some(NODE_NAME))?;
-    if args.listen.is_some() {
-        return layers.flag("--listen", args.listen.as_deref())?.finish();
-    }
-    let config = layers
-        .clone()
-        .flag("--listen", Some("127.0.0.1:0"))?
-        .finish()?;
-    let listen = SocketAddr::new(local_addr_for(&config.seeds).ip(), 0).to_string();
-    layers.flag("--listen", Some(&listen))?.finish()
-}
-
-/// The local address that routes to the first usable seed. No packet is sent.
-fn local_addr_for(seeds: &[String]) -> SocketAddr {
-    let local = |seed: SocketAddr| {
-        let any: SocketAddr = if seed.is_ipv4() {
-            ([0; 4], 0).into()
-        } else {
-            ([0_u16; 8], 0).into()
-        };
-        let socket = UdpSocket::bind(any)?;
-        socket.connect(seed)?;
-        socket.local_addr()
-    };
-    let first_ports = seeds.iter().filter_map(|seed| Some(ports::split(seed)?.0));
-    let mut addresses = first_ports
-        .filter_map(|seed| seed.to_socket_addrs().ok())
-        .flatten();
-    addresses
-        .find_map(|seed| local(seed).ok())
-        .unwrap_or_else(|| ([127, 0, 0, 1], 0).into())
-}
-
-/// The progress display: a bar on a terminal, and nothing otherwise.
-#[derive(Debug)]
-struct Progress {
-    bar: ProgressBar,
-}
-
-impl Progress {
-    fn new() -> Self {
-        let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
-        bar.set_style(style("{spinner} {human_pos} keys  {per_sec}  {msg}"));
-        Self { bar }
-    }
-
-    fn show(&self, report: &ImportReport) {
-        if let Some(total) = report
-            .total
-            .filter(|total| self.bar.length() != Some(*total))
-        {
-            self.bar.set_length(total);
-            self.bar.set_style(style(
-                "{bar:40} {human_pos}/{human_len} keys  {per_sec}  {eta} left  {msg}",
-            ));
-        }
-        self.bar.set_position(report.seen());
-        self.bar
-            .set_message(format!("{} cannot be copied", HumanCount(report.refused())));
-    }
-}
-
-fn style(template: &str) -> ProgressStyle {
-    ProgressStyle::with_template(template).expect("the templates above are well-formed")
-}
-
 /// Formats the import summary.
 fn summary(report: &ImportReport, dry_run: bool) -> String {
-    let of = |kind| HumanCount(report.copied.get(&kind).copied().unwrap_or_default());
+    let of =
+        |kind, except| HumanCount(report.copied.get(&kind).copied().unwrap_or_default() - except);
+    let others = match (report.sorted_sets, report.streams) {
+        (0, 0) => String::new(),
+        (sets, streams) => format!(
+            ", {} sorted sets, {} streams",
+            HumanCount(sets),
+            HumanCount(streams)
+        ),
+    };
     let mut text = format!(
-        "{} {}: {} strings, {} sets, {} hashes, {} lists\n",
+        "{} {}: {} strings, {} sets, {} hashes, {} lists{others}\n",
         if dry_run { "can be copied" } else { "copied" },
         HumanCount(report.copied()),
-        of(Type::String),
-        of(Type::Set),
-        of(Type::Hash),
-        of(Type::List),
+        of(Type::String, 0),
+        of(Type::Set, 0),
+        of(Type::Hash, report.sorted_sets),
+        of(Type::List, report.streams),
     );
     for (count, what) in [
         (report.present, "were already present"),
@@ -247,29 +131,17 @@ fn summary(report: &ImportReport, dry_run: bool) -> String {
         }
     }
     for (refusal, refused) in &report.refused {
-        let named: Vec<String> = refused
-            .examples
-            .iter()
-            .map(|key: &Bytes| reply::quote_if_needed(key))
-            .collect();
-        let more = if refused.count > named.len() as u64 {
-            ", .."
-        } else {
-            ""
-        };
         let _ = writeln!(
             text,
-            "{} cannot be copied ({refusal}): {}{more}",
+            "{} cannot be copied ({refusal}): {}",
             HumanCount(refused.count),
-            named.join(", ")
+            examples(
+                refused.examples.iter().map(AsRef::as_ref),
+                refused.count as usize
+            )
         );
     }
     text
-}
-
-/// Prints to standard output. A closed output is ignored, because the work is already done.
-fn print(text: &str) {
-    let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
 #[cfg(test)]
@@ -291,22 +163,8 @@ mod tests {
         assert_eq!(
             summary(&report, false),
             "copied 1,200: 0 strings, 1,200 sets, 0 hashes, 0 lists\n3 were already present\n12 \
-             cannot be copied (type zset; headcount has strings, sets, hashes and lists): ranks, \
+             cannot be copied (type zset, which the target does not support): ranks, \
              \"odd key\", ..\n"
-        );
-    }
-
-    #[test]
-    fn the_importer_listens_on_loopback_for_local_or_unresolvable_seeds() {
-        assert!(
-            local_addr_for(&["127.0.0.1:7946".into()])
-                .ip()
-                .is_loopback()
-        );
-        assert!(
-            local_addr_for(&["no such host:1".into()])
-                .ip()
-                .is_loopback()
         );
     }
 }

@@ -26,9 +26,14 @@ pub(crate) fn start(
     let level = level.unwrap_or(match command {
         CliCommand::Node(_) => "info",
         // These subcommands report their own results.
-        CliCommand::Import(_) | CliCommand::Emit(_) | CliCommand::Ask(_) | CliCommand::Keygen => {
-            "warn"
-        }
+        CliCommand::Import(_)
+        | CliCommand::Export(_)
+        | CliCommand::Backup(_)
+        | CliCommand::Restore(_)
+        | CliCommand::Doctor(_)
+        | CliCommand::Emit(_)
+        | CliCommand::Ask(_)
+        | CliCommand::Keygen => "warn",
         // The demo narrates its own events, including the staged crash that would cause warnings.
         CliCommand::Demo(_) => "error",
     });

@@ -11,23 +11,31 @@
 //! - `node`: `headcount node`, from startup to shutdown; `signals`: signal handling
 //! - `cli_node`: the node that it runs, in a cluster or with a Redis backend
 //! - `console`: commands on standard input and their replies
-//! - `import`: `headcount import`, which copies a Redis database into a cluster (feature `redis`)
+//! - `import`, `export`: copying from and to Redis (feature `redis`); `backup`: backup and restore
+//! - `tool_node`: the temporary node of those commands; `progress`: their output
+//! - `doctor`: `headcount doctor`
 //! - `ask`: `headcount ask`, which sends commands to a running node
 //! - `emit`: `headcount emit`, which sends a packet to sockets
 //! - `demo`: `headcount demo`; `headcount keygen` has no module and is implemented in this file
 
 mod args;
 mod ask;
+mod backup;
 mod cli_node;
 mod console;
 mod demo;
+mod doctor;
 mod emit;
+#[cfg(feature = "redis")]
+mod export;
 #[cfg(feature = "redis")]
 mod import;
 mod log;
 mod log_writer;
 mod node;
+mod progress;
 mod signals;
+mod tool_node;
 
 use std::fmt::Display;
 use std::io::Write as _;
@@ -60,8 +68,13 @@ fn main() -> ExitCode {
         CliCommand::Node(subcommand) => runtime.block_on(node::run(&subcommand)),
         #[cfg(feature = "redis")]
         CliCommand::Import(subcommand) => runtime.block_on(import::run(&subcommand)),
+        #[cfg(feature = "redis")]
+        CliCommand::Export(subcommand) => runtime.block_on(export::run(&subcommand)),
         #[cfg(not(feature = "redis"))]
-        CliCommand::Import(_) => Err(node::failure(node::WITHOUT_REDIS)),
+        CliCommand::Import(_) | CliCommand::Export(_) => Err(node::failure(node::WITHOUT_REDIS)),
+        CliCommand::Backup(subcommand) => runtime.block_on(backup::backup(&subcommand)),
+        CliCommand::Restore(subcommand) => runtime.block_on(backup::restore(&subcommand)),
+        CliCommand::Doctor(subcommand) => runtime.block_on(doctor::run(subcommand)),
         CliCommand::Emit(subcommand) => runtime.block_on(emit::run(subcommand)),
         CliCommand::Ask(subcommand) => runtime.block_on(ask::run(subcommand)),
         CliCommand::Keygen => {

@@ -151,7 +151,7 @@ async fn run_until_shutdown(
         biased;
         signal = signals.next() => ShutdownCause::Signal(signal),
         reason = node.stopped() => ShutdownCause::Stopped(reason),
-        never = reloads.for_each(|| reload(&node)) => match never {},
+        never = reloads.for_each(|| reload(&node, args)) => match never {},
         cause = serve(&node, !args.no_console, &output) => cause,
     };
     let end = match cause {
@@ -163,7 +163,14 @@ async fn run_until_shutdown(
     end
 }
 
-fn reload(node: &impl CliNode) {
+fn reload(node: &impl CliNode, args: &NodeArgs) {
+    match load_config(args)
+        .map_err(NodeError::from)
+        .and_then(|it| node.reload_users(&it))
+    {
+        Ok(()) => info!("SIGHUP: the users of the Redis port were reloaded"),
+        Err(error) => warn!("SIGHUP: the node keeps its current users: {error}"),
+    }
     match node.reload_tls() {
         Ok(true) => {
             info!("SIGHUP: the TLS certificate was reloaded, and new Redis connections use it");

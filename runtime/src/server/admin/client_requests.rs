@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use crate::Node;
 use crate::server::admin::console::AdminSession;
-use crate::server::admin::console::remote::{CONSOLE_REQUEST, MESSAGES_REQUEST};
+use crate::server::admin::console::remote::{CONSOLE_REQUEST, DOCTOR_REQUEST, MESSAGES_REQUEST};
 use headcount_rooms::rooms::Relay;
 use headcount_rpc::client::MAX_OPEN_REQUESTS;
 use headcount_rpc::client::connection::{ClientConnection, CloseReason};
@@ -178,6 +178,9 @@ fn dispatch(
         Relay::ASK => relay.forward_request(value, time_limit),
         Relay::COUNT => relay.count(value),
         CONSOLE_REQUEST => async move { Ok(console.execute_line(&line).await.into()) }.boxed(),
+        DOCTOR_REQUEST => {
+            async move { Ok(crate::doctor::service::diagnose(&console.node).await) }.boxed()
+        }
         MESSAGES_REQUEST => async move {
             console
                 .messages()

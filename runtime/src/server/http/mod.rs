@@ -19,6 +19,7 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use headcount_presence::internal::Condition;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{
@@ -86,18 +87,7 @@ impl HttpHandler {
                 return text_response(StatusCode::SERVICE_UNAVAILABLE, "stopped\n");
             }
             "/health" => return text_response(StatusCode::OK, "ok\n"),
-            "/ready" if self.node.is_ready() => return text_response(StatusCode::OK, "ready\n"),
-            "/ready" => {
-                let reason = self
-                    .node
-                    .quorum_shortfall()
-                    .map(|shortfall| format!(": this node {shortfall}"))
-                    .unwrap_or_default();
-                return text_response(
-                    StatusCode::SERVICE_UNAVAILABLE,
-                    format!("joining{reason}\n"),
-                );
-            }
+            "/ready" => return self.readiness(),
             // The static files contain no node data, so they need no token.
             "/" => {
                 return static_file(
@@ -140,6 +130,26 @@ impl HttpHandler {
                 Some(target) => self.query_all(target).await,
             },
         }
+    }
+
+    fn readiness(&self) -> Response<Full<Bytes>> {
+        let health = self.node.health();
+        let text = match (health.outage(), self.node.quorum_shortfall()) {
+            (None, _) => "ready\n".to_owned(),
+            (Some(_), Some(shortfall)) => format!("joining: this node {shortfall}\n"),
+            (Some(Condition::Joining), None) => "joining\n".to_owned(),
+            (Some(condition), None) => {
+                format!("{}: {}\n", condition.name(), condition.description())
+            }
+        };
+        text_response(
+            if health.is_ready() {
+                StatusCode::OK
+            } else {
+                StatusCode::SERVICE_UNAVAILABLE
+            },
+            text,
+        )
     }
 
     async fn query_all(&self, target: &str) -> Response<Full<Bytes>> {

@@ -35,9 +35,14 @@ pub(super) enum StatusQuery {
 
 /// Everything that the dashboard shows about one node.
 #[derive(Debug, Serialize)]
+#[allow(clippy::struct_excessive_bools)] // it is a JSON reply
 struct Overview {
     address: String,
     is_ready: bool,
+    can_serve: bool,
+    /// The names of its health conditions.
+    conditions: Vec<&'static str>,
+    primary: Option<String>,
     /// Zero if not set.
     fleet_size: usize,
     waits_for_fleet: bool,
@@ -49,6 +54,8 @@ struct Overview {
     /// The peers with link problems, and each one's problem.
     troubles: BTreeMap<String, &'static str>,
     busiest_keys: Vec<HotName>,
+    /// By the reads of Redis clients.
+    most_read_keys: Vec<HotName>,
     busiest_topics: Vec<HotName>,
     /// By kind.
     actors: BTreeMap<String, KindStats>,
@@ -105,22 +112,26 @@ fn overview(node: &Node) -> Bytes {
         .member_details()
         .into_iter()
         .filter_map(|other| members::link_problem(&other));
-    let [busiest_keys, busiest_topics] = node
+    let ([written, topics], read) = node
         .shared
-        .read(|state, _| state.hottest(MAX_HOT_NAMES))
-        .map(|names| {
-            let busy = |(name, per_second): (Bytes, f64)| HotName {
-                name: key_preview::preview_text(&name, false),
-                per_second,
-            };
-            names.into_iter().map(busy).collect()
-        });
+        .read(|state, _| (state.hottest(MAX_HOT_NAMES), state.most_read(MAX_HOT_NAMES)));
+    let [busiest_keys, most_read_keys, busiest_topics] = [written, read, topics].map(|names| {
+        let busy = |(name, per_second): (Bytes, f64)| HotName {
+            name: key_preview::preview_text(&name, false),
+            per_second,
+        };
+        names.into_iter().map(busy).collect()
+    });
     let mut failed_actors = failed::list(&node.services);
     failed_actors.truncate(MAX_FAILED_ACTORS);
     let me = node.me();
+    let health = node.health();
     to_json(&Overview {
         address: me.addr.to_string(),
         is_ready: node.is_ready(),
+        can_serve: health.outage().is_none(),
+        conditions: health.conditions.iter().map(|it| it.name()).collect(),
+        primary: node.primary().map(|it| it.whole().to_owned()),
         fleet_size: node.dispatcher.limits().fleet_size,
         waits_for_fleet: node.quorum_shortfall().is_some(),
         lacks_majority: node.shared.read(|state, _| state.lacks_majority()),
@@ -132,6 +143,7 @@ fn overview(node: &Node) -> Bytes {
         stats: node.stats(),
         troubles: troubles.collect(),
         busiest_keys,
+        most_read_keys,
         busiest_topics,
         actors: stats::by_kind(&node.services),
         failed_actors,

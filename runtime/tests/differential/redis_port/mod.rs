@@ -1,5 +1,6 @@
 //! Sends the same bytes to a node's Redis port and to a real Redis, and compares every reply.
 
+mod acl;
 mod keyspace;
 mod primary;
 #[cfg(feature = "lua")]

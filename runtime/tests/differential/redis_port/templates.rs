@@ -14,7 +14,7 @@ const TEMPLATES: &str = "
                          GETEX k
     GETEX k PERSIST | GETEX k EX 1000 | GETEX k PXAT 1 | SETNX k v | GETSET k v | GETDEL k | \
                          APPEND k v
-    SETRANGE k i v | INCR k | DECR k | INCRBY k n | DECRBY k n | EXISTS k k | TOUCH k z | TYPE k | \
+    SETRANGE k i v | INCR k | DECR k | INCRBY k n | DECRBY k n | EXISTS k k | TOUCH k z | TYPE k | TYPE z | \
                          KEYS glob
     SCAN 0 MATCH glob COUNT 1000 | DBSIZE | DEL k k | UNLINK k | DEL z | EXPIRETIME none | EXPIRE \
                          k s | PEXPIRE k ms

@@ -58,3 +58,21 @@ for (const [name, connect] of Object.entries(CLIENTS)) {
     });
   }
 }
+
+for (const [name, Redis] of Object.entries({ "ioredis 5": Redis5, "ioredis 6": Redis6 })) {
+  test(`${name} finds a replica and the other sentinels through one node`, async (t) => {
+    const nodes = await startNodes(2, { HEADCOUNT_RESP_MODE: "primary" });
+    t.after(() => stopAll(nodes));
+    const [first, next] = nodes;
+    const connect = (role) => {
+      const { redis, close } = ioredis(Redis, { role })([{ host: first.host, port: first.port }]);
+      t.after(close);
+      return redis.on("error", () => {});
+    };
+    assert.equal(await portOf(connect("slave")), next.port);
+    const master = connect("master");
+    assert.equal(await portOf(master), first.port);
+    await first.stop("SIGKILL");
+    assert.equal(await portOf(master), next.port);
+  });
+}

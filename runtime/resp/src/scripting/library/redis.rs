@@ -6,8 +6,8 @@ use super::super::failure::CommandFailed;
 use super::super::store::Digest;
 use super::super::{current, limits};
 use super::Library;
+use crate::REDIS_VERSION;
 use crate::replies::Protocol;
-use crate::{REDIS_VERSION, commands};
 
 /// The length at which a log message is cut.
 const MAX_LOG_BYTES: usize = 1024;
@@ -40,7 +40,10 @@ pub(super) fn library(lua: &Lua) -> Result<Table> {
         .function("log", log)?
         .function("setresp", |_, version| setresp(version))?
         .function("set_repl", |_, flags| set_repl(flags))?
-        .function("acl_check_cmd", |_, name| acl_check_cmd(&name))?
+        .function("acl_check_cmd", |_, argv: MultiValue| {
+            current::with(|host| Ok(host.may_call(&argv)))?
+                .map_err(|error| Error::external(CommandFailed(error)))
+        })?
         .function("replicate_commands", |_, ()| Ok(true))?
         // What they do in Redis outside its debugger.
         .function("breakpoint", |_, ()| Ok(false))?
@@ -142,11 +145,4 @@ fn set_repl(flags: Option<i64>) -> Result<()> {
         )),
         None => Err(Error::runtime("redis.set_repl() requires one argument.")),
     }
-}
-
-/// Every user may execute every command.
-fn acl_check_cmd(name: &LuaString) -> Result<bool> {
-    commands::find(&name.as_bytes())
-        .map(|_| true)
-        .ok_or_else(|| Error::runtime("Invalid command passed to redis.acl_check_cmd()"))
 }

@@ -8,6 +8,7 @@ use headcount_cluster::ClusterKey;
 use super::request::ConsoleRequest;
 use super::tokenizer::split;
 use crate::Names;
+use crate::doctor::Diagnosis;
 use headcount_rpc::client::{ClientError, FailoverPolicy, RpcClient};
 
 /// The name of the console request. Its payload is a command line, and its reply is the text that
@@ -17,6 +18,10 @@ pub(crate) const CONSOLE_REQUEST: &str = "console";
 /// The name of the long-poll request for this connection's subscription messages. The node replies
 /// once there are any.
 pub(crate) const MESSAGES_REQUEST: &str = "console.messages";
+
+/// The name of the request for a [`Diagnosis`], which is returned as JSON.
+pub(crate) const DOCTOR_REQUEST: &str = "doctor";
+const DOCTOR_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The reply timeout. It is long because a blocking pop may wait indefinitely.
 const REPLY_TIMEOUT: Duration = Duration::from_hours(24);
@@ -96,6 +101,16 @@ impl RemoteConsole {
             Err(ClientError::Lost { node, reason }) => Err(ClientError::Ended { node, reason }),
             Err(error) => Err(error),
         }
+    }
+
+    /// Checks the whole cluster.
+    #[doc(hidden)] // for the CLI
+    pub async fn diagnose(&self) -> Result<Diagnosis, Box<dyn std::error::Error>> {
+        let json = self
+            .client
+            .call(DOCTOR_REQUEST, Bytes::new(), DOCTOR_TIMEOUT)
+            .await?;
+        Ok(serde_json::from_slice(&json)?)
     }
 
     /// Waits until the connection closes, and returns the reason.

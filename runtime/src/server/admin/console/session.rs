@@ -19,7 +19,7 @@ const MAX_BUFFERED_LINES: usize = 256;
 const MAX_REPLY_BYTES: usize = 64 * 1024;
 
 pub(crate) struct AdminSession {
-    node: Node,
+    pub(crate) node: Node,
     subscriptions: Mutex<ConsoleSubscriptions<ClusterPresence, ChannelSink>>,
     buffered: Mutex<mpsc::Receiver<String>>,
 }

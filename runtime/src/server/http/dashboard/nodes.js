@@ -17,7 +17,7 @@ function memberRow(member, response, isUp) {
   const [state = "up"] = member.states;
   return row(
     element("td", member.name, state === "up" ? "" : "bad"),
-    element("td", state, state === "up" ? "good" : "bad"),
+    element("td", response?.answer?.primary === member.name ? `${state}, primary` : state, state === "up" ? "good" : "bad"),
     linksCell(response, isUp),
     element("td", member.address),
     element("td", member.version ?? "unknown", member.version ? "" : "muted"),
@@ -93,13 +93,21 @@ function showActors(answers, own) {
 function busiest(answers, which) {
   const rates = new Map();
   for (const [, answer] of answers) {
-    for (const { name, per_second: rate } of answer[which]) rates.set(name, (rates.get(name) ?? 0) + rate);
+    for (const { name, per_second: rate } of answer[which] ?? []) rates.set(name, (rates.get(name) ?? 0) + rate);
   }
   return [...rates].sort(([, a], [, b]) => b - a).slice(0, 10);
 }
 
 function busyRow(name, rate) {
   return row(typeof name === "string" ? element("td", name, "text") : name, element("td", `${number(rate)} /s`, "number"));
+}
+
+function keyRow([name, rate]) {
+  // A binary key is escaped as in the console, and cannot be typed into the search field.
+  if (name.startsWith('"')) return busyRow(name, rate);
+  const cell = document.createElement("td");
+  cell.append(element("button", name, "text"));
+  return busyRow(cell, rate);
 }
 
 /** The warnings of all nodes. Identical warnings are merged. */
@@ -139,7 +147,7 @@ export function showNodes(members, responses, search) {
   byId("me").textContent = me.name;
   const byName = (a, b) => a.localeCompare(b, "en", { numeric: true });
   const sorted = withStates(members, responses).sort((a, b) => byName(a.name, b.name));
-  const { text, isHealthy } = headline(sorted, responses[me.name]?.answer?.fleet_size);
+  const { text, isHealthy } = headline(sorted, responses[me.name]?.answer);
   Object.assign(byId("title"), { textContent: text, className: isHealthy ? "" : "bad" });
   const up = new Set(members.filter(({ state }) => state === "up").map(({ name }) => name));
   const answers = Object.entries(responses).filter(([, { answer }]) => answer).map(([name, { answer }]) => [name, answer]);
@@ -151,14 +159,10 @@ export function showNodes(members, responses, search) {
   const unresponsive = sorted.filter(({ name }) => !responses[name]?.answer).map(({ name }) => row(element("td", name), element("td", "not responding", "bad")));
   updateTable("load", [...unresponsive, ...loadRows(answers)]);
   showActors(answers, responses[me.name]?.answer);
-  updateTable("keys", busiest(answers, "busiest_keys").map(([name, rate]) => {
-    // A binary key is escaped as in the console, and cannot be typed into the search field.
-    if (name.startsWith('"')) return busyRow(name, rate);
-    const cell = document.createElement("td");
-    cell.append(element("button", name, "text"));
-    return busyRow(cell, rate);
-  }));
-  byId("keys").onclick = ({ target }) => target.closest("button") && search(target.textContent);
+  for (const [id, which] of [["keys", "busiest_keys"], ["reads", "most_read_keys"]]) {
+    updateTable(id, busiest(answers, which).map(keyRow));
+    byId(id).onclick = ({ target }) => target.closest("button") && search(target.textContent);
+  }
   updateTable("topics", busiest(answers, "busiest_topics").map(([name, rate]) => busyRow(name, rate)));
   updateTable("warnings", warningRows(answers));
 }

@@ -3,28 +3,33 @@
 /** How long a refused connection is reported. A refused node retries within this time. */
 const RECENT_REFUSAL_SECONDS = 30;
 
-/** A data file that is more seconds behind indicates a full, broken or stalled disk. `INFO` uses the same limit. */
-const MAX_DISK_BEHIND = 5;
+/** Releases before 0.1.4 report no conditions, so two of them are derived. */
+const conditionsOf = (answer) => answer?.conditions ?? [answer?.lacks_majority && "no_majority", answer?.stats.presence.disk_behind_seconds > 5 && "disk_failing"];
 
-export const hasFailingDisk = (answer) => answer?.stats.presence.disk_behind_seconds > MAX_DISK_BEHIND;
+export const hasFailingDisk = (answer) => conditionsOf(answer).includes("disk_failing");
 
 /** The most node names listed for one problem in the headline; above that, only a count is shown. */
 const MAX_NAMES = 3;
 
 /** The unhealthy states, worst first, each with its singular and plural phrase for the headline. */
 const PHRASES = {
+  "not serving": ["cannot serve", "cannot serve"],
   alone: ["is alone"],
   "out of reach": ["is out of reach", "are out of reach"],
   down: ["is down", "are down"],
   "no link": ["has no link", "have no link"],
   "no answer": ["is not responding", "are not responding"],
   "no majority": ["refuses atomic commands: no majority", "refuse atomic commands: no majority"],
+  "no primary": ["reaches no primary", "reach no primary"],
+  "memory full": ["refuses writes: memory is full", "refuse writes: memory is full"],
+  "mixed modes": ["sees Redis ports in both modes", "see Redis ports in both modes"],
   "failing disk": ["has a failing disk", "have failing disks"],
   waiting: ["is waiting for more nodes", "are waiting for more nodes"],
   "lacks links": ["lacks links", "lack links"],
   refusing: ["is refusing connections", "are refusing connections"],
   "no UDP": ["receives no gossip (UDP)", "receive no gossip (UDP)"],
   joining: ["is joining", "are joining"],
+  leaving: ["is leaving", "are leaving"],
 };
 
 /** A member's unhealthy states, worst first. */
@@ -33,12 +38,18 @@ function statesOf({ state, link }, { answer, error } = {}, members) {
   // A broken link to a node that this node cannot reach either is attributed to the unreachable node.
   const reached = members.filter((other) => ["linked", "no UDP", "this node"].includes(other.link));
   const troubles = reached.map(({ name }) => answer?.troubles[name]);
+  const has = (condition) => conditionsOf(answer).includes(condition);
   const applies = {
+    "not serving": answer?.can_serve === false && !has("joining") && !has("leaving"),
     alone: members.filter((other) => other.state === "up").length === 1 && answer?.fleet_size !== 1,
     "out of reach": link === "out of reach" || answer?.stats.cluster.is_out_of_reach,
     "no link": link === "no link",
     "no answer": link === "linked" && error && !error.startsWith("it is older"),
-    "no majority": answer?.lacks_majority,
+    "no majority": has("no_majority"),
+    "no primary": has("no_primary"),
+    "memory full": has("memory_full"),
+    "mixed modes": has("mixed_modes"),
+    leaving: has("leaving"),
     "failing disk": hasFailingDisk(answer),
     waiting: answer?.waits_for_fleet,
     "lacks links": troubles.includes("no link") || troubles.includes("silent"),
@@ -55,8 +66,9 @@ export const withStates = (members, responses) => members.map((member) => ({ ...
 const rank = ({ states: [worst = "up"] }) => [...Object.keys(PHRASES), "up"].indexOf(worst);
 export const worstFirst = (a, b) => rank(a) - rank(b);
 
-/** Summarizes the cluster's health, problems first. */
-export function headline(nodes, fleetSize = 0) {
+/** Summarizes the cluster's health, problems first. `own` is the answer of the node that serves this page. */
+export function headline(nodes, own) {
+  const fleetSize = own?.fleet_size ?? 0;
   const troubles = Object.entries(PHRASES).flatMap(([state, [one, several]]) => {
     const names = nodes.filter(({ states }) => states.includes(state)).map(({ name }) => name);
     if (!names.length) return [];
@@ -64,6 +76,7 @@ export function headline(nodes, fleetSize = 0) {
   });
   const missing = fleetSize - nodes.length;
   if (missing > 0) return { text: [...troubles, `${missing} of ${fleetSize} nodes missing`].join("; "), isHealthy: false };
+  if (!troubles.length && conditionsOf(own).includes("nodes_missing")) troubles.push("a voter or a persistent node is missing");
   const all = `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"}`;
   return { text: troubles.length ? `${troubles.join("; ")} (${all}${nodes.length > 1 ? " in all" : ""})` : `${all}, all up`, isHealthy: !troubles.length };
 }

@@ -29,6 +29,17 @@ pub(super) const DATA: Categories =
     Categories::union(&[KEYSPACE, SET, SORTEDSET, LIST, HASH, STRING, BITMAP, STREAM]);
 
 impl Categories {
+    pub(crate) const ALL: Self = Self(u32::MAX);
+
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        match name.to_ascii_lowercase().as_str() {
+            "@all" => Some(Self::ALL),
+            // headcount has none of their commands.
+            "@geo" | "@hyperloglog" => Some(Self(0)),
+            name => NAMES.iter().find(|it| it.1 == name).map(|it| it.0),
+        }
+    }
+
     pub(super) const fn union(all: &[Self]) -> Self {
         match all {
             [] => Self(0),
@@ -40,7 +51,7 @@ impl Categories {
         self.0 & other.0 != 0
     }
 
-    pub(super) fn names(self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn names(self) -> impl Iterator<Item = &'static str> {
         let included = NAMES.iter().filter(move |(it, _)| self.intersects(*it));
         included.map(|(_, name)| *name)
     }

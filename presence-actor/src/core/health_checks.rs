@@ -1,0 +1,74 @@
+//! Health checks: which [conditions](Condition) affect this node.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use headcount_cluster::{NodeId, WallMs};
+
+use super::State;
+use crate::health::{Condition, Health};
+use crate::uptime::Uptime;
+
+/// A disk that hangs reports no error, so it counts as failing when the file is further behind.
+const MAX_DISK_LAG_SECONDS: u64 = 5;
+
+/// Longer than an ordinary failover, during which commands only wait.
+const NO_PRIMARY_AFTER: Duration = Duration::from_secs(5);
+
+/// What the checks remember between gossip rounds.
+#[derive(Debug, Default)]
+pub(super) struct HealthHistory {
+    no_primary_since: Option<Uptime>,
+    has_had_majority: bool,
+}
+
+impl State {
+    /// The node's health. `is_ready` and `is_leaving` come from the shell, which also waits for the
+    /// disk and for actors.
+    pub fn health(&self, is_ready: bool, is_leaving: bool) -> Health {
+        let holds = |condition: &Condition| match condition {
+            Condition::Leaving => is_leaving,
+            Condition::Joining => !is_ready,
+            Condition::NoMajority => self.lacks_majority(),
+            Condition::NoPrimary => (self.health.no_primary_since)
+                .is_some_and(|since| self.uptime.uptime().since(since) >= NO_PRIMARY_AFTER),
+            Condition::MemoryFull => self.memory_bytes() > self.limits.max_memory_bytes,
+            Condition::DiskFailing => self.is_disk_failing(),
+            Condition::MixedModes => !self.nodes_bypassing_primary().is_empty(),
+            Condition::NodesMissing => {
+                let up = 1 + self.peers.values().filter(|peer| peer.up).count();
+                up < self.limits.fleet_size || !self.missing_nodes().is_empty()
+            }
+        };
+        Health {
+            conditions: Condition::ALL.into_iter().filter(holds).collect(),
+            is_primary_mode: self.limits.is_primary_candidate,
+            // With a startup quorum, no deployment can be starting its nodes one by one.
+            may_block_startup: !self.health.has_had_majority || self.limits.fleet_size <= 1,
+        }
+    }
+
+    /// Whether the data file is far behind.
+    pub fn is_disk_failing(&self) -> bool {
+        self.disk_lag().as_secs() > MAX_DISK_LAG_SECONDS
+    }
+
+    /// The absent nodes whose vote or data file is needed. A game server that has crashed is usually
+    /// not among them.
+    pub fn missing_nodes(&self) -> BTreeSet<NodeId> {
+        let mut missing = BTreeSet::from_iter(self.absent_persistent_nodes());
+        let absent = self.absent_nodes().into_iter();
+        missing.extend(absent.filter(|node| self.is_registered_as_persistent(node)));
+        if self.requires_majority() {
+            missing.extend(self.missing_voters().0);
+        }
+        missing
+    }
+
+    pub(super) fn health_round(&mut self, now: WallMs) {
+        let has_majority = self.readiness.is_ready() && !self.lacks_majority();
+        self.health.has_had_majority |= has_majority;
+        let since = self.health.no_primary_since.unwrap_or(self.uptime.uptime());
+        self.health.no_primary_since = (has_majority && self.lacks_primary(now)).then_some(since);
+    }
+}

@@ -1,0 +1,186 @@
+//! Restoring a backup into a running cluster.
+//!
+//! Each key is written whole, and a key that is already equal is skipped, so an interrupted restore
+//! can be repeated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use headcount_presence::internal::{Blob, Database, Loaded};
+
+use super::{BATCH_KEYS, Backup, stored_keys};
+use crate::node::SAVE_REQUEST;
+use crate::{Ack, ClusterPresence, Error, Node, Presence as _};
+
+/// How long the other nodes may take to apply a batch, and to save everything.
+const ACK_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// What to restore, and what to do with the cluster's present keys.
+#[derive(Debug, Default)]
+pub struct RestoreOptions {
+    /// Only the keys that begin with this, in any database.
+    pub prefix: Vec<u8>,
+    /// Whether keys that differ are overwritten.
+    pub replace: bool,
+    /// Whether keys that the backup lacks are deleted.
+    pub delete: bool,
+}
+
+/// The result of a restore. Internal keys are not counted.
+#[derive(Debug, Default)]
+#[allow(missing_docs)]
+pub struct RestoreReport {
+    pub written: usize,
+    pub equal: usize,
+    pub deleted: usize,
+    /// The keys that have kept a different value.
+    pub occupied: BTreeSet<Blob>,
+    /// The actors that were not restored, because the cluster has actors or locks of its own.
+    pub skipped_actors: usize,
+}
+
+/// The kinds of stored keys, in the order in which they are restored.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Class {
+    User,
+    /// It is restored with its leaderboard, and after it, because a new field removes its record.
+    Award,
+    /// It is restored if it is missing.
+    Auxiliary,
+    /// These three are restored only into a cluster that has no leases. As after a full cluster
+    /// shutdown, the old leases then expire, and hosts take their claims over.
+    ActorState,
+    Claim,
+    Lease,
+    /// It describes the nodes of the old cluster, or is rebuilt.
+    Skipped,
+}
+
+impl Class {
+    fn of(key: &[u8]) -> Self {
+        if Database::of(key).is_some() {
+            return Self::User;
+        }
+        match key.split(|byte| *byte == b':').nth(1).unwrap_or_default() {
+            b"awarded" | b"receipts" => Self::Award,
+            b"history" | b"scripts" | b"config" => Self::Auxiliary,
+            b"actor" => Self::Claim,
+            b"lease" | b"leases" => Self::Lease,
+            b"disks" | b"restored" | b"sorted-sets" | b"lock" => Self::Skipped,
+            _ => Self::ActorState,
+        }
+    }
+}
+
+impl RestoreOptions {
+    /// Whether a stored key is a user's, and has the prefix.
+    pub fn selects(&self, key: &[u8]) -> bool {
+        Database::of(key).is_some_and(|it| it.client_key(key).starts_with(&self.prefix))
+    }
+}
+
+impl Backup {
+    /// Writes the backup through a ready node, and waits until it is on all disks. `progress` gets
+    /// the keys that are done, and their total.
+    pub async fn restore(
+        &self,
+        node: &Node,
+        options: &RestoreOptions,
+        progress: impl Fn(usize, usize),
+    ) -> Result<RestoreReport, Box<dyn std::error::Error>> {
+        let presence = node.presence().acknowledged(Ack::Peers(1), ACK_TIMEOUT);
+        let mut report = RestoreReport::default();
+        let mut classes: BTreeMap<Class, Vec<Blob>> = BTreeMap::new();
+        for key in self.keys() {
+            classes.entry(Class::of(&key)).or_default().push(key);
+        }
+        let present = stored_keys(&node.shared);
+        let has_leases = present.iter().any(|key| Class::of(key) == Class::Lease);
+        let is_whole = options.prefix.is_empty();
+        if is_whole && has_leases {
+            report.skipped_actors = classes.get(&Class::Claim).map_or(0, Vec::len);
+        }
+        let mut is_recorded = false;
+        if options.delete {
+            report.deleted = self.delete_others(&presence, present, options).await?;
+        }
+        for (class, mut keys) in classes {
+            keys.retain(|key| match class {
+                Class::User => options.selects(key),
+                Class::Award => leaderboard_of(key)
+                    .is_some_and(|it| options.selects(it) && !report.occupied.contains(it)),
+                Class::Auxiliary => is_whole,
+                Class::ActorState | Class::Claim | Class::Lease => is_whole && !has_leases,
+                Class::Skipped => false,
+            });
+            let replace = options.replace && class <= Class::Award;
+            let (mut done, total) = (0, keys.len());
+            for batch in self.batches(keys) {
+                let loading = presence.write_confirmed(|replica, now| {
+                    batch
+                        .iter()
+                        .map(|(key, dump)| {
+                            let outcome = replica.load(key, dump, replace, now)?;
+                            if matches!(outcome, Loaded::Written)
+                                && !std::mem::replace(&mut is_recorded, true)
+                            {
+                                replica.record_restore(now)?;
+                            }
+                            Ok(outcome)
+                        })
+                        .collect()
+                });
+                let outcomes: Vec<Loaded> = loading.await?;
+                done += batch.len();
+                progress(done, total);
+                for ((key, _), outcome) in batch
+                    .into_iter()
+                    .zip(outcomes)
+                    .filter(|_| class == Class::User)
+                {
+                    match outcome {
+                        Loaded::Written => report.written += 1,
+                        Loaded::Equal => report.equal += 1,
+                        Loaded::Occupied => _ = report.occupied.insert(key),
+                    }
+                }
+            }
+        }
+        node.save(node.requests().nodes(SAVE_REQUEST).len(), ACK_TIMEOUT)
+            .await?;
+        Ok(report)
+    }
+
+    /// Deletes the selected keys that the backup lacks. Returns their number.
+    async fn delete_others(
+        &self,
+        presence: &ClusterPresence,
+        mut keys: Vec<Blob>,
+        options: &RestoreOptions,
+    ) -> Result<usize, Error> {
+        self.shared.read(|state, _| {
+            keys.retain(|key| options.selects(key) && state.dump(key, self.now).is_none());
+        });
+        let mut deleted = 0;
+        for batch in keys.chunks(BATCH_KEYS) {
+            let removing = presence.write_confirmed(|replica, now| {
+                batch.iter().try_fold(0, |count, key| {
+                    let is_removed = replica.remove_shared(key, now)?;
+                    if is_removed && deleted + count == 0 {
+                        replica.record_restore(now)?;
+                    }
+                    Ok(count + usize::from(is_removed))
+                })
+            });
+            deleted += removing.await?;
+        }
+        Ok(deleted)
+    }
+}
+
+/// Parses `headcount:KIND:1:LENGTH:LEADERBOARD`, which may have a suffix.
+fn leaderboard_of(key: &[u8]) -> Option<&[u8]> {
+    let mut parts = key.splitn(5, |byte| *byte == b':').skip(3);
+    let length = str::from_utf8(parts.next()?).ok()?.parse().ok()?;
+    parts.next()?.get(..length)
+}

@@ -1,0 +1,127 @@
+//! Checks of a running node: its health, links, clocks, memory and disk.
+
+use std::time::Duration;
+
+use headcount_presence::internal::Condition;
+
+use super::Finding;
+use crate::{MemberDetails, MemberState, Node, NodeId};
+
+const MAX_CLOCK_SKEW_MS: u64 = 1000;
+
+/// The same threshold as in the log and the alert rules.
+const HIGH_MEMORY_PERCENT: usize = 80;
+
+/// A refused node retries within this time.
+const RECENT_REFUSAL: Duration = Duration::from_secs(30);
+
+/// How long a new member may take to be linked.
+const LINK_SETUP: Duration = Duration::from_secs(2);
+
+pub(super) fn check(node: &Node) -> Vec<Finding> {
+    let conditions = node.health().conditions.into_iter();
+    let mut findings: Vec<Finding> = conditions.map(|it| describe(node, it)).collect();
+    for peer in node.member_details() {
+        findings.extend(check_link(&peer));
+        if let Some(ms) = peer
+            .clock_ahead_ms
+            .filter(|it| it.unsigned_abs() > MAX_CLOCK_SKEW_MS)
+        {
+            findings.push(Finding::problem(
+                format!(
+                    "the clock of {} differs by {:+.0} s",
+                    peer.member.node,
+                    ms as f64 / 1000.0
+                ),
+                "Check the time synchronisation of both machines.",
+            ));
+        }
+    }
+    let stats = node.stats().presence;
+    if (stats.memory_limit / 100 * HIGH_MEMORY_PERCENT..=stats.memory_limit)
+        .contains(&stats.memory_bytes)
+    {
+        findings.push(Finding::problem(
+            format!("the data uses over {HIGH_MEMORY_PERCENT} % of limits.max_memory_bytes"),
+            Condition::MemoryFull.remedy(),
+        ));
+    }
+    if let Some(disk) = node.disk.as_ref().map(|it| *it.status.lock())
+        && (disk.has_rewrite_failed || disk.free_bytes.is_some_and(|it| it < stats.disk_bytes))
+    {
+        findings.push(Finding::problem(
+            "the data file cannot be compacted",
+            "The volume of `data_dir` must be writable, and hold four times the size of the data.",
+        ));
+    }
+    if node
+        .member_cache
+        .refused_at
+        .lock()
+        .is_some_and(|at| at.elapsed() < RECENT_REFUSAL)
+    {
+        findings.push(Finding::note("a node or a command with another key, cluster name or settings was refused in the last 30 s",
+            "The log has its address and the reason. Give it this cluster's settings, or stop it.",
+        ));
+    }
+    if stats.differing_rows > 0 {
+        findings.push(Finding::note(
+            "replicas have differed since the node started",
+            "Check the keys that the log names.",
+        ));
+    }
+    findings
+}
+
+fn describe(node: &Node, condition: Condition) -> Finding {
+    let list = |nodes: Vec<&NodeId>| {
+        nodes
+            .into_iter()
+            .map(NodeId::whole)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    let detail = node.shared.read(|state, _| match condition {
+        Condition::Joining => state.quorum_shortfall().map(|it| format!("it {it}")),
+        Condition::MixedModes => Some(list(state.nodes_bypassing_primary())),
+        Condition::NodesMissing if state.missing_nodes().is_empty() => Some(format!(
+            "fewer than `fleet_size` ({}) are up",
+            state.limits().fleet_size
+        )),
+        Condition::NodesMissing => Some(list(state.missing_nodes().iter().collect())),
+        Condition::Leaving
+        | Condition::NoMajority
+        | Condition::NoPrimary
+        | Condition::MemoryFull
+        | Condition::DiskFailing => None,
+    });
+    let detail = detail.map(|it| format!(": {it}")).unwrap_or_default();
+    Finding::problem(
+        [condition.description(), &detail].concat(),
+        condition.remedy(),
+    )
+}
+
+fn check_link(peer: &MemberDetails) -> Option<Finding> {
+    let (text, remedy) = if peer.state == MemberState::Down {
+        ("is down", "Check its process, its machine and the network.")
+    } else if peer.state_for < LINK_SETUP {
+        return None;
+    } else if peer.linked_for.is_none() {
+        (
+            "is alive, but there is no TCP link to it",
+            "Allow TCP on that port, in both directions.",
+        )
+    } else if !peer.has_datagrams {
+        (
+            "sends no gossip that arrives over UDP",
+            "Allow UDP on that port, in both directions, and compare the `keys`.",
+        )
+    } else {
+        return None;
+    };
+    Some(Finding::problem(
+        format!("{} at {} {text}", peer.member.node, peer.member.addr),
+        remedy,
+    ))
+}

@@ -1,0 +1,169 @@
+//! Checks of a configuration: invalid values, and choices that are unsafe in production.
+
+use std::collections::BTreeMap;
+
+use super::{Diagnosis, Finding};
+use crate::{Config, ConfigError, HomeRequires, KeyMode, NodeError, RespMode};
+
+/// Checks the settings of a node that need not be running. It opens no port, and writes no file.
+pub fn check_config(subject: String, config: Result<Config, ConfigError>) -> Diagnosis {
+    let findings = config.map_err(NodeError::from).and_then(|it| check(&it));
+    let invalid = |error: NodeError| {
+        vec![Finding::problem(
+            error.to_string(),
+            "A node would not start. Correct this, and check again.",
+        )]
+    };
+    let findings = findings.unwrap_or_else(invalid).into_iter();
+    Diagnosis {
+        subject,
+        findings: findings.map(|it| (it, Vec::new())).collect(),
+    }
+}
+
+fn check(config: &Config) -> Result<Vec<Finding>, NodeError> {
+    if config.redis.url.is_some() {
+        return Ok(Vec::new());
+    }
+    let cluster = config.cluster_config()?;
+    let is_exposed = !cluster.listen.ip().is_loopback() || !cluster.advertise.ip().is_loopback();
+    let mut findings = unsafe_choices(config, is_exposed);
+    #[cfg(feature = "resp")]
+    findings.extend(check_users(
+        config,
+        &config
+            .resp_settings(config.resp_addrs()?)
+            .check(&cluster.node)?,
+    ));
+    match &config.data_dir {
+        None => findings.push(no_persistence()),
+        Some(path) if path.ancestors().any(std::path::Path::is_file) => {
+            findings.push(Finding::problem(
+                format!("`data_dir` is {}, which is not a directory", path.display()),
+                "Name a directory that the node's user may write.",
+            ));
+        }
+        Some(_) => {}
+    }
+    Ok(findings)
+}
+
+/// `is_exposed` says whether other machines can reach the node. On loopback it is taken for a test.
+pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> {
+    let has_key = !config.keys.is_empty() || config.keys_file.is_some();
+    let is_primary_mode = config.resp.mode == RespMode::Primary;
+    let is_majority = config.home_requires == HomeRequires::Majority;
+    let votes = if config.voters.is_empty() {
+        config.fleet_size
+    } else {
+        config.voters.len()
+    };
+    let checks = [
+        (
+            !has_key,
+            Finding::new(
+                is_exposed,
+                "there is no cluster key, so any process that reaches `listen` can read and delete all data",
+                "Generate one with `headcount keygen`, and set `keys_file`; see docs/keys.md.",
+            ),
+        ),
+        (
+            has_key && config.key_mode != KeyMode::Require,
+            Finding::problem(
+                "`key_mode` admits processes that have no key",
+                "Remove that setting once all nodes have the key.",
+            ),
+        ),
+        (
+            config.seeds.is_empty() && config.fleet_size != 1,
+            Finding::new(
+                is_exposed,
+                "`seeds` is empty, so a restarted node may start a cluster of its own",
+                "Give all nodes the same seeds, or set fleet_size = 1 for a single node.",
+            ),
+        ),
+        (
+            config.fleet_size == 0 && !config.require_join,
+            Finding::new(
+                is_exposed,
+                "`fleet_size` is not set, so a node that reaches no other is ready without the cluster's data",
+                "Set it to the number of permanent nodes.",
+            ),
+        ),
+        (
+            config.data_dir.is_some() && config.name.is_none(),
+            Finding::note(
+                "`name` is not set, so the node finds its data file only while its host name and port stay the same",
+                "Set `name` if those can change.",
+            ),
+        ),
+        (
+            config.resp.is_enabled() && !is_primary_mode && config.fleet_size != 1,
+            Finding::note(
+                "the Redis port is in local mode, so a client can miss the latest writes at other nodes",
+                "For programs that were written for Redis, set resp.mode = \"primary\" on all nodes.",
+            ),
+        ),
+        (
+            is_primary_mode && !is_majority && config.fleet_size != 1,
+            Finding::note(
+                "with home_requires = \"any\", a crash can lose acknowledged writes, and each side of a partition has a primary",
+                "For job queues and locks, use \"majority\". Changing it takes a full cluster shutdown.",
+            ),
+        ),
+        (
+            is_majority && votes == 2,
+            Finding::problem(
+                "a majority of two nodes is lost when either fails",
+                "Use three nodes.",
+            ),
+        ),
+    ];
+    checks
+        .into_iter()
+        .filter_map(|(applies, finding)| applies.then_some(finding))
+        .collect()
+}
+
+#[cfg(feature = "resp")]
+pub(super) fn check_users(config: &Config, users: &headcount_resp::Users) -> Option<Finding> {
+    (config.resp.is_enabled() && users.can_all_flush()).then(|| Finding::note(
+        "every user of the Redis port may send FLUSHALL",
+        "Give game servers a user with -@dangerous in `resp.acl_file`; see docs/access-control.md.",
+    ))
+}
+
+pub(super) fn no_persistence() -> Finding {
+    Finding::note(
+        "without a `data_dir`, the data is lost when the last node stops",
+        "Set it on the permanent nodes, unless all data is temporary.",
+    )
+}
+
+/// The settings that should be equal on all nodes, although nodes accept a difference.
+pub(super) fn comparable(config: &Config) -> BTreeMap<String, String> {
+    let limits = config.presence_limits();
+    let voters: Vec<&str> = limits.voters.iter().map(crate::NodeId::whole).collect();
+    [
+        ("voters", format!("[{}]", voters.join(", "))),
+        ("detection_time", format!("{:?}", config.detection_time)),
+        ("grace", format!("{:?}", config.grace)),
+        ("client_grace", format!("{:?}", config.client_grace)),
+        (
+            "limits.max_memory_bytes",
+            limits.max_memory_bytes.to_string(),
+        ),
+        ("limits.max_key_bytes", limits.max_key_bytes.to_string()),
+        ("limits.max_value_bytes", limits.max_value_bytes.to_string()),
+        (
+            "limits.max_command_bytes",
+            limits.max_command_bytes.to_string(),
+        ),
+        (
+            "limits.max_message_bytes",
+            limits.max_message_bytes.to_string(),
+        ),
+    ]
+    .map(|(name, value)| (name.to_owned(), value))
+    .into()
+}
