@@ -176,10 +176,21 @@ fn misconfigured_nodes_are_reported() {
     let directory = tempfile::tempdir().unwrap();
     let stranger =
         crate::keys::with_config(Plan::new("c").seeds([&a.node.plan]), &other, &directory);
-    for alert in ["ConnectionsWithoutKey", "GossipWithWrongKey"] {
-        until_fires_under_load(&a, alert, || _ = stranger.spawn().exit());
-    }
+    until_fires_under_load(&a, "ConnectionsWithoutKey", || _ = stranger.spawn().exit());
     a.until_diagnosed("with another key");
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn a_node_that_missed_a_key_rotation_is_reported() {
+    let (old, file) = (keygen(), tempfile::NamedTempFile::new().unwrap());
+    fs::write(&file, &old).unwrap();
+    let [a, _b] = servers([
+        &format!("keys = ['{old}']"),
+        &format!("keys_file = '{}'", file.path().display()),
+    ]);
+    fs::write(&file, format!("{}\n{old}", keygen())).unwrap();
+    until_reported(&a, &["GossipWithWrongKey"], "compare the `keys`");
 }
 
 #[test]

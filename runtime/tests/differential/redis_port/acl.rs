@@ -13,7 +13,8 @@ const RULES: [&str; 9] = [
     "~* +@set +@sortedset +@transaction",
     "~* +@keyspace -del",
     "~[az]* +@all",
-    "%R~[az]* +@all",
+    // Redis takes a BITFIELD that only reads for a read; here that needs BITFIELD_RO.
+    "%R~[az]* +@all -bitfield",
 ];
 
 #[test]
@@ -54,6 +55,13 @@ fn a_user_is_denied_the_same_commands_as_in_redis() {
                 let [ours, theirs] = pair
                     .each_ref()
                     .map(|it| it.borrow_mut().call(&format!("ACL DRYRUN {user} {line}")));
+                // Redis finds no keys in a command with a wrong key count, and refuses it only later.
+                if ours.ends_with(" key\"")
+                    && theirs == "+OK"
+                    && pair[1].borrow_mut().call(line).starts_with("-ERR")
+                {
+                    continue;
+                }
                 proptest::prop_assert_eq!(
                     &ours[..1],
                     &theirs[..1],
