@@ -163,7 +163,7 @@ mod tests {
         assert_eq!(
             summary(&report, false),
             "copied 1,200: 0 strings, 1,200 sets, 0 hashes, 0 lists\n3 were already present\n12 \
-             cannot be copied (type zset, which the target does not support): ranks, \
+             cannot be copied (type zset, which this import does not copy): ranks, \
              \"odd key\", ..\n"
         );
     }
