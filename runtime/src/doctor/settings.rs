@@ -1,6 +1,7 @@
 //! Checks of a configuration: invalid values, and choices that are unsafe in production.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use super::{Diagnosis, Finding};
 use crate::{Config, ConfigError, HomeRequires, KeyMode, NodeError, RespMode};
@@ -27,7 +28,8 @@ fn check(config: &Config) -> Result<Vec<Finding>, NodeError> {
     }
     let cluster = config.cluster_config()?;
     let is_exposed = !cluster.listen.ip().is_loopback() || !cluster.advertise.ip().is_loopback();
-    let mut findings = unsafe_choices(config, is_exposed);
+    let mut findings = port_conflicts(config);
+    findings.extend(unsafe_choices(config, is_exposed));
     #[cfg(feature = "resp")]
     findings.extend(check_users(
         config,
@@ -46,6 +48,33 @@ fn check(config: &Config) -> Result<Vec<Finding>, NodeError> {
         Some(_) => {}
     }
     Ok(findings)
+}
+
+/// Finds listeners that need the same port. A range of ports, or port 0, lets the node choose another.
+fn port_conflicts(config: &Config) -> Vec<Finding> {
+    let listeners: Vec<(&str, SocketAddr)> = [
+        ("listen", Some(&config.listen)),
+        ("http", config.http.as_ref()),
+        ("resp.listen", config.resp.listen.as_ref()),
+    ]
+    .into_iter()
+    .filter_map(|(setting, text)| Some((setting, text?.parse::<SocketAddr>().ok()?)))
+    .filter(|(_, addr)| addr.port() != 0)
+    .collect();
+    let mut findings = Vec::new();
+    for (index, (first, a)) in listeners.iter().enumerate() {
+        for (second, b) in &listeners[index + 1..] {
+            let has_wildcard = a.ip().is_unspecified() || b.ip().is_unspecified();
+            let shares_ip = a.ip() == b.ip() || has_wildcard && a.is_ipv4() == b.is_ipv4();
+            if shares_ip && a.port() == b.port() {
+                findings.push(Finding::problem(
+                    format!("`{first}` and `{second}` both use port {}", a.port()),
+                    "A node would not start. Give each its own port.",
+                ));
+            }
+        }
+    }
+    findings
 }
 
 /// `is_exposed` says whether other machines can reach the node. On loopback it is taken for a test.
@@ -72,6 +101,14 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
             Finding::problem(
                 "`key_mode` admits processes that have no key",
                 "Remove that setting once all nodes have the key.",
+            ),
+        ),
+        (
+            config.keys_file.as_deref().is_some_and(is_world_readable),
+            Finding::new(
+                is_exposed,
+                "all users of the machine can read `keys_file`, and with its key all data",
+                "Restrict the file with `chmod o-r`.",
             ),
         ),
         (
@@ -123,6 +160,17 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
         .into_iter()
         .filter_map(|(applies, finding)| applies.then_some(finding))
         .collect()
+}
+
+#[cfg(unix)]
+fn is_world_readable(file: &str) -> bool {
+    use std::os::unix::fs::MetadataExt as _;
+    std::fs::metadata(file).is_ok_and(|it| it.mode() & 0o004 != 0)
+}
+
+#[cfg(not(unix))]
+fn is_world_readable(_: &str) -> bool {
+    false
 }
 
 #[cfg(feature = "resp")]

@@ -1,6 +1,7 @@
 //! Node health, as probes, Sentinel clients, the dashboard and `headcount doctor` see it.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use rustix::process::Signal;
 use serde_json::Value;
@@ -118,6 +119,47 @@ fn ask_uses_a_configuration_file_and_doctor_checks_it() {
     ] {
         fs::write(a.path("a.toml"), settings).unwrap();
         a.tool_fails("doctor", expected);
+    }
+}
+
+#[test]
+fn doctor_reports_two_settings_with_the_same_port() {
+    let [a] = servers([""]);
+    let configure = |line| {
+        let settings = format!("listen = '127.0.0.1:7946'\n{line}");
+        fs::write(a.path("a.toml"), settings).unwrap();
+    };
+    for (line, expected) in [
+        ("http = '127.0.0.1:7946'", "`listen` and `http` both use"),
+        (
+            "resp = { listen = '0.0.0.0:7946', password = 'secret' }",
+            "`listen` and `resp.listen` both use",
+        ),
+    ] {
+        configure(line);
+        a.tool_fails("doctor", expected);
+    }
+    for line in [
+        "http = '127.0.0.2:7946'",
+        "http = '127.0.0.1:7946-7948'",
+        "http = '127.0.0.1:0'\nresp.listen = '127.0.0.1:0'",
+    ] {
+        configure(line);
+        a.tool_succeeds("doctor", "no problems");
+    }
+}
+
+#[test]
+fn doctor_reports_a_key_file_that_all_users_can_read() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, crate::keys::keygen()).unwrap();
+    let [a] = servers([&format!("keys_file = '{}'", file.path().display())]);
+    for (mode, is_reported) in [(0o640, false), (0o644, true)] {
+        fs::set_permissions(&file, fs::Permissions::from_mode(mode)).unwrap();
+        for line in ["doctor", &format!("doctor {}", a.node.address())] {
+            let output = a.try_tool(line).1;
+            assert_eq!(output.contains("chmod o-r"), is_reported, "{output}");
+        }
     }
 }
 
