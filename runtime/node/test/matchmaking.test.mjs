@@ -96,3 +96,22 @@ for (const kind of ["plain", "durable"]) {
     assert.deepEqual(warnings, []);
   });
 }
+
+test("a player keeps the seat if the room replaces client.auth", async () => {
+  class Profiles extends Duel {
+    onJoin(client) {
+      client.auth = { name: client.auth.player };
+    }
+  }
+  const matchmaking = node.matchmaking("profiles");
+  server.define("profiles", matchmade(Profiles, { matchMaker, matchmaking }));
+  const { reservations } = await matchmaking.pool("duel", 2).queue(["ann", "bob"], 0);
+  const [ann, bob] = await Promise.all(["ann", "bob"].map((player) => track(sdk.consumeSeatReservation(reservations[player]))));
+  const room = matchMaker.getLocalRoomById(ann.roomId);
+  for (const client of [ann, bob]) await settle(room, client);
+
+  await bob.leave();
+  await until(() => matchmaking.status("bob").state, "idle");
+  assert.equal(matchmaking.status("ann").state, "matched");
+  await room.disconnect();
+});

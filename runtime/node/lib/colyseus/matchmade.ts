@@ -26,8 +26,8 @@ export interface MatchmadeOptions {
 interface Tracked {
   room: Room;
   match: ServerMatch;
-  /** Those who have a seat according to the queue. */
-  players: Set<string>;
+  /** Those who have a seat according to the queue, each with its session id if this process has reserved the seat. */
+  players: Map<string, string | undefined>;
 }
 
 interface Hooks {
@@ -113,7 +113,7 @@ class RoomServer {
   track(room: Room, id: string): void {
     const { match, players } = this.#server.adopt(id);
     matches.set(room, match);
-    this.#rooms.set(id, { room, match, players: new Set(players) });
+    this.#rooms.set(id, { room, match, players: new Map(players.map((player) => [player, undefined])) });
     onRemoved(room, () => {
       if (this.#rooms.get(id)?.room !== room) return;
       this.#rooms.delete(id);
@@ -146,7 +146,7 @@ class RoomServer {
       await room.lock();
       const reservations = await Promise.all(match.tickets.flatMap(({ players, team }) => players.map((player) => reserve(player, team))));
       await accept(Object.fromEntries(reservations));
-      for (const [player] of reservations) tracked.players.add(player);
+      for (const [player, { sessionId }] of reservations) tracked.players.set(player, sessionId);
     } catch (error) {
       if (!match.isBackfill) await room.disconnect();
       throw error;
@@ -156,9 +156,11 @@ class RoomServer {
 
 /** Frees the seats of the players who have left, never came, or were lost in a failover. */
 function freeSeats({ room, match, players }: Tracked): void {
-  const seated = new Set([...seatsOf(room).values()].map((auth) => (auth as { player?: unknown } | undefined)?.player));
-  for (const player of players) {
-    if (seated.has(player)) continue;
+  const seats = seatsOf(room);
+  const seated = new Set([...seats.values()].map((auth) => (auth as { player?: unknown } | undefined)?.player));
+  for (const [player, sessionId] of players) {
+    // The room may have replaced `client.auth`.
+    if (seated.has(player) || (sessionId !== undefined && seats.has(sessionId))) continue;
     players.delete(player);
     match.removePlayer(player).catch((error: unknown) => {
       if ((error as HeadcountError).code !== "CLOSED") warn(`a seat in the match ${match.id} was not freed`, error);

@@ -22,7 +22,7 @@ export interface MatchMaker {
   getLocalRoomById(roomId: string): unknown;
   getAllHandlers(): Record<string, { klass: object; options?: object }>;
   handleCreateRoom(roomName: string, options: unknown): Promise<unknown>;
-  reserveSeatFor(room: Listing, options: object, auth: object): Promise<object>;
+  reserveSeatFor(room: Listing, options: object, auth: object): Promise<{ sessionId: string }>;
   buildSeatReservation(room: Listing, sessionId: string): { devMode?: boolean };
 }
 
