@@ -135,6 +135,15 @@ def run(stack: ExitStack) -> None:
     servers["s1"].send("quit")
     subscriber.expect("server s1 quits, and only its own player leaves", "-bob@s1")
 
+    # s2 and s3 are still busy. A cluster that restarts without a disk forgets its matches in the same way.
+    Server(stack, "s5", [c])
+    with ThreadPool(2) as threads:
+        found = threads.map_async(lambda player: find_match([c.port], player, 2), ["fay", "gus"])
+        c.client.execute_command("MATCH", "END", "arena", found.get(TIMEOUT_SECONDS)[0]["id"])
+        found = threads.map_async(lambda player: find_match([c.port], player, 3600), ["hal", "ivy"])
+        address = found.get(TIMEOUT_SECONDS)[0]["address"]
+    check("the cluster forgets the match of s5, which still gets another", address, "s5.internal:7777")
+
 
 if __name__ == "__main__":
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))

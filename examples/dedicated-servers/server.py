@@ -12,6 +12,8 @@ import sys
 import threading
 import time
 
+import redis
+
 from owner import Owner
 
 HEARTBEAT_SECONDS = 0.2
@@ -35,8 +37,7 @@ class GameServer:
     def heartbeat(self) -> None:
         """Waits briefly for a match. This also keeps the connection and the running match alive."""
         for match in [match for match, ends_at in self.matches.items() if ends_at <= time.monotonic()]:
-            self.owner.call("MATCH", "END", "arena", match, json.dumps({"winner": 0}))
-            del self.matches[match]
+            self.finish(match)
         offer = {"address": self.address, "attributes": {"region": "eu"}, "capacity": 1, "matches": list(self.matches)}
         if reply := self.owner.call("MATCH", "OFFER", "arena", json.dumps(offer), str(HEARTBEAT_SECONDS)):
             assignment = json.loads(reply)
@@ -44,6 +45,13 @@ class GameServer:
                 seconds = assignment["tickets"][0]["attributes"]["seconds"]  # stands for playing the match
                 self.matches[assignment["matchId"]] = time.monotonic() + seconds
                 print(assignment["matchId"], *(player for team in assignment["teams"] for player in team), flush=True)
+
+    def finish(self, match: str) -> None:
+        try:
+            self.owner.call("MATCH", "END", "arena", match, json.dumps({"winner": 0}))
+        except redis.ResponseError as error:  # the cluster may have lost the match, as in a restart without a disk
+            print(f"the result of {match} is lost: {error}", file=sys.stderr)
+        del self.matches[match]
 
     def join(self, player: str) -> None:
         self.owner.call("TRACK", "players", player, self.name)
