@@ -15,10 +15,11 @@ mod keepalive;
 mod main_loop;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::Actor;
-use headcount_cluster::World;
 use headcount_cluster::clock::ExactClock;
+use headcount_cluster::{WallClock, World};
 use headcount_presence::ClusterPresence;
 use headcount_presence::actor::PresenceActor;
 use headcount_presence::handle::Shared;
@@ -52,6 +53,7 @@ impl NodeBuilder {
         let (started, start) = oneshot::channel();
         let name = format!("headcount-{}", joining.cluster.node);
         let thread = std::thread::Builder::new().name(name).spawn(move || {
+            await_later_incarnation(&*world.clock);
             let runtime = match tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()
@@ -104,6 +106,18 @@ impl NodeBuilder {
         start
             .await
             .unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
+    }
+}
+
+/// Waits until the clock has ticked, so that this node is younger than every node that was started
+/// before it. The oldest node is the primary, and equal start times would be ordered at random.
+#[allow(clippy::disallowed_methods)] // simulations do not start a thread
+fn await_later_incarnation(clock: &dyn WallClock) {
+    /// Longer than a tick of the coarse clock. Only a clock that is set back needs this bound.
+    const MAX_WAIT_MS: usize = 20;
+    let called_at = ExactClock.now();
+    for _ in (0..MAX_WAIT_MS).take_while(|_| clock.now() <= called_at) {
+        std::thread::sleep(Duration::from_millis(1));
     }
 }
 

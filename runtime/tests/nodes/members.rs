@@ -45,3 +45,13 @@ async fn membership_events_arrive_until_the_node_stops() {
         "the node has already stopped"
     );
 }
+
+#[tokio::test]
+async fn a_node_is_younger_than_those_that_started_before_it() {
+    let mut nodes = Vec::new();
+    for _ in 0..40 {
+        let node = Node::builder("a").listen("127.0.0.1:0").start().await;
+        nodes.push(node.unwrap());
+    }
+    assert!(nodes.is_sorted_by_key(|node| node.me().incarnation));
+}

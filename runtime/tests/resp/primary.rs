@@ -16,8 +16,6 @@ fn cluster_with(change: impl Fn(&mut Config)) -> [Node; 3] {
             change(config);
         });
         seeds.push(node.me().addr.to_string());
-        // The oldest node is the primary, and ages are compared in milliseconds.
-        std::thread::sleep(Duration::from_millis(2));
         node
     });
     until("all name the primary", || {
