@@ -6,7 +6,7 @@
 //! detect a crash in 2 to 4 s, and gave no false positive in a day of running node pairs under 10 %
 //! packet loss.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -68,6 +68,9 @@ pub struct ClusterConfig {
     /// The expected number of nodes. While fewer are Up, all seeds are probed again. Default 0:
     /// unknown.
     pub fleet_size: usize,
+    /// The nodes of which more than half must stay usable as home nodes when links break. Default:
+    /// none.
+    pub voters: BTreeSet<NodeId>,
     /// The time between heartbeats on each link, 10 ms to 1 min. Default 1 s.
     pub heartbeat_interval: Duration,
     /// A link that receives no data for this long is closed; at least twice `heartbeat_interval`.
@@ -113,6 +116,7 @@ impl ClusterConfig {
             join_timeout: Duration::from_secs(10),
             require_join: false,
             fleet_size: 0,
+            voters: BTreeSet::new(),
             heartbeat_interval: Duration::from_secs(1),
             read_timeout: Duration::from_secs(4),
             connect_timeout: Duration::from_secs(2),

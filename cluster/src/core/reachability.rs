@@ -198,7 +198,7 @@ impl Core {
             .map(|(member, broken)| Some((member, broken?)))
             .collect();
         let excluded = reports
-            .map(|reports| choose_excluded(&reports))
+            .map(|reports| choose_excluded(&reports, &self.config.voters))
             .unwrap_or_default();
         let origins: BTreeSet<Origin> =
             excluded.iter().map(|(member, _)| member.origin()).collect();
@@ -222,11 +222,28 @@ impl Core {
     }
 }
 
+/// A live node, and the nodes to which it reports a broken link.
+type Report<'a> = (&'a Member, &'a BTreeSet<Origin>);
+
 /// Computes the excluded nodes, each with its number of broken links, from every live node's
-/// report. While a broken link remains, the node with the most is excluded; in a tie, the one that
-/// started last. Excluding every reported node would exclude them all, because a host with blocked
-/// TCP reports all the others.
-fn choose_excluded(reports: &[(&Member, &BTreeSet<Origin>)]) -> Vec<(Member, usize)> {
+/// report. Voters are treated like other nodes unless that would leave too few for a majority, so
+/// that a voter that most nodes cannot reach does not keep its keys.
+fn choose_excluded(reports: &[Report<'_>], voters: &BTreeSet<NodeId>) -> Vec<(Member, usize)> {
+    let excluded = exclude_greedily(reports, &BTreeSet::new());
+    let remaining = reports.iter().filter(|(member, _)| {
+        voters.contains(&member.node) && excluded.iter().all(|(other, _)| other != *member)
+    });
+    if voters.is_empty() || 2 * remaining.count() > voters.len() {
+        excluded
+    } else {
+        exclude_greedily(reports, voters)
+    }
+}
+
+/// While a broken link remains, excludes the node with the most; in a tie, the one that started
+/// last. Excluding every reported node would exclude them all, because a host with blocked TCP
+/// reports all the others. A `protected` node is excluded only for its links to other such nodes.
+fn exclude_greedily(reports: &[Report<'_>], protected: &BTreeSet<NodeId>) -> Vec<(Member, usize)> {
     if reports.iter().all(|(_, broken)| broken.is_empty()) {
         return Vec::new();
     }
@@ -241,12 +258,18 @@ fn choose_excluded(reports: &[(&Member, &BTreeSet<Origin>)]) -> Vec<(Member, usi
             links.entry(*other).or_default().insert(member.origin());
         }
     }
+    let is_protected =
+        |origin: &Origin| (members.get(origin)).is_some_and(|it| protected.contains(&it.node));
+    let count_protected =
+        |broken: &BTreeSet<Origin>| broken.iter().filter(|other| is_protected(other)).count();
     let mut excluded = Vec::new();
     while let Some((worst, broken)) = links
         .iter()
         .filter(|(_, broken)| !broken.is_empty())
+        .filter(|(origin, broken)| !is_protected(origin) || count_protected(broken) > 0)
         .max_by_key(|(origin, broken)| {
             (
+                is_protected(origin).then(|| count_protected(broken)),
                 broken.len(),
                 members
                     .get(origin)
@@ -278,6 +301,10 @@ mod tests {
     /// Returns the excluded nodes, given the reports of nodes `n0`, `n1`, .. that started in this
     /// order.
     fn excluded_indexes(reports: &[&[usize]]) -> Vec<usize> {
+        excluded_with_voters(reports, &[])
+    }
+
+    fn excluded_with_voters(reports: &[&[usize]], voters: &[usize]) -> Vec<usize> {
         let members: Vec<Member> = (0..reports.len())
             .map(|n| Member {
                 node: NodeId::new(format!("n{n}")).unwrap(),
@@ -290,7 +317,8 @@ mod tests {
             .map(|broken| broken.iter().map(|n| members[*n].origin()).collect())
             .collect();
         let reports: Vec<_> = members.iter().zip(&broken).collect();
-        choose_excluded(&reports)
+        let voters = voters.iter().map(|n| members[*n].node.clone()).collect();
+        choose_excluded(&reports, &voters)
             .iter()
             .map(|(member, _)| member.incarnation.0 as usize)
             .collect()
@@ -319,6 +347,24 @@ mod tests {
             excluded_indexes(&[&[], &[2], &[], &[4], &[]]),
             [4, 2],
             "two pairs"
+        );
+    }
+
+    #[test]
+    fn broken_links_to_other_nodes_leave_a_majority_of_the_voters() {
+        let voters = [2, 3, 4];
+        let two_links: [&[usize]; 5] = [&[3], &[4], &[], &[], &[]];
+        assert_eq!(excluded_indexes(&two_links), [4, 3]);
+        assert_eq!(excluded_with_voters(&two_links, &voters), [1, 0]);
+        assert_eq!(
+            excluded_with_voters(&[&[], &[], &[0, 1], &[], &[]], &voters),
+            [2],
+            "one voter can be spared"
+        );
+        assert_eq!(
+            excluded_with_voters(&[&[], &[], &[0, 1, 3, 4], &[0], &[]], &voters),
+            [2, 0],
+            "the blocked voter does not take all other nodes with it"
         );
     }
 

@@ -169,7 +169,7 @@ impl Config {
     /// [`ConfigError::BadValue`] for the first invalid setting.
     pub fn cluster_config(&self) -> Result<ClusterConfig, ConfigError> {
         setting::check_ranges(self)?;
-        self.voter_ids()?;
+        let voters = self.voter_ids()?;
         let (listen, spare_ports) = self.listen_range("listen", &self.listen)?;
         let advertise = self.advertise_addr(listen, spare_ports)?;
         self.http_addrs()?;
@@ -207,6 +207,7 @@ impl Config {
         cluster.join_timeout = self.join_timeout;
         cluster.require_join = self.require_join;
         cluster.fleet_size = self.fleet_size;
+        cluster.voters = voters;
         cluster.grace = self.grace;
         cluster.max_frame_bytes = MAX_FRAME_BYTES;
         self.set_detection(&mut cluster)?;
