@@ -11,7 +11,8 @@
 //! former home node that were never replicated have earlier timestamps than the new home node's
 //! writes ([`timestamps`](super::timestamps)).
 //!
-//! With `any`, a grant also ends when its holder is found to have crashed.
+//! With `any`, a grant also ends when its holder is found to have crashed. With `majority`, a home
+//! node that has started to serve continues for as long as a quorum renews its grants.
 //!
 //! Among connected nodes, a view change waits for no timer. A home node first confirms the commands
 //! it has executed, then releases its leases by requesting leases for the new view. A node that had
@@ -328,7 +329,9 @@ impl State {
                 let is_granted = |origin, peer: &Peer| {
                     self.is_peer_in_view(origin, peer) && lease.is_granted_by(origin, time)
                 };
-                (missing == 0 || timed_out) && self.quorum(is_granted).is_met()
+                // The other nodes are awaited only for their writes, which a home node that is
+                // already serving has merged.
+                (missing == 0 || timed_out || lease.serving) && self.quorum(is_granted).is_met()
             }
         };
         enough

@@ -2,6 +2,7 @@
 
 use tokio::sync::oneshot::error::TryRecvError;
 
+use super::faults::ROUND_MS;
 use super::*;
 use crate::core::atomic::primary::{Confirmation, PrimaryStatus};
 use crate::dot::Owner;
@@ -94,6 +95,17 @@ fn a_write_is_confirmed_by_a_majority_although_another_node_is_silent() {
     assert_eq!(confirmation.try_recv(), Err(TryRecvError::Empty));
     world.flush();
     assert_eq!(confirmation.try_recv(), Ok(()));
+}
+
+#[test]
+fn a_paused_follower_does_not_interrupt_a_primary_that_has_a_majority() {
+    let mut world = candidates(3, HomeRequires::Majority);
+    for round in 0..20 {
+        world.now = world.now.plus_ms(ROUND_MS);
+        world.gossip_undelivered(&[0, 1]);
+        world.exchange(&[0, 1]);
+        assert_eq!(status(&mut world, 0), PrimaryStatus::Serving, "{round}");
+    }
 }
 
 #[test]
