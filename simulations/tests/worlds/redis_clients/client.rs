@@ -100,6 +100,21 @@ pub(super) async fn run(server: &Server, record: &Arc<Mutex<Record>>, seed: u64)
     }
 }
 
+/// Sends one pipeline on a new connection. Returns the values in its last reply, or the error.
+pub(super) async fn send_once(stream: DuplexStream, commands: &[&str]) -> Result<Vec<u64>, String> {
+    let mut client = Client {
+        stream: BufReader::new(stream),
+        record: Arc::default(),
+    };
+    client
+        .send(commands)
+        .await
+        .map_err(|failure| match failure {
+            Failure::Closed => "the connection was closed".to_owned(),
+            Failure::Error(error) => error,
+        })
+}
+
 impl Client {
     async fn random_call(&mut self, choice: u8) -> Result<(), Failure> {
         let new = self.record.lock().tick();

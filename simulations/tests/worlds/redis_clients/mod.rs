@@ -2,6 +2,7 @@
 
 mod client;
 mod linearizability;
+mod majority;
 
 use std::sync::Arc;
 use std::time::Duration;
