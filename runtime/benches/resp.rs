@@ -5,11 +5,14 @@
 //! selects commands by name, with `leaderboard` only the sorted set of a million members, and with
 //! `primary` only primary mode. `against OTHER` compares this build with another `headcount` binary.
 //! `acl` measures permission checks, and `transfer` the commands that copy a million keys.
+//! `majority [OTHER]` measures primary mode with a majority, of this build or of another.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
 #[path = "compare/competitor.rs"]
 mod competitor;
+#[path = "compare/majority.rs"]
+mod majority;
 #[allow(dead_code)] // other benchmarks use the rest
 mod measure;
 #[path = "compare/operations.rs"]
@@ -28,6 +31,8 @@ use std::time::{Duration, Instant};
 use crate::competitor::{Competitor, Unavailable};
 use crate::measure::median;
 use crate::ports::free_port;
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_headcount");
 
 const ROUNDS: usize = 3;
 
@@ -67,8 +72,12 @@ struct Server {
 
 impl Server {
     fn redis() -> Result<Self, Unavailable> {
+        Self::redis_with(&[])
+    }
+
+    fn redis_with(settings: &[&str]) -> Result<Self, Unavailable> {
         let (port, mut command) = (free_port(), Command::new("redis-server"));
-        command.args([
+        command.args(settings).args([
             "--bind",
             "127.0.0.1",
             "--save",
@@ -90,7 +99,7 @@ impl Server {
 
     /// Starts nodes with the given `--resp-mode`. The first is the oldest, and so the primary.
     fn nodes(count: usize, mode: &str) -> Self {
-        Self::nodes_of(env!("CARGO_BIN_EXE_headcount"), count, mode, &[])
+        Self::nodes_of(PROGRAM, count, mode, &[])
     }
 
     fn nodes_of(binary: &str, count: usize, mode: &str, variables: &[(&str, &str)]) -> Self {
@@ -390,6 +399,10 @@ fn compare() -> Result<(), Unavailable> {
         Some("against") => return compare_builds(&args.next().expect("the other binary's path")),
         Some("leaderboard") => return compare_leaderboard(),
         Some("acl") => return operations::compare_users(),
+        Some("majority") => {
+            let program = args.next();
+            return majority::compare(program.as_deref().unwrap_or(PROGRAM));
+        }
         Some("transfer") => return operations::transfer(),
         Some("primary") => return compare_primary_mode(),
         None => compare_leaderboard().and_then(|()| compare_primary_mode())?,

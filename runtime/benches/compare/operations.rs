@@ -3,9 +3,7 @@
 use std::process::Command;
 use std::time::Instant;
 
-use super::{Server, Unavailable, WORKLOADS, median, wait_for_reply};
-
-const PROGRAM: &str = env!("CARGO_BIN_EXE_headcount");
+use super::{PROGRAM, Server, Unavailable, WORKLOADS, median, wait_for_reply};
 
 /// One node, whose default user alternates between all permissions and restricted ones.
 pub(super) fn compare_users() -> Result<(), Unavailable> {
