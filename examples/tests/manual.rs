@@ -1,5 +1,5 @@
 //! Checks the manual against the repository: each link leads to a file and a heading, each page is
-//! listed in the README, and the log lines that `docs/log.md` explains exist in the code.
+//! listed in the README, and the log lines that `docs/reference/log-messages.md` explains exist in the code.
 
 #![allow(clippy::unwrap_used)] // all of this is a test
 
@@ -154,7 +154,7 @@ fn sources() -> String {
 
 #[test]
 fn the_log_lines_that_operators_look_up_exist() {
-    let log = prose(&root().join("docs/log.md"));
+    let log = prose(&root().join("docs/reference/log-messages.md"));
     let sources = sources();
     let mut looked_up = 0;
     for table in log.split("| the log says |").skip(1) {
@@ -166,7 +166,7 @@ fn the_log_lines_that_operators_look_up_exist() {
             looked_up += 1;
             assert!(
                 sources.contains(log_text),
-                "docs/log.md explains a log line that is not in the code: {log_text}"
+                "docs/reference/log-messages.md explains a log line that is not in the code: {log_text}"
             );
         }
     }

@@ -6,7 +6,7 @@ export type Time = `${number}${"ms" | "s" | "m" | "h"}`;
 /** A number of bytes, or a string such as `"64KiB"`, `"1MiB"` or `"2GiB"`. */
 export type Bytes = number | `${number}${"KiB" | "MiB" | "GiB"}`;
 
-/** A node's options. `docs/configuration.md` describes each one under its `snake_case` name. */
+/** A node's options. `docs/reference/configuration.md` describes each one under its `snake_case` name. */
 export interface NodeOptions {
   /**
    * The node's name. It must be unique among running nodes and stable across restarts. If `listen` is a port range, the
@@ -46,9 +46,9 @@ export interface NodeOptions {
   clientGrace?: Time;
   homeRequires?: "any" | "majority";
   voters?: string[];
-  /** Enables the server for Redis clients. See `docs/redis-protocol.md`. */
+  /** Enables the server for Redis clients. See `docs/guides/redis-clients.md`. */
   resp?: {
-    /** With `"primary"`, all nodes act as one Redis. See `docs/primary-mode.md`. Default `"local"`. */
+    /** With `"primary"`, all nodes act as one Redis. See `docs/guides/primary-mode.md`. Default `"local"`. */
     mode?: "local" | "primary";
     /** An `ip:port` or a port range. Without a password it must be a loopback address. */
     listen?: string;

@@ -1,10 +1,10 @@
-//! Checks the tables in `docs/redis-commands.md` against a node's replies.
+//! Checks the tables in `docs/reference/redis-commands.md` against a node's replies.
 
 use std::collections::BTreeMap;
 
 use super::*;
 
-const PAGE: &str = include_str!("../../../docs/redis-commands.md");
+const PAGE: &str = include_str!("../../../docs/reference/redis-commands.md");
 
 /// The commands in the table with this header, each with its column.
 fn commands(header: &str) -> impl Iterator<Item = (usize, &'static str)> {

@@ -7,7 +7,7 @@ use super::*;
 
 #[test]
 fn the_documented_session_runs_as_printed() {
-    let page = include_str!("../../../docs/streams.md");
+    let page = include_str!("../../../docs/reference/streams.md");
     let session = page.split("```text\n").nth(1).unwrap();
     let node = single_node();
     let mut client = connect(&node);

@@ -1,4 +1,4 @@
-//! Checks joining (guarantee G1 in `docs/guarantees.md`): a node that reports ready has all the
+//! Checks joining (guarantee G1 in `docs/concepts/consistency.md`): a node that reports ready has all the
 //! writes that at least one other node had when the joining node started.
 //!
 //! Only nodes that start while the others are connected and no link has a fault are checked. The

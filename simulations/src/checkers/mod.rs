@@ -1,6 +1,6 @@
 //! Checkers: the guarantees that every history must satisfy, verified from the history alone.
 //!
-//! Each guarantee in `docs/guarantees.md` has one or more modules here; the other modules derive
+//! Each guarantee in `docs/concepts/consistency.md` has one or more modules here; the other modules derive
 //! facts that several checkers need. A checker's module comment states the exact guarantee, what is
 //! excluded and why. A checker verifies only what the history determines, and counts its checks in
 //! `judged` so that a vacuous pass is visible. Each checker's tests show that it rejects falsified

@@ -1,4 +1,4 @@
-//! The conflict resolution table of `docs/guarantees.md`, with test cases for each line.
+//! The conflict resolution table of `docs/concepts/consistency.md`, with test cases for each line.
 //!
 //! The tests of command pairs check a general principle; these check the documented outcomes. A
 //! test fails if the manual's table differs from the one here.
@@ -259,7 +259,7 @@ fn each_line_of_the_table_holds() {
 
 #[test]
 fn the_manual_contains_this_table() {
-    let manual = include_str!("../../../../docs/guarantees.md");
+    let manual = include_str!("../../../../docs/concepts/consistency.md");
     let (_, table) = manual
         .split_once("| concurrent commands | outcome |\n|---|---|\n")
         .expect("the page has the table");

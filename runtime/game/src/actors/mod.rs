@@ -2,7 +2,7 @@
 //! another node.
 //!
 //! `Node::actors` returns the [`Actors`] handle for a kind. That type has a
-//! short example, and `docs/actors.md` has a complete game.
+//! short example, and `docs/guides/hosted-actors.md` has a complete game.
 //!
 //! # Layout
 //! - public API: `hosted`, `context`, `handle`, `actor_ref`, `updates`, `seat`, `error`

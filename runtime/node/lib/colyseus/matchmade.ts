@@ -53,7 +53,7 @@ const matches = new WeakMap<object, ServerMatch>();
  * const rooms = { battle: defineRoom(matchmade(Battle, { matchMaker, matchmaking })) };
  * ```
  *
- * Throws `BADOPTION` for an invalid option, or a version of Colyseus before 0.17. See `docs/colyseus-matchmaking.md`.
+ * Throws `BADOPTION` for an invalid option, or a version of Colyseus before 0.17. See `docs/guides/colyseus-matchmaking.md`.
  */
 export function matchmade<Class extends abstract new (...args: never[]) => object>(roomClass: Class, options: MatchmadeOptions): Class {
   class Matchmade extends (roomClass as unknown as new () => Hooks) {

@@ -3,7 +3,7 @@
 //! - `spec`: a command's definition, with `categories` and `key_positions`; `prelude`: what a family imports
 //! - `arguments`: argument parsing; `unsupported`: alternatives to unsupported commands
 //!
-//! Tests fail until a new command is also in `docs/redis-commands.md` and in the templates of
+//! Tests fail until a new command is also in `docs/reference/redis-commands.md` and in the templates of
 //! `runtime/tests/differential/redis_port/`, which compare its replies and events with Redis'.
 
 // All handlers have one signature, and `()` is the reply OK.

@@ -60,7 +60,7 @@ let restoring: Restoration | undefined;
  * const server = defineServer({ rooms, presence, driver: new HeadcountDriver(presence) });
  * ```
  *
- * Throws `BADOPTION` for an invalid option or an unsupported version of Colyseus. See `docs/durable-rooms.md`.
+ * Throws `BADOPTION` for an invalid option or an unsupported version of Colyseus. See `docs/guides/durable-rooms.md`.
  */
 export function durable<Class extends abstract new (...args: never[]) => object>(roomClass: Class, options: DurableOptions): Class {
   const version = checkLibraries(roomClass);
