@@ -69,13 +69,13 @@ function stageSources() {
   copy(source, ["build.mjs", "tools.mjs"], path.join(staging, "other/node"));
 }
 
-/** The package's README is its page of the manual. */
+/** The package contains the manual, and its README is the Node.js guide. */
 function stageManual() {
-  const docs = path.join(root, "docs");
-  copy(docs, fs.readdirSync(docs).filter((name) => name.endsWith(".md")), path.join(staging, "docs"));
-  copy(docs, ["node.md", "history.md", "players.md"], path.join(staging, "test"));
-  const manual = fs.readFileSync(path.join(docs, "node.md"), "utf8");
-  fs.writeFileSync(path.join(staging, "README.md"), manual.replace(/]\(([a-z-]*\.md)/g, "](docs/$1"));
+  copy(root, ["docs"], staging);
+  const page = fs.readFileSync(path.join(root, "docs/guides/nodejs.md"), "utf8");
+  // Relative links start at the top of the package instead of the page's directory.
+  const readme = page.replace(/]\((?!#|[a-z]+:)([^)\s]+)\)/g, (_, link) => `](${path.posix.join("docs/guides", link)})`);
+  fs.writeFileSync(path.join(staging, "README.md"), readme);
 }
 
 function stageBinaries(directory) {

@@ -89,8 +89,8 @@ test("sockets, sessions and locks can tell that their node has left", async () =
 });
 
 test("the manual's examples run", async () => {
-  for (const [page, expected] of [["history.md", "bob: I'm in"], ["players.md", "in the lobby"]]) {
-    const [, script] = /```js\n(.*?)```/s.exec(fs.readFileSync(new URL(page, import.meta.url), "utf8"));
+  for (const [page, expected] of [["topic-history.md", "bob: I'm in"], ["player-sessions.md", "in the lobby"]]) {
+    const [, script] = /```js\n(.*?)```/s.exec(fs.readFileSync(new URL(`../docs/guides/${page}`, import.meta.url), "utf8"));
     const example = await import(`data:text/javascript,${encodeURIComponent(`export default async (node, console) => {${script}}`)}`);
     const printed = [];
     await example.default(a, { log: (...values) => printed.push(inspect(values)) });

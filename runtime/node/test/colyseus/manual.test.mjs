@@ -22,7 +22,7 @@ function countProcesses(port) {
 
 /** Saves the first match of `pattern` in a page of the manual as a script with free ports, and returns its path. */
 async function saveExample(page, pattern, name) {
-  const [, script] = pattern.exec(fs.readFileSync(new URL(`../../docs/${page}`, import.meta.url), "utf8"));
+  const [, script] = pattern.exec(fs.readFileSync(new URL(`../../docs/guides/${page}`, import.meta.url), "utf8"));
   const file = fileURLToPath(new URL(name, import.meta.url));
   fs.writeFileSync(file, script.replace(PORT_RANGE, await freePortRange(10)));
   after(() => fs.rmSync(file));
@@ -47,8 +47,8 @@ async function startTwice(page, pattern) {
 }
 
 for (const [page, pattern, expected] of [
-  ["node.md", /## Colyseus\n.*?```js\n(.*?)```/s, /\d+ has game 1, on the map desert/],
-  ["one-address.md", /```js\n(.*?)```/s, /(\d+ has a player from 127\.0\.0\.1\n.*){4}/s],
+  ["nodejs.md", /## Colyseus\n.*?```js\n(.*?)```/s, /\d+ has game 1, on the map desert/],
+  ["colyseus-load-balancer.md", /```js\n(.*?)```/s, /(\d+ has a player from 127\.0\.0\.1\n.*){4}/s],
 ]) {
   test(`${page}: players on two processes join the same room`, TIMEOUT, async () => {
     const { a, b, processes, output } = await startTwice(page, pattern);
@@ -63,7 +63,7 @@ for (const [page, pattern, expected] of [
 }
 
 test("the manual's Redis client shares the presence's data", async () => {
-  const script = await saveExample("node.md", /(\/\/ scores\.mjs.*?)```/s, "scores.mjs");
+  const script = await saveExample("nodejs.md", /(\/\/ scores\.mjs.*?)```/s, "scores.mjs");
   assert.equal(execFileSync(process.execPath, [script], { encoding: "utf8", timeout: HUNG_MS }), "alice has 10\n");
 });
 
