@@ -1,4 +1,5 @@
-# Tests on Linux, macOS and Windows. A tag such as v0.1.3 also gets a release with binaries and npm tarballs.
+# Tests on Linux, macOS and Windows, and publishes the manual of the main branch on GitHub Pages.
+# A tag such as v0.1.4 also gets a release with binaries and npm tarballs.
 name: CI
 
 on:
@@ -46,6 +47,41 @@ jobs:
           cd target/npm/package
           node bin/headcount.js --version
           node --test test/node.test.mjs test/actors.test.mjs test/disk.test.mjs
+
+  site:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: cargo install --locked mdbook --version 0.5.2
+      - run: mdbook build
+        env:
+          REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.sha }}
+          MDBOOK_OUTPUT__HTML__GIT_REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
+          # The page for unknown addresses needs to know where the site is.
+          MDBOOK_OUTPUT__HTML__SITE_URL: /${{ github.event.repository.name }}/
+      - uses: actions/upload-pages-artifact@v3
+        with:
+          path: target/book
+
+  publish-site:
+    if: github.ref == 'refs/heads/main'
+    needs: site
+    runs-on: ubuntu-24.04
+    concurrency: pages
+    permissions:
+      pages: write
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.pages.outputs.page_url }}
+    steps:
+      - id: pages
+        uses: actions/deploy-pages@v4
 
   build:
     if: github.ref_type == 'tag'

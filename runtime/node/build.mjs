@@ -67,11 +67,13 @@ function stageSources() {
   // Other scripts of this repository, for the linter. The tarball leaves them out.
   copy(root, ["examples/node", "runtime/src/server/http/dashboard"], path.join(staging, "other"));
   copy(source, ["build.mjs", "tools.mjs"], path.join(staging, "other/node"));
+  copy(root, ["docs/theme"], path.join(staging, "other/node"));
 }
 
 /** The package contains the manual, and its README is the Node.js guide. */
 function stageManual() {
   copy(root, ["docs"], staging);
+  remove(staging, ["docs/theme"]);
   const page = fs.readFileSync(path.join(root, "docs/guides/nodejs.md"), "utf8");
   // Relative links start at the top of the package instead of the page's directory.
   const readme = page.replace(/]\((?!#|[a-z]+:)([^)\s]+)\)/g, (_, link) => `](${path.posix.join("docs/guides", link)})`);
