@@ -35,6 +35,8 @@ export interface NodeOptions {
   joinTimeout?: Time;
   requireJoin?: boolean;
   /** The expected cluster size. `ready()` waits until more than half of that many nodes have found each other. */
+  clusterSize?: number;
+  /** The former name of `clusterSize`. */
   fleetSize?: number;
   /** Persists the data in a subdirectory of this directory, named after the node. */
   dataDir?: string;
@@ -85,6 +87,8 @@ export interface NodeOptions {
     oplogBytes?: Bytes;
     maxMemoryBytes?: Bytes;
     snapshotBytes?: Bytes;
+    maxAtomicCalls?: number;
+    /** The former name of `maxAtomicCalls`. */
     maxHomedCalls?: number;
     maxBlockedPops?: number;
     maxOpenRequests?: number;

@@ -24,6 +24,15 @@ test("homed is the former name of atomic", () => {
   assert.equal(a.presence.homed(), a.presence.atomic());
 });
 
+test("fleetSize and maxHomedCalls are the former names of clusterSize and maxAtomicCalls", async () => {
+  for (const name of ["clusterSize", "fleetSize"]) {
+    await assert.rejects(Node.start({ listen: "127.0.0.1:0", [name]: 501 }), /`clusterSize` is 501/);
+  }
+  for (const name of ["maxAtomicCalls", "maxHomedCalls"]) {
+    await assert.rejects(Node.start({ listen: "127.0.0.1:0", limits: { [name]: 0 } }), /`limits.maxAtomicCalls` is 0/);
+  }
+});
+
 test("writes on one node are readable on another", async () => {
   const [here, there] = [a.presence, b.presence];
   assert.equal(await here.hset("room", "players", 5), true);

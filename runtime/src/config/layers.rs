@@ -11,7 +11,7 @@ use std::path::Path;
 use toml::de::{DeTable, DeValue};
 
 use super::error::{Advice, ConfigError, Source};
-use super::setting::{SETTINGS, Setting, VARIABLE_PREFIX, Value};
+use super::setting::{SETTINGS, Setting, VARIABLE_PREFIX, Value, variable_for};
 use super::{Config, encoding, paste_artifacts};
 
 /// Variables with the `HEADCOUNT_` prefix that belong to the CLI and are not settings.
@@ -23,6 +23,9 @@ const CLI_VARIABLES: [&str; 4] = [
 ];
 
 /// Builds a configuration from layers, each of which overrides the previous ones.
+///
+/// The former names `fleet_size` and `limits.max_homed_calls` are accepted for `cluster_size` and
+/// `limits.max_atomic_calls`. If one layer has both names, the former one is ignored.
 ///
 /// ```
 /// use headcount::config::Layers;
@@ -87,12 +90,16 @@ impl Layers {
                 message: pasted.unwrap_or_else(|| error.message().to_owned()),
             }
         })?;
-        for entry in entries(table.get_ref()) {
-            let setting = SETTINGS.iter().find(|setting| setting.key == entry.key);
+        let entries = entries(table.get_ref());
+        for entry in &entries {
             let source = at(entry.offset);
-            match setting {
-                Some(setting) => self.apply(setting, &entry.value, source)?,
-                None => return Err(unknown_key(entry.key, source)),
+            let Some(setting) = Setting::find(|key| key == entry.key) else {
+                return Err(unknown_key(entry.key.clone(), source));
+            };
+            let is_superseded =
+                entry.key != setting.key && entries.iter().any(|other| other.key == setting.key);
+            if !is_superseded {
+                self.apply(setting, &entry.value, source)?;
             }
         }
         Ok(self)
@@ -106,7 +113,8 @@ impl Layers {
         mut self,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Self, ConfigError> {
-        for (name, value) in variables {
+        let variables: Vec<_> = variables.into_iter().collect();
+        for (name, value) in &variables {
             let Some(name) = name
                 .to_str()
                 .filter(|name| name.starts_with(VARIABLE_PREFIX))
@@ -116,7 +124,7 @@ impl Layers {
             if CLI_VARIABLES.contains(&name) {
                 continue;
             }
-            let Some(setting) = SETTINGS.iter().find(|setting| setting.variable() == name) else {
+            let Some(setting) = Setting::find(|key| variable_for(key) == name) else {
                 let names = SETTINGS
                     .iter()
                     .map(Setting::variable)
@@ -126,9 +134,13 @@ impl Layers {
                     advice: Advice::for_name(name, names),
                 });
             };
-            let value = match value.into_string() {
-                Ok(text) => Value::Untyped(text),
-                Err(_) => Value::Other("not UTF-8".to_owned()),
+            let current = setting.variable();
+            if name != current && variables.iter().any(|(other, _)| *other == *current) {
+                continue;
+            }
+            let value = match value.to_str() {
+                Some(text) => Value::Untyped(text.to_owned()),
+                None => Value::Other("not UTF-8".to_owned()),
             };
             self.apply(setting, &value, Source::Variable(name.to_owned()))?;
         }
@@ -144,11 +156,8 @@ impl Layers {
     /// # Panics
     /// If `flag` matches no setting. That is a programming error, not an input error.
     pub fn flag(mut self, flag: &str, value: Option<&str>) -> Result<Self, ConfigError> {
-        let key = flag.trim_start_matches('-').replace('-', "_");
-        let Some(setting) = SETTINGS
-            .iter()
-            .find(|setting| setting.key.replace('.', "_") == key)
-        else {
+        let name = flag.trim_start_matches('-').replace('-', "_");
+        let Some(setting) = Setting::find(|key| key.replace('.', "_") == name) else {
             panic!("the flag {flag} does not match any setting");
         };
         if let Some(value) = value {
@@ -334,6 +343,58 @@ mod tests {
             (65_536, 4_096)
         );
         assert_eq!(config.limits.max_clock_skew, Duration::from_secs(1));
+    }
+
+    #[test]
+    fn a_renamed_setting_is_accepted_under_both_names() {
+        for (size, calls) in [
+            ("cluster_size", "max_atomic_calls"),
+            ("fleet_size", "max_homed_calls"),
+        ] {
+            let file = from_text(&format!("{size} = 3\nlimits.{calls} = 7"));
+            let environment = from_environment(&[
+                (&variable_for(size), "3"),
+                (&variable_for(&format!("limits.{calls}")), "7"),
+            ]);
+            let flags = Layers::new()
+                .flag(&format!("--{size}").replace('_', "-"), Some("3"))
+                .and_then(|it| it.flag(&format!("--limits-{calls}").replace('_', "-"), Some("7")))
+                .and_then(Layers::finish);
+            for config in [file, environment, flags].map(Result::unwrap) {
+                assert_eq!((config.fleet_size, config.limits.max_homed_calls), (3, 7));
+            }
+        }
+    }
+
+    #[test]
+    fn the_current_name_wins_within_a_layer_and_a_later_layer_wins_under_either_name() {
+        for text in [
+            "cluster_size = 3\nfleet_size = 5",
+            "fleet_size = 5\ncluster_size = 3",
+        ] {
+            assert_eq!(from_text(text).unwrap().fleet_size, 3, "{text}");
+        }
+        let (current, former) = (
+            ("HEADCOUNT_CLUSTER_SIZE", "3"),
+            ("HEADCOUNT_FLEET_SIZE", "5"),
+        );
+        for variables in [[current, former], [former, current]] {
+            assert_eq!(from_environment(&variables).unwrap().fleet_size, 3);
+        }
+        let config = Layers::new()
+            .text("h.toml", "cluster_size = 3")
+            .and_then(|it| it.environment([(former.0.into(), former.1.into())]))
+            .and_then(Layers::finish);
+        assert_eq!(config.unwrap().fleet_size, 5);
+    }
+
+    #[test]
+    fn an_error_under_a_former_name_has_the_source_and_the_current_name() {
+        let error = from_environment(&[("HEADCOUNT_FLEET_SIZE", "501")]).unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "HEADCOUNT_FLEET_SIZE: setting `cluster_size` is 501, but must be 0 to 500"
+        );
     }
 
     #[test]

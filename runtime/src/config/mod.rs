@@ -45,7 +45,23 @@ const MIN_TOKEN_BYTES: usize = 16;
 /// the same on all nodes. Larger operations and messages are sent in parts.
 const MAX_FRAME_BYTES: usize = 8 << 20;
 
-/// The settings of one node.
+/// The settings of one node. [`Layers`] reads them from a file and the environment.
+///
+/// # Examples
+/// ```
+/// use headcount::{Config, Node};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let mut config = Config::default();
+/// config.listen = "127.0.0.1:0".into();
+/// config.limits.max_memory_bytes = 512 << 20;
+///
+/// let node = Node::builder("game-1").config(config).start().await?;
+/// # node.leave().await;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Config {
@@ -92,9 +108,9 @@ pub struct Config {
     pub join_timeout: Duration,
     /// Whether startup fails if no seed responds, instead of continuing alone. Default false.
     pub require_join: bool,
-    /// The expected number of nodes, at most 500. A node is ready once more than half of them have
-    /// joined. The value may differ between nodes while the cluster is being resized. Default 0: no
-    /// minimum.
+    /// The setting `cluster_size`: the expected number of nodes, at most 500. A node is ready once
+    /// more than half of them have joined. The value may differ between nodes while the cluster is
+    /// being resized. Default 0: no minimum.
     #[doc(alias = "cluster_size")]
     pub fleet_size: usize,
     /// The directory for persistence. The node uses a subdirectory with its name. Default: none, so
@@ -409,7 +425,7 @@ impl Config {
             ("seeds", self.seeds != defaults.seeds),
             ("join_timeout", self.join_timeout != defaults.join_timeout),
             ("require_join", self.require_join != defaults.require_join),
-            ("fleet_size", self.fleet_size != defaults.fleet_size),
+            ("cluster_size", self.fleet_size != defaults.fleet_size),
             ("data_dir", self.data_dir != defaults.data_dir),
             (
                 "gossip_interval",

@@ -85,7 +85,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         field: Field::Bool(|c| &mut c.require_join),
     },
     Setting {
-        key: "fleet_size",
+        key: "cluster_size",
         field: Field::Count(|c| &mut c.fleet_size, (0, MAX_INCARNATIONS)),
     },
     Setting {
@@ -302,7 +302,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         field: Field::Bytes(|c| &mut c.limits.snapshot_bytes, (MIB, 1024 * GIB)),
     },
     Setting {
-        key: "limits.max_homed_calls",
+        key: "limits.max_atomic_calls",
         field: Field::Count(|c| &mut c.limits.max_homed_calls, (1, 10_000_000)),
     },
     Setting {
@@ -329,6 +329,12 @@ pub(super) const SETTINGS: &[Setting] = &[
         key: "limits.subscribe_wait",
         field: Field::Duration(|c| &mut c.limits.subscribe_wait, Some((0, 600_000))),
     },
+];
+
+/// Released keys that are still accepted, each with the key that has replaced it.
+const FORMER_KEYS: [(&str, &str); 2] = [
+    ("fleet_size", "cluster_size"),
+    ("limits.max_homed_calls", "limits.max_atomic_calls"),
 ];
 
 /// One setting.
@@ -399,12 +405,18 @@ impl Value {
 }
 
 impl Setting {
+    /// Finds the setting whose current or former key satisfies `is_key`.
+    pub(super) fn find(is_key: impl Fn(&str) -> bool) -> Option<&'static Self> {
+        let renamed = FORMER_KEYS.iter().find(|(former, _)| is_key(former));
+        SETTINGS.iter().find(|setting| match renamed {
+            Some((_, current)) => setting.key == *current,
+            None => is_key(setting.key),
+        })
+    }
+
     /// The variable that sets it.
     pub(super) fn variable(&self) -> String {
-        format!(
-            "{VARIABLE_PREFIX}{}",
-            self.key.replace('.', "_").to_ascii_uppercase()
-        )
+        variable_for(self.key)
     }
 
     /// Stores `value` in the setting's field.
@@ -561,6 +573,14 @@ impl Setting {
             Err(ConfigError::bad_value(self.key, given, allowed))
         }
     }
+}
+
+/// The environment variable that corresponds to a key.
+pub(super) fn variable_for(key: &str) -> String {
+    format!(
+        "{VARIABLE_PREFIX}{}",
+        key.replace('.', "_").to_ascii_uppercase()
+    )
 }
 
 /// Checks the settings whose range is in the table.

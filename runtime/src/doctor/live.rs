@@ -85,7 +85,7 @@ fn describe(node: &Node, condition: Condition) -> Finding {
         Condition::Joining => state.quorum_shortfall().map(|it| format!("it {it}")),
         Condition::MixedModes => Some(list(state.nodes_bypassing_primary())),
         Condition::NodesMissing if state.missing_nodes().is_empty() => Some(format!(
-            "fewer than `fleet_size` ({}) are up",
+            "fewer than `cluster_size` ({}) are up",
             state.limits().fleet_size
         )),
         Condition::NodesMissing => Some(list(state.missing_nodes().iter().collect())),

@@ -116,14 +116,14 @@ pub(super) fn unsafe_choices(config: &Config, is_exposed: bool) -> Vec<Finding> 
             Finding::new(
                 is_exposed,
                 "`seeds` is empty, so a restarted node may start a cluster of its own",
-                "Give all nodes the same seeds, or set fleet_size = 1 for a single node.",
+                "Give all nodes the same seeds, or set cluster_size = 1 for a single node.",
             ),
         ),
         (
             config.fleet_size == 0 && !config.require_join,
             Finding::new(
                 is_exposed,
-                "`fleet_size` is not set, so a node that reaches no other is ready without the cluster's data",
+                "`cluster_size` is not set, so a node that reaches no other is ready without the cluster's data",
                 "Set it to the number of permanent nodes.",
             ),
         ),

@@ -10,6 +10,23 @@ use headcount_presence::HomeRequires;
 use crate::config::{Config, RespMode};
 
 /// Configures and starts a node.
+///
+/// # Examples
+/// Start from [`Node::builder`](crate::Node::builder), or from a [`Config`]:
+///
+/// ```
+/// use headcount::NodeBuilder;
+/// use headcount::config::Layers;
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let config = Layers::new().text("headcount.toml", "name = 'game-1'")?.finish()?;
+/// let node = NodeBuilder::from(config).cluster("arena").listen("127.0.0.1:0").start().await?;
+/// assert_eq!(node.me().node.as_str(), "game-1");
+/// # node.leave().await;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct NodeBuilder {
@@ -97,10 +114,16 @@ impl NodeBuilder {
     /// Sets the expected number of nodes in the cluster. The node is [ready](crate::Node::ready)
     /// only once more than half of them have joined, so a rolling update stops at the first node
     /// that cannot reach the others.
-    #[doc(alias = "cluster_size")]
-    pub fn fleet_size(mut self, nodes: usize) -> Self {
+    #[doc(alias = "fleet_size")]
+    pub fn cluster_size(mut self, nodes: usize) -> Self {
         self.config.fleet_size = nodes;
         self
+    }
+
+    /// The former name of [`cluster_size`](Self::cluster_size).
+    #[doc(hidden)]
+    pub fn fleet_size(self, nodes: usize) -> Self {
+        self.cluster_size(nodes)
     }
 
     /// Enables persistence in a subdirectory of `directory` that is named after the node. Shared
@@ -148,5 +171,16 @@ impl NodeBuilder {
         let name = config.name.clone().or(self.config.name.take());
         self.config = Config { name, ..config };
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Node;
+
+    #[test]
+    fn fleet_size_is_the_former_name_of_cluster_size() {
+        assert_eq!(Node::builder("a").cluster_size(3).config.fleet_size, 3);
+        assert_eq!(Node::builder("a").fleet_size(3).config.fleet_size, 3);
     }
 }

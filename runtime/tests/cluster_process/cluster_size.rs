@@ -1,4 +1,4 @@
-//! `fleet_size`: nodes that wait for the expected number of members before they are ready.
+//! `cluster_size`: nodes that wait for the expected number of members before they are ready.
 
 use crate::ask::{ask, stdout_text};
 use crate::http::get;
@@ -6,10 +6,10 @@ use crate::keys::{keygen, with_config};
 use crate::process::{Plan, free_address, plans};
 
 #[test]
-fn a_node_below_fleet_size_reports_why_it_waits_and_continues_on_proceed() {
+fn a_node_below_cluster_size_reports_why_it_waits_and_continues_on_proceed() {
     let http_address = free_address();
     let flags = [
-        "--fleet-size",
+        "--cluster-size",
         "3",
         "--join-timeout",
         "100ms",

@@ -265,7 +265,7 @@ fn lists_locks_and_atomic_counters_work_from_every_console() {
     assert_eq!(c.ask("GETSET lock c"), ["\"a\""]);
     for (number, node) in [&mut a, &mut b, &mut c].into_iter().enumerate() {
         assert_eq!(
-            node.ask("HOMED INCR ticket"),
+            node.ask("ATOMIC INCR ticket"),
             [format!("(integer) {}", number + 1)]
         );
     }

@@ -15,7 +15,7 @@ pub(super) const PREVIEW_LIMITS: InspectLimits = InspectLimits {
 #[derive(Debug, Serialize)]
 pub(super) struct KeyPreview {
     kind: String,
-    /// The key's home node, which executes atomic commands such as `HOMED INCR`.
+    /// The key's home node, which executes atomic commands such as `ATOMIC INCR`.
     home: Option<String>,
     expires_in_seconds: Option<f64>,
     count: usize,

@@ -21,7 +21,7 @@ Hashes     HSET key field value.., HGET key field, HGETALL key, HDEL key field..
 Lists      RPUSH key value.., LPUSH key value.., RPOP key, LPOP key, LLEN key, LRANGE key start \
                         stop,
            BRPOP key.. seconds, BLPOP key.. seconds
-Atomic     SET key value NX [EX seconds], SETNX key value, GETSET key value, HOMED INCR key (and \
+Atomic     SET key value NX [EX seconds], SETNX key value, GETSET key value, ATOMIC INCR key (and \
                         the other counters)
 Keys       EXISTS key.., DEL key.., EXPIRE key seconds, PERSIST key, TTL key
 Topics     SUBSCRIBE topic.., PSUBSCRIBE pattern.., UNSUBSCRIBE [topic..], PUNSUBSCRIBE \

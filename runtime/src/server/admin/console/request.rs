@@ -85,8 +85,9 @@ impl ConsoleRequest {
             ("owned", 1..) => Command::parse(args).map(Self::RunOwned).or_else(|error| {
                 wrong_prefix(error, "OWNED", "the data commands that HELP lists")
             })?,
-            ("homed", 1..) => parse_atomic(args)
-                .or_else(|error| wrong_prefix(error, "HOMED", "counter commands such as INCR"))?,
+            // `HOMED` is the former name.
+            ("atomic" | "homed", 1..) => parse_atomic(args)
+                .or_else(|error| wrong_prefix(error, "ATOMIC", "counter commands such as INCR"))?,
             ("subscribe", 1..) => Self::Subscribe(SubscriptionType::Topic, args.to_vec()),
             ("psubscribe", 1..) => Self::Subscribe(SubscriptionType::Pattern, args.to_vec()),
             ("unsubscribe", _) => Self::Unsubscribe(SubscriptionType::Topic, args.to_vec()),
@@ -109,8 +110,8 @@ impl ConsoleRequest {
             ("help", _) => Self::Help,
             ("quit" | "exit", 0) => Self::Quit,
             (
-                "owned" | "homed" | "subscribe" | "psubscribe" | "members" | "forget" | "stats"
-                | "digest" | "proceed" | "save" | "ping" | "quit" | "exit",
+                "owned" | "atomic" | "homed" | "subscribe" | "psubscribe" | "members" | "forget"
+                | "stats" | "digest" | "proceed" | "save" | "ping" | "quit" | "exit",
                 _,
             ) => {
                 return Err(Error::WrongArity { command: name });
@@ -151,7 +152,7 @@ fn wrong_prefix(error: Error, prefix: &str, scope: &str) -> Result<ConsoleReques
     }
 }
 
-/// Parses the command after `HOMED`. Only counter commands are accepted, because the prefix would
+/// Parses the command after `ATOMIC`. Only counter commands are accepted, because the prefix would
 /// not affect others.
 fn parse_atomic(args: &[Bytes]) -> Result<ConsoleRequest, Error> {
     let command = Command::parse(args)?;
@@ -163,7 +164,7 @@ fn parse_atomic(args: &[Bytes]) -> Result<ConsoleRequest, Error> {
     }
     let name = String::from_utf8_lossy(&args[0]).to_ascii_lowercase();
     Err(Error::UnknownCommand {
-        command: format!("homed {name}"),
+        command: format!("atomic {name}"),
     })
 }
 
@@ -213,6 +214,13 @@ mod tests {
     }
 
     #[test]
+    fn homed_is_the_former_name_of_atomic() {
+        let request = parse("ATOMIC INCR tickets");
+        assert!(matches!(request, Ok(ConsoleRequest::RunAtomic(_))));
+        assert_eq!(parse("HOMED INCR tickets"), request);
+    }
+
+    #[test]
     fn a_prefix_that_does_not_apply_is_named_in_the_error() {
         for (line, start) in [
             (
@@ -220,12 +228,12 @@ mod tests {
                 "ERR unknown command 'members': the prefix OWNED",
             ),
             (
-                "HOMED MGET a",
-                "ERR unknown command 'mget': the prefix HOMED",
+                "ATOMIC MGET a",
+                "ERR unknown command 'mget': the prefix ATOMIC",
             ),
             (
-                "HOMED SADD lobby a",
-                "ERR unknown command 'homed sadd': the prefix HOMED",
+                "ATOMIC SADD lobby a",
+                "ERR unknown command 'atomic sadd': the prefix ATOMIC",
             ),
         ] {
             let request = parse(line);
@@ -248,7 +256,10 @@ mod tests {
                 "OWNED SADD lobby",
                 "ERR wrong number of arguments for 'sadd' command",
             ),
-            ("HOMED", "ERR wrong number of arguments for 'homed' command"),
+            (
+                "ATOMIC",
+                "ERR wrong number of arguments for 'atomic' command",
+            ),
             (
                 "MEMBERS all",
                 "ERR wrong number of arguments for 'members' command",
