@@ -30,6 +30,44 @@
 //! The futures work on any executor. A game loop needs none: see [`ImmediatePresence`], [`Call`]
 //! and [`block_on`].
 //!
+//! # API by task
+//! | to | start with | related items |
+//! |---|---|---|
+//! | run a node | [`Node`], [`NodeBuilder`] | [`Ready`], [`ReadyBy`], [`LeaveReport`], [`StopReason`], [`NodeError`], [`VERSION`] |
+//! | configure it | [`Config`] | [`Limits`], [`HomeRequires`], [`RespMode`], [`ClusterKey`], [`KeyMode`], [`ConfigError`], [`KeyError`] |
+//! | read and write data | [`Presence`] | [`ClusterPresence`], [`LocalPresence`], [`Ack`], [`Ttl`], [`Type`], [`Values`], [`Error`], [`TryAgain`] |
+//! | pass arguments, or commands as values | [`Arg`], [`Command`] | [`Args`], [`ArgBytes`], [`Bytes`], [`Names`], [`Reply`] |
+//! | publish and subscribe | [`Presence::subscribe`] | [`Subscription`], [`Event`] |
+//! | resume a topic's history | [`History`] | [`HistorySubscription`], [`HistoryEvent`], [`HistoryMessage`], [`MessageId`] |
+//! | track who is present | [`Tracking`] | [`Tracked`], [`Presences`], [`Present`], [`PresenceRef`], [`PresenceDiffs`], [`Diff`] |
+//! | watch a key | [`Watching`] | [`Watch`], [`WatchEvent`], [`Change`], [`ChangeKind`], [`Author`] |
+//! | log players in | [`Players`] | [`PlayerSession`], [`StatusChanges`], [`StatusChange`], [`DisconnectReason`] |
+//! | broadcast to clients | [`Rooms`], [`Emitter`] | [`Socket`], [`SocketEvent`], [`SocketInfo`], [`Selection`], [`Packet`], [`Acks`], [`RoomChanges`], [`RoomChange`], [`RoomsError`] |
+//! | host matches | [`actors::Hosted`] | [`actors::Actors`], [`actors::Here`], [`actors::Seat`] |
+//! | match players | [`actors::Pool`] | [`actors::Matchmaking`], [`actors::Ticket`], [`actors::GameServer`] |
+//! | rank players | [`Leaderboard`] | [`LeaderboardEntry`] |
+//! | take a lock | [`Lock`] |  |
+//! | call other nodes | [`Requests`] | [`Asked`], [`Serving`], [`Replies`], [`RequestError`], [`ServeError`] |
+//! | work without `async` | [`ImmediatePresence`] | [`Call`], [`block_on`] |
+//! | list the nodes | [`Members`] | [`Member`], [`MemberDetails`], [`MemberEvent`], [`MemberState`], [`GoneReason`], [`NodeId`], [`Incarnation`], [`Origin`] |
+//! | operate a cluster | [`NodeStats`], [`RemoteConsole`] | [`Stats`], [`ClusterStats`], [`ClientError`], [`ForgetError`], [`SaveError`], [`DiskError`] |
+#![cfg_attr(
+    feature = "http",
+    doc = " | show warnings on the dashboard (feature `http`) | [`LastWarnings`] |  |"
+)]
+#![cfg_attr(
+    feature = "redis",
+    doc = " | store the data in Redis (feature `redis`) | [`RedisNode`], [`RedisPresence`] | [`RedisNodeBuilder`], [`RedisBuilder`], [`RedisClients`], [`RedisMembers`], [`RedisMember`], [`RedisMemberEvent`], [`RedisStats`] |"
+)]
+#![cfg_attr(
+    feature = "redis",
+    doc = " | import from Redis (feature `redis`) | [`Import`] | [`ImportReport`], [`ImportRefusedKeys`], [`ImportRefusal`], [`ImportError`] |"
+)]
+#![cfg_attr(
+    feature = "socketioxide",
+    doc = " | connect Socket.IO servers (feature `socketioxide`) | [`HeadcountAdapter`] | [`SocketIoState`], [`Acknowledgements`], [`SocketIoError`] |"
+)]
+//!
 //! The following sections show four features that Redis does not have. Where one node is enough,
 //! the examples use [`LocalPresence`], an in-process implementation with the same methods as a
 //! node's handle.

@@ -70,7 +70,7 @@ impl RedisNodeBuilder {
 }
 
 /// A node backed by Redis. Clones are handles to the same node, which stops when the last one is
-/// dropped.
+/// dropped. [`NodeBuilder::redis`] shows how to start one.
 #[derive(Clone)]
 pub struct RedisNode {
     inner: Arc<Membership>,

@@ -302,3 +302,25 @@ fn lua_is_not_a_default_feature() {
     let defaults = manifest.find(|line| line.starts_with("default = "));
     assert!(!defaults.unwrap().contains("lua"));
 }
+
+#[test]
+fn the_crate_root_lists_each_of_its_names_under_a_task() {
+    let root = include_str!("../src/lib.rs");
+    let table: String = root.lines().filter(|line| line.contains(" | ")).collect();
+    let mut listed = 0;
+    for (start, head) in root.match_indices("\npub use ") {
+        let attribute = root[..start].lines().last().unwrap();
+        if attribute.starts_with("#[doc(hidden)]") {
+            continue;
+        }
+        for path in expand(&mut &root[start + head.len()..], Vec::new()) {
+            let name = path.last().unwrap();
+            assert!(
+                table.contains(&format!("[`{name}`]")) || table.contains(&format!("[`{name}::")),
+                "{name} is missing in the table of lib.rs"
+            );
+            listed += 1;
+        }
+    }
+    assert!(listed > 100, "the re-exports were found");
+}

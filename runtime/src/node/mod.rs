@@ -61,6 +61,29 @@ pub(crate) const SAVE_REQUEST: &str = "headcount:save";
 /// is dropped.
 ///
 /// All its futures except that of [`leave`](Self::leave) only wait, so they are cancel safe.
+///
+/// # Examples
+/// Each server process starts one node. Here, two of them form a cluster in one process:
+///
+/// ```
+/// use headcount::{Node, Presence};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let first = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+/// first.ready().await?;
+/// first.presence().sadd("lobby", "alice").await?;
+///
+/// let seeds = [first.me().addr.to_string()];
+/// let second = Node::builder("game-2").listen("127.0.0.1:0").seeds(seeds).start().await?;
+/// second.ready().await?; // it has loaded the cluster's data
+/// assert_eq!(second.presence().smembers("lobby").await?, ["alice"]);
+///
+/// second.leave().await;
+/// first.leave().await;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Node {
     pub(crate) shared: Arc<Shared>,
@@ -200,7 +223,7 @@ impl Node {
     }
 
     /// Waits until this node has loaded all data that the cluster had when it joined, or has found
-    /// that it is the first node. With a [`fleet_size`](NodeBuilder::fleet_size), it also waits
+    /// that it is the first node. With a [`cluster_size`](NodeBuilder::cluster_size), it also waits
     /// until more than half of that many nodes have joined.
     ///
     /// # Errors
@@ -409,8 +432,8 @@ impl Node {
         self.shared.read(|state, _| state.absent_persistent_nodes())
     }
 
-    /// Makes a node that is waiting for the [rest of its cluster](NodeBuilder::fleet_size) continue
-    /// without the missing nodes and their data. Returns whether it was waiting.
+    /// Makes a node that is waiting for the [rest of its cluster](NodeBuilder::cluster_size)
+    /// continue without the missing nodes and their data. Returns whether it was waiting.
     pub fn proceed(&self) -> bool {
         let had_waited = self.shared.write(|state, _| state.proceed());
         if had_waited {

@@ -38,6 +38,27 @@ const NONDETERMINISM_HINT: &str = "the sender of the first difference did someth
      actor address\n  statics and thread-locals that the first run has changed";
 
 /// The settings of a world: its seed, its machines, and the configuration of their nodes.
+///
+/// # Examples
+/// ```
+/// use std::time::Duration;
+///
+/// use headcount::Presence;
+/// use headcount_simulations::Simulation;
+///
+/// let simulation = Simulation::new(7).nodes(2).node(async |server| {
+///     server.presence().owned().sadd("servers", server.name()).await?;
+///     Ok(())
+/// });
+/// simulation.run(|world| {
+///     let servers = async |presence: headcount::ClusterPresence| presence.scard("servers").await;
+///     let limit = Duration::from_secs(10); // of virtual time
+///     world.start_all();
+///     world.until("n0 sees both", limit, |world| world.read("n0", servers) == Ok(2));
+///     world.crash("n1");
+///     world.until("n1 is gone", limit, |world| world.read("n0", servers) == Ok(1));
+/// });
+/// ```
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Simulation {

@@ -23,6 +23,54 @@ use headcount_rooms::Names;
 pub(super) type HostData = Arc<dyn Any + Send + Sync>;
 
 /// A hosted actor's handle to the cluster, passed to [`Hosted::begin`]. Clones are cheap.
+///
+/// # Examples
+/// A table sends one event to all its players, and a private event to one of them:
+///
+/// ```
+/// use actix::{Actor, Context};
+/// use headcount::Node;
+/// use headcount::actors::{Calls, Here, Hosted, Update};
+///
+/// struct Table {
+///     here: Here<Self>,
+/// }
+///
+/// impl Hosted for Table {
+///     type Saved = ();
+///     type Event = String;
+///
+///     fn begin(here: Here<Self>, _: Option<()>) -> Self {
+///         Self { here }
+///     }
+///
+///     fn joined(&mut self, player: &str, _: &mut Context<Self>) {
+///         self.here.emit(&format!("{player} sits down at {}", self.here.id()));
+///         self.here.emit_to(player, &"you hold an ace".to_owned());
+///     }
+///
+///     fn calls(_: &mut Calls<Self>) {}
+///     fn save(&self) {}
+/// }
+///
+/// impl Actor for Table {
+///     type Context = Context<Self>;
+/// }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+/// let tables = node.actors::<Table>("table");
+/// let _hosting = tables.host().await?;
+/// tables.create("table-1").await?;
+///
+/// let mut alice = tables.join("table-1", "alice").await?;
+/// assert_eq!(alice.recv().await, Some(Update::Event("alice sits down at table-1".into())));
+/// assert_eq!(alice.recv().await, Some(Update::Event("you hold an ace".into())));
+/// # node.leave().await;
+/// # Ok(())
+/// # }
+/// ```
 #[doc(alias = "ActorContext")]
 pub struct Here<A: Hosted>(pub(super) Rc<HereInner<A>>);
 

@@ -13,6 +13,73 @@ use super::{Calls, Here, Rules};
 ///
 /// `Actor::started` runs on every host that starts the actor. `ctx.stop()` ends the actor
 /// permanently, and `stopping` and `stopped` run only then, not when it moves.
+///
+/// # Examples
+/// A guild keeps its gold when its host leaves the cluster:
+///
+/// ```
+/// use actix::{Actor, Context, Handler, Message};
+/// use headcount::Node;
+/// use headcount::actors::{Calls, Here, Hosted};
+/// use serde::{Deserialize, Serialize};
+///
+/// struct Guild {
+///     here: Here<Self>,
+///     gold: u64,
+/// }
+///
+/// impl Actor for Guild {
+///     type Context = Context<Self>;
+/// }
+///
+/// impl Hosted for Guild {
+///     type Saved = u64;
+///     type Event = ();
+///
+///     fn calls(calls: &mut Calls<Self>) {
+///         calls.on::<Deposit>("deposit");
+///     }
+///
+///     fn begin(here: Here<Self>, saved: Option<u64>) -> Self {
+///         Self { here, gold: saved.unwrap_or(0) }
+///     }
+///
+///     fn save(&self) -> u64 {
+///         self.gold
+///     }
+/// }
+///
+/// #[derive(Message, Serialize, Deserialize)]
+/// #[rtype(result = "u64")]
+/// struct Deposit(u64);
+///
+/// impl Handler<Deposit> for Guild {
+///     type Result = u64;
+///
+///     fn handle(&mut self, Deposit(amount): Deposit, _: &mut Context<Self>) -> u64 {
+///         self.gold += amount;
+///         self.here.save();
+///         self.gold
+///     }
+/// }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let first = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+/// let guilds = first.actors::<Guild>("guild");
+/// let _hosting = guilds.host().await?;
+/// assert_eq!(guilds.create("dragons").await?.ask(Deposit(5)).await?, 5);
+///
+/// let seeds = [first.me().addr.to_string()];
+/// let second = Node::builder("game-2").listen("127.0.0.1:0").seeds(seeds).start().await?;
+/// let guilds = second.actors::<Guild>("guild");
+/// let _hosting = guilds.host().await?;
+/// first.leave().await; // the guild moves to game-2
+/// assert_eq!(guilds.get("dragons").ask(Deposit(2)).await?, 7);
+/// # second.leave().await;
+/// # Ok(())
+/// # }
+/// ```
 #[doc(alias("grain", "virtual_actor"))]
 pub trait Hosted: Actor<Context = Context<Self>> {
     /// The snapshot from which the actor is restored. It is stored as JSON, so a new field needs

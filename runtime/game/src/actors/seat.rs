@@ -19,6 +19,45 @@ use super::{ActorError, ActorRef, Hosted, Update, Updates};
 ///
 /// It is also a stream of the match's [`Update`]s, which ends when the match ends or the player
 /// loses the seat.
+///
+/// # Examples
+/// `Duel` is a [`Hosted`] actor that greets each player in [`joined`](Hosted::joined):
+///
+/// ```
+/// use headcount::Node;
+/// use headcount::actors::Update;
+/// # use actix::{Actor, Context};
+/// # use headcount::actors::{Calls, Here, Hosted};
+/// # struct Duel(Here<Self>);
+/// # impl Actor for Duel { type Context = Context<Self>; }
+/// # impl Hosted for Duel {
+/// #     type Saved = ();
+/// #     type Event = String;
+/// #     fn calls(_: &mut Calls<Self>) {}
+/// #     fn save(&self) {}
+/// #     fn begin(here: Here<Self>, _: Option<()>) -> Self { Self(here) }
+/// #     fn joined(&mut self, player: &str, _: &mut Context<Self>) { self.0.emit(&format!("hello {player}")); }
+/// # }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+/// let duels = node.actors::<Duel>("duel");
+/// let _hosting = duels.host().await?;
+///
+/// let mut seat = duels.pool("casual", 2).join("alice").await?;
+/// assert_eq!(seat.recv().await, Some(Update::Event("hello alice".into())));
+///
+/// let id = seat.id().to_owned();
+/// seat.hold(); // her connection is lost, and the seat stays reserved
+///
+/// let mut seat = duels.join(&id, "alice").await?; // she reconnects, to any node
+/// assert_eq!(seat.recv().await, Some(Update::Event("hello alice".into())));
+/// drop(seat); // she leaves the match
+/// # node.leave().await;
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "the player leaves when this is dropped"]
 pub struct Seat<A: Hosted> {
     actor: ActorRef<A>,

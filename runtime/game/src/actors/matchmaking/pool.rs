@@ -25,16 +25,39 @@ use headcount_rooms::Names;
 /// ready check. `A` is the actor type of a pool from [`Actors::pool`].
 ///
 /// # Examples
-/// ```
-/// use headcount::actors::{ActorError, Actors, Found, Hosted, Ticket};
+/// Two parties are matched for a `Battle`, which is a [`Hosted`] actor:
 ///
-/// async fn five_against_five<A: Hosted>(matches: &Actors<A>) -> Result<Found, ActorError> {
-///     let pool = matches.pool("ranked", 10).teams(2).equal("mode").overlapping("regions");
-///     let ticket = Ticket::new(["ann", "bob"], 1510)
-///         .attribute("mode", "capture")
-///         .attribute("regions", ["eu", "us"]);
-///     pool.submit(ticket).await
-/// }
+/// ```
+/// use headcount::Node;
+/// use headcount::actors::Ticket;
+/// # use actix::{Actor, Context};
+/// # use headcount::actors::{Calls, Here, Hosted};
+/// # struct Battle(Here<Self>);
+/// # impl Actor for Battle { type Context = Context<Self>; }
+/// # impl Hosted for Battle {
+/// #     type Saved = ();
+/// #     type Event = ();
+/// #     fn calls(_: &mut Calls<Self>) {}
+/// #     fn save(&self) {}
+/// #     fn begin(here: Here<Self>, _: Option<()>) -> Self { Self(here) }
+/// # }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+/// let battles = node.actors::<Battle>("battle");
+/// let _hosting = battles.host().await?;
+///
+/// let pool = battles.pool("ranked", 4).teams(2).equal("mode");
+/// let (found, _) = tokio::try_join!(
+///     pool.submit(Ticket::new(["ann", "bob"], 1510).attribute("mode", "capture")),
+///     pool.submit(Ticket::new(["cat", "dan"], 1490).attribute("mode", "capture")),
+/// )?;
+/// assert!(found.teams.iter().any(|team| team == &["ann", "bob"]));
+/// let _seat = battles.join(&found.id, "ann").await?;
+/// # node.leave().await;
+/// # Ok(())
+/// # }
 /// ```
 #[doc(alias = "matchmaking")]
 pub struct Pool<A = ()> {
