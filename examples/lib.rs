@@ -13,6 +13,8 @@
 //! Run one with `cargo run -p headcount-examples --example hello`. Most exit by themselves, and
 //! fail if their assertions do not hold. Arena, chat and game run until Ctrl-C; the `play` script
 //! in each of their folders tests them.
+//!
+//! `tutorial/` builds and tests the code of `docs/tutorial/rust.md`, with `--features tutorial`.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 

@@ -1,11 +1,18 @@
 //! Checks the manual against the repository: each link leads to a file and a heading, each page is
-//! listed in the README, and the log lines that `docs/reference/log-messages.md` explains exist in the code.
+//! in the site's menu, the prose is short and describes the current release, and the log lines that
+//! `docs/reference/log-messages.md` explains exist in the code.
 
 #![allow(clippy::unwrap_used)] // all of this is a test
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+
+/// The most words of prose that the pages for users may have together.
+const MAX_WORDS: usize = 45_000;
+
+/// The pages for users that may name earlier releases.
+const PAGES_WITH_EARLIER_RELEASES: [&str; 2] = ["guides/upgrading.md", "reference/benchmarks.md"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -42,6 +49,14 @@ fn pages() -> Vec<PathBuf> {
     top.into_iter()
         .chain(files(&root.join("docs"), ".md"))
         .collect()
+}
+
+/// The pages of `docs/` outside `docs/internals/`.
+fn pages_for_users() -> Vec<PathBuf> {
+    let docs = root().join("docs");
+    let mut pages = files(&docs, ".md");
+    pages.retain(|page| !page.starts_with(docs.join("internals")));
+    pages
 }
 
 /// A page without its code blocks.
@@ -89,6 +104,7 @@ fn links() -> Vec<(PathBuf, String)> {
 fn every_link_leads_to_a_file_and_a_heading() {
     let links = links();
     assert!(links.len() > 20, "the manual has links");
+    let mut dead = Vec::new();
     for (page, target) in links {
         let (file, anchor) = target
             .split_once('#')
@@ -98,34 +114,84 @@ fn every_link_leads_to_a_file_and_a_heading() {
         } else {
             page.parent().unwrap().join(file)
         };
-        assert!(
-            there.exists(),
-            "{} links to {target}, which is not there",
-            page.display()
-        );
-        if let Some(anchor) = anchor {
-            assert!(
-                anchors(&there).contains(anchor),
-                "{} links to {target}, which has no such heading",
-                page.display()
-            );
+        if !there.exists() || anchor.is_some_and(|anchor| !anchors(&there).contains(anchor)) {
+            dead.push(format!("{} links to {target}", page.display()));
         }
     }
+    assert!(dead.is_empty(), "no such file or heading: {dead:#?}");
 }
 
 #[test]
 fn every_page_is_listed_where_readers_look_for_it() {
-    for page in files(&root().join("docs"), ".md") {
-        let name = page.strip_prefix(root()).unwrap().display().to_string();
-        let index = if name.contains("internals") {
-            "ARCHITECTURE.md"
-        } else {
-            "README.md"
-        };
-        let listed = fs::read_to_string(root().join(index))
-            .unwrap()
-            .contains(&format!("]({name})"));
-        assert!(listed, "{index} does not list {name}");
+    let docs = root().join("docs");
+    let summary = prose(&docs.join("SUMMARY.md"));
+    let architecture = prose(&root().join("ARCHITECTURE.md"));
+    for page in files(&docs, ".md") {
+        let name = page.strip_prefix(&docs).unwrap().display().to_string();
+        assert!(
+            name == "SUMMARY.md" || summary.contains(&format!("]({name})")),
+            "docs/SUMMARY.md does not list {name}, so the site lacks it"
+        );
+        assert!(
+            !name.starts_with("internals") || architecture.contains(&format!("](docs/{name})")),
+            "ARCHITECTURE.md does not list {name}"
+        );
+    }
+}
+
+/// Counts a page's words, without its code blocks and the bars of its tables.
+fn words(page: &Path) -> usize {
+    prose(page).replace('|', " ").split_whitespace().count()
+}
+
+#[test]
+fn the_pages_for_users_stay_within_their_word_limit() {
+    let total: usize = pages_for_users().iter().map(|page| words(page)).sum();
+    assert!(
+        total <= MAX_WORDS,
+        "docs/ has {total} words of prose outside internals/; shorten it to {MAX_WORDS}"
+    );
+}
+
+/// Parses a version of exactly three numbers, which an IP address is not.
+fn version(text: &str) -> Option<[u32; 3]> {
+    let numbers: Result<Vec<u32>, _> = text.split('.').map(str::parse).collect();
+    numbers.ok()?.try_into().ok()
+}
+
+/// The releases of headcount before the current one that a text names.
+fn earlier_releases(text: &str) -> Vec<&str> {
+    let first = [0, 1, 0];
+    let current = version(env!("CARGO_PKG_VERSION")).unwrap();
+    text.split(|c: char| !c.is_ascii_digit() && c != '.')
+        .map(|number| number.trim_matches('.'))
+        .filter(|number| version(number).is_some_and(|named| (first..current).contains(&named)))
+        .collect()
+}
+
+#[test]
+fn earlier_releases_are_told_apart_from_addresses_and_other_versions() {
+    let text = "Before 0.1.3. Use v0.1.0, 10.0.1.2:7946, 0.1 ms or Colyseus 0.17.51.";
+    assert_eq!(earlier_releases(text), ["0.1.3", "0.1.0"]);
+    assert!(earlier_releases(env!("CARGO_PKG_VERSION")).is_empty());
+}
+
+#[test]
+fn notes_on_earlier_releases_stay_on_the_upgrade_page() {
+    let mut pages = pages_for_users();
+    pages.retain(|page| {
+        !PAGES_WITH_EARLIER_RELEASES
+            .iter()
+            .any(|name| page.ends_with(name))
+    });
+    for page in pages {
+        let text = fs::read_to_string(&page).unwrap();
+        let named = earlier_releases(&text);
+        assert!(
+            named.is_empty(),
+            "{} names {named:?}; move that to docs/guides/upgrading.md",
+            page.display()
+        );
     }
 }
 

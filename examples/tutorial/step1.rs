@@ -1,0 +1,11 @@
+//! The tutorial's server in steps 1 and 2.
+
+// The page is written for a new project, which has the default lints.
+#![allow(
+    unreachable_pub,
+    clippy::pedantic,
+    clippy::unwrap_used,
+    clippy::disallowed_methods
+)]
+
+include!(concat!(env!("OUT_DIR"), "/step1/src/main.rs"));
