@@ -7,8 +7,8 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
+use super::dataset::Dataset;
 use crate::competitor::{Competitor, Unavailable};
-use crate::dataset::Dataset;
 use crate::measure::MILLION;
 use crate::ports::free_port;
 use crate::wait::blocking_poll;

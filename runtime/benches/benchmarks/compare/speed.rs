@@ -14,7 +14,7 @@ use futures::StreamExt;
 use headcount::{LocalPresence, Presence, Subscription};
 use parking_lot::Mutex;
 
-use crate::colyseus::Colyseus;
+use super::colyseus::Colyseus;
 use crate::measure::{ROUNDS, expect_ready, median, millions_per_second};
 
 /// Fields, members and keys that are used in turn; a power of two.

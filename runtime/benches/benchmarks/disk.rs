@@ -1,12 +1,8 @@
 //! The cost of `data_dir`: write speed compared with an in-memory node and with Redis, disk usage,
 //! and startup time.
 //!
-//! `cargo bench -p headcount --bench disk` prints a table. There are no timing assertions.
-
-#![allow(clippy::disallowed_methods)] // it measures real time
-
-#[allow(dead_code)] // the rest is for the other benchmarks
-mod measure;
+//! `cargo bench -p headcount --all-features -- disk` prints a table. There are no timing
+//! assertions.
 
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
@@ -16,8 +12,9 @@ use std::{fs, thread};
 
 use futures::future::join_all;
 use headcount::{Node, Presence as _};
-use measure::{MILLION, expect_ready, median, millions_per_second};
 use tempfile::TempDir;
+
+use crate::measure::{MILLION, expect_ready, median, millions_per_second};
 
 const VALUE: [u8; 32] = [b'x'; 32];
 
@@ -25,7 +22,7 @@ const VALUE: [u8; 32] = [b'x'; 32];
 const BATCH: u64 = 100;
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() {
+pub(crate) async fn run() {
     let directory = directory();
     let nodes = [
         ("in memory", start(None).await),

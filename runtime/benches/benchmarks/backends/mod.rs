@@ -1,30 +1,20 @@
 //! The same calls over every backend: `LocalPresence`, a cluster of three nodes on loopback, and a
 //! Redis on this machine.
 //!
-//! `cargo bench -p headcount --features redis --bench backends` measures sequential calls, from one
-//! task and from 64. A write to the cluster counts only once all three nodes have it. Without
+//! `cargo bench -p headcount --all-features -- backends` measures sequential calls, from one task
+//! and from 64. A write to the cluster counts only once all three nodes have it. Without
 //! `redis-server`, Redis is reported as missing and skipped. There are no timing assertions.
 
-#![allow(clippy::disallowed_methods)] // it measures real time
-
-#[allow(dead_code)] // the other benchmarks use more of it
-#[path = "../measure/mod.rs"]
-mod measure;
 mod operation;
-#[path = "../../../cluster/tests/ports/mod.rs"]
-mod ports;
-#[allow(dead_code, clippy::unwrap_used)] // the tests of presence over a Redis use more of it
-#[path = "../../tests/redis/server.rs"]
-mod server;
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use headcount::{LocalPresence, Node, Presence, RedisPresence};
 
+use self::operation::{Caller, Operation};
 use crate::measure::{ROUNDS, median, start};
-use crate::operation::{Caller, Operation};
-use crate::server::Server;
+use crate::redis_server::Server;
 
 /// Concurrent tasks, in the second half of the table.
 const CONCURRENCY: usize = 64;
@@ -33,15 +23,15 @@ const MIN_ROUND_TIME: Duration = Duration::from_millis(60);
 /// The node names, in the cluster and on the Redis backend.
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-fn main() {
+pub(crate) fn run(args: &[String]) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build();
-    runtime.expect("a runtime").block_on(compare());
+    runtime.expect("a runtime").block_on(compare(args));
 }
 
-async fn compare() {
+async fn compare(args: &[String]) {
     let local = LocalPresence::new();
     let nodes = start_cluster().await;
     let redis = start_redis().await;
@@ -52,13 +42,13 @@ async fn compare() {
     println!("{:38}one at a time{:27}{CONCURRENCY} at once", "", "");
     println!("{:26}{}", "", "    Local   cluster     Redis  ".repeat(2));
     // A command-line argument filters the operations.
-    let filter = std::env::args()
-        .skip(1)
+    let filter = args
+        .iter()
         .find(|filter| !filter.starts_with('-'))
-        .unwrap_or_default();
+        .map_or("", String::as_str);
     for call in Operation::ALL
         .into_iter()
-        .filter(|call| call.label().contains(&filter))
+        .filter(|call| call.label().contains(filter))
     {
         let mut cells = Vec::new();
         for tasks in [1, CONCURRENCY] {

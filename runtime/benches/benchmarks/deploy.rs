@@ -1,25 +1,22 @@
 //! What a deploy costs: how long calls wait while nodes are restarted, and how long a node takes to
 //! load a large data set.
 //!
-//! `cargo bench -p headcount --bench deploy` prints two tables. There are no timing assertions.
-
-#![allow(clippy::disallowed_methods)] // it measures real time
-
-#[allow(dead_code)] // the rest is for the other benchmarks
-mod measure;
+//! `cargo bench -p headcount --all-features -- deploy` prints two tables. There are no timing
+//! assertions.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use headcount::{HomeRequires, Node, Presence as _};
-use measure::{MILLION, expect_ready, start};
 use tokio::time::sleep;
+
+use crate::measure::{MILLION, expect_ready, start};
 
 const PAUSE: Duration = Duration::from_millis(1);
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() {
+pub(crate) async fn run() {
     println!("atomic increments, 20 keys, five nodes   calls   failed   longest, ms");
     for requires in [HomeRequires::Any, HomeRequires::Majority] {
         bench_restarts(requires).await;

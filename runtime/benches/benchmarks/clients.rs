@@ -1,20 +1,10 @@
 //! Presence for many game servers, which are Redis clients of three nodes.
 //!
-//! `cargo bench -p headcount --bench clients -- SERVERS` runs with a tenth of `SERVERS` (10,000 by
-//! default), and then with all. Each game server is a connection that tracks 100 players in a topic
-//! of its own, replaces one of them every six seconds, and sends `PING` every second. When its
-//! connection breaks, it reconnects to another node at once and reclaims its players. The nodes are
-//! processes on loopback. It needs Linux.
-
-#![allow(clippy::disallowed_methods)] // it measures real time
-
-#[allow(dead_code)] // other benchmarks use the rest
-#[path = "compare/competitor.rs"]
-mod competitor;
-#[path = "../../cluster/tests/ports/mod.rs"]
-mod ports;
-#[path = "measure/process.rs"]
-mod process;
+//! `cargo bench -p headcount --all-features -- clients SERVERS` runs with a tenth of `SERVERS`
+//! (10,000 by default), and then with all. Each game server is a connection that tracks 100 players
+//! in a topic of its own, replaces one of them every six seconds, and sends `PING` every second.
+//! When its connection breaks, it reconnects to another node at once and reclaims its players. The
+//! nodes are processes on loopback. It needs Linux.
 
 use std::cell::Cell;
 use std::io;
@@ -50,8 +40,8 @@ const SHORT_CONNECTIONS: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const RUN_TIMEOUT: Duration = Duration::from_mins(10);
 
-fn main() {
-    let size = std::env::args().skip(1).find(|arg| !arg.starts_with("--"));
+pub(crate) fn run(args: &[String]) {
+    let size = args.iter().find(|arg| !arg.starts_with("--"));
     let servers = size.map_or(Ok(DEFAULT_SERVERS), |size| size.parse());
     let Ok(servers @ 100..) = servers else {
         eprintln!("the argument is the number of game servers, at least 100");
@@ -59,7 +49,7 @@ fn main() {
     };
     raise_file_limit(servers);
     for servers in [servers / 10, servers] {
-        block_on(async { timeout(RUN_TIMEOUT, run(servers)).await })
+        block_on(async { timeout(RUN_TIMEOUT, measure_cluster(servers)).await })
             .expect("a run within ten minutes");
     }
 }
@@ -89,7 +79,7 @@ fn raise_file_limit(connections: usize) {
 #[cfg(not(unix))]
 fn raise_file_limit(_: usize) {}
 
-async fn run(count: usize) {
+async fn measure_cluster(count: usize) {
     let players = count * PLAYERS_PER_SERVER;
     println!("{count} game servers, {players} players");
     let mut cluster = Cluster::start(count).await;

@@ -1,26 +1,17 @@
 //! Benchmarks of rooms on three nodes, as a cluster on loopback and on the Redis backend.
 //!
-//! `cargo bench -p headcount --features redis --bench
-//! rooms` prints one table. Without `redis-server`, it says so and measures only the cluster. Each
-//! result is the median of several rounds. There are no timing assertions.
-
-#![allow(clippy::disallowed_methods)] // it measures real time
-
-#[allow(dead_code)] // the rest is for the other benchmarks
-mod measure;
-#[path = "../../cluster/tests/ports/mod.rs"]
-mod ports;
-#[allow(dead_code, clippy::unwrap_used)] // the tests of presence over a Redis use more of it
-#[path = "../tests/redis/server.rs"]
-mod server;
+//! `cargo bench -p headcount --all-features -- rooms` prints one table. Without `redis-server`, it
+//! says so and measures only the cluster. Each result is the median of several rounds. There are no
+//! timing assertions.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use headcount::{Node, Rooms, Socket};
-use measure::{ROUNDS, median, start};
-use server::Server;
+
+use crate::measure::{ROUNDS, median, start};
+use crate::redis_server::Server;
 
 /// Sockets on each node.
 const SOCKETS: usize = 10_000;
@@ -33,7 +24,7 @@ const JOINS: usize = 2_000;
 
 const PACKET: &[u8; 100] = &[7; 100];
 
-fn main() {
+pub(crate) fn run() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()

@@ -3,17 +3,17 @@
 
 use headcount::LocalPresence;
 
+use super::dataset::Dataset;
+use super::redis::Redis;
 use crate::competitor::Unavailable;
-use crate::dataset::Dataset;
 use crate::measure::{self, MILLION, resident_bytes};
-use crate::redis::Redis;
 
 /// Prints the comparison.
 pub(crate) fn compare() {
     println!("memory, bytes per entry, including overhead         headcount      Redis     ratio");
     let mut unavailable = None;
     for dataset in Dataset::ALL {
-        let bytes = measure::run_in_subprocess(dataset.flag())
+        let bytes = measure::run_in_subprocess("compare", dataset.flag())
             .parse::<u64>()
             .expect("a number of bytes");
         let ours = bytes as f64 / MILLION as f64;

@@ -2,10 +2,14 @@
 //!
 //! Each benchmark decides what it measures and how it reports it.
 
+use std::process::Command;
 use std::time::Duration;
 
 use futures::FutureExt;
 use headcount::{ClusterKey, Config, Node};
+
+/// The flag that `cargo bench` passes to this executable.
+pub(crate) const BENCH_FLAG: &str = "--bench";
 
 /// The number of rounds from which the median is taken.
 pub(crate) const ROUNDS: usize = 7;
@@ -42,11 +46,17 @@ pub(crate) fn resident_bytes() -> u64 {
         * 4096
 }
 
-/// Runs this executable again with `flag` and returns its output, which isolates a measurement in
-/// its own process.
-pub(crate) fn run_in_subprocess(flag: &str) -> String {
-    let output =
-        std::env::current_exe().and_then(|exe| std::process::Command::new(exe).arg(flag).output());
+/// A command that runs a benchmark of this executable. Further arguments go to that benchmark.
+pub(crate) fn subprocess(benchmark: &str) -> Command {
+    let mut command = Command::new(std::env::current_exe().expect("this executable"));
+    command.args([BENCH_FLAG, benchmark]);
+    command
+}
+
+/// Runs a benchmark with `flag` and returns its output, which isolates a measurement in its own
+/// process.
+pub(crate) fn run_in_subprocess(benchmark: &str, flag: &str) -> String {
+    let output = subprocess(benchmark).arg(flag).output();
     let output = output.expect("this executable can be run again");
     assert!(
         output.status.success(),

@@ -1,14 +1,11 @@
 //! Benchmarks of topic history and of friends' online status.
 //!
-//! `cargo bench --bench history [-- publish|friends]`. `publish` compares a publish to a full
-//! history with an atomic counter, from one of three nodes on loopback. The two take short turns,
-//! so that both see the same load on the machine, and the median of the turns is shown. Processor
-//! time is that of all three nodes, and needs Linux.
+//! `cargo bench -p headcount --all-features -- history [publish|friends]`. `publish` compares a
+//! publish to a full history with an atomic counter, from one of three nodes on loopback. The two
+//! take short turns, so that both see the same load on the machine, and the median of the turns is
+//! shown. Processor time is that of all three nodes, and needs Linux.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // it measures real time
-
-#[allow(dead_code)] // other benchmarks use the rest
-mod measure;
+#![allow(clippy::unwrap_used)] // a failure ends the benchmark
 
 use std::time::{Duration, Instant};
 
@@ -25,9 +22,9 @@ const MESSAGE: &[u8; 100] = &[7; 100];
 const FRIENDS: usize = 200;
 const ROUNDS: usize = 101;
 
-fn main() {
-    let filter = std::env::args().skip(1).find(|arg| !arg.starts_with('-'));
-    let is_selected = |name: &str| filter.as_ref().is_none_or(|it| name.contains(it));
+pub(crate) fn run(args: &[String]) {
+    let filter = args.iter().find(|arg| !arg.starts_with('-'));
+    let is_selected = |name: &str| filter.is_none_or(|it| name.contains(it.as_str()));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();

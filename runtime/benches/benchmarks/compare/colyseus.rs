@@ -71,7 +71,7 @@ impl Colyseus {
 
 /// Installs the package, and returns where.
 fn install() -> Result<PathBuf, Unavailable> {
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/compare/colyseus");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/benchmarks/compare/colyseus");
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join("colyseus");
     std::fs::create_dir_all(&target).expect("the target directory can be written to");
     for file in FILES {

@@ -1,19 +1,16 @@
 //! Request latency and throughput between two nodes on loopback, compared with a bare TCP echo.
 //!
-//! `cargo bench -p headcount --bench requests` prints one table. Machines are noisy, so all lines
-//! come from one run, and each is the median of several rounds. There are no timing assertions.
-
-#![allow(clippy::disallowed_methods)] // it measures real time
-
-#[allow(dead_code)] // the rest is for the other benchmarks
-mod measure;
+//! `cargo bench -p headcount --all-features -- requests` prints one table. Machines are noisy, so
+//! all lines come from one run, and each is the median of several rounds. There are no timing
+//! assertions.
 
 use std::time::{Duration, Instant};
 
 use headcount::{Asked, Bytes, Node, Presence as _, Requests};
-use measure::{ROUNDS, median};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+
+use crate::measure::{self, ROUNDS, median};
 
 /// Sequential requests in a round.
 const SEQUENTIAL_REQUESTS: usize = 5_000;
@@ -27,7 +24,7 @@ const REQUESTS_PER_TASK: usize = 2_000;
 /// The payload of both the request and the reply.
 const PAYLOAD: &[u8; 32] = &[7; 32];
 
-fn main() {
+pub(crate) fn run() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()

@@ -1,19 +1,20 @@
 //! How long the 200 calls of one tick take in a 60 Hz loop, while the node is busy.
 //!
-//! `cargo bench -p headcount --bench tick`. The node has a million entries and a data file, and its
-//! peers are other processes. As a control, each tick makes the same calls on a `LocalPresence`
-//! that no other thread uses, which shows the delays that the machine itself causes.
-
-#![allow(clippy::disallowed_methods)] // it measures real time
+//! `cargo bench -p headcount --all-features -- tick`. The node has a million entries and a data
+//! file, and its peers are other processes. As a control, each tick makes the same calls on a
+//! `LocalPresence` that no other thread uses, which shows the delays that the machine itself
+//! causes.
 
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::hint::black_box;
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdout, Stdio};
 use std::time::{Duration, Instant};
 
 use headcount::{ImmediatePresence, LocalPresence, Node, NodeBuilder, Subscription, block_on};
+
+use crate::measure::subprocess;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -28,7 +29,7 @@ const ROUNDS: usize = 5;
 const GRACE: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_mins(2);
 
-fn main() -> Result {
+pub(crate) fn run() -> Result {
     if let Ok(seed) = std::env::var("TICK_SEED") {
         return run_peer(seed);
     }
@@ -184,7 +185,7 @@ struct Peer(Child, BufReader<ChildStdout>);
 
 impl Peer {
     fn start(seed: &Node) -> Result<Self> {
-        let mut child = Command::new(std::env::current_exe()?)
+        let mut child = subprocess("tick")
             .env("TICK_SEED", seed.me().addr.to_string())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -1,12 +1,7 @@
 //! What a failed server costs its players, after a crash and after a silent failure.
 //!
-//! `cargo bench -p headcount --bench failover` runs each node as a process on loopback, and this
-//! process is one of the survivors. `SIGSTOP` stands for a silent failure. It needs Unix.
-
-#![allow(clippy::disallowed_methods)] // it measures real time
-
-#[allow(dead_code)] // the rest is for the other benchmarks
-mod measure;
+//! `cargo bench -p headcount --all-features -- failover` runs each node as a process on loopback,
+//! and this process is one of the survivors. `SIGSTOP` stands for a silent failure. It needs Unix.
 
 use std::cell::Cell;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -18,9 +13,10 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use headcount::actors::{Actors, Calls, Here, Hosted};
 use headcount::{HomeRequires, MemberState, Node, Presence as _, Watching as _};
-use measure::median;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
+
+use crate::measure::{median, subprocess};
 
 const VICTIM: &str = "victim";
 const ACTORS: usize = 1_000;
@@ -70,9 +66,8 @@ impl Hosted for Match {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    if let [flag, name, seed, case] = &args[..]
+pub(crate) async fn run(args: &[String]) {
+    if let [flag, name, seed, case] = args
         && flag == "--serve"
     {
         return serve(name, seed, serde_json::from_str(case).expect("a case")).await;
@@ -175,7 +170,7 @@ struct Server(Child);
 impl Server {
     fn start(name: &str, seed: &Node, case: Case) -> Self {
         let case = serde_json::to_string(&case).expect("JSON");
-        let mut command = Command::new(std::env::current_exe().expect("this executable"));
+        let mut command = subprocess("failover");
         command.args(["--serve", name, &seed.me().addr.to_string(), &case]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut server = Self(command.spawn().expect("a process"));

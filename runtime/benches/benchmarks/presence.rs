@@ -1,13 +1,8 @@
 //! Replication between two nodes on loopback: latency, throughput, catching up and joining.
 //!
-//! `cargo bench -p headcount --bench presence` prints one table. Machines are noisy, so each rate
-//! is the median of several rounds, and lines that are compared come from one run. There are no
-//! timing assertions.
-
-#![allow(clippy::disallowed_methods)] // it measures real time
-
-#[allow(dead_code)] // the other benchmarks use more of it
-mod measure;
+//! `cargo bench -p headcount --all-features -- presence` prints one table. Machines are noisy, so
+//! each rate is the median of several rounds, and lines that are compared come from one run. There
+//! are no timing assertions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,12 +12,13 @@ use headcount::{ClusterKey, Event, Node, Presence};
 use headcount_cluster::{Incarnation, Member, NodeId, WallMs};
 use headcount_presence::core::State;
 use headcount_presence::{Limits, Owner};
-use measure::{MILLION, ROUNDS, expect_ready, median, millions_per_second};
+
+use crate::measure::{self, MILLION, ROUNDS, expect_ready, median, millions_per_second};
 
 /// Operations in a round.
 const OPS_PER_ROUND: u64 = 200_000;
 
-fn main() {
+pub(crate) fn run() {
     println!("headcount: {OPS_PER_ROUND} operations per round, median of {ROUNDS} rounds\n");
     repair();
     let runtime = tokio::runtime::Builder::new_multi_thread()

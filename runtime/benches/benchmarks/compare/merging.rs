@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use headcount::{ClusterPresence, Node, Presence};
 
-use crate::dataset::Dataset;
+use super::dataset::Dataset;
 use crate::measure::{MILLION, expect_ready, start};
 
 /// How long an idle node is read.

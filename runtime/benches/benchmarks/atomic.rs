@@ -1,22 +1,11 @@
 //! The cost of an uncontended atomic command, in this build and in another one.
 //!
-//! `cargo bench --bench atomic -- OTHER [THIS]` takes the paths of `headcount` executables. Each
-//! runs as three nodes on loopback. One Redis client sends one command at a time, on keys with all
-//! three home nodes. The clusters take short turns, so that both see the same load on the machine,
-//! and the median of the turns is shown. Needs Linux.
+//! `cargo bench -p headcount --all-features -- atomic OTHER [THIS]` takes the paths of `headcount`
+//! executables. Each runs as three nodes on loopback. One Redis client sends one command at a time,
+//! on keys with all three home nodes. The clusters take short turns, so that both see the same load
+//! on the machine, and the median of the turns is shown. Needs Linux.
 
-#![allow(clippy::disallowed_methods, clippy::unwrap_used)] // it measures real time, and shares the tests' client
-
-#[allow(dead_code)] // other benchmarks use the rest
-#[path = "compare/competitor.rs"]
-mod competitor;
-#[allow(dead_code)] // other benchmarks use the rest
-mod measure;
-#[path = "../../cluster/tests/ports/mod.rs"]
-mod ports;
-#[allow(dead_code)] // the tests use the rest
-#[path = "../tests/resp/wire.rs"]
-mod wire;
+#![allow(clippy::unwrap_used)] // a failure ends the benchmark
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Command;
@@ -119,8 +108,8 @@ impl Cluster {
     }
 }
 
-fn main() {
-    let mut paths = std::env::args().skip(1).filter(|arg| !arg.starts_with('-'));
+pub(crate) fn run(args: &[String]) {
+    let mut paths = args.iter().filter(|arg| !arg.starts_with('-')).cloned();
     let built = || env!("CARGO_BIN_EXE_headcount").to_owned();
     let programs = [
         paths.next().unwrap_or_else(built),

@@ -1,7 +1,7 @@
 //! The time of one matchmaking pass over a large queue, five against five.
 
 #[allow(dead_code, unreachable_pub, unused_imports)] // the rest is for the matchmaker
-#[path = "../../game/src/actors/matchmaking/grouping/mod.rs"]
+#[path = "../../../game/src/actors/matchmaking/grouping/mod.rs"]
 mod grouping;
 
 use std::sync::Arc;

@@ -1,18 +1,14 @@
 //! Benchmarks of hosted actors, matchmaking queues and leaderboards, compared with plain `actix`
 //! and plain requests.
 //!
-//! `cargo bench -p headcount --bench actors`. All nodes are in this process, on loopback.
+//! `cargo bench -p headcount --all-features -- actors`. All nodes are in this process, on loopback.
 //! With the argument `pass`, it measures only the matchmaking pass.
 //!
 //! The targets: a local `ask` takes at most 1.3 times as long as a plain `actix` message, 100,000
 //! idle actors need less than 200 MB, an awaited save takes at most two round trips, and a
 //! matchmaking pass over 100,000 tickets takes at most a second.
 
-#![allow(clippy::disallowed_methods)] // it measures real time
-
 mod matchmaking;
-#[allow(dead_code)] // the rest is for the other benchmarks
-mod measure;
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -22,8 +18,9 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use headcount::actors::{Actors, Calls, Here, Hosted, Hosting};
 use headcount::{Asked, Bytes, Node, Presence as _};
-use measure::{MILLION, ROUNDS, median, resident_bytes};
 use serde::{Deserialize, Serialize};
+
+use crate::measure::{self, MILLION, ROUNDS, median, resident_bytes};
 
 struct Sum(u64);
 
@@ -103,8 +100,8 @@ impl Hosted for Ledger {
 }
 
 #[tokio::main(worker_threads = 2)]
-async fn main() {
-    if std::env::args().any(|argument| argument == "pass") {
+pub(crate) async fn run(args: &[String]) {
+    if args.iter().any(|argument| argument == "pass") {
         return matchmaking::bench_pass();
     }
     // This runs first, while there is no freed memory to reuse.

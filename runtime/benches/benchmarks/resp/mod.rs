@@ -1,5 +1,7 @@
 //! The Redis port of one node and of three, compared with `redis-server` under `redis-benchmark`.
 //!
+//! `cargo bench -p headcount --all-features -- resp [ARGS]` needs both programs, and Linux.
+//!
 //! On few cores `redis-benchmark` is the bottleneck, so the result that counts is the servers' CPU
 //! time per command. Rounds alternate between the servers, and the median is shown. An argument
 //! selects commands by name, with `leaderboard` only the sorted set of a million members, and with
@@ -7,21 +9,8 @@
 //! `acl` measures permission checks, and `transfer` the commands that copy a million keys.
 //! `majority [OTHER]` measures primary mode with a majority, of this build or of another.
 
-#![allow(clippy::disallowed_methods)] // it measures real time
-
-#[path = "compare/competitor.rs"]
-mod competitor;
-#[path = "compare/majority.rs"]
 mod majority;
-#[allow(dead_code)] // other benchmarks use the rest
-mod measure;
-#[path = "compare/operations.rs"]
 mod operations;
-#[path = "../../cluster/tests/ports/mod.rs"]
-mod ports;
-#[allow(dead_code)] // other benchmarks use the rest
-#[path = "measure/process.rs"]
-mod process;
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpStream};
@@ -31,6 +20,7 @@ use std::time::{Duration, Instant};
 use crate::competitor::{Competitor, Unavailable};
 use crate::measure::median;
 use crate::ports::free_port;
+use crate::process;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_headcount");
 
@@ -392,17 +382,17 @@ fn compare_builds(other: &str) -> Result<(), Unavailable> {
     Ok(())
 }
 
-fn compare() -> Result<(), Unavailable> {
-    let mut args = std::env::args().skip(1).filter(|arg| !arg.starts_with('-'));
+fn compare(args: &[String]) -> Result<(), Unavailable> {
+    let mut args = args
+        .iter()
+        .map(String::as_str)
+        .filter(|arg| !arg.starts_with('-'));
     let filter = args.next();
-    match filter.as_deref() {
-        Some("against") => return compare_builds(&args.next().expect("the other binary's path")),
+    match filter {
+        Some("against") => return compare_builds(args.next().expect("the other binary's path")),
         Some("leaderboard") => return compare_leaderboard(),
         Some("acl") => return operations::compare_users(),
-        Some("majority") => {
-            let program = args.next();
-            return majority::compare(program.as_deref().unwrap_or(PROGRAM));
-        }
+        Some("majority") => return majority::compare(args.next().unwrap_or(PROGRAM)),
         Some("transfer") => return operations::transfer(),
         Some("primary") => return compare_primary_mode(),
         None => compare_leaderboard().and_then(|()| compare_primary_mode())?,
@@ -424,7 +414,7 @@ fn compare() -> Result<(), Unavailable> {
         );
         for (command, subscribers) in WORKLOADS {
             let name = command.split(' ').next().unwrap_or_default();
-            if filter.as_ref().is_some_and(|filter| !filter.contains(name)) {
+            if filter.is_some_and(|filter| !filter.contains(name)) {
                 continue;
             }
             let mut samples = [(); 3].map(|()| Vec::new());
@@ -458,8 +448,8 @@ fn compare() -> Result<(), Unavailable> {
     Ok(())
 }
 
-fn main() {
-    if let Err(unavailable) = compare() {
+pub(crate) fn run(args: &[String]) {
+    if let Err(unavailable) = compare(args) {
         println!("nothing to compare with: {unavailable}");
     }
 }
