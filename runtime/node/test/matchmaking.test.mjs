@@ -115,3 +115,14 @@ test("a player keeps the seat if the room replaces client.auth", async () => {
   assert.equal(matchmaking.status("ann").state, "matched");
   await room.disconnect();
 });
+
+test("a room's own onAuth, which no queued player passes, causes a warning", async () => {
+  class Guarded extends Duel {
+    onAuth() {
+      return false;
+    }
+  }
+  matchmade(class Derived extends Guarded {}, { matchMaker, matchmaking: node.matchmaking("guarded") });
+  await until(() => warnings.length, 1);
+  assert.match(warnings.splice(0).join(), /Derived\.onAuth is not called/);
+});

@@ -77,7 +77,15 @@ export function matchmade<Class extends abstract new (...args: never[]) => objec
     }
   }
   const server: RoomServer = new RoomServer(Matchmade, options);
+  if (definesOnAuth(roomClass)) warn(`${roomClass.name}.onAuth is not called for players from a queue; authenticate them before you queue them, and remove it`);
   return Object.defineProperty(Matchmade, "name", { value: roomClass.name }) as unknown as Class;
+}
+
+/** Whether a class overrides the static or the instance method of Colyseus' `Room`. */
+function definesOnAuth(roomClass: object): boolean {
+  const parent = Object.getPrototypeOf(roomClass) as object;
+  if (parent === Function.prototype) return false;
+  return [roomClass, (roomClass as { prototype: object }).prototype].some((owner) => Object.hasOwn(owner, "onAuth")) || definesOnAuth(parent);
 }
 
 /** Returns the match of a matchmade room, from `onCreate` on. */
