@@ -272,7 +272,7 @@ impl Process {
             stderr
                 .lines()
                 .map_while(Result::ok)
-                .for_each(|line| eprintln!("{line}"))
+                .for_each(|line| eprintln!("{line}"));
         });
         Self {
             child,
