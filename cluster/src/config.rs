@@ -21,6 +21,8 @@ use crate::limits::{
 };
 use crate::ports;
 
+const MAX_ZONE_BYTES: usize = 64;
+
 /// The settings of one node's membership and links.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ClusterConfig {
@@ -71,6 +73,8 @@ pub struct ClusterConfig {
     /// The nodes of which more than half must stay usable as home nodes when links break. Default:
     /// none.
     pub voters: BTreeSet<NodeId>,
+    /// The failure domain that this node publishes to its peers. Default: none.
+    pub zone: Option<String>,
     /// The time between heartbeats on each link, 10 ms to 1 min. Default 1 s.
     pub heartbeat_interval: Duration,
     /// A link that receives no data for this long is closed; at least twice `heartbeat_interval`.
@@ -117,6 +121,7 @@ impl ClusterConfig {
             require_join: false,
             fleet_size: 0,
             voters: BTreeSet::new(),
+            zone: None,
             heartbeat_interval: Duration::from_secs(1),
             read_timeout: Duration::from_secs(4),
             connect_timeout: Duration::from_secs(2),
@@ -179,6 +184,13 @@ impl ClusterConfig {
                 &format!("a name of {} bytes", self.cluster.len()),
                 format!("a name of 1 to {MAX_CLUSTER_NAME_BYTES} bytes"),
             ));
+        }
+        if let Some(zone) = self.zone.as_ref().filter(|zone| !is_zone(zone)) {
+            let allowed = format!(
+                "a name such as \"a\" or \"eu/a\", of at most {MAX_ZONE_BYTES} letters, digits, dots, \
+                 hyphens and underscores, where a slash follows the region"
+            );
+            return Err(ConfigError::new("zone", &format!("{zone:?}"), allowed));
         }
         if self.alike.len() > MAX_SHARED_SETTINGS
             || self
@@ -396,6 +408,15 @@ impl ConfigError {
     }
 }
 
+/// Whether a text is a valid zone. It is printed in terminals and stored in placement records.
+pub(crate) fn is_zone(text: &str) -> bool {
+    let is_name = |name: &str| {
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        !name.is_empty() && name.bytes().all(is_allowed)
+    };
+    text.len() <= MAX_ZONE_BYTES && text.splitn(2, '/').all(is_name)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -476,5 +497,27 @@ mod tests {
         config.listen.set_port(0);
         config.spare_ports = 0;
         assert_eq!(config.validate(), Ok(()));
+    }
+
+    #[test]
+    fn a_zone_has_a_name_and_at_most_one_region() {
+        let (longest, too_long) = ("z".repeat(MAX_ZONE_BYTES), "z".repeat(MAX_ZONE_BYTES + 1));
+        assert!(
+            ["a", "eu/a", "eu-west-1/rack_2.b", &longest]
+                .into_iter()
+                .all(is_zone)
+        );
+        for zone in [
+            "",
+            "/a",
+            "eu/",
+            "eu/a/1",
+            "e u/a",
+            "eu:1/a",
+            "\u{1b}[2J",
+            &too_long,
+        ] {
+            assert!(!is_zone(zone), "{zone:?}");
+        }
     }
 }

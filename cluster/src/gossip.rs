@@ -56,6 +56,9 @@ const BROKEN_KEY: &str = "broken";
 /// The key under which a node publishes its version, from 0.1.3 on.
 const VERSION_KEY: &str = "version";
 
+/// The key under which a node publishes its zone, if it has one.
+const ZONE_KEY: &str = "zone";
+
 /// The longest version that is accepted from a peer.
 const MAX_VERSION_BYTES: usize = 32;
 
@@ -122,10 +125,11 @@ impl Gossip {
             senders,
             from_links: Arc::new(Mutex::new(Some(fallback))),
         };
-        let keys = vec![
+        let mut keys = vec![
             (BROKEN_KEY.to_owned(), String::new()),
             (VERSION_KEY.to_owned(), crate::VERSION.to_owned()),
         ];
+        keys.extend(config.zone.clone().map(|zone| (ZONE_KEY.to_owned(), zone)));
         let handle = spawn_chitchat(chitchat_config(config, me), keys, &transport).await?;
         Ok(Self {
             handle,
@@ -300,6 +304,10 @@ fn parse_live_node((id, state): (&ChitchatId, &NodeState)) -> Option<LiveNode> {
         version: state
             .get(VERSION_KEY)
             .filter(|text| is_version(text))
+            .map(str::to_owned),
+        zone: state
+            .get(ZONE_KEY)
+            .filter(|text| crate::config::is_zone(text))
             .map(str::to_owned),
     })
 }

@@ -83,6 +83,8 @@ pub struct MemberDetails {
     /// Its version of headcount. `None` for a version before 0.1.3, and for a moment after it has
     /// joined.
     pub version: Option<String>,
+    /// Its `zone` setting. `None` if it has none, and for a moment after it has joined.
+    pub zone: Option<String>,
 }
 
 impl MemberDetails {
@@ -100,6 +102,7 @@ impl MemberDetails {
             is_left_out: false,
             has_datagrams: true,
             version: None,
+            zone: None,
         }
     }
 }

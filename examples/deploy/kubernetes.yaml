@@ -56,8 +56,14 @@ spec:
       terminationGracePeriodSeconds: 30
       # Otherwise a service named headcount would set variables that a node takes for misspelt settings.
       enableServiceLinks: false
-      # A host that fails takes one pod with it.
+      # A zone or a host that fails takes one pod with it.
       topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app: headcount
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
           whenUnsatisfiable: ScheduleAnyway
@@ -81,6 +87,9 @@ spec:
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
             - name: HEADCOUNT_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
+            # Empty unless Kubernetes copies the node's topology labels to its pods.
+            - name: HEADCOUNT_ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
             # An update stops at the first pod that cannot reach the others.
             - { name: HEADCOUNT_FLEET_SIZE, value: "3" }
             - { name: HEADCOUNT_DATA_DIR, value: /var/lib/headcount }

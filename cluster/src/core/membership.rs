@@ -71,6 +71,7 @@ struct MemberEntry {
     /// The members to which it reports having no link. Version 0.1.0 reports nothing.
     broken_links: Option<BTreeSet<Origin>>,
     version: Option<String>,
+    zone: Option<String>,
 }
 
 /// Gossip reports a crashed member as alive for seconds, and peers still relay its last heartbeats.
@@ -108,6 +109,8 @@ pub struct LiveNode {
     pub broken_links: Option<BTreeSet<Origin>>,
     /// Its version of headcount. `None` before 0.1.3.
     pub version: Option<String>,
+    /// Its zone, if it has configured one.
+    pub zone: Option<String>,
 }
 
 impl Membership {
@@ -307,6 +310,11 @@ impl Membership {
         self.members.get(node)?.version.as_deref()
     }
 
+    /// A member's zone, once gossip has delivered it.
+    pub fn zone(&self, node: &NodeId) -> Option<&str> {
+        self.members.get(node)?.zone.as_deref()
+    }
+
     /// The broken links that each Up member reports.
     pub fn broken_links(&self) -> impl Iterator<Item = (&Member, Option<&BTreeSet<Origin>>)> {
         let up = self
@@ -398,6 +406,7 @@ impl Membership {
                 entry.in_gossip = true;
                 entry.broken_links.clone_from(&live_node.broken_links);
                 entry.version.clone_from(&live_node.version);
+                entry.zone.clone_from(&live_node.zone);
                 entry.contact_until = entry.contact_until.min(now);
             }
             None => {
@@ -461,6 +470,7 @@ impl Membership {
                 crash: None,
                 broken_links: None,
                 version: None,
+                zone: None,
             }
         });
         if entry.down_since.take().is_some() {
@@ -566,6 +576,7 @@ mod tests {
                 left: false,
                 broken_links: None,
                 version: None,
+                zone: None,
             })
             .collect()
     }
@@ -810,6 +821,7 @@ mod tests {
             left: true,
             broken_links: None,
             version: None,
+            zone: None,
         }];
         harness.core.handle_live(harness.now, &left);
         assert_eq!(harness.events(), [Gone(c, GoneReason::Left)]);
@@ -818,6 +830,7 @@ mod tests {
             left: true,
             broken_links: None,
             version: None,
+            zone: None,
         }];
         harness.core.handle_live(harness.now, &unknown);
         assert_eq!(
@@ -973,7 +986,7 @@ mod tests {
                     Step::See(seen) => {
                         let seen: Vec<LiveNode> = seen
                             .into_iter()
-                            .map(|(node, incarnation, left)| LiveNode { member: named(node, incarnation), left, broken_links: None, version: None })
+                            .map(|(node, incarnation, left)| LiveNode { member: named(node, incarnation), left, broken_links: None, version: None, zone: None })
                             .collect();
                         harness.core.handle_live(harness.now, &seen);
                     }

@@ -256,6 +256,7 @@ impl Core {
                 is_left_out: self.reachability.is_excluded(member),
                 has_datagrams: !udp_blocked.contains(&member.addr),
                 version: self.membership.version(&member.node).map(str::to_owned),
+                zone: self.membership.zone(&member.node).map(str::to_owned),
             }
         };
         self.members().map(details).collect()

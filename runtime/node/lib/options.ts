@@ -38,6 +38,8 @@ export interface NodeOptions {
   clusterSize?: number;
   /** The former name of `clusterSize`. */
   fleetSize?: number;
+  /** The failure domain, such as `"a"`, or `"eu/a"` with a region. Default: the advertised IP address. */
+  zone?: string;
   /** Persists the data in a subdirectory of this directory, named after the node. */
   dataDir?: string;
   gossipInterval?: Time;

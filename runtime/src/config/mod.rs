@@ -113,6 +113,9 @@ pub struct Config {
     /// being resized. Default 0: no minimum.
     #[doc(alias = "cluster_size")]
     pub fleet_size: usize,
+    /// The node's failure domain, such as `a`, or `eu/a` with a region. A host's backup nodes are in
+    /// other zones, and actors prefer their region. Default, also if empty: the advertised IP address.
+    pub zone: Option<String>,
     /// The directory for persistence. The node uses a subdirectory with its name. Default: none, so
     /// data is kept only in memory.
     pub data_dir: Option<PathBuf>,
@@ -164,6 +167,7 @@ impl Default for Config {
             join_timeout: Duration::from_secs(10),
             require_join: false,
             fleet_size: 0,
+            zone: None,
             data_dir: None,
             gossip_interval: Duration::from_millis(200),
             detection_time: Duration::from_secs(3),
@@ -224,6 +228,7 @@ impl Config {
         cluster.require_join = self.require_join;
         cluster.fleet_size = self.fleet_size;
         cluster.voters = voters;
+        cluster.zone = self.zone.clone().filter(|zone| !zone.is_empty());
         cluster.grace = self.grace;
         cluster.max_frame_bytes = MAX_FRAME_BYTES;
         self.set_detection(&mut cluster)?;
@@ -426,6 +431,7 @@ impl Config {
             ("join_timeout", self.join_timeout != defaults.join_timeout),
             ("require_join", self.require_join != defaults.require_join),
             ("cluster_size", self.fleet_size != defaults.fleet_size),
+            ("zone", self.zone != defaults.zone),
             ("data_dir", self.data_dir != defaults.data_dir),
             (
                 "gossip_interval",

@@ -89,6 +89,10 @@ pub(super) const SETTINGS: &[Setting] = &[
         field: Field::Count(|c| &mut c.fleet_size, (0, MAX_INCARNATIONS)),
     },
     Setting {
+        key: "zone",
+        field: Field::OptionalText(|c| &mut c.zone),
+    },
+    Setting {
         key: "data_dir",
         field: Field::Path(|c| &mut c.data_dir),
     },

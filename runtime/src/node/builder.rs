@@ -126,6 +126,13 @@ impl NodeBuilder {
         self.cluster_size(nodes)
     }
 
+    /// Sets the node's failure domain, such as `a`, or `eu/a` with a region. A host's backup nodes
+    /// are in other zones, and actors prefer the region in which they were created.
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.config.zone = Some(zone.into());
+        self
+    }
+
     /// Enables persistence in a subdirectory of `directory` that is named after the node. Shared
     /// entries then survive a full cluster shutdown or a power failure. By default, data is kept
     /// only in memory.

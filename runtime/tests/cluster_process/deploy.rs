@@ -288,6 +288,10 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
         let values = HashMap::from([
             ("status.podIP", "POD".to_owned()),
             ("metadata.name", pod.to_owned()),
+            (
+                "metadata.labels['topology.kubernetes.io/zone']",
+                String::new(),
+            ),
             ("http-token", token.clone()),
             ("resp-password", "secret".to_owned()),
         ]);

@@ -106,6 +106,7 @@ impl Incarnation {
             left: live.left,
             broken_links,
             version: None,
+            zone: None,
         }
     }
 }

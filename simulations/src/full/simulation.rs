@@ -4,6 +4,7 @@
 //! iteration order. When a scenario fails, its seed is printed, and the same seed reproduces the
 //! failure.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::ops::Range;
 use std::panic::resume_unwind;
@@ -65,6 +66,7 @@ pub struct Simulation {
     pub(crate) seed: u64,
     pub(crate) names: Vec<String>,
     pub(crate) config: Config,
+    pub(crate) zones: BTreeMap<String, String>,
     pub(crate) tick: Duration,
     pub(crate) latency: (Duration, Duration),
     pub(crate) server_fn: Option<ServerFn>,
@@ -95,6 +97,7 @@ impl Simulation {
             seed: 0,
             names: Vec::new(),
             config: Config::default(),
+            zones: BTreeMap::new(),
             tick: ms(5),
             latency: (ms(1), ms(20)),
             server_fn: None,
@@ -162,6 +165,18 @@ impl Simulation {
     /// changing them has no effect.
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(&mut self.config);
+        self
+    }
+
+    /// Sets the `zone` of one machine's node. By default, each machine is a zone of its own.
+    ///
+    /// # Panics
+    /// If there is no such machine.
+    #[track_caller]
+    pub fn zone(mut self, name: &str, zone: impl Into<String>) -> Self {
+        let is_known = self.names.iter().any(|known| known == name);
+        assert!(is_known, "there is no machine {name:?}; call `nodes` first");
+        self.zones.insert(name.to_owned(), zone.into());
         self
     }
 

@@ -79,11 +79,13 @@ impl World {
             recent_actions: VecDeque::new(),
         };
         for (index, name) in world.simulation.names.iter().enumerate() {
+            let mut config = world.simulation.config.clone();
+            config.zone = world.simulation.zones.get(name).cloned().or(config.zone);
             let machine = Machine::new(MachineParams {
                 name: name.clone(),
                 index,
                 seed: world.simulation.seed,
-                config: world.simulation.config.clone(),
+                config,
                 server_fn: world.simulation.server_fn.clone(),
                 fabric: Arc::clone(&world.fabric),
                 clock: Arc::new(MachineClock::new(&world.time)),

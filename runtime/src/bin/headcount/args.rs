@@ -117,6 +117,9 @@ pub(crate) struct NodeArgs {
     /// [default: do not wait for a quorum]
     #[arg(long, alias = "fleet-size", value_name = "NODES")]
     pub(crate) cluster_size: Option<String>,
+    /// This node's failure domain, such as a, or eu/a with a region [default: its IP address]
+    #[arg(long, value_name = "[REGION/]ZONE")]
+    pub(crate) zone: Option<String>,
     /// Persist the data in a subdirectory of this directory, named after the node
     /// [default: in memory only]
     #[arg(long, value_name = "DIRECTORY")]

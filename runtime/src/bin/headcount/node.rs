@@ -199,6 +199,7 @@ fn load_config(args: &NodeArgs) -> Result<Config, ConfigError> {
         .flag("--resp-mode", args.resp_mode.as_deref())?
         .flag("--require-join", args.require_join.as_deref())?
         .flag("--cluster-size", args.cluster_size.as_deref())?
+        .flag("--zone", args.zone.as_deref())?
         .flag("--data-dir", args.data_dir.as_deref())?
         .flag("--backend", args.backend.as_deref())?
         .finish()

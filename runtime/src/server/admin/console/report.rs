@@ -130,7 +130,8 @@ fn link_details(peer: &MemberDetails) -> String {
     );
     let since = humantime::format_duration(Duration::from_secs(peer.state_for.as_secs()));
     let version = peer.version.as_deref().unwrap_or("-");
-    format!("{linked:12}  {round_trip:>8}  clock {clock:>6}  for {since}  version {version}")
+    let zone = (peer.zone.as_ref()).map_or_else(String::new, |zone| format!("  zone {zone}"));
+    format!("{linked:12}  {round_trip:>8}  clock {clock:>6}  for {since}  version {version}{zone}")
 }
 
 /// Formats one line per member of a Redis backend, sorted by name. Redis does not store the
