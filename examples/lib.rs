@@ -41,6 +41,7 @@ mod manual {
         Requests: "../docs/guides/rpc.md",
         ActorOperations: "../docs/guides/operating-actors.md",
         Actors: "../docs/guides/hosted-actors.md",
+        SleepAndAlarms: "../docs/guides/sleep-and-alarms.md",
         Matchmaking: "../docs/guides/matchmaking.md",
         Parties: "../docs/guides/parties.md",
         GameServers: "../docs/guides/dedicated-servers.md",

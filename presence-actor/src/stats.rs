@@ -47,6 +47,10 @@ pub struct Stats {
     pub actors: usize,
     /// Counter: bytes that hosted actors have saved here.
     pub actor_saved_bytes: u64,
+    /// Gauge: snapshots that this node stores as a backup node for other hosts.
+    pub actor_copies: usize,
+    /// Gauge: bytes of those snapshots.
+    pub actor_copy_bytes: usize,
     /// Gauge: Redis protocol connections.
     pub resp_connections: usize,
     /// Counter: commands received over the Redis protocol.

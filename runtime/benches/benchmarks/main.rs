@@ -64,8 +64,9 @@ const BENCHMARKS: [(&str, Run); 14] = [
 ];
 
 /// The arguments with which a full run repeats a benchmark, after running it without any.
-const VARIANTS: [(&str, &str); 4] = [
-    ("actors", "pass"),
+const VARIANTS: [(&str, &str); 5] = [
+    ("actors", "snapshots"),
+    ("actors", "alarms"),
     ("resp", "acl"),
     ("resp", "transfer"),
     ("resp", "majority"),

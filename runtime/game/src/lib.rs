@@ -2,6 +2,7 @@
 //!
 //! # Layout
 //! Each module may depend only on the modules listed before it.
+//! - `copies/`: the snapshots that a node stores for other hosts
 //! - `lease/`: a node's lease and worker threads
 //! - `key_listener`: notifications about changed keys
 //! - `players`: sessions and the online status of friends
@@ -14,6 +15,8 @@
 #![allow(missing_debug_implementations)]
 
 pub mod actors;
+#[doc(hidden)] // for the node that persists them
+pub mod copies;
 mod key_listener;
 pub mod leaderboard;
 #[doc(hidden)] // for the node that starts it

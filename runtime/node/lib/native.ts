@@ -120,7 +120,7 @@ export interface Native {
   closeServer(stream: number): void;
 
   openRoomHost(node: number, name: string, host: number): void;
-  startRoomHost(host: number, capacity: number | undefined, milliseconds: number): void;
+  startRoomHost(host: number, capacity: number | undefined, milliseconds: number, backupNodes: number): void;
   drainRoomHost(host: number, call: number): void;
   stopRoomHost(host: number): void;
   closeRoomHost(host: number): void;
@@ -129,7 +129,7 @@ export interface Native {
   hasSubscriber(host: number, topic: string): boolean;
   isRoomActive(host: number, room: number): boolean;
   saveRoom(host: number, room: number, snapshot: string): void;
-  confirmRoom(host: number, room: number, milliseconds: number, call: number): void;
+  confirmRoom(host: number, room: number, needsAllNodes: boolean, milliseconds: number, call: number): void;
   reportUnsavedRoom(host: number, room: number, reason: string): void;
   reportRoomCrash(host: number, id: string, error: string, isExiting: boolean): void;
   acceptRoomMove(host: number, room: number): void;

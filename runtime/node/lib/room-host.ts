@@ -13,6 +13,7 @@ export type RoomExit = "moved" | "unsaved" | "aborted" | "ended" | "threw" | "un
 
 export interface HostingOptions {
   capacity: number | undefined;
+  backupNodes: number;
   /** How long a room may take to stop when it is asked to move, in milliseconds. */
   moveTimeout: number;
   /** Starts a room from its snapshot. */
@@ -31,8 +32,8 @@ export class RoomHost {
   }
 
   /** Starts hosting. Without that, only `status` and `hasSubscriber` work. */
-  async host({ capacity, moveTimeout, start }: HostingOptions): Promise<void> {
-    native.startRoomHost(this.#id, capacity, moveTimeout);
+  async host({ capacity, backupNodes, moveTimeout, start }: HostingOptions): Promise<void> {
+    native.startRoomHost(this.#id, capacity, moveTimeout, backupNodes);
     const handle = (item: NativeValue): void => {
       const [event, number, roomId, snapshot] = item as [RoomRequest | "start", number, string, string];
       if (event !== "start") return this.#claims.get(number)?.onRequest(event);
@@ -113,10 +114,10 @@ export class RoomClaim {
     native.saveRoom(this.#host, this.#number, snapshot);
   }
 
-  /** Resolves with whether all reachable nodes have confirmed the latest snapshot in time. */
-  async confirm(milliseconds: number): Promise<boolean> {
+  /** Resolves with whether the backup nodes, or else all reachable nodes, have confirmed the latest snapshot in time. */
+  async confirm(needsAllNodes: boolean, milliseconds: number): Promise<boolean> {
     const call = nextCallId();
-    native.confirmRoom(this.#host, this.#number, milliseconds, call);
+    native.confirmRoom(this.#host, this.#number, needsAllNodes, milliseconds, call);
     return ((await this.#dispatcher.waitFor(call)) as unknown) === true;
   }
 

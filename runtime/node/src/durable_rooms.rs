@@ -62,13 +62,15 @@ pub fn start_room_host(
     stream: CallId,
     capacity: Option<u32>,
     handover_milliseconds: f64,
+    backup_nodes: u32,
 ) -> Result<(), CodedError> {
     let host = host_of(stream)?;
     let (node, queue) = lookup(host.node)?;
     spawn_stream_on(stream, &Arc::clone(&queue), node.runtime(), async move {
         let capacity = capacity.map(|rooms| rooms as usize);
         let handover_timeout = timeout_from_millis(handover_milliseconds);
-        let started = host.handle.host(capacity, handover_timeout).await;
+        let backup_nodes = Some(backup_nodes as usize);
+        let started = (host.handle.host(capacity, handover_timeout, backup_nodes)).await;
         let mut events = started.map_err(actor_error)?;
         queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
         while let Some(event) = events.recv().await {
@@ -174,11 +176,12 @@ pub fn save_room(host: CallId, room: i64, snapshot: Data) -> Result<(), CodedErr
 pub fn confirm_room(
     host: CallId,
     room: i64,
+    needs_all_nodes: bool,
     milliseconds: f64,
     call: CallId,
 ) -> Result<(), CodedError> {
     let (node, queue) = lookup(host_of(host)?.node)?;
-    let confirming = with_room(host, room, DurableRoom::confirm);
+    let confirming = with_room(host, room, |room| room.confirm(needs_all_nodes));
     node.runtime().spawn(async move {
         let is_confirmed = match confirming {
             Some(it) => timeout(timeout_from_millis(milliseconds), it).await == Ok(true),

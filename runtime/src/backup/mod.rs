@@ -56,7 +56,7 @@ impl Backup {
                 _ => format!("it is incomplete or corrupt from byte {at} on; use another backup"),
             })
         };
-        let parsed = format::parse(&file, path, None).map_err(|error| {
+        let parsed = format::parse(format::DATA, &file, path, None).map_err(|error| {
             if let DiskError::Damaged { at, .. } = error {
                 corrupt(at)
             } else {
@@ -117,7 +117,7 @@ impl Backup {
             let mut checkpoint = Checkpoint::begin(state).ok_or_else(|| {
                 io::Error::other("the nodes were still merging their data; try again")
             })?;
-            let header = format::file_header(cluster, NODE_NAME);
+            let header = format::file_header(format::DATA, cluster, NODE_NAME);
             out.write_all(&header)?;
             let mut length = header.len();
             // The empty block marks the file as complete.

@@ -96,7 +96,10 @@ pub(crate) fn entries(NodeStats { presence, cluster }: &NodeStats) -> Vec<StatEn
             "Nodes with a data_dir that stopped without handing over their data and have not returned.",
         actors = presence.actors => headcount_actors "Hosted actors on this node, matchmakers included.",
         actor_saved_bytes = presence.actor_saved_bytes => headcount_actor_saved_bytes_total
-            "Bytes of snapshots saved by this node's actors. They are replicated to every node.",
+            "Bytes of snapshots saved by this node's actors.",
+        actor_copies = presence.actor_copies => headcount_actor_copies
+            "Snapshots that this node stores as a backup node for other hosts.",
+        actor_copy_bytes = presence.actor_copy_bytes => headcount_actor_copy_bytes "Size of those snapshots.",
         resp_connections = presence.resp_connections => headcount_resp_connections "Connected Redis clients.",
         resp_commands = presence.resp_commands => headcount_resp_commands_total "Commands received from Redis clients.",
         resp_dropped = presence.resp_dropped => headcount_resp_dropped_total

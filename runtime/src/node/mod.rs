@@ -318,6 +318,7 @@ impl Node {
         let mut presence = self.shared.read(|state, _| state.stats());
         presence.actors = self.services.actor_count.load(Ordering::Relaxed);
         presence.actor_saved_bytes = self.services.snapshot_bytes.load(Ordering::Relaxed);
+        (presence.actor_copies, presence.actor_copy_bytes) = self.services.copies.size();
         #[cfg(feature = "resp")]
         self.resp.add_to_stats(&mut presence);
         NodeStats {

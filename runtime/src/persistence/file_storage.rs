@@ -20,7 +20,7 @@ use super::error::DiskError;
 use super::storage::{DiskStorage, FileKind, StorageOp};
 
 const CURRENT_FILE: &str = "data";
-const NEXT_FILE: &str = "data.next";
+const COPIES_FILE: &str = "copies";
 const LOCK_FILE: &str = "lock";
 
 /// How long to wait for a process that has just exited to release the directory lock.
@@ -29,6 +29,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub(crate) struct FileStorage {
     path: PathBuf,
+    file_name: &'static str,
     /// Held until the last step has finished.
     lock: Arc<Mutex<File>>,
 }
@@ -60,6 +61,7 @@ impl FileStorage {
         }
         Ok(Self {
             path,
+            file_name: CURRENT_FILE,
             lock: Arc::new(Mutex::new(lock)),
         })
     }
@@ -83,10 +85,11 @@ impl FileStorage {
     }
 
     fn file_path(&self, kind: FileKind) -> PathBuf {
-        self.path.join(match kind {
-            FileKind::Current => CURRENT_FILE,
-            FileKind::Next => NEXT_FILE,
-        })
+        let current = self.path.join(self.file_name);
+        match kind {
+            FileKind::Current => current,
+            FileKind::Next => current.with_extension("next"),
+        }
     }
 
     fn execute_op(&self, op: StorageOp) -> io::Result<()> {
@@ -127,6 +130,13 @@ impl FileStorage {
 impl DiskStorage for FileStorage {
     fn path(&self) -> PathBuf {
         self.file_path(FileKind::Current)
+    }
+
+    fn copies(&self) -> Box<dyn DiskStorage> {
+        Box::new(Self {
+            file_name: COPIES_FILE,
+            ..self.clone()
+        })
     }
 
     fn read(&self) -> LocalBoxFuture<'_, io::Result<Option<Vec<u8>>>> {

@@ -12,7 +12,12 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::error::DiskError;
 
-const SIGNATURE: &[u8] = b"headcount data\n\0";
+/// The first bytes of a file, which say what its records are.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Signature(&'static [u8]);
+
+pub(crate) const DATA: Signature = Signature(b"headcount data\n\0");
+pub(super) const COPIES: Signature = Signature(b"headcount copies\n\0");
 
 pub(crate) const VERSION: u32 = 1;
 
@@ -31,8 +36,8 @@ pub(crate) struct ParsedFile {
 }
 
 /// The header of a node's data file.
-pub(crate) fn file_header(cluster: &str, node: &str) -> Vec<u8> {
-    let mut bytes = [SIGNATURE, &VERSION.to_le_bytes()].concat();
+pub(crate) fn file_header(signature: Signature, cluster: &str, node: &str) -> Vec<u8> {
+    let mut bytes = [signature.0, &VERSION.to_le_bytes()].concat();
     bytes.extend(encode_block(
         bytes.len() as u64,
         format!("{node} {cluster}").as_bytes(),
@@ -56,6 +61,7 @@ pub(crate) fn encode_block(at: u64, content: &[u8]) -> Vec<u8> {
 /// Parses and verifies a node's data file, omitting a torn tail. `owner` is the cluster and the node
 /// that must have written it.
 pub(crate) fn parse(
+    Signature(signature): Signature,
     file: &Bytes,
     path: &Path,
     owner: Option<(&str, &str)>,
@@ -67,11 +73,11 @@ pub(crate) fn parse(
         is_whole_before,
     };
     let version = file
-        .strip_prefix(SIGNATURE)
+        .strip_prefix(signature)
         .and_then(<[u8]>::first_chunk)
         .ok_or_else(|| damaged(0, false))?;
     let (mut at, version) = (
-        SIGNATURE.len() + version.len(),
+        signature.len() + version.len(),
         u32::from_le_bytes(*version),
     );
     if version != VERSION {
@@ -134,7 +140,7 @@ mod tests {
     /// A file and the end offsets of its last three blocks. The last contains an encoded block, as
     /// a user's value may.
     fn file() -> (Vec<u8>, [usize; 3]) {
-        let mut file = file_header("my game", "a");
+        let mut file = file_header(DATA, "my game", "a");
         let [_, ends @ ..] =
             [&b"rows"[..], b"", b"a write", &encode_block(0, b"a value")].map(|content| {
                 file.extend(encode_block(file.len() as u64, content));
@@ -145,6 +151,7 @@ mod tests {
 
     fn valid_length(file: &[u8]) -> Option<usize> {
         parse(
+            DATA,
             &Bytes::copy_from_slice(file),
             Path::new("data"),
             Some(("my game", "a")),

@@ -20,7 +20,7 @@ pub(crate) async fn read(
 ) -> Result<DataFile, DiskError> {
     let (path, started_at) = (storage.path(), Instant::now());
     let unusable = |error| DiskError::unusable(&path, &error);
-    let header = format::file_header(cluster, node.whole());
+    let header = format::file_header(format::DATA, cluster, node.whole());
     let Some(file) = storage.read().await.map_err(unusable)?.map(Bytes::from) else {
         let empty = [&header[..], &format::encode_block(header.len() as u64, &[])].concat();
         let length = empty.len() as u64;
@@ -45,7 +45,7 @@ pub(crate) async fn read(
         blocks,
         complete_from,
         length,
-    } = format::parse(&file, &path, Some((cluster, node.whole())))?;
+    } = format::parse(format::DATA, &file, &path, Some((cluster, node.whole())))?;
     for (at, records) in blocks {
         let damaged = |_| DiskError::Damaged {
             path: path.clone(),

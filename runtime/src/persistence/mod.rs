@@ -1,6 +1,6 @@
 //! Persistence: a node's data file in `data_dir`.
 //!
-//! There is one file, which is append-only until a rewritten file replaces it, so a copy made at
+//! The file is append-only until a rewritten file replaces it, so a copy made at
 //! any time is a valid backup. The presence layer defines the records. This module decides when
 //! they reach the disk and whether a file is valid.
 //!
@@ -8,7 +8,9 @@
 //! - `format`: version, blocks and checksums; `error`: startup errors
 //! - `load`: loading at startup; `writer`: appending and rewriting; `free_space`: the free space
 //!   reserve; `flush_copies`: copies from before a `FLUSHALL`
+//! - `copies_file`: a second file, with the actor snapshots that this node stores as a backup node
 
+mod copies_file;
 mod error;
 mod file_storage;
 #[cfg(feature = "resp")]
@@ -19,6 +21,7 @@ mod load;
 mod storage;
 mod writer;
 
+pub(crate) use self::copies_file::CopiesFile;
 pub use self::error::DiskError;
 pub(crate) use self::file_storage::{FileStorage, write_atomically};
 pub(crate) use self::load::read;

@@ -10,6 +10,9 @@ pub trait DiskStorage: Send + Sync {
     /// The path of the current file, for messages.
     fn path(&self) -> PathBuf;
 
+    /// Returns the storage of the file `copies`, in the same directory.
+    fn copies(&self) -> Box<dyn DiskStorage>;
+
     /// Reads the current file, if it exists.
     fn read(&self) -> LocalBoxFuture<'_, io::Result<Option<Vec<u8>>>>;
 

@@ -27,10 +27,10 @@ use super::free_space::DiskSpace;
 use super::storage::{DiskStorage, FileKind, StorageOp};
 
 /// The interval between appends. The rest of the one-second durability window is left for the disk.
-const APPEND_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const APPEND_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The interval between rewrite attempts.
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The time between two measurements of the free space.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,7 +39,7 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 const SLOW_WRITE: Duration = Duration::from_secs(2);
 
 /// The size at which a block is closed.
-const BLOCK_BYTES: usize = 4 << 20;
+pub(super) const BLOCK_BYTES: usize = 4 << 20;
 
 /// Growth below this size does not justify a rewrite.
 const SLACK_BYTES: u64 = 16 << 10;

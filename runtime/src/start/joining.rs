@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 
 use crate::config::Config;
 use crate::node::NodeError;
-use crate::persistence::{self, DataFile, DiskStorage, FileStorage};
+use crate::persistence::{self, CopiesFile, DataFile, DiskStorage, FileStorage};
 use headcount_game::lease::renewal::LeaseTiming;
 
 /// Validated settings.
@@ -27,6 +27,8 @@ pub(super) struct Joined {
     pub(super) events: mpsc::Receiver<ClusterEvent>,
     pub(super) state: State,
     pub(super) file: Option<DataFile>,
+    pub(super) copies: Option<CopiesFile>,
+    pub(super) zone: Option<String>,
     pub(super) lease_timing: LeaseTiming,
 }
 
@@ -55,6 +57,7 @@ impl JoinConfig {
         // Prefer the port with the newest data file: overlapping restarts leave it under a later
         // port of the range.
         let name = self.cluster.node.clone();
+        let zone = self.cluster.zone.clone();
         let modified_at =
             |port| FileStorage::modified_at(self.data_dir.as_deref()?, &format!("{name}:{port}"));
         let bound = Cluster::bind(self.cluster, world, |port| Reverse(modified_at(port))).await?;
@@ -66,6 +69,8 @@ impl JoinConfig {
                 events,
                 state,
                 file: None,
+                copies: None,
+                zone,
                 lease_timing,
             });
         };
@@ -74,13 +79,17 @@ impl JoinConfig {
             None => Box::new(FileStorage::open(&data_dir, &bound.config.node).await?),
         };
         let mut restore = Restore::new(bound.config.node.clone(), self.limits, now, seed);
+        let copies = storage.copies();
         let file = persistence::read(storage, &bound.config, &mut restore).await?;
+        let copies = CopiesFile::load(copies, &bound.config).await?;
         let (cluster, events) = Cluster::join(bound).await?;
         Ok(Joined {
             state: restore.finish(&cluster.me()),
             cluster,
             events,
             file: Some(file),
+            copies: Some(copies),
+            zone,
             lease_timing,
         })
     }

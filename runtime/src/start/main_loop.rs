@@ -80,6 +80,7 @@ impl Runner {
     /// Does the periodic work. Returns the reason if the node must stop.
     fn refresh(&self) -> Option<StopReason> {
         self.node.member_cache.refresh(&self.cluster);
+        (self.node.services).update_topology(&self.node.me(), &self.node.member_details());
         if self.node.is_ready() {
             self.end_legacy_sorted_sets();
         }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use actix::Actor;
 use headcount_cluster::clock::ExactClock;
-use headcount_cluster::{WallClock, World};
+use headcount_cluster::{Member, WallClock, World};
 use headcount_presence::ClusterPresence;
 use headcount_presence::actor::PresenceActor;
 use headcount_presence::handle::Shared;
@@ -30,8 +30,9 @@ use self::external_services::{ExternalListeners, ExternalServices, Host};
 use self::joining::{JoinConfig, Joined};
 use self::keepalive::Keepalive;
 use self::main_loop::Runner;
+use crate::doctor::TOOL_NAMES;
 use crate::node::{MembershipCache, Node, NodeBuilder, NodeError, StopReason};
-use crate::persistence::{DiskStorage, DiskWriter};
+use crate::persistence::{CopiesFile, DiskStorage, DiskWriter};
 use headcount_game::lease::{NodeServices, Threads};
 use headcount_rpc::{ClusterTransport, Dispatcher};
 
@@ -121,6 +122,25 @@ fn await_later_incarnation(clock: &dyn WallClock) {
     }
 }
 
+/// Starts the background tasks of the game features. The file is written until the set is dropped.
+fn start_services(
+    services: &Arc<NodeServices>,
+    me: &Member,
+    copies: Option<CopiesFile>,
+) -> JoinSet<()> {
+    services.register();
+    headcount_game::leaderboard::sweeper::start(services);
+    // A tool's node is about to leave. It must not make a small cluster use copies either.
+    if !TOOL_NAMES.contains(&me.node.whole()) {
+        headcount_game::actors::backups::start(services);
+    }
+    let mut writing = JoinSet::new();
+    if let Some(file) = copies {
+        writing.spawn_local(file.run());
+    }
+    writing
+}
+
 /// Runs the node from startup until it stops.
 async fn run(
     joining: impl Future<Output = Result<Joined, NodeError>>,
@@ -137,6 +157,8 @@ async fn run(
         events,
         mut state,
         file,
+        copies,
+        zone,
         lease_timing,
     } = match starting {
         Ok(joined) => joined,
@@ -189,9 +211,10 @@ async fn run(
         Arc::clone(&dispatcher),
         threads,
         lease_timing,
+        (copies.as_ref()).map_or_else(Arc::default, |file| Arc::clone(&file.store)),
+        zone,
     ));
-    services.register();
-    headcount_game::leaderboard::sweeper::start(&services);
+    let _writing_copies = start_services(&services, &me, copies);
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {
         shared,

@@ -19,7 +19,11 @@ const MAX_STEP_MS: u64 = 30;
 
 /// A handle to a disk. Clones share it.
 #[derive(Clone)]
-pub(super) struct Disk(Arc<Mutex<Files>>);
+pub(super) struct Disk {
+    files: Arc<Mutex<Files>>,
+    /// The file `copies`, which has its own capacity and random numbers.
+    copies: Arc<Mutex<Files>>,
+}
 
 struct Files {
     current: Option<File>,
@@ -43,31 +47,83 @@ struct File {
 
 impl Disk {
     pub(super) fn new(seed: u64) -> Self {
-        let (rng, replaced) = (
-            Xoshiro256PlusPlus::seed_from_u64(seed),
-            Replacement::Durable,
-        );
-        Self(Arc::new(Mutex::new(Files {
-            current: None,
-            next: None,
-            replaced,
-            capacity: usize::MAX,
-            rng,
-        })))
+        let [files, copies] = [seed, !seed].map(|seed| {
+            Arc::new(Mutex::new(Files {
+                current: None,
+                next: None,
+                replaced: Replacement::Durable,
+                capacity: usize::MAX,
+                rng: Xoshiro256PlusPlus::seed_from_u64(seed),
+            }))
+        });
+        Self { files, copies }
     }
 
     pub(super) fn set_capacity(&self, bytes: usize) {
-        self.0.lock().capacity = bytes;
+        self.files.lock().capacity = bytes;
+        self.copies.lock().capacity = bytes;
     }
 
     pub(super) fn crash(&self) {
+        self.files.lock().crash();
+        self.copies.lock().crash();
+    }
+}
+
+impl DiskStorage for Disk {
+    fn path(&self) -> PathBuf {
+        if Arc::ptr_eq(&self.files, &self.copies) {
+            "simulated/copies".into()
+        } else {
+            "simulated/data".into()
+        }
+    }
+
+    fn copies(&self) -> Box<dyn DiskStorage> {
+        let files = Arc::clone(&self.copies);
+        Box::new(Self {
+            files,
+            ..self.clone()
+        })
+    }
+
+    fn read(&self) -> LocalBoxFuture<'_, io::Result<Option<Vec<u8>>>> {
+        async {
+            Ok(self
+                .files
+                .lock()
+                .current
+                .as_ref()
+                .map(|file| file.bytes.clone()))
+        }
+        .boxed_local()
+    }
+
+    fn free_bytes(&self) -> LocalBoxFuture<'_, Option<u64>> {
+        async { Some(self.files.lock().free_bytes() as u64) }.boxed_local()
+    }
+
+    fn execute(&self, steps: Vec<StorageOp>) -> LocalBoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            for step in steps {
+                let delay_ms = self.files.lock().rng.random_range(0..=MAX_STEP_MS);
+                tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+                self.files.lock().apply(step)?;
+            }
+            Ok(())
+        })
+    }
+}
+
+impl Files {
+    fn crash(&mut self) {
         let Files {
             current,
             next,
             replaced,
             rng,
             ..
-        } = &mut *self.0.lock();
+        } = self;
         if let Replacement::Revertible(previous) = std::mem::replace(replaced, Replacement::Durable)
             && rng.random()
         {
@@ -84,42 +140,7 @@ impl Disk {
             file.synced_len = file.bytes.len();
         }
     }
-}
 
-impl DiskStorage for Disk {
-    fn path(&self) -> PathBuf {
-        "simulated/data".into()
-    }
-
-    fn read(&self) -> LocalBoxFuture<'_, io::Result<Option<Vec<u8>>>> {
-        async {
-            Ok(self
-                .0
-                .lock()
-                .current
-                .as_ref()
-                .map(|file| file.bytes.clone()))
-        }
-        .boxed_local()
-    }
-
-    fn free_bytes(&self) -> LocalBoxFuture<'_, Option<u64>> {
-        async { Some(self.0.lock().free_bytes() as u64) }.boxed_local()
-    }
-
-    fn execute(&self, steps: Vec<StorageOp>) -> LocalBoxFuture<'_, io::Result<()>> {
-        Box::pin(async move {
-            for step in steps {
-                let delay_ms = self.0.lock().rng.random_range(0..=MAX_STEP_MS);
-                tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-                self.0.lock().apply(step)?;
-            }
-            Ok(())
-        })
-    }
-}
-
-impl Files {
     fn apply(&mut self, step: StorageOp) -> io::Result<()> {
         match step {
             StorageOp::Append(which, length, bytes) => {

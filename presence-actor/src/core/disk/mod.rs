@@ -70,7 +70,7 @@ impl State {
 
     /// How far the file lags behind memory. Time advances in gossip rounds, so the last round is
     /// not counted.
-    pub(super) fn disk_lag(&self) -> Duration {
+    pub fn disk_lag(&self) -> Duration {
         let since = self
             .journal
             .as_ref()

@@ -26,7 +26,8 @@ impl Replica {
         self.origins.has_dormant() || self.keyspace.keys.get(PERSISTENT_NODES_KEY).is_some()
     }
 
-    pub(crate) fn is_registered_as_persistent(&self, node: &NodeId) -> bool {
+    /// Whether a node has a data file that the cluster has not forgotten.
+    pub fn is_registered_as_persistent(&self, node: &NodeId) -> bool {
         let registry = self.keyspace.keys.get(PERSISTENT_NODES_KEY);
         registry.is_some_and(|state| state.register(Some(node.whole().as_bytes())).is_some())
     }

@@ -2,13 +2,15 @@
 //! and plain requests.
 //!
 //! `cargo bench -p headcount --all-features -- actors`. All nodes are in this process, on loopback.
-//! With the argument `pass`, it measures only the matchmaking pass.
+//! With the argument `pass`, it measures only the matchmaking pass. `snapshots` measures their
+//! traffic in clusters of several sizes, and `alarms` wakes 100,000 sleeping actors at once.
 //!
 //! The targets: a local `ask` takes at most 1.3 times as long as a plain `actix` message, 100,000
 //! idle actors need less than 200 MB, an awaited save takes at most two round trips, and a
 //! matchmaking pass over 100,000 tickets takes at most a second.
 
 mod matchmaking;
+mod scale;
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -101,8 +103,12 @@ impl Hosted for Ledger {
 
 #[tokio::main(worker_threads = 2)]
 pub(crate) async fn run(args: &[String]) {
-    if args.iter().any(|argument| argument == "pass") {
-        return matchmaking::bench_pass();
+    match args.first().map(String::as_str) {
+        Some("pass") => return matchmaking::bench_pass(),
+        Some("snapshots") => return scale::bench_snapshots().await,
+        Some("alarms") => return scale::bench_alarms().await,
+        Some(other) => return eprintln!("`{other}` is not one of pass, snapshots and alarms"),
+        None => {}
     }
     // This runs first, while there is no freed memory to reuse.
     bench_idle().await;

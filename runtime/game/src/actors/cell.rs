@@ -4,15 +4,18 @@
 //! The `actix` mailbox is not used, because queued calls (*jobs*) that have not started must be
 //! returned to their callers when the actor moves.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::actor_future::LayoutCache;
+use super::backups::outgoing::Outgoing;
 use super::forwarding::HeldMessages;
 use super::kind::ActorKind;
 use super::placement_record::PlacementClaim;
@@ -33,6 +36,9 @@ pub(super) struct ActorCells<A: Hosted> {
     pub(super) held: Mutex<HeldMessages>,
     /// The actors whose snapshot this host could not read, by id.
     pub(super) unreadable: Mutex<BTreeMap<Arc<str>, UnreadableSnapshot>>,
+    /// The sleeping actors that have been called, until the host takes them from here.
+    pub(super) wake_requests: Mutex<BTreeSet<Arc<str>>>,
+    pub(super) has_wake_requests: Notify,
 }
 
 pub(super) struct UnreadableSnapshot {
@@ -49,11 +55,21 @@ impl<A: Hosted> ActorCells<A> {
             by_id: RwLock::default(),
             held: Mutex::default(),
             unreadable: Mutex::default(),
+            wake_requests: Mutex::default(),
+            has_wake_requests: Notify::new(),
         })
     }
 
     pub(super) fn get(&self, id: &str) -> Option<Arc<ActorCell<A>>> {
         self.by_id.read().get(id).cloned()
+    }
+
+    /// Makes this host start an actor if it is asleep.
+    pub(super) fn wake_if_asleep(&self, kind: &ActorKind, id: &str) {
+        if matches!(kind.claim(id), Ok(Some(claim)) if claim.is_asleep()) {
+            self.wake_requests.lock().insert(id.into());
+            self.has_wake_requests.notify_one();
+        }
     }
 }
 
@@ -81,10 +97,12 @@ pub(super) enum Rejection {
 }
 
 /// The state that the host requests. It only advances, in the order of the variants, except that
-/// `MoveWhenIdle` can be withdrawn.
+/// `SleepWhenIdle` and `MoveWhenIdle` can be withdrawn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum DesiredState {
     Run,
+    /// Like `MoveWhenIdle`, but a call, a seat or an alarm withdraws it.
+    SleepWhenIdle,
     /// Keep running, and move as soon as no call is queued or unanswered.
     MoveWhenIdle,
     /// Start no more jobs, send the outstanding replies, then move.
@@ -112,6 +130,7 @@ pub(super) struct ActorCell<A: Hosted> {
     pub(super) thread: Arc<ActorThread>,
     /// Whether the actor has called `ctx.stop()`. It is set before a reply can reveal that.
     pub(super) is_stopping: AtomicBool,
+    pub(super) outgoing: Mutex<Outgoing>,
     state: Mutex<CellState<A>>,
 }
 
@@ -124,6 +143,8 @@ struct CellState<A: Hosted> {
     term: Arc<LeaseTerm>,
     desired: DesiredState,
     exit: Option<ExitReason>,
+    /// When the host first looked at the actor after its last activity.
+    idle_since: Option<Instant>,
 }
 
 impl<A: Hosted> ActorCell<A> {
@@ -134,6 +155,7 @@ impl<A: Hosted> ActorCell<A> {
         term: Arc<LeaseTerm>,
         thread: Option<Arc<ActorThread>>,
     ) -> Self {
+        let outgoing = Mutex::new(Outgoing::new(claim.epoch));
         let state = CellState {
             jobs: VecDeque::new(),
             queued_bytes: 0,
@@ -142,6 +164,7 @@ impl<A: Hosted> ActorCell<A> {
             term,
             desired: DesiredState::Run,
             exit: None,
+            idle_since: None,
         };
         let services = &kind.services;
         let thread = match thread {
@@ -154,6 +177,7 @@ impl<A: Hosted> ActorCell<A> {
             kind,
             thread,
             is_stopping: AtomicBool::new(false),
+            outgoing,
             state: Mutex::new(state),
         }
     }
@@ -169,6 +193,7 @@ impl<A: Hosted> ActorCell<A> {
         } else if !state.jobs.is_empty() && state.queued_bytes + bytes > MAX_MAILBOX_BYTES {
             Rejection::Full(format!("{MAX_MAILBOX_BYTES} bytes"))
         } else {
+            state.stay_awake();
             state.jobs.push_back((job, bytes));
             state.queued_bytes += bytes;
             self.kind.counters().queued.fetch_add(1, Ordering::Relaxed);
@@ -221,19 +246,42 @@ impl<A: Hosted> ActorCell<A> {
         self.state.lock().desired >= DesiredState::Drain
     }
 
-    /// Begins a requested `MoveWhenIdle`, unless a call has arrived.
+    /// How long the actor has had no activity, counted from the first call of this method after it.
+    pub(super) fn idle_time(&self, now: Instant) -> Duration {
+        now - *self.state.lock().idle_since.get_or_insert(now)
+    }
+
+    /// Returns false if the actor is not idle, or is already stopping.
+    pub(super) fn request_sleep(&self) -> bool {
+        let mut state = self.state.lock();
+        let is_idle = state.desired == DesiredState::Run
+            && state.exit.is_none()
+            && state.idle_since.is_some();
+        if is_idle {
+            state.desired = DesiredState::SleepWhenIdle;
+            state.waker.wake_by_ref();
+        }
+        is_idle
+    }
+
+    /// Restarts the idle time, and withdraws a `SleepWhenIdle`.
+    pub(super) fn stay_awake(&self) {
+        self.state.lock().stay_awake();
+    }
+
+    /// Begins a move or sleep that was requested for an idle moment, unless a call has arrived.
     pub(super) fn commit_move(&self) {
         self.update(|state| {
-            if state.desired == DesiredState::MoveWhenIdle && state.jobs.is_empty() {
+            if state.desired.waits_until_idle() && state.jobs.is_empty() {
                 state.desired = DesiredState::Drain;
             }
         });
     }
 
-    /// Withdraws a `MoveWhenIdle`. Returns false if the move has begun.
+    /// Withdraws such a request. Returns false if the move has begun.
     pub(super) fn cancel_move(&self) -> bool {
         let mut state = self.state.lock();
-        if state.desired == DesiredState::MoveWhenIdle {
+        if state.desired.waits_until_idle() {
             state.desired = DesiredState::Run;
         }
         state.desired == DesiredState::Run
@@ -292,7 +340,20 @@ impl<A: Hosted> ActorName for ActorCell<A> {
     }
 }
 
+impl DesiredState {
+    pub(super) fn waits_until_idle(self) -> bool {
+        matches!(self, Self::SleepWhenIdle | Self::MoveWhenIdle)
+    }
+}
+
 impl<A: Hosted> CellState<A> {
+    fn stay_awake(&mut self) {
+        self.idle_since = None;
+        if self.desired == DesiredState::SleepWhenIdle {
+            self.desired = DesiredState::Run;
+        }
+    }
+
     fn accepts_calls(&self) -> bool {
         self.exit.is_none() && self.desired < DesiredState::Drain
     }

@@ -11,12 +11,13 @@ use headcount_presence::{ClusterPresence, Error};
 use serde::Serialize;
 use tokio::time::Instant;
 
+use super::alarm::AlarmState;
 use super::cell::{ActorCell, DesiredState, Rejection};
 use super::matchmaking::status;
 use super::seat_assignment::Seating;
 use super::snapshot::{Award, PendingWrites};
 use super::wire::{EventHeader, append_sequence_number};
-use super::{ActorError, Actors, Hosted, json};
+use super::{ActorError, Actors, Hosted, epochs, json};
 use headcount_rooms::Names;
 
 /// The value that a host shares with all its actors.
@@ -93,8 +94,12 @@ pub(super) struct HereInner<A: Hosted> {
     pub(super) next_event_number: Flag<u16>,
     /// The actor's address in memory, once the driver has seen it.
     pub(super) actor_address: Flag<Option<usize>>,
+    pub(super) alarm: Flag<AlarmState>,
+    /// The last epoch that the actor has read.
+    recorded_epoch: Flag<u64>,
     data: HostData,
     pub(super) has_warned_of_snapshot: Flag<bool>,
+    pub(super) has_warned_of_alarm: Flag<bool>,
     has_warned_of_event: Flag<bool>,
 }
 
@@ -117,8 +122,11 @@ impl<A: Hosted> Here<A> {
             is_in_handler: Flag::default(),
             next_event_number: Flag::default(),
             actor_address: Flag::default(),
+            alarm: Flag::default(),
+            recorded_epoch: Flag::default(),
             data,
             has_warned_of_snapshot: Flag::default(),
+            has_warned_of_alarm: Flag::default(),
             has_warned_of_event: Flag::default(),
         }))
     }
@@ -130,8 +138,21 @@ impl<A: Hosted> Here<A> {
 
     /// Returns the actor's epoch, which starts at 1 and increases on each later host. Use it as a
     /// fencing token: a database can reject writes with a lower epoch.
+    ///
+    /// An id that is created again continues above the epochs that its earlier actors have read.
     pub fn epoch(&self) -> u64 {
-        self.0.cell.claim().epoch
+        let cell = &self.0.cell;
+        let epoch = cell.claim().epoch;
+        // The id of a pool's match is never used again.
+        let may_recur = || self.0.seating.borrow().pool.is_none();
+        if self.0.recorded_epoch.get() < epoch
+            && may_recur()
+            && cell.can_act()
+            && epochs::record(&cell.kind, &cell.id, epoch).is_ok()
+        {
+            self.0.recorded_epoch.set(epoch);
+        }
+        epoch
     }
 
     /// The name of the node that runs the actor.
@@ -169,7 +190,8 @@ impl<A: Hosted> Here<A> {
     }
 
     /// Requests a snapshot. The host takes it after the handler returns, but no sooner than one
-    /// second after the previous one.
+    /// second after the previous one. In a cluster of more than three nodes, it goes only to the
+    /// host's [backup nodes](Actors::backup_nodes).
     pub fn save(&self) {
         if !self.0.wants_snapshot.replace(true) {
             self.0.cell.wake();

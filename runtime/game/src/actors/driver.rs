@@ -48,6 +48,9 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
             if !turn.ctx.waiting() {
                 self.poll_seats(&mut turn, context);
             }
+            if !turn.ctx.waiting() {
+                turn.poll_alarm();
+            }
             turn.snapshot_if_due();
             if turn.ctx.waiting() {
                 return Poll::Pending;
@@ -141,17 +144,22 @@ impl<A: Hosted> Driver<A> {
     }
 
     /// Called when no job is ready. Completes a pending move, or sets the timer for the next seat
-    /// timeout.
+    /// timeout or the alarm.
     fn poll_idle(&mut self, turn: &mut ActorTurn<'_, A>, context: &mut Context<'_>) {
         let inner = &self.here.0;
         let desired = inner.desired.get();
         let is_idle = || inner.pending_replies.get() == 0 && !self.here.has_pending_writes();
-        if desired == DesiredState::MoveWhenIdle && is_idle() {
+        if desired == DesiredState::SleepWhenIdle
+            && !(is_idle() && inner.seating.borrow().is_empty())
+        {
+            inner.cell.stay_awake();
+        } else if desired.waits_until_idle() && is_idle() {
             // An actor that cannot be saved stays where its state is.
             if self.here.write_snapshot(turn.actor) {
                 inner.cell.commit_move();
             } else {
                 inner.cell.cancel_move();
+                inner.cell.stay_awake();
             }
         }
         let can_move =
@@ -168,7 +176,9 @@ impl<A: Hosted> Driver<A> {
                 .ctx
                 .wait(actix::fut::wrap_future(std::future::pending()));
         }
-        let due_at = inner.seating.borrow().next_expiry;
+        let alarm_at = (inner.alarm.get().due_at()).filter(|_| desired < DesiredState::Drain);
+        let expiry_at = inner.seating.borrow().next_expiry;
+        let due_at = expiry_at.into_iter().chain(alarm_at).min();
         poll_timer(&mut self.timer, due_at, context);
     }
 }

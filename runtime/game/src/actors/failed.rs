@@ -12,6 +12,7 @@ use headcount_presence::{Error, Presence as _};
 use serde::{Deserialize, Serialize};
 
 use super::ActorError;
+use super::backups::fetch::Fetched;
 use super::kind::ActorKind;
 use super::placement_record::{PlacementClaim, RELEASED_TERM};
 use crate::lease::{NodeServices, expect_ready};
@@ -23,8 +24,7 @@ const FAILED_KEY: &str = "headcount:failed:1";
 const SNAPSHOT_TTL_SECONDS: i64 = 7 * 24 * 60 * 60;
 
 /// An actor that was stopped because it kept panicking, or because it could only have resumed from
-/// an outdated snapshot; see
-/// [`Actors::failed`](super::Actors::failed).
+/// an outdated snapshot; see [`Actors::failed`](super::Actors::failed).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct FailedActor {
@@ -34,7 +34,7 @@ pub struct FailedActor {
     pub id: String,
     /// The host on which it failed.
     pub node: NodeId,
-    /// The last panic, or why its state could not be saved.
+    /// The last panic, or why its latest state is lost.
     pub reason: String,
 }
 
@@ -187,7 +187,8 @@ pub async fn restart(
     };
     expect_ready(presence.persist(&key))?;
     // The operator accepts the older state.
-    let latest = kind.latest_snapshot(&claim).unwrap_or_default();
+    let stored = kind.latest_snapshot(&claim).unwrap_or_default();
+    let latest = Fetched::without_copies(stored).into_snapshot(&kind, &claim);
     kind.write_snapshot(&claim, &latest)?;
     kind.forget_crashes(&claim)?;
     presence.shared().wait_for_replication().await;

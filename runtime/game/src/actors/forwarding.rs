@@ -1,8 +1,8 @@
 //! Undelivered one-way messages.
 //!
-//! The sender of a `tell` does not retry. If the actor is moving or restarting, the node that has
-//! the message therefore holds it and sends it on when the actor runs again. A graceful leave waits
-//! for that. Any other undelivered message is dropped, counted and logged.
+//! The sender of a `tell` does not retry. If the actor is moving, restarting or asleep, the node
+//! that has the message therefore holds it and sends it on when the actor runs again. A graceful
+//! leave waits for that. Any other undelivered message is dropped, counted and logged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,9 @@ use headcount_rpc::{RequestError, Requests};
 use tokio::time::Instant;
 
 use super::cell::{ActorCells, MAX_MAILBOX_BYTES, Rejection};
+use super::host_status::Hosts;
 use super::kind::ActorKind;
-use super::placement_record::RELEASED_TERM;
+use super::wire::ActorCall;
 use super::{ActorError, Hosted};
 use crate::lease::RETRY_BACKOFF;
 
@@ -50,7 +51,7 @@ pub(super) fn send<A: Hosted>(
     let claim = kind
         .claim(id)?
         .ok_or_else(|| ActorError::NoSuchActor { id: id.to_owned() })?;
-    if &*claim.term == RELEASED_TERM || cells.held.lock().by_id.contains_key(id) {
+    if !claim.has_host() || cells.held.lock().by_id.contains_key(id) {
         handle_rejected(kind, cells, id, &Rejection::Moving, || Ok(request));
     } else {
         send_to(claim.node, kind, cells, id, request);
@@ -130,10 +131,16 @@ async fn forward<A: Hosted>(kind: &Arc<ActorKind>, cells: &Arc<ActorCells<A>>, i
         let is_running = if claim.node == kind.services.me {
             cells.get(id).is_some_and(|cell| cell.accepts_calls())
         } else {
-            &*claim.term != RELEASED_TERM && kind.hosts().contains(&claim.node)
+            claim.has_host() && kind.hosts().contains(&claim.node)
         };
         if is_running {
             break Ok(Some(claim.node));
+        }
+        if claim.is_asleep()
+            && let Some(host) = Hosts::read(kind).for_actor(kind, id, &claim, None)
+        {
+            // If this is lost, the next round repeats it.
+            drop(kind.send_one_way(host.clone(), &ActorCall::Wake.encode(id, &[])));
         }
         if kind.services.leaving.is_cancelled() && !kind.has_other_host() {
             break Err("this node is leaving, and no other hosts its kind");

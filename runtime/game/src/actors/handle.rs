@@ -154,6 +154,19 @@ impl<A: Hosted> Actors<A> {
         handle
     }
 
+    /// Returns a handle whose [`host`](Self::host) sends the snapshots of [`Here::save`] to this
+    /// many other nodes, or to all nodes with `usize::MAX`. The default is two. Awaited saves and
+    /// awards always go to all nodes, as does everything in a cluster of up to three.
+    ///
+    /// [`Here::save`]: super::Here::save
+    #[must_use]
+    #[doc(alias("replicas", "replication_factor"))]
+    pub fn backup_nodes(&self, nodes: usize) -> Self {
+        let mut handle = self.clone();
+        handle.options.backup_nodes = nodes;
+        handle
+    }
+
     /// Returns a handle whose [`host`](Self::host) gives open handlers and [`Hosted::moving`] this
     /// long to finish when it stops hosting or its node leaves. The default is two seconds.
     #[must_use]
@@ -174,7 +187,8 @@ impl<A: Hosted> Actors<A> {
     /// failed nodes. Waits until the node is ready.
     ///
     /// # Errors
-    /// [`ActorError::Invalid`] if this node already hosts the kind, or [`ActorError::Node`].
+    /// [`ActorError::Invalid`] if this node already hosts the kind or `backup_nodes` is zero, or
+    /// [`ActorError::Node`].
     pub async fn host(&self) -> Result<Hosting, ActorError> {
         self.host_with(()).await
     }
@@ -205,7 +219,7 @@ impl<A: Hosted> Actors<A> {
             kind.matchmaker_kind(),
             Arc::new(Rules::for_actor::<A>()),
             Runner::default(),
-            HostOptions::default(),
+            HostOptions::for_matchmakers(),
             HostSignals::new(stop),
         )
         .await?;

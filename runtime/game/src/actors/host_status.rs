@@ -3,11 +3,15 @@
 //! A status is an ephemeral entry, so it disappears with its host. Hosts of release 0.1.2 publish
 //! none. They are given new actors, and there is no rebalancing while they run.
 
+use std::sync::Arc;
+
 use headcount_cluster::{NodeId, rendezvous};
 use headcount_presence::{ClusterPresence, Presence as _};
 use serde::{Deserialize, Serialize};
 
 use super::kind::{ActorKind, unescape};
+use super::placement_record::PlacementClaim;
+use crate::lease::topology::Topology;
 use crate::lease::{NodeServices, expect_ready};
 
 /// A hash with a field `KIND:NODE` for each host of each kind.
@@ -26,7 +30,10 @@ pub struct HostStatus {
 }
 
 /// The reachable hosts of a kind.
-pub(super) struct Hosts(pub(super) Vec<(NodeId, Option<HostStatus>)>);
+pub(super) struct Hosts {
+    pub(super) statuses: Vec<(NodeId, Option<HostStatus>)>,
+    pub(super) topology: Arc<Topology>,
+}
 
 impl HostStatus {
     /// How many more actors the host accepts.
@@ -41,6 +48,10 @@ impl HostStatus {
     /// Whether nothing suggests that the host runs a faulty version.
     pub(super) fn is_healthy(&self) -> bool {
         self.unreadable == 0 && !self.is_failing
+    }
+
+    pub(super) fn accepts_moves(&self) -> bool {
+        self.room() > 0 && self.is_healthy()
     }
 
     pub(super) fn read(kind: &ActorKind, node: &NodeId) -> Option<Self> {
@@ -82,32 +93,58 @@ impl Hosts {
             let status = HostStatus::read(kind, &node);
             (node, status)
         };
-        Self(kind.hosts().into_iter().map(with_status).collect())
+        Self {
+            statuses: kind.hosts().into_iter().map(with_status).collect(),
+            topology: kind.services.topology(),
+        }
     }
 
-    /// The host that should create an actor, if any has room.
+    /// The host that should create an actor for this node, if any has room.
     pub(super) fn for_new(&self, key: &str) -> Option<&NodeId> {
-        self.choose(key, |_, status| status.room() > 0)
+        let region = self.topology.zone.region();
+        self.choose(key, |node, it| it.room() > 0 && self.is_in(region, node))
+            .or_else(|| self.choose(key, |_, status| status.room() > 0))
     }
 
-    /// The host that should take over an actor, other than `excluded`. A host that is full or
-    /// draining is better than none.
-    pub(super) fn for_existing(&self, key: &str, excluded: Option<&NodeId>) -> Option<&NodeId> {
-        let among = |is_suitable: fn(&HostStatus) -> bool| {
+    /// The host that should take over an actor, other than `excluded`. A host that is in another
+    /// region, full or draining is better than none.
+    pub(super) fn for_actor(
+        &self,
+        kind: &ActorKind,
+        id: &str,
+        claim: &PlacementClaim,
+        excluded: Option<&NodeId>,
+    ) -> Option<&NodeId> {
+        self.for_existing(&kind.key("actor", id), claim.region(), excluded)
+    }
+
+    pub(super) fn for_existing(
+        &self,
+        key: &str,
+        region: Option<&str>,
+        excluded: Option<&NodeId>,
+    ) -> Option<&NodeId> {
+        let among = |region, is_suitable: fn(&HostStatus) -> bool| {
             self.choose(key, |node, status| {
-                Some(node) != excluded && is_suitable(status)
+                Some(node) != excluded && is_suitable(status) && self.is_in(region, node)
             })
         };
-        among(|status| status.room() > 0 && status.is_healthy())
-            .or_else(|| among(|status| status.room() > 0))
-            .or_else(|| among(|_| true))
+        among(region, HostStatus::accepts_moves)
+            .or_else(|| among(None, HostStatus::accepts_moves))
+            .or_else(|| among(None, |status| status.room() > 0))
+            .or_else(|| among(None, |_| true))
+    }
+
+    /// Without a region, every node is in it.
+    fn is_in(&self, region: Option<&str>, node: &NodeId) -> bool {
+        region.is_none() || self.topology.region_of(node) == region
     }
 
     /// The hosts whose matches may get new players: the draining ones only if no other has room.
     pub(super) fn for_new_players(&self) -> Vec<NodeId> {
         let has_room = self.has_room(|_| true);
         let hosts = self
-            .0
+            .statuses
             .iter()
             .filter(|(_, status)| !(has_room && status.unwrap_or_default().is_draining));
         hosts.map(|(node, _)| node.clone()).collect()
@@ -116,22 +153,22 @@ impl Hosts {
     /// How many more actors all hosts accept together.
     pub(super) fn room(&self) -> usize {
         let each = self
-            .0
+            .statuses
             .iter()
             .map(|(_, status)| status.unwrap_or_default().room());
         each.fold(0, usize::saturating_add)
     }
 
     pub(super) fn all_have_status(&self) -> bool {
-        self.0.iter().all(|(_, status)| status.is_some())
+        self.statuses.iter().all(|(_, status)| status.is_some())
     }
 
     pub(super) fn contains(&self, node: &NodeId) -> bool {
-        self.0.iter().any(|(host, _)| host == node)
+        self.statuses.iter().any(|(host, _)| host == node)
     }
 
     pub(super) fn has_room(&self, is_wanted: impl Fn(&NodeId) -> bool) -> bool {
-        self.0
+        self.statuses
             .iter()
             .any(|(node, status)| is_wanted(node) && status.unwrap_or_default().room() > 0)
     }
@@ -142,7 +179,7 @@ impl Hosts {
         is_suitable: impl Fn(&NodeId, &HostStatus) -> bool,
     ) -> Option<&NodeId> {
         let suitable = self
-            .0
+            .statuses
             .iter()
             .filter(|(node, status)| is_suitable(node, &status.unwrap_or_default()));
         rendezvous::home(key.as_bytes(), suitable.map(|(node, _)| node))

@@ -101,6 +101,11 @@ pub trait Hosted: Actor<Context = Context<Self>> {
     /// and cancels its spawned futures.
     const REBALANCE: bool = true;
 
+    /// How long an actor without calls, seats or a due alarm stays in memory. It then *sleeps*: it
+    /// stops as for a move, which cancels its timers, and the next call or its alarm restores it.
+    #[doc(alias("passivation", "collection_age"))]
+    const IDLE_TIMEOUT: Option<Duration> = None;
+
     /// Registers the messages that callers may send.
     fn calls(calls: &mut Calls<Self>);
 
@@ -137,8 +142,13 @@ pub trait Hosted: Actor<Context = Context<Self>> {
     /// who never joined, provided that another player did.
     fn left(&mut self, _player: &str, _ctx: &mut Self::Context) {}
 
-    /// Called on the old host before the actor moves gracefully, after its last handler and before
-    /// its final snapshot. The move waits for `ctx.wait` until the
+    /// Called when the time of [`Here::set_alarm`] has come. If the host fails before this handler
+    /// and a `ctx.wait` that it starts have finished, the next host calls it again.
+    #[doc(alias("reminder", "receive_reminder"))]
+    fn alarm(&mut self, _ctx: &mut Self::Context) {}
+
+    /// Called on the old host before the actor moves gracefully or sleeps, after its last handler
+    /// and before its final snapshot. The move waits for `ctx.wait` until the
     /// [handover timeout](super::Actors::handover_timeout). It is not called after a crash or panic.
     #[doc(alias("on_deactivate", "passivate"))]
     fn moving(&mut self, _ctx: &mut Self::Context) {}

@@ -14,6 +14,8 @@ use headcount_presence::{Error, Owner, Presence as _};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::backups::pointer::{FULL_FIELD_PREFIX, Pointer, full_field};
+use super::backups::sender::Outbox;
 use super::json;
 use super::matchmaking::status;
 use super::placement_record::PlacementClaim;
@@ -53,8 +55,17 @@ pub(super) struct ActorKind {
     pub(super) name: String,
     /// The request name that its hosts serve.
     pub(super) request_name: String,
+    /// Used only while this value belongs to a host.
+    pub(super) outbox: Outbox,
     counters: OnceLock<Arc<KindCounters>>,
     warn_once: Once,
+}
+
+/// What a field of an actor's snapshots held before a write.
+enum Previous {
+    Absent,
+    Snapshot,
+    Pointer { epoch: u64 },
 }
 
 impl ActorKind {
@@ -88,6 +99,7 @@ impl ActorKind {
             services: Arc::clone(services),
             request_name: format!("headcount:actors:{name}"),
             name,
+            outbox: Outbox::default(),
             counters: OnceLock::new(),
             warn_once: Once::new(),
         })
@@ -228,14 +240,33 @@ impl ActorKind {
             .is_some_and(|snapshot| snapshot == ENDED_TOMBSTONE)
     }
 
-    /// Stores an actor's current state.
+    /// The snapshot or pointer of the claim's own epoch.
+    pub(super) fn own_snapshot(&self, claim: &PlacementClaim) -> Option<Bytes> {
+        self.field(claim, &claim.epoch.to_string())
+    }
+
+    /// The field that has the last replicated snapshot of an epoch with a pointer.
+    pub(super) fn full_snapshot(&self, claim: &PlacementClaim, epoch: u64) -> Option<Bytes> {
+        self.field(claim, &full_field(epoch))
+    }
+
+    pub(super) fn store_full(
+        &self,
+        claim: &PlacementClaim,
+        value: &[u8],
+        ignores_memory_limit: bool,
+    ) -> Result<(), Error> {
+        (self.write_field(claim, &full_field(claim.epoch), value, ignores_memory_limit)).map(drop)
+    }
+
+    /// Stores an actor's current state on all nodes.
     pub(super) fn write_snapshot(
         &self,
         claim: &PlacementClaim,
         snapshot: &[u8],
     ) -> Result<(), Error> {
         self.store_snapshot(claim, snapshot, false)?;
-        self.remove_note(claim, OUTDATED_FIELD)
+        self.mark_current(claim)
     }
 
     /// Writes the snapshot before a move. That also works at the memory limit, whose remedy is a
@@ -246,7 +277,7 @@ impl ActorKind {
         snapshot: &[u8],
     ) -> Result<(), Error> {
         self.store_snapshot(claim, snapshot, true)?;
-        self.remove_note(claim, OUTDATED_FIELD)
+        self.mark_current(claim)
     }
 
     /// Stores a snapshot under the claim's epoch, so that a late write by an earlier host cannot
@@ -257,30 +288,58 @@ impl ActorKind {
         snapshot: &[u8],
         is_final: bool,
     ) -> Result<(), Error> {
-        let (presence, key) = (
-            &self.services.presence,
-            self.key("saved", &claim.creation_id),
-        );
-        let epoch = claim.epoch.to_string();
-        let added = presence.shared().write(|state, now| {
-            let pair = [epoch.as_bytes(), snapshot];
-            let write = |it: &mut Replica| it.hset(Owner::SHARED, key.as_bytes(), &pair, now);
-            let previous = state.hash(key.as_bytes(), now)?.get(epoch.as_bytes());
-            if is_final || previous.is_some_and(|previous| snapshot.len() <= previous.len()) {
-                state.replica.beyond_memory_limit(write)
-            } else {
-                write(&mut state.replica)
+        let presence = &self.services.presence;
+        let key = self.key("saved", &claim.creation_id);
+        let own = claim.epoch.to_string();
+        match self.write_field(claim, &own, snapshot, is_final)? {
+            Previous::Absent => {
+                let is_snapshot = |field: &str| {
+                    field.starts_with(FULL_FIELD_PREFIX) || field.parse::<u64>().is_ok()
+                };
+                for (field, _) in expect_ready(presence.hgetall(&key))? {
+                    if field != own && str::from_utf8(&field).is_ok_and(is_snapshot) {
+                        expect_ready(presence.hdel(&key, field))?;
+                    }
+                }
             }
-        })?;
-        if added > 0 {
-            for (epoch, _) in self
-                .snapshots(claim)
-                .filter(|(epoch, _)| *epoch != claim.epoch)
-            {
-                expect_ready(presence.hdel(&key, epoch))?;
+            Previous::Pointer { epoch } if Pointer::parse(snapshot).is_none() => {
+                expect_ready(presence.hdel(&key, full_field(epoch)))?;
             }
+            Previous::Pointer { .. } | Previous::Snapshot => {}
         }
         Ok(())
+    }
+
+    /// A value that does not grow is written even at the memory limit.
+    fn write_field(
+        &self,
+        claim: &PlacementClaim,
+        field: &str,
+        value: &[u8],
+        ignores_memory_limit: bool,
+    ) -> Result<Previous, Error> {
+        let key = self.key("saved", &claim.creation_id);
+        self.services.presence.shared().write(|state, now| {
+            let pair = [field.as_bytes(), value];
+            let write = |it: &mut Replica| it.hset(Owner::SHARED, key.as_bytes(), &pair, now);
+            let stored = state.hash(key.as_bytes(), now)?.get(field.as_bytes());
+            let previous = match stored.as_deref().map(Pointer::parse) {
+                None => Previous::Absent,
+                Some(None) => Previous::Snapshot,
+                Some(Some(Pointer { epoch, .. })) => Previous::Pointer { epoch },
+            };
+            if ignores_memory_limit || stored.is_some_and(|stored| value.len() <= stored.len()) {
+                state.replica.beyond_memory_limit(write)?;
+            } else {
+                write(&mut state.replica)?;
+            }
+            Ok(previous)
+        })
+    }
+
+    /// Records that an actor's latest state has been saved.
+    pub(super) fn mark_current(&self, claim: &PlacementClaim) -> Result<(), Error> {
+        self.remove_note(claim, OUTDATED_FIELD)
     }
 
     /// Records that an actor's state has changed since its snapshot, and why it cannot be saved.
@@ -337,9 +396,12 @@ impl ActorKind {
 
     /// Reads a *note*: a field beside an actor's snapshots that is not an epoch.
     fn note(&self, claim: &PlacementClaim, field: &str) -> Option<String> {
+        Some(String::from_utf8_lossy(&self.field(claim, field)?).into_owned())
+    }
+
+    fn field(&self, claim: &PlacementClaim, field: &str) -> Option<Bytes> {
         let key = self.key("saved", &claim.creation_id);
-        let text = expect_ready(self.services.presence.hget(key, field)).ok()??;
-        Some(String::from_utf8_lossy(&text).into_owned())
+        expect_ready(self.services.presence.hget(key, field)).ok()?
     }
 
     fn write_note(&self, claim: &PlacementClaim, field: &str, text: &str) -> Result<(), Error> {

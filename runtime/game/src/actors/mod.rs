@@ -8,21 +8,27 @@
 //! - public API: `hosted`, `context`, `handle`, `actor_ref`, `updates`, `seat`, `error`
 //! - shared by all nodes: `kind` (key layout), `placement_record` (which node runs an actor),
 //!   `host_status` (the load of each host), `failed` (failed actors), `wire` and `json` (formats),
-//!   `router` (routing), `cold_start` (the wait for data files), `stats` (metrics)
+//!   `epochs` (fencing tokens), `router` (routing), `cold_start` (the wait for data files),
+//!   `stats` (metrics)
 //! - on a host: `host/` (placement), `cell` (the mailbox), `forwarding` (undelivered messages),
 //!   `task`, `driver` and `actor_future` (the actor's task), `snapshot` (saves and awards),
-//!   `supervision` (restarts), `message_registry`, `seat_assignment` (a match's players)
+//!   `supervision` (restarts), `alarm`, `message_registry`, `seat_assignment` (a match's players)
+//! - `backups/`: the copies of periodic snapshots on a few other nodes
 //! - `matchmaking/`: pools, queues and the matchmaker
 //! - `durable_rooms/`: the Colyseus rooms of the npm package, as actors
 
 mod actor_future;
 mod actor_ref;
+mod alarm;
+#[doc(hidden)] // for the node
+pub mod backups;
 mod cell;
 mod cold_start;
 mod context;
 mod driver;
 #[doc(hidden)] // for the npm package
 pub mod durable_rooms;
+mod epochs;
 mod error;
 #[doc(hidden)] // for the console
 pub mod failed;

@@ -3,10 +3,18 @@
 
 use std::fmt;
 
-use headcount_cluster::NodeId;
+use headcount_cluster::{NodeId, WallMs};
 
 /// The term of a claim that its host has released.
 pub(super) const RELEASED_TERM: &str = "-";
+
+/// The term of a sleeping actor's claim, which the time of its alarm may follow. The term of a lease
+/// is hexadecimal.
+const SLEEPING_TERM: char = 'z';
+
+/// Separates the region in a creation id. Claims cannot gain a field, because earlier releases pass
+/// their own encoding to `compare_and_set`.
+const REGION_SEPARATOR: char = '@';
 
 /// Stored as its fields in this order, separated by spaces.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,10 +35,7 @@ impl PlacementClaim {
     pub(super) fn parse(value: &[u8]) -> Option<Self> {
         let mut fields = str::from_utf8(value).ok()?.split(' ');
         let (node, term) = (fields.next()?.parse().ok()?, fields.next()?.into());
-        let (epoch, creation_id) = (
-            fields.next()?.parse::<u32>().ok()?.into(),
-            fields.next()?.into(),
-        );
+        let (epoch, creation_id) = (parse_epoch(fields.next()?)?, fields.next()?.into());
         Some(Self {
             node,
             term,
@@ -38,6 +43,40 @@ impl PlacementClaim {
             creation_id,
             is_minority: fields.next() == Some("doubtful"),
         })
+    }
+
+    /// The term for an actor that falls asleep.
+    pub(super) fn sleeping_term(alarm: Option<WallMs>) -> Box<str> {
+        let time = alarm.map(|at| at.0.to_string()).unwrap_or_default();
+        format!("{SLEEPING_TERM}{time}").into()
+    }
+
+    /// The creation id for a new actor.
+    pub(super) fn creation_id(token: String, region: Option<&str>) -> Box<str> {
+        match region {
+            Some(region) => format!("{token}{REGION_SEPARATOR}{region}").into(),
+            None => token.into(),
+        }
+    }
+
+    pub(super) fn is_asleep(&self) -> bool {
+        self.term.starts_with(SLEEPING_TERM)
+    }
+
+    /// Whether the claim names the term of a host, which may have ended.
+    pub(super) fn has_host(&self) -> bool {
+        &*self.term != RELEASED_TERM && !self.is_asleep()
+    }
+
+    /// When a sleeping actor must wake.
+    pub(super) fn alarm(&self) -> Option<WallMs> {
+        let time = self.term.strip_prefix(SLEEPING_TERM)?;
+        time.parse().ok().map(WallMs)
+    }
+
+    /// The region of the node that asked for the actor's creation.
+    pub(super) fn region(&self) -> Option<&str> {
+        Some(self.creation_id.split_once(REGION_SEPARATOR)?.1)
     }
 
     /// Whether both claims refer to the same in-memory instance, regardless of the term.
@@ -71,4 +110,9 @@ impl fmt::Display for PlacementClaim {
             if *is_minority { " doubtful" } else { "" }
         )
     }
+}
+
+/// Accepts only numbers that are far from an overflow.
+pub(super) fn parse_epoch(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|epoch| *epoch < 1 << 62)
 }

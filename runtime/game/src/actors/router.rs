@@ -152,8 +152,14 @@ impl ActorRouter {
                 Err(Error::Closed.into())
             }
             ActorCall::Create => self.host_for_create(id),
-            ActorCall::Message(_) | ActorCall::Seat(..) | ActorCall::Admit => {
-                Ok(self.lookup_claim(id, deadline).await?.node)
+            ActorCall::Message(_) | ActorCall::Seat(..) | ActorCall::Admit | ActorCall::Wake => {
+                let claim = self.lookup_claim(id, deadline).await?;
+                if !claim.is_asleep() {
+                    return Ok(claim.node);
+                }
+                let hosts = Hosts::read(&self.kind);
+                let host = hosts.for_actor(&self.kind, id, &claim, None).cloned();
+                host.ok_or_else(|| self.no_host(id))
             }
         }
     }
@@ -165,13 +171,13 @@ impl ActorRouter {
         let host = match self.kind.claim(id)? {
             // Only its own host knows at once that an actor has ended.
             Some(claim) if hosts.contains(&claim.node) => return Ok(claim.node),
-            Some(_) => hosts.for_existing(&key, None),
+            Some(claim) => hosts.for_actor(&self.kind, id, &claim, None),
             None if self.creates_locally && hosts.has_room(|node| node == me) => Some(me),
             None => hosts.for_new(&key),
         };
         match host {
             Some(host) => Ok(host.clone()),
-            None if hosts.0.is_empty() => Err(self.no_host(id)),
+            None if hosts.statuses.is_empty() => Err(self.no_host(id)),
             None => Err(not_reached(
                 id,
                 "all hosts are draining or at their capacity; add a host",

@@ -16,17 +16,17 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::backups::outgoing::Reach;
 use super::seat_assignment::Seating;
 use super::{ActorError, Here, Hosted, json};
 use crate::leaderboard::award::award;
 use crate::lease::RETRY_BACKOFF;
 
-/// The minimum interval between snapshots, which are replicated to every node. Seat changes, awards
-/// and awaited saves bypass it.
+/// The minimum interval between snapshots. Seat changes, alarms, awards and awaited saves bypass it.
 pub(super) const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the first line of a snapshot holds besides the seats. Release 0.1.2 ignores these fields.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Header {
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -38,6 +38,13 @@ pub(super) struct Header {
     /// Whether the next host only has to complete the awards.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_stopped: bool,
+    /// The time of the next alarm, in Unix milliseconds. Releases before 0.1.4 drop this field and
+    /// the next.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) alarm: Option<u64>,
+    /// Whether the next host must repeat the delivery of an alarm.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_alarm_running: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +80,7 @@ impl Header {
             header: &'a Header,
         }
 
-        if self.awards.is_empty() && self.next_event.is_none() && !self.has_stopped {
+        if *self == Self::default() {
             return seating.encode();
         }
         let line = Line {
@@ -122,22 +129,27 @@ impl<A: Hosted> Here<A> {
         };
         let next_event = Some(inner.next_event_number.get());
         let next_event = next_event.filter(|number| inner.has_moved.get() && *number > 0);
+        let reach = if inner.has_moved.get() {
+            Reach::Final
+        } else if waiters.is_empty() && awards.is_empty() {
+            Reach::Backups
+        } else {
+            Reach::All
+        };
+        let alarm = inner.alarm.get();
         let header = Header {
             awards,
             next_event,
             has_stopped: inner.has_stopped.get(),
+            alarm: alarm.time().map(|at| at.0),
+            is_alarm_running: alarm.is_running(),
         };
         let mut snapshot = header.encode(&inner.seating.borrow());
         snapshot.push(b'\n');
-        let written = append_checked(&mut snapshot, &saved)
-            .map_err(ActorError::invalid)
-            .and_then(|()| {
-                Ok(if inner.has_moved.get() {
-                    cell.kind.write_final_snapshot(&cell.claim(), &snapshot)
-                } else {
-                    cell.kind.write_snapshot(&cell.claim(), &snapshot)
-                }?)
-            });
+        let encoded = append_checked(&mut snapshot, &saved).map_err(ActorError::invalid);
+        let saved_bytes = &cell.kind.services.snapshot_bytes;
+        saved_bytes.fetch_add(snapshot.len() as u64, Ordering::Relaxed);
+        let written = encoded.and_then(|()| Ok(cell.save(snapshot, reach)?));
         if let Err(error) = &written {
             // This fails only if the node has closed.
             drop(cell.kind.mark_outdated(&cell.claim(), &error.to_string()));
@@ -153,10 +165,6 @@ impl<A: Hosted> Here<A> {
         for waiter in waiters {
             drop(waiter.send(written.clone()));
         }
-        cell.kind
-            .services
-            .snapshot_bytes
-            .fetch_add(snapshot.len() as u64, Ordering::Relaxed);
         let mut seating = inner.seating.borrow_mut();
         if let (true, Some(pool)) = (std::mem::take(&mut seating.has_changed), &seating.pool) {
             cell.kind.update_listing(pool, &cell.id, Some(&seating));

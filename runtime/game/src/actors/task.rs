@@ -19,6 +19,8 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep};
 
 use super::actor_future::ActorFuture;
+use super::alarm::AlarmState;
+use super::backups::outgoing::Reach;
 use super::cell::{ActorCell, ActorCells, DesiredState, ExitReason};
 use super::context::HostData;
 use super::driver::{Driver, poll_timer};
@@ -168,7 +170,7 @@ impl<A: Hosted> ActorTask<A> {
             return Poll::Ready(ExitReason::Aborted);
         }
         // These may fail: the removal of the claim also signals the end.
-        drop(kind.write_snapshot(&self.cell.claim(), ENDED_TOMBSTONE));
+        drop(self.cell.save(ENDED_TOMBSTONE.to_vec(), Reach::Final));
         kind.set_listed(id, &here.0.seating.borrow(), false);
         drop(kind.publish(id, &EventHeader::Ended { failure: None }, &[]));
         Poll::Ready(ExitReason::Ended)
@@ -186,6 +188,8 @@ impl<A: Hosted> ActorTask<A> {
         let here = Here::new(Arc::clone(&self.cell), seating, data);
         here.0.next_event_number.set(header.next_event.unwrap_or(0));
         here.0.has_stopped.set(header.has_stopped);
+        let now = self.cell.kind.services.presence.shared().now();
+        here.0.alarm.set(AlarmState::restore(&header, now));
         let actor = A::begin(here.clone(), saved);
         for award in header.awards {
             drop(here.begin_award(award));

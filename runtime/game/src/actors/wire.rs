@@ -18,6 +18,8 @@ pub(super) enum ActorCall<'a> {
     Seat(SeatCall, &'a str),
     /// Reserves seats for a backfill ticket, which follows. Release 0.1.2 rejects it.
     Admit,
+    /// Starts the actor if it is asleep. It has no reply. Releases before 0.1.4 reject it.
+    Wake,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,11 +7,12 @@
 //! - `renewal`: the node's lease, which bounds how long it may hold actors and locks without
 //!   renewal
 //! - `threads`: the threads that run their tasks; `watchdog`: reports a blocked actor thread
-//! - `counters`: the metrics of hosted actors
+//! - `counters`: the metrics of hosted actors; `topology`: the zones of the nodes
 
 pub(crate) mod counters;
 pub mod renewal;
 mod threads;
+pub(crate) mod topology;
 pub(crate) mod watchdog;
 
 use std::any::{Any, TypeId};
@@ -23,7 +24,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 pub(crate) use headcount_cluster::backoff::RETRY_BACKOFF;
 use headcount_cluster::executor::{sleep, timeout, timeout_at};
-use headcount_cluster::{Member, NodeId, Origin};
+use headcount_cluster::{Member, MemberDetails, NodeId, Origin};
 use headcount_presence::{Change, ClusterPresence, Error};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -33,6 +34,8 @@ use tokio_util::task::TaskTracker;
 use self::counters::KindCounters;
 use self::renewal::{LeaseState, LeaseTiming};
 pub use self::threads::Threads;
+use self::topology::Topology;
+use crate::copies::CopyStore;
 use headcount_rpc::Dispatcher;
 
 /// How long a leaving node waits for its actors to move, beyond the time that their handlers get.
@@ -62,6 +65,11 @@ pub struct NodeServices {
     pub(crate) kind_counters: Mutex<BTreeMap<String, Arc<KindCounters>>>,
     pub actor_count: AtomicUsize,
     pub snapshot_bytes: AtomicU64,
+    /// The snapshots that this node stores as a backup node.
+    pub copies: Arc<CopyStore>,
+    /// This node's `zone` setting.
+    pub zone: Option<String>,
+    topology: Mutex<Arc<Topology>>,
     initial_origin: Origin,
     next_token: AtomicU64,
     instances: Mutex<SharedInstances>,
@@ -74,8 +82,13 @@ impl NodeServices {
         dispatcher: Arc<Dispatcher>,
         threads: Threads,
         timing: LeaseTiming,
+        copies: Arc<CopyStore>,
+        zone: Option<String>,
     ) -> Self {
         Self {
+            topology: Mutex::new(Arc::new(Topology::new(me, zone.as_deref(), &[]))),
+            copies,
+            zone,
             me: me.node.clone(),
             presence,
             dispatcher,
@@ -104,6 +117,22 @@ impl NodeServices {
     /// Returns the services of a handle's node, or `None` if the node is gone.
     pub(crate) fn of(presence: &ClusterPresence) -> Option<Arc<Self>> {
         presence.shared().services.get()?.upgrade()?.downcast().ok()
+    }
+
+    /// Records the current members.
+    pub fn update_topology(&self, me: &Member, others: &[MemberDetails]) {
+        *self.topology.lock() = Arc::new(Topology::new(me, self.zone.as_deref(), others));
+    }
+
+    /// The members and their zones, at most one gossip interval ago.
+    pub(crate) fn topology(&self) -> Arc<Topology> {
+        Arc::clone(&self.topology.lock())
+    }
+
+    /// Whether a member runs a release that knows no copies, sleep or alarms.
+    pub(crate) fn has_older_peer(&self) -> bool {
+        let shared = self.presence.shared();
+        shared.read(|state, _| state.limits().has_peer_before_0_1_4)
     }
 
     /// Whether the node runs in a simulation.

@@ -31,7 +31,7 @@ test("invalid arguments are refused", async () => {
     for (const value of [min, max]) assert.equal(durable(Game, { matchMaker, [name]: value }).name, "Game");
     for (const value of [min - 1, max + 1, "1s"]) refuses(() => durable(Game, { matchMaker, [name]: value }), new RegExp(name));
   }
-  const invalid = [{ fields: "deck" }, { fields: [1] }, { fields: ["#deck"] }, { fields: ["clients"] }, { ignore: true }, { capacity: -1 }, { capacity: 1.5 }, { capacity: 2 ** 32 }, { rebalance: "no" }];
+  const invalid = [{ fields: "deck" }, { fields: [1] }, { fields: ["#deck"] }, { fields: ["clients"] }, { ignore: true }, { capacity: -1 }, { capacity: 1.5 }, { capacity: 2 ** 32 }, { rebalance: "no" }, { backupNodes: 0 }, { backupNodes: 1.5 }];
   for (const options of invalid) refuses(() => durable(Game, { matchMaker, ...options }), new RegExp(`\`${Object.keys(options)[0]}\``));
   await assert.rejects(drainRooms({}), { code: "BADOPTION" });
   await assert.rejects(saveRoom(new Game()), { code: "BADOPTION" });

@@ -46,7 +46,7 @@ impl Process {
             rooms: RefCell::default(),
         });
         PROCESSES.with_borrow_mut(|all| all.insert(name.to_owned(), Rc::downgrade(&process)));
-        let mut events = process.handle.host(capacity, secs(2)).await?;
+        let mut events = process.handle.host(capacity, secs(2), None).await?;
         loop {
             match timeout(Duration::from_millis(50), events.recv()).await {
                 Ok(Some(event)) => process.handle_event(event),
@@ -548,4 +548,41 @@ fn the_last_newer_host_hands_its_rooms_back_to_release_0_1_3() {
             assert!(keys.is_empty(), "{keys:?}");
         }
     });
+}
+
+#[test]
+fn a_confirmed_save_of_a_room_is_on_its_backup_nodes_or_on_all() {
+    for needs_all_nodes in [false, true] {
+        run_scenario(cluster(1, Any, None).nodes(5), |world| {
+            create(world, "n0", "a", "first").unwrap();
+            let host = process("n0").unwrap();
+            let is_confirmed = world.on("n0", async move |_| {
+                let confirming = {
+                    let rooms = host.rooms.borrow();
+                    let (room, _) = rooms.values().next().unwrap();
+                    room.save(b"second").unwrap();
+                    room.confirm(needs_all_nodes)
+                };
+                confirming.await
+            });
+            assert!(is_confirmed);
+            let has_copy = |node: &&str| world.node(node).stats().presence.actor_copies > 0;
+            let copies = world.running().into_iter().filter(has_copy).count();
+            let entries = world.read("n1", async |presence| {
+                let watch = presence.watch_prefix("headcount:saved:").await;
+                watch.unwrap().current().unwrap()
+            });
+            let mut values = entries.into_iter().filter_map(|entry| entry.new);
+            assert_eq!(values.any(|it| it.ends_with(b"second")), needs_all_nodes);
+            assert!(needs_all_nodes || copies == 2);
+            world.crash("n0");
+            world.run_for(secs(3));
+            let restored = ["n1", "n2", "n3", "n4"].into_iter().flat_map(|node| {
+                let process = process(node).unwrap();
+                let rooms = process.rooms.borrow();
+                rooms.values().map(|it| it.1.clone()).collect::<Vec<_>>()
+            });
+            assert_eq!(restored.collect::<Vec<_>>(), ["second"]);
+        });
+    }
 }

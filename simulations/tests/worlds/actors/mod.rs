@@ -9,24 +9,29 @@
 //! - `leases`: how soon a lease ends after a crash, a restart or a suspension
 //! - `large_state`: large snapshots, and those that cannot be saved
 //! - `durable_rooms`: the Colyseus rooms of the npm package, and their migration
+//! - `guild`: the test actor of `backups` (backup nodes), `regions` and `sleep` (also alarms)
 //! - `storm`: all of it under random faults
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
 
+mod backups;
 mod calls;
 mod deploys;
 mod durable_rooms;
 mod events;
 mod failover;
 mod fairness;
+mod guild;
 mod large_state;
 mod leaderboards;
 mod leases;
 mod locks;
 mod pools;
 mod queues;
+mod regions;
 mod results;
 mod servers;
+mod sleep;
 mod storm;
 mod supervision;
 mod tally;

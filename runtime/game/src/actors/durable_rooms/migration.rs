@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::room::{self, Room};
+use crate::actors::backups::pointer::Pointer;
 use crate::actors::cell::ActorCells;
 use crate::actors::cold_start::ColdStart;
 use crate::actors::failed::FailureRecord;
@@ -209,7 +210,7 @@ impl Migration {
             || FailureRecord::read(kind, id).is_some();
         if !has_migrated && let Some(snapshot) = self.old_snapshot(marked)? {
             let hosts = Hosts::read(kind);
-            let next = hosts.for_existing(&kind.key("actor", id), None);
+            let next = hosts.for_existing(&kind.key("actor", id), None, None);
             let claim = PlacementClaim {
                 node: next.unwrap_or(&kind.services.me).clone(),
                 term: RELEASED_TERM.into(),
@@ -308,6 +309,10 @@ impl Migration {
         let released: Vec<_> = (kind.claims())
             .filter(|(_, claim)| &*claim.term == RELEASED_TERM)
             .filter(|(_, claim)| kind.restore_obstacle(claim).is_none() && !kind.has_ended(claim))
+            .filter(|(_, it)| {
+                kind.latest_snapshot(it)
+                    .is_none_or(|it| Pointer::parse(&it).is_none())
+            })
             .collect();
         for batch in released.chunks(MAX_CONCURRENT_CLAIMS) {
             let moves =

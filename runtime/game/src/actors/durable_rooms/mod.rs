@@ -25,7 +25,7 @@ pub use self::room::{DurableRoom, RoomExit};
 use super::ActorError;
 use super::cold_start::ColdStart;
 use super::failed::FailureRecord;
-use super::host::{HostOptions, HostSignals, Runner, start_host};
+use super::host::{DEFAULT_BACKUP_NODES, HostOptions, HostSignals, Runner, start_host};
 use super::kind::ActorKind;
 use super::router::ActorRouter;
 use super::wire::ActorCall;
@@ -100,6 +100,7 @@ impl DurableRooms {
         &self,
         capacity: Option<usize>,
         handover_timeout: Duration,
+        backup_nodes: Option<usize>,
     ) -> Result<RoomEvents, ActorError> {
         let services = &self.kind.services;
         if !services.wait_until_ready().await {
@@ -127,6 +128,7 @@ impl DurableRooms {
         let options = HostOptions {
             capacity,
             handover_timeout,
+            backup_nodes: backup_nodes.unwrap_or(DEFAULT_BACKUP_NODES),
         };
         let kind = Arc::clone(&self.kind);
         start_host(kind, Arc::new(()), runner, options, self.signals.clone()).await?;

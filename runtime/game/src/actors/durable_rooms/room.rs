@@ -12,16 +12,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 
 use bytes::Bytes;
+use headcount_cluster::executor::sleep;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
 use super::RoomEvent;
+use crate::actors::backups::outgoing::Reach;
 use crate::actors::cell::{ActorCell, DesiredState, ExitReason};
 use crate::actors::kind::ENDED_TOMBSTONE;
 use crate::actors::supervision::{Failure, PanicCounts, PanicSite};
 use crate::actors::task::ActorTask;
 use crate::actors::{ActorError, Calls, Here, Hosted};
+use crate::lease::RETRY_BACKOFF;
 
 /// The first line of a snapshot, which is empty because rooms manage their own seats.
 const HEADER: &[u8] = b"\n";
@@ -121,7 +124,7 @@ impl DurableRoom {
     /// [`report_unsaved`](Self::report_unsaved).
     pub fn save(&self, snapshot: &[u8]) -> Result<(), ActorError> {
         if self.is_active() {
-            self.run.write(snapshot, false)?;
+            self.run.write(snapshot, Reach::Backups)?;
         }
         Ok(())
     }
@@ -134,13 +137,20 @@ impl DurableRoom {
         }
     }
 
-    /// Waits a limited time for the other nodes, and returns whether they have this room's writes.
-    pub fn confirm(&self) -> impl Future<Output = bool> + Send + use<> {
+    /// Returns whether the other nodes have this room's writes. Its last snapshot must be on the
+    /// backup nodes, or else on all nodes. The caller limits the time.
+    pub fn confirm(&self, needs_all_nodes: bool) -> impl Future<Output = bool> + Send + use<> {
         let cell = Arc::clone(&self.run.cell);
+        let sequence = cell.last_sequence();
+        let is_sent = !needs_all_nodes || cell.can_act() && cell.replicate_last_snapshot().is_ok();
         async move {
+            let mut backoff = RETRY_BACKOFF;
+            while is_sent && cell.can_act() && !cell.is_backed_up(sequence) {
+                sleep(backoff.next_span()).await;
+            }
             let shared = cell.kind.services.presence.shared();
             // Without a lease, another host may have restored an earlier snapshot.
-            shared.confirm_replication().await && cell.can_act()
+            is_sent && shared.confirm_replication().await && cell.can_act()
         }
     }
 
@@ -191,7 +201,7 @@ impl Run {
                 send(RoomEvent::Save(number));
             }
             match desired {
-                DesiredState::Run => {}
+                DesiredState::Run | DesiredState::SleepWhenIdle => {}
                 DesiredState::MoveWhenIdle => send(RoomEvent::Rebalance(number)),
                 DesiredState::Drain | DesiredState::Move => {
                     if !std::mem::replace(&mut is_moving, true) {
@@ -214,7 +224,7 @@ impl Run {
             return;
         };
         self.cell.record_exit(match exit {
-            RoomExit::Moved(snapshot) => match self.write(&snapshot, true) {
+            RoomExit::Moved(snapshot) => match self.write(&snapshot, Reach::Final) {
                 Ok(()) => ExitReason::Moved,
                 Err(_) => ExitReason::Aborted,
             },
@@ -234,16 +244,11 @@ impl Run {
         });
     }
 
-    fn write(&self, snapshot: &[u8], is_final: bool) -> Result<(), ActorError> {
-        let kind = &self.cell.kind;
+    fn write(&self, snapshot: &[u8], reach: Reach) -> Result<(), ActorError> {
         let snapshot = with_header(snapshot);
-        let written = if is_final {
-            kind.write_final_snapshot(&self.cell.claim(), &snapshot)
-        } else {
-            kind.write_snapshot(&self.cell.claim(), &snapshot)
-        };
-        let bytes = &kind.services.snapshot_bytes;
+        let bytes = &self.cell.kind.services.snapshot_bytes;
         bytes.fetch_add(snapshot.len() as u64, Ordering::Relaxed);
+        let written = self.cell.save(snapshot, reach);
         Ok(written.inspect_err(|error| self.mark_outdated(&error.to_string()))?)
     }
 
@@ -256,7 +261,7 @@ impl Run {
 /// Ends a room that runs on this node.
 pub(super) fn end(cell: &ActorCell<Room>) {
     // This may fail: the removal of the claim also signals the end.
-    drop(cell.kind.write_snapshot(&cell.claim(), ENDED_TOMBSTONE));
+    drop(cell.save(ENDED_TOMBSTONE.to_vec(), Reach::Final));
     cell.is_stopping.store(true, Ordering::Release);
     cell.record_exit(ExitReason::Ended);
     cell.wake();

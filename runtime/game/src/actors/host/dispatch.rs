@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use headcount_cluster::codec;
+use headcount_cluster::{NodeId, codec};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -20,6 +20,7 @@ pub(super) struct CreateRequest {
     pub(super) id: Arc<str>,
     /// The initial snapshot.
     pub(super) snapshot: Bytes,
+    pub(super) caller: NodeId,
     pub(super) responder: Responder,
 }
 
@@ -33,7 +34,7 @@ pub(super) fn receiver<A: Hosted>(
             value: request,
             responder,
             deadline,
-            ..
+            from,
         }) = event
         else {
             return;
@@ -51,7 +52,7 @@ pub(super) fn receiver<A: Hosted>(
             ActorCall::Message(name) => match cells.calls.by_name(name) {
                 Ok(serve) if responder.expects_reply() => {
                     let call = QueuedCall::new(&request, responder, deadline);
-                    call.enqueue(&cells, id, move |turn, responder| {
+                    call.enqueue(&kind, &cells, id, move |turn, responder| {
                         serve(turn, &value, responder);
                     });
                 }
@@ -71,7 +72,7 @@ pub(super) fn receiver<A: Hosted>(
             ActorCall::Seat(call, player) => {
                 let player = player.to_owned();
                 let queued = QueuedCall::new(&request, responder, deadline);
-                queued.enqueue(&cells, id, move |mut turn, responder| {
+                queued.enqueue(&kind, &cells, id, move |mut turn, responder| {
                     match turn.handle_seat_call(call, &player) {
                         Ok(true) => CallStatus::Done.send(responder, &[]),
                         Ok(false) => CallStatus::NoSeat.send(responder, &[]),
@@ -83,14 +84,16 @@ pub(super) fn receiver<A: Hosted>(
             }
             ActorCall::Admit => {
                 let queued = QueuedCall::new(&request, responder, deadline);
-                queued.enqueue(&cells, id, move |mut turn, responder| {
+                queued.enqueue(&kind, &cells, id, move |mut turn, responder| {
                     turn.admit(&value).send(responder, &[]);
                 });
             }
+            ActorCall::Wake => cells.wake_if_asleep(&kind, id),
             ActorCall::Create => match create.try_reserve() {
                 Ok(permit) => permit.send(CreateRequest {
                     id: id.into(),
                     snapshot: value,
+                    caller: from,
                     responder,
                 }),
                 Err(_) => CallStatus::Retry("its host is busy starting other actors".to_owned())
@@ -147,6 +150,7 @@ impl QueuedCall {
 
     fn enqueue<A: Hosted>(
         self,
+        kind: &ActorKind,
         cells: &ActorCells<A>,
         id: &str,
         serve: impl FnOnce(ActorTurn<'_, A>, Responder) + Send + 'static,
@@ -157,6 +161,7 @@ impl QueuedCall {
             deadline,
         } = self;
         let Some(cell) = cells.get(id) else {
+            cells.wake_if_asleep(kind, id);
             let status = match cells.unreadable.lock().get(id) {
                 Some(snapshot) => CallStatus::Retry(format!(
                     "it waits for a host that can read its snapshot: {}",

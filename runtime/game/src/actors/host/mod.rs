@@ -7,11 +7,14 @@
 //! an unknown outcome.
 //!
 //! - `dispatch`: dispatches incoming calls; `placement`: reconciles one actor
+//! - `restore`: waits for missing copies; `sleep`: stops idle actors and wakes them
 //! - `rebalance`: evens out the load; `sweep`: deletes what a crash left behind
 
 mod dispatch;
 mod placement;
 mod rebalance;
+mod restore;
+mod sleep;
 mod sweep;
 
 use std::cell::{Cell, RefCell};
@@ -23,6 +26,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
+use headcount_cluster::WallMs;
 use headcount_cluster::executor::sleep;
 use headcount_presence::{ClusterPresence, Error, Presence as _, Watch, WatchEvent};
 use tokio::sync::{Mutex, mpsc};
@@ -31,7 +35,10 @@ use tokio_util::sync::CancellationToken;
 
 use self::dispatch::CreateRequest;
 use self::rebalance::{PlannedMove, REBALANCE_INTERVAL};
+use self::restore::MissingCopies;
+use self::sleep::Sleepers;
 use self::sweep::Sweep;
+use super::backups::sender::Sender;
 use super::cell::{ActorCells, DesiredState};
 use super::cold_start::ColdStart;
 use super::context::HostData;
@@ -60,10 +67,13 @@ const FAILING_WINDOW: Duration = Duration::from_mins(5);
 /// Capacity of the queue of claim changes. If it overflows, the host rereads all claims.
 pub(super) const MAX_QUEUED_CHANGES: usize = 1 << 17;
 
+pub(super) const DEFAULT_BACKUP_NODES: usize = 2;
+
 #[derive(Clone, Copy)]
 pub(super) struct HostOptions {
     pub(super) capacity: Option<usize>,
     pub(super) handover_timeout: Duration,
+    pub(super) backup_nodes: usize,
 }
 
 /// How a host runs its actors. The default runs them in `actix`.
@@ -105,6 +115,11 @@ struct ActorHost<A: Hosted> {
     moves: RefCell<BTreeMap<Arc<str>, PlannedMove>>,
     /// The ended actors whose claims are kept because of a partition.
     lingering: RefCell<BTreeSet<Arc<str>>>,
+    /// The actors that run here although they belong to another region.
+    displaced: RefCell<BTreeSet<Arc<str>>>,
+    sleepers: RefCell<Sleepers>,
+    missing_copies: RefCell<MissingCopies>,
+    started_at: WallMs,
     /// When an actor last kept panicking here.
     failed_at: Cell<Option<Instant>>,
     sweep: RefCell<Sweep>,
@@ -133,6 +148,17 @@ impl Default for HostOptions {
         Self {
             capacity: None,
             handover_timeout: Duration::from_secs(2),
+            backup_nodes: DEFAULT_BACKUP_NODES,
+        }
+    }
+}
+
+impl HostOptions {
+    /// A matchmaker has no state, and must never wait for a copy.
+    pub(super) fn for_matchmakers() -> Self {
+        Self {
+            backup_nodes: usize::MAX,
+            ..Self::default()
         }
     }
 }
@@ -165,6 +191,11 @@ pub(super) async fn start_host<A: Hosted>(
     options: HostOptions,
     signals: HostSignals,
 ) -> Result<(), ActorError> {
+    if options.backup_nodes == 0 {
+        return Err(ActorError::invalid(
+            "`backup_nodes` must be at least 1, or a crash would lose the host's actors",
+        ));
+    }
     let (services, cells) = (Arc::clone(&kind.services), ActorCells::<A>::for_kind(&kind));
     let (create, creations) =
         mpsc::channel(services.dispatcher.limits().max_handled_requests.max(1));
@@ -199,7 +230,9 @@ pub(super) async fn start_host<A: Hosted>(
         // An earlier host of this kind may still be handing over its actors.
         let _guard = host_lock.lock().await;
         let (exit, exits) = mpsc::unbounded_channel();
+        let sender = Sender::new(Arc::clone(&kind), Arc::clone(&cells), options.backup_nodes);
         let host = ActorHost {
+            started_at: kind.services.presence.shared().now(),
             session: kind.services.presence.session(),
             last_unreadable: parking_lot::Mutex::default(),
             cold_start: ColdStart::begin(&kind.services, || kind.claim_terms()),
@@ -216,6 +249,9 @@ pub(super) async fn start_host<A: Hosted>(
             claims_in_flight: Cell::default(),
             moves: RefCell::default(),
             lingering: RefCell::default(),
+            displaced: RefCell::default(),
+            sleepers: RefCell::default(),
+            missing_copies: RefCell::default(),
             failed_at: Cell::default(),
             sweep: RefCell::default(),
             exits: exit,
@@ -225,6 +261,7 @@ pub(super) async fn start_host<A: Hosted>(
         tokio::select! {
             biased;
             () = host.hand_over_on_stop(serving) => {}
+            () = sender.run() => {}
             () = host.run(Inputs { claims, leases, creations, exits }) => {}
         }
         host.cells.unreadable.lock().clear();
@@ -286,6 +323,7 @@ impl<A: Hosted> ActorHost<A> {
                     if rebalanced_at.elapsed() >= REBALANCE_INTERVAL {
                         rebalanced_at = Instant::now();
                         self.rebalance(&mut rebalance_cursor);
+                        self.passivate_idle_actors();
                         let before = std::mem::replace(&mut known_hosts, self.kind.hosts());
                         if before.iter().any(|host| !known_hosts.contains(host)) {
                             self.schedule_sweep();
@@ -303,6 +341,7 @@ impl<A: Hosted> ActorHost<A> {
                         ticks.reset_immediately();
                     }
                 }
+                () = self.cells.has_wake_requests.notified() => {}
                 () = tokio::task::yield_now(), if !pending.is_empty() => {}
             }
             self.hosts.take();
@@ -315,6 +354,7 @@ impl<A: Hosted> ActorHost<A> {
             while let Some(Some(event)) = claims.next().now_or_never() {
                 self.mark_pending(Some(event), &mut claims, &mut pending);
             }
+            self.mark_waking(&mut pending);
             let batch = std::iter::from_fn(|| pending.pop_first()).take(MAX_CONCURRENT_CLAIMS);
             let reconcile = async |(id, since): (Arc<str>, Instant)| {
                 (self.reconcile(&id, since).await != Ok(true)).then_some((id, since))

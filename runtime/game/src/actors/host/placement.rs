@@ -12,20 +12,22 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_cluster::NodeId;
+use headcount_cluster::{NodeId, WallMs};
 use headcount_presence::{Error, Presence as _};
 use tokio::time::Instant;
 
 use super::ActorHost;
 use super::dispatch::CreateRequest;
+use super::rebalance::MoveTarget;
 use crate::actors::cell::{ActorCell, DesiredState, ExitReason, Rejection, UnreadableSnapshot};
 use crate::actors::failed::FailureRecord;
 use crate::actors::placement_record::{PlacementClaim, RELEASED_TERM};
 use crate::actors::seat_assignment::Seating;
+use crate::actors::snapshot::Header;
 use crate::actors::supervision::{Failure, PanicCounts};
 use crate::actors::task::{ActorTask, Startup};
 use crate::actors::wire::{CallStatus, EventHeader};
-use crate::actors::{ActorError, Hosted};
+use crate::actors::{ActorError, Hosted, epochs};
 use crate::lease::expect_ready;
 use crate::lease::renewal::LeaseTerm;
 
@@ -34,10 +36,10 @@ use crate::lease::renewal::LeaseTerm;
 const PREFERRED_HOST_WAIT: Duration = Duration::from_secs(2);
 
 /// How long hosts may need to see each other's claims after a partition heals.
-const HEAL_WINDOW: Duration = Duration::from_secs(30);
+pub(super) const HEAL_WINDOW: Duration = Duration::from_secs(30);
 
 /// Whether reconciliation is complete. Anything but `Ok(true)` is retried.
-type ReconcileResult = Result<bool, Error>;
+pub(super) type ReconcileResult = Result<bool, Error>;
 
 impl<A: Hosted> ActorHost<A> {
     pub(super) async fn create(
@@ -45,6 +47,7 @@ impl<A: Hosted> ActorHost<A> {
         CreateRequest {
             id,
             snapshot,
+            caller,
             responder,
         }: CreateRequest,
     ) {
@@ -55,7 +58,7 @@ impl<A: Hosted> ActorHost<A> {
             .filter(|_| !self.stop.is_cancelled())
         {
             None => CallStatus::Retry("its host has no lease".to_owned()),
-            Some(term) => match self.claim_and_start(id, snapshot, term).await {
+            Some(term) => match self.claim_and_start(id, snapshot, &caller, term).await {
                 Ok(status) => status,
                 Err(error @ Error::OutcomeUnknown) => CallStatus::Failed(error.to_string()),
                 Err(error) => CallStatus::Retry(error.to_string()),
@@ -68,6 +71,7 @@ impl<A: Hosted> ActorHost<A> {
         &self,
         id: Arc<str>,
         snapshot: Bytes,
+        caller: &NodeId,
         term: Arc<LeaseTerm>,
     ) -> Result<CallStatus, Error> {
         let done_if = |is_done| {
@@ -96,7 +100,11 @@ impl<A: Hosted> ActorHost<A> {
             let reason = "its host is draining or at its capacity";
             return Ok(CallStatus::Retry(reason.to_owned()));
         }
-        let new = self.new_claim(&term, 1, self.kind.services.unique_token().into());
+        let services = &self.kind.services;
+        let topology = services.topology();
+        let creation_id =
+            PlacementClaim::creation_id(services.unique_token(), topology.region_of(caller));
+        let new = self.new_claim(&term, 1, creation_id);
         if !snapshot.is_empty() {
             self.kind.write_snapshot(&new, &snapshot)?;
         }
@@ -104,7 +112,14 @@ impl<A: Hosted> ActorHost<A> {
         match swapped {
             Ok(true) => {
                 old.inspect(|old| self.delete_snapshots(old));
-                self.start_actor(id, new, term, snapshot, PanicCounts::default());
+                // Only now is the replica sure to have the record of an earlier actor with this id.
+                // A pool's match has a snapshot, and an id that is never used again.
+                if snapshot.is_empty() && epochs::highest(&self.kind, &id) > 0 {
+                    // If this fails, the host finds its own claim without an actor, and retries.
+                    drop(self.take_over(&id, &new, PanicCounts::default()).await);
+                } else {
+                    self.start_actor(id, new, term, snapshot, PanicCounts::default());
+                }
             }
             Err(Error::OutcomeUnknown | Error::NotConfirmed { .. }) => self.schedule_sweep(),
             Ok(false) | Err(_) => self.delete_snapshots(&new),
@@ -127,6 +142,22 @@ impl<A: Hosted> ActorHost<A> {
 
     pub(super) async fn reconcile(&self, id: &Arc<str>, since: Instant) -> ReconcileResult {
         let claim = self.kind.claim(id)?;
+        if !claim.as_ref().is_some_and(PlacementClaim::is_asleep) {
+            self.sleepers.borrow_mut().forget(id);
+        }
+        let outcome = self.reconcile_with(id, claim, since).await;
+        if outcome == Ok(true) {
+            self.missing_copies.borrow_mut().forget(id);
+        }
+        outcome
+    }
+
+    async fn reconcile_with(
+        &self,
+        id: &Arc<str>,
+        claim: Option<PlacementClaim>,
+        since: Instant,
+    ) -> ReconcileResult {
         if let Some(cell) = self.cells.get(id) {
             let own = cell.claim();
             match &claim {
@@ -180,7 +211,11 @@ impl<A: Hosted> ActorHost<A> {
         cell: &ActorCell<A>,
         claim: &PlacementClaim,
     ) -> ReconcileResult {
-        match cell.exit() {
+        let exit = cell.exit();
+        if exit.is_some() {
+            cell.replace_pointer();
+        }
+        match exit {
             None if cell.can_act() && *claim == cell.claim() => Ok(true),
             None => self.reclaim(cell, Some(claim), claim.epoch).await,
             // The actor may still run on the other side of a partition, whose host must find a
@@ -205,9 +240,12 @@ impl<A: Hosted> ActorHost<A> {
                     .map(|it| it.target.clone());
                 let shared = self.kind.services.presence.shared();
                 match target {
-                    // Rebalancing is optional, so it must not risk the snapshot.
-                    Some(target) if shared.confirm_replication().await => {
+                    // Rebalancing and sleep are optional, so they must not risk the snapshot.
+                    Some(MoveTarget::Host(target)) if shared.confirm_replication().await => {
                         self.release(&cell.id, claim, &target, is_saved).await
+                    }
+                    Some(MoveTarget::Sleep) if is_saved && shared.confirm_replication().await => {
+                        self.fall_asleep(&cell.id, claim).await
                     }
                     Some(_) | None => {
                         self.take_over(&cell.id, claim, PanicCounts::default())
@@ -268,7 +306,7 @@ impl<A: Hosted> ActorHost<A> {
             .lock()
             .insert(Arc::clone(id), snapshot);
         let hosts = self.hosts();
-        let next = hosts.for_existing(&self.kind.key("actor", id), Some(&claim.node));
+        let next = hosts.for_actor(&self.kind, id, claim, Some(&claim.node));
         self.release(id, claim, next.unwrap_or(&claim.node), true)
             .await
     }
@@ -299,13 +337,16 @@ impl<A: Hosted> ActorHost<A> {
         if self.stop.is_cancelled() || self.live_terms.borrow().contains(&claim.term) {
             return Ok(true);
         }
-        if services.is_lease_visible(&claim.term) {
+        if claim.has_host() && services.is_lease_visible(&claim.term) {
             self.live_terms.borrow_mut().insert(claim.term.clone());
             return Ok(true);
         }
         let text = claim.to_string();
         if (self.cold_start.time_left(services, text.as_bytes())).is_some() {
             return Ok(true);
+        }
+        if claim.is_asleep() {
+            return self.reconcile_asleep(id, claim).await;
         }
         let unreadable = (self.cells.unreadable.lock().get(id)).map(|it| (it.hash, it.tried_at));
         if let Some((hash, tried_at)) = unreadable
@@ -337,8 +378,7 @@ impl<A: Hosted> ActorHost<A> {
         let preferred = if &*claim.term == RELEASED_TERM && hosts.has_room(|it| *it == claim.node) {
             &claim.node
         } else {
-            let key = self.kind.key("actor", id);
-            hosts.for_existing(&key, Some(&claim.node)).unwrap_or(me)
+            (hosts.for_actor(&self.kind, id, claim, Some(&claim.node))).unwrap_or(me)
         };
         preferred == me && (has_room || !hosts.has_room(|node| node != me))
     }
@@ -372,7 +412,7 @@ impl<A: Hosted> ActorHost<A> {
     }
 
     /// Takes over an actor and restores it from its latest snapshot.
-    async fn take_over(
+    pub(super) async fn take_over(
         &self,
         id: &Arc<str>,
         old: &PlacementClaim,
@@ -381,22 +421,33 @@ impl<A: Hosted> ActorHost<A> {
         if self.kind.has_ended(old) {
             return self.end_actor(id, old).await;
         }
+        let Some(mut fetched) = self.fetch_snapshot(id, old).await? else {
+            return Ok(false);
+        };
         let Some(term) = self.kind.services.term() else {
             return Ok(false);
         };
-        let new = self.new_claim(&term, self.epoch_after(old.epoch), old.creation_id.clone());
+        let epoch = self.epoch_after(old.epoch.max(epochs::highest(&self.kind, id)));
+        let new = self.new_claim(&term, epoch, old.creation_id.clone());
         if !self.acquire_claim(id, Some(old), &new).await? {
             return Ok(false);
         }
         // The previous host may have died while it was stopping the actor as failed.
         let key = self.kind.key("saved", &new.creation_id);
         drop(expect_ready(self.kind.services.presence.persist(key)));
-        let snapshot = self.kind.nearest_snapshot(old).unwrap_or_default();
+        // Changing the claim has brought the replica up to date.
+        if self.kind.nearest_snapshot(old).unwrap_or_default() != fetched.stored {
+            let Some(current) = self.fetch_snapshot(id, &new).await? else {
+                return Ok(false);
+            };
+            fetched = current;
+        }
+        let snapshot = fetched.into_snapshot(&self.kind, old);
         // If this fails because the node is full, the old snapshot remains.
         if !snapshot.is_empty() {
             drop(self.kind.store_snapshot(&new, &snapshot, false));
         }
-        if &*old.term != RELEASED_TERM {
+        if old.has_host() {
             drop(self.kind.publish(id, &EventHeader::Resumed, &[]));
         }
         self.start_actor(Arc::clone(id), new, term, snapshot, failures);
@@ -416,6 +467,13 @@ impl<A: Hosted> ActorHost<A> {
         }
         self.remove(&id);
         self.cells.unreadable.lock().remove(&id);
+        let topology = self.kind.services.topology();
+        if claim
+            .region()
+            .is_some_and(|region| Some(region) != topology.zone.region())
+        {
+            self.displaced.borrow_mut().insert(Arc::clone(&id));
+        }
         let cell = Arc::new(ActorCell::new(
             Arc::clone(&id),
             Arc::clone(&self.kind),
@@ -471,6 +529,21 @@ impl<A: Hosted> ActorHost<A> {
         Ok(is_released)
     }
 
+    /// Gives up the claim of an actor whose final snapshot has been replicated.
+    async fn fall_asleep(&self, id: &str, claim: &PlacementClaim) -> ReconcileResult {
+        let snapshot = self.kind.latest_snapshot(claim).unwrap_or_default();
+        let alarm = Header::parse(&snapshot).ok().and_then(|it| it.alarm);
+        let asleep = PlacementClaim {
+            term: PlacementClaim::sleeping_term(alarm.map(WallMs)),
+            ..claim.clone()
+        };
+        let is_asleep = self.kind.swap_claim(id, Some(claim), Some(&asleep)).await?;
+        if is_asleep {
+            self.remove(id);
+        }
+        Ok(is_asleep)
+    }
+
     async fn end_actor(&self, id: &str, claim: &PlacementClaim) -> ReconcileResult {
         let removed = self.kind.swap_claim(id, Some(claim), None).await;
         let has_ended = removed.inspect_err(|_| self.schedule_sweep())?;
@@ -496,7 +569,7 @@ impl<A: Hosted> ActorHost<A> {
         }
         self.failed_at.set(Some(Instant::now()));
         let hosts = self.hosts();
-        let next = hosts.for_existing(&kind.key("actor", id), Some(&claim.node));
+        let next = hosts.for_actor(kind, id, claim, Some(&claim.node));
         // A host of release 0.1.2 has no status, and would restart the actor without end.
         if let Some(next) =
             next.filter(|_| hosts.all_have_status() && !FailureRecord::is_final(kind, id, claim))
@@ -514,7 +587,12 @@ impl<A: Hosted> ActorHost<A> {
     }
 
     /// Completes the stop of a failed actor whose claim has been removed.
-    fn report_failed(&self, id: &str, claim: &PlacementClaim, reason: &str) -> ReconcileResult {
+    pub(super) fn report_failed(
+        &self,
+        id: &str,
+        claim: &PlacementClaim,
+        reason: &str,
+    ) -> ReconcileResult {
         let kind = &self.kind;
         tracing::error!(node = %claim.node, "the actor {id:?} of kind {:?} has failed and was \
             stopped, because {}. Its last snapshot is kept for a week, and ACTORS RESTART starts it again",
@@ -562,6 +640,7 @@ impl<A: Hosted> ActorHost<A> {
     fn remove(&self, id: &str) {
         self.moves.borrow_mut().remove(id);
         self.lingering.borrow_mut().remove(id);
+        self.displaced.borrow_mut().remove(id);
         let cell = self.cells.by_id.write().remove(id);
         cell.inspect(|cell| cell.request_state(DesiredState::Abort));
     }

@@ -1,8 +1,10 @@
-//! Rebalancing: a host with more than its share of actors hands some to the least loaded host.
+//! Rebalancing: a host with more than its share of actors hands some to the least loaded host of
+//! its region. It also returns the actors of other regions once those have a host with room.
 //!
 //! An actor moves only at a moment when it has no call to answer, so rebalancing fails no call. If
 //! no such moment comes, the host withdraws its request and picks another actor.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{ActorHost, FINAL_SNAPSHOT_TIMEOUT, MAX_CONCURRENT_CLAIMS};
 use crate::actors::Hosted;
-use crate::actors::cell::DesiredState;
+use crate::actors::cell::{ActorCell, DesiredState};
 use crate::actors::host_status::{HostStatus, Hosts};
 
 /// The interval between rounds, which is also how long an actor has to become idle.
@@ -24,8 +26,23 @@ const MIN_BATCH: usize = 10;
 
 /// A move that this host has requested.
 pub(super) struct PlannedMove {
-    pub(super) target: NodeId,
+    pub(super) target: MoveTarget,
     requested_at: Instant,
+}
+
+#[derive(Clone)]
+pub(super) enum MoveTarget {
+    Host(NodeId),
+    Sleep,
+}
+
+impl PlannedMove {
+    pub(super) fn new(target: MoveTarget) -> Self {
+        Self {
+            target,
+            requested_at: Instant::now(),
+        }
+    }
 }
 
 impl<A: Hosted> ActorHost<A> {
@@ -36,25 +53,60 @@ impl<A: Hosted> ActorHost<A> {
             return;
         }
         let hosts = Hosts::read(&self.kind);
-        let Some((target, count)) = plan(&self.kind.services.me, self.status(), &hosts) else {
+        let own = self.status();
+        // A host of release 0.1.2 may take any released actor, and stop it if it cannot read it.
+        if own.is_draining || !hosts.all_have_status() || self.return_displaced(&hosts, own) > 0 {
+            return;
+        }
+        let topology = &hosts.topology;
+        let others: Vec<_> = (hosts.statuses.iter())
+            .filter(|(node, _)| *node != topology.me)
+            .filter(|(node, _)| topology.region_of(node) == topology.zone.region())
+            .filter_map(|(node, status)| Some((node, (*status)?)))
+            .collect();
+        let Some((target, count)) = plan(own, &others) else {
             return;
         };
         let cells = self.cells.by_id.read();
         let last = Arc::clone(cursor);
         let after = cells.range::<str, _>((Bound::Excluded(&*last), Bound::Unbounded));
         let before = cells.range::<str, _>((Bound::Unbounded, Bound::Included(&*last)));
-        let movable = after
-            .chain(before)
-            .filter(|(_, cell)| cell.accepts_calls() && !cell.thread.is_blocked());
+        let movable = after.chain(before).filter(|(_, cell)| is_movable(cell));
         for (id, cell) in movable.take(count) {
-            let planned = PlannedMove {
-                target: target.clone(),
-                requested_at: Instant::now(),
-            };
-            self.moves.borrow_mut().insert(Arc::clone(id), planned);
-            cell.request_state(DesiredState::MoveWhenIdle);
+            self.request_move(cell, target);
             cursor.clone_from(id);
         }
+    }
+
+    /// Moves actors back to their regions, and returns how many.
+    fn return_displaced(&self, hosts: &Hosts, own: HostStatus) -> usize {
+        let displaced = self.displaced.borrow();
+        let region_of = |node| hosts.topology.region_of(node);
+        // Every other host may choose the same target in this round.
+        let mut room: BTreeMap<&NodeId, usize> = (hosts.statuses.iter())
+            .filter_map(|(node, it)| Some((node, it.filter(HostStatus::accepts_moves)?.room())))
+            .map(|(node, room)| (node, room.div_ceil(hosts.statuses.len())))
+            .collect();
+        let cells = displaced.iter().filter_map(|id| self.cells.get(id));
+        let moves = cells.filter(|cell| is_movable(cell)).filter_map(|cell| {
+            let claim = cell.claim();
+            let target = hosts.for_actor(&self.kind, &cell.id, &claim, None);
+            let target = target.filter(|node| region_of(node) == claim.region())?;
+            let room = room.get_mut(target)?;
+            *room = room.checked_sub(1)?;
+            Some((cell, target))
+        });
+        let moves: Vec<_> = moves.take(max_moves(own)).collect();
+        for (cell, target) in &moves {
+            self.request_move(cell, target);
+        }
+        moves.len()
+    }
+
+    fn request_move(&self, cell: &ActorCell<A>, target: &NodeId) {
+        let planned = PlannedMove::new(MoveTarget::Host(target.clone()));
+        (self.moves.borrow_mut()).insert(Arc::clone(&cell.id), planned);
+        cell.request_state(DesiredState::MoveWhenIdle);
     }
 
     /// Withdraws the requests of the previous round, and aborts actors whose `moving` hook has run
@@ -73,22 +125,23 @@ impl<A: Hosted> ActorHost<A> {
     }
 }
 
+fn is_movable<A: Hosted>(cell: &ActorCell<A>) -> bool {
+    cell.accepts_calls() && !cell.thread.is_blocked()
+}
+
+fn max_moves(own: HostStatus) -> usize {
+    (own.actors / BATCH_DIVISOR).clamp(MIN_BATCH, MAX_CONCURRENT_CLAIMS)
+}
+
 /// Returns the host to which this one should move actors in this round, and how many.
-fn plan<'a>(me: &NodeId, own: HostStatus, hosts: &'a Hosts) -> Option<(&'a NodeId, usize)> {
-    // A host of release 0.1.2 may take any released actor, and stop it if it cannot read it.
-    if own.is_draining || !hosts.all_have_status() {
-        return None;
-    }
-    let others = || {
-        let published = hosts.0.iter().filter(|(node, _)| node != me);
-        published.filter_map(|(node, status)| Some((node, (*status)?)))
-    };
+fn plan<'a>(own: HostStatus, others: &[(&'a NodeId, HostStatus)]) -> Option<(&'a NodeId, usize)> {
+    let others = || others.iter().copied();
     // Shares are proportional to capacities if all hosts state one, and otherwise equal.
     let is_weighted = own.capacity.is_some() && others().all(|(_, it)| it.capacity.is_some());
     let weight = |status: HostStatus| status.capacity.filter(|_| is_weighted).unwrap_or(1) as f64;
     let load = |status: HostStatus| status.actors as f64 / weight(status);
     let (target, theirs) = others()
-        .filter(|(_, status)| status.room() > 0 && status.is_healthy())
+        .filter(|(_, status)| status.accepts_moves())
         .min_by(|(_, a), (_, b)| load(*a).total_cmp(&load(*b)))?;
     let share = (own.actors + theirs.actors) as f64 * weight(own) / (weight(own) + weight(theirs));
     let surplus = own.actors.saturating_sub(share.ceil() as usize);
@@ -100,8 +153,7 @@ fn plan<'a>(me: &NodeId, own: HostStatus, hosts: &'a Hosts) -> Option<(&'a NodeI
     let wanted = excess.max(if surplus > tolerance { surplus } else { 0 });
     // Every other host may choose the same target in this round.
     let count = wanted.min(theirs.room()).div_ceil(others().count());
-    let limit = (own.actors / BATCH_DIVISOR).clamp(MIN_BATCH, MAX_CONCURRENT_CLAIMS);
-    (count > 0).then_some((target, count.min(limit)))
+    (count > 0).then_some((target, count.min(max_moves(own))))
 }
 
 #[cfg(test)]
@@ -144,13 +196,10 @@ mod tests {
             (host(100, None), Some(incompatible), 0),
             (host(100, None), None, 0),
         ] {
-            let [me, node] = ["me", "other"].map(|name| NodeId::new(name).unwrap());
-            let hosts = Hosts(vec![(me.clone(), Some(own)), (node, other)]);
-            let count = plan(&me, own, &hosts).map_or(0, |(_, count)| count);
+            let node = NodeId::new("other").unwrap();
+            let others = Vec::from_iter(other.map(|status| (&node, status)));
+            let count = plan(own, &others).map_or(0, |(_, count)| count);
             assert_eq!(count, expected, "{own:?} {other:?}");
-            let released = (NodeId::new("released").unwrap(), None);
-            let mixed = Hosts([hosts.0, vec![released]].concat());
-            assert_eq!(plan(&me, own, &mixed), None);
         }
     }
 }

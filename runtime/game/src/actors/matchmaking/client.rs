@@ -123,7 +123,7 @@ impl MatchmakerRef {
             Arc::clone(kind),
             Arc::new(()),
             runner,
-            HostOptions::default(),
+            HostOptions::for_matchmakers(),
             signals,
         )
         .await

@@ -36,6 +36,7 @@ export interface RoomSettings extends AdapterOptions, LossOptions {
   saveInterval: number;
   handoverTimeout: number;
   capacity: number | undefined;
+  backupNodes: number;
   rebalance: boolean;
   isLobby: boolean;
 }
@@ -74,6 +75,8 @@ export class HostedRoom implements RoomListener, Supervised {
   #hasChanged = true;
   #isFailing = false;
   #requestedSaveAt = -Infinity;
+  /** Whether the requested save must reach all nodes. */
+  #isSaveAwaited = false;
   #requestedSave: Promise<boolean> | undefined;
   #stopSaving: (() => void) | undefined;
   #unloadHook: Promise<unknown> | undefined;
@@ -235,14 +238,15 @@ export class HostedRoom implements RoomListener, Supervised {
   // ---- Snapshots
 
   async saveAndWait(): Promise<void> {
+    this.#isSaveAwaited = true;
     const isConfirmed = await this.#requestSave();
     if (!this.isActive) throw createError("CLOSED", `the room ${this.room.roomId} is not running in this process; it is still being created, has ended or has moved`);
     if (!isConfirmed) throw Object.assign(createError("ERR", `the other nodes did not confirm the snapshot of the room ${this.room.roomId} in time`), { outcome: "unconfirmed" });
   }
 
-  /** Resolves with whether all reachable nodes have confirmed this process's writes in time. */
-  async confirm(): Promise<boolean> {
-    return this.isActive && (this.#claim as RoomClaim).confirm(REPLICATION_TIMEOUT_MS);
+  /** Resolves with whether all reachable nodes have confirmed this process's writes in time. The backup nodes may suffice for its snapshot. */
+  async confirm(needsAllNodes = false): Promise<boolean> {
+    return this.isActive && (this.#claim as RoomClaim).confirm(needsAllNodes, REPLICATION_TIMEOUT_MS);
   }
 
   /** Takes a snapshot soon, one for all concurrent callers. Resolves with whether the other nodes have confirmed it. */
@@ -252,8 +256,10 @@ export class HostedRoom implements RoomListener, Supervised {
       this.#requestedSave = undefined;
       this.#requestedSaveAt = performance.now();
       this.#hasChanged = true;
+      const isAwaited = this.#isSaveAwaited;
+      this.#isSaveAwaited = false;
       await this.#save();
-      return this.confirm();
+      return this.confirm(isAwaited);
     }));
   }
 

@@ -24,6 +24,8 @@ export interface DurableOptions {
   ignore?: readonly string[];
   /** How many rooms with one name a process creates at most. It exceeds that only to adopt rooms for which no other has room. */
   capacity?: number;
+  /** How many other nodes get a room's periodic snapshots in a cluster of more than three, or `Infinity` for all. Default 2. */
+  backupNodes?: number;
   /** Whether running rooms may be moved to even out the load. Default true. */
   rebalance?: boolean;
 }
@@ -184,9 +186,9 @@ function hostOf(matchMaker: MatchMaker): Host | undefined {
 }
 
 function checkOptions(options: DurableOptions | undefined): Options {
-  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, fields = [], ignore = [], capacity = Infinity, rebalance = true, ...others } = options ?? {};
+  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, fields = [], ignore = [], capacity = Infinity, backupNodes = 2, rebalance = true, ...others } = options ?? {};
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, fields, ignore, capacity and rebalance`);
+  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, fields, ignore, capacity, backupNodes and rebalance`);
   if (typeof (matchMaker as Partial<MatchMaker> | undefined)?.handleCreateRoom !== "function") {
     throw createError("BADOPTION", "durable needs the matchMaker that Colyseus exports, as in durable(MyRoom, { matchMaker })");
   }
@@ -203,6 +205,7 @@ function checkOptions(options: DurableOptions | undefined): Options {
   for (const [name, list] of Object.entries({ fields, ignore })) if (!Array.isArray(list) || list.some((each) => typeof each !== "string")) refuse(name, "an array of names");
   if (fields.some((name) => name.startsWith("#"))) refuse("fields", "without private #fields, which only onCacheRoom can read");
   if (capacity !== Infinity && !(Number.isInteger(capacity) && capacity >= 0 && capacity <= MAX_CAPACITY)) refuse("capacity", `a number of rooms, not ${JSON.stringify(capacity)}`);
+  if (backupNodes !== Infinity && !(Number.isInteger(backupNodes) && backupNodes >= 1)) refuse("backupNodes", `at least 1, or Infinity, not ${JSON.stringify(backupNodes)}`);
   if (typeof rebalance !== "boolean") refuse("rebalance", "true or false");
-  return { matchMaker: matchMaker as MatchMaker, ...settings, fields, ignore, capacity: capacity === Infinity ? undefined : capacity, rebalance };
+  return { matchMaker: matchMaker as MatchMaker, ...settings, fields, ignore, capacity: capacity === Infinity ? undefined : capacity, backupNodes: Math.min(backupNodes, MAX_CAPACITY), rebalance };
 }

@@ -1,0 +1,142 @@
+//! Durable alarms.
+//!
+//! An alarm is part of the actor's snapshot. Invariant: each snapshot that is taken before the
+//! handler and its `ctx.wait` have finished says that the delivery is pending, so the next host
+//! repeats it.
+
+use std::time::Duration;
+
+use actix::AsyncContext as _;
+use headcount_cluster::WallMs;
+use tokio::time::Instant;
+
+use super::cell::{ActorTurn, DesiredState};
+use super::snapshot::Header;
+use super::{Here, Hosted};
+
+/// Longer delays are shortened to this, so that no time overflows.
+const MAX_DELAY: Duration = Duration::from_hours(100 * 365 * 24);
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct AlarmState {
+    /// When the next alarm is due, by the cluster's clock and by this host's timers.
+    next: Option<(WallMs, Instant)>,
+    delivery: Delivery,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Delivery {
+    #[default]
+    Idle,
+    /// The handler has been called, and the actor may still wait for it.
+    Started,
+    /// An earlier instance of the actor did not finish it.
+    Interrupted,
+}
+
+impl AlarmState {
+    pub(super) fn restore(header: &Header, now: WallMs) -> Self {
+        let with_timer = |at: WallMs| {
+            let delay = Duration::from_millis(at.since_ms(now)).min(MAX_DELAY);
+            (at, Instant::now() + delay)
+        };
+        Self {
+            next: header.alarm.map(WallMs).map(with_timer),
+            delivery: if header.is_alarm_running {
+                Delivery::Interrupted
+            } else {
+                Delivery::Idle
+            },
+        }
+    }
+
+    pub(super) fn time(self) -> Option<WallMs> {
+        self.next.map(|(at, _)| at)
+    }
+
+    pub(super) fn due_at(self) -> Option<Instant> {
+        self.next.map(|(_, due_at)| due_at)
+    }
+
+    pub(super) fn is_running(self) -> bool {
+        self.delivery != Delivery::Idle
+    }
+}
+
+impl<A: Hosted> Here<A> {
+    /// Makes the host call [`Hosted::alarm`] after `delay`, in place of any earlier alarm. Unlike
+    /// a timer, an alarm survives moves, crashes, sleep and, with `data_dir`, a full shutdown.
+    ///
+    /// It is stored in a snapshot as soon as the actor yields. To be sure that a crash cannot lose
+    /// it, also call [`save_and_wait`](Self::save_and_wait).
+    #[doc(alias("reminder", "register_reminder"))]
+    pub fn set_alarm(&self, delay: Duration) {
+        let services = &self.0.cell.kind.services;
+        if services.has_older_peer() {
+            let reason = "a host of that release would drop it".to_owned();
+            self.warn_once(
+                &self.0.has_warned_of_alarm,
+                "an alarm was set although a node runs a release before 0.1.4,",
+                Err(reason),
+            );
+        }
+        let delay = delay.min(MAX_DELAY);
+        let at = services.presence.shared().now();
+        self.replace_alarm(Some((
+            at.plus_ms(delay.as_millis() as u64),
+            Instant::now() + delay,
+        )));
+    }
+
+    /// Removes the alarm, if there is one.
+    pub fn cancel_alarm(&self) {
+        if self.0.alarm.get().next.is_some() {
+            self.replace_alarm(None);
+        }
+    }
+
+    /// Returns the time until the alarm is due, or `None` if there is none.
+    pub fn time_to_alarm(&self) -> Option<Duration> {
+        Some(self.0.alarm.get().due_at()? - Instant::now())
+    }
+
+    fn replace_alarm(&self, next: Option<(WallMs, Instant)>) {
+        self.0.alarm.update(|alarm| AlarmState { next, ..alarm });
+        self.request_snapshot_now();
+        self.0.cell.wake();
+    }
+}
+
+impl<A: Hosted> ActorTurn<'_, A> {
+    /// Calls the actor's handler if its alarm is due. The actor must not be waiting.
+    pub(super) fn poll_alarm(&mut self) {
+        self.finish_alarm();
+        let inner = &self.here.0;
+        let AlarmState { next, delivery } = inner.alarm.get();
+        let next = match delivery {
+            Delivery::Interrupted => next,
+            Delivery::Idle if next.is_some_and(|(_, due_at)| due_at <= Instant::now()) => None,
+            Delivery::Idle | Delivery::Started => return,
+        };
+        if inner.desired.get() >= DesiredState::Drain || !inner.cell.can_act() {
+            return;
+        }
+        let delivery = Delivery::Started;
+        inner.alarm.set(AlarmState { next, delivery });
+        inner.cell.stay_awake();
+        self.actor.alarm(self.ctx);
+        // `waiting` is also true after `ctx.stop()`, which is the alarm's effect too.
+        if !self.ctx.waiting() {
+            self.finish_alarm();
+        }
+    }
+
+    fn finish_alarm(&self) {
+        let alarm = self.here.0.alarm.get();
+        if alarm.delivery == Delivery::Started {
+            let delivery = Delivery::Idle;
+            self.here.0.alarm.set(AlarmState { delivery, ..alarm });
+            self.here.request_snapshot_now();
+        }
+    }
+}
