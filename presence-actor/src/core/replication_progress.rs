@@ -21,6 +21,11 @@ impl State {
         self.peers.values().filter(|peer| peer.has(dot)).count()
     }
 
+    /// Whether an operation is on a peer whose data from before the current link this node has.
+    pub(crate) fn is_on_merged_peer(&self, dot: Dot) -> bool {
+        (self.peers.values()).any(|peer| peer.has(dot) && self.has_merged_data_of(peer))
+    }
+
     /// Whether an applied operation is on a second node too, or no other node is in reach.
     pub(crate) fn has_second_copy(&self, dot: Dot) -> bool {
         dot.origin != self.origin() || self.count_peers_with(dot) > 0 || self.is_replicated(dot.seq)

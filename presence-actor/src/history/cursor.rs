@@ -87,9 +87,10 @@ pub(super) struct Cursor {
 /// would execute the call again under another id. With `majority`, so would the other side of a
 /// partition.
 pub(super) fn is_deliverable(state: &State, dot: Dot) -> bool {
-    if state.requires_majority() && dot.origin == state.origin() && state.count_peers_with(dot) == 0
-    {
-        return !state.lacks_majority() && state.peers_needed(Ack::All) == Ok(0);
+    if state.requires_majority() && dot.origin == state.origin() {
+        // At a heal, a peer can acknowledge a message before this node has the writes that replace it.
+        let is_alone = || !state.lacks_majority() && state.peers_needed(Ack::All) == Ok(0);
+        return state.is_on_merged_peer(dot) || is_alone();
     }
     state.has_second_copy(dot)
 }

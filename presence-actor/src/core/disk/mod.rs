@@ -108,7 +108,7 @@ impl State {
             self.replica.register_persistent(now);
         }
         let is_behind = |peer: &&Peer| {
-            self.disk.awaited_nodes.contains(&peer.member.node) && !self.has_merged_file_of(peer)
+            self.disk.awaited_nodes.contains(&peer.member.node) && !self.has_merged_data_of(peer)
         };
         let returning = self
             .peers
@@ -160,7 +160,7 @@ impl State {
         !self.disk.awaited_nodes.is_empty()
     }
 
-    fn has_merged_file_of(&self, peer: &Peer) -> bool {
+    pub(super) fn has_merged_data_of(&self, peer: &Peer) -> bool {
         match &peer.link.sync_target {
             Some(target) => self.has_applied(target),
             None => peer.is_established() && self.is_caught_up_with(peer),
