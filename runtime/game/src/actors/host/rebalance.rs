@@ -54,17 +54,10 @@ impl<A: Hosted> ActorHost<A> {
         }
         let hosts = Hosts::read(&self.kind);
         let own = self.status();
-        // A host of release 0.1.2 may take any released actor, and stop it if it cannot read it.
-        if own.is_draining || !hosts.all_have_status() || self.return_displaced(&hosts, own) > 0 {
+        if may_move(own, &hosts) && self.return_displaced(&hosts, own) > 0 {
             return;
         }
-        let topology = &hosts.topology;
-        let others: Vec<_> = (hosts.statuses.iter())
-            .filter(|(node, _)| *node != topology.me)
-            .filter(|(node, _)| topology.region_of(node) == topology.zone.region())
-            .filter_map(|(node, status)| Some((node, (*status)?)))
-            .collect();
-        let Some((target, count)) = plan(own, &others) else {
+        let Some((target, count)) = plan(own, &hosts) else {
             return;
         };
         let cells = self.cells.by_id.read();
@@ -125,6 +118,11 @@ impl<A: Hosted> ActorHost<A> {
     }
 }
 
+/// A host of release 0.1.2 may take any released actor, and stop it if it cannot read it.
+fn may_move(own: HostStatus, hosts: &Hosts) -> bool {
+    !own.is_draining && hosts.all_have_status()
+}
+
 fn is_movable<A: Hosted>(cell: &ActorCell<A>) -> bool {
     cell.accepts_calls() && !cell.thread.is_blocked()
 }
@@ -134,8 +132,17 @@ fn max_moves(own: HostStatus) -> usize {
 }
 
 /// Returns the host to which this one should move actors in this round, and how many.
-fn plan<'a>(own: HostStatus, others: &[(&'a NodeId, HostStatus)]) -> Option<(&'a NodeId, usize)> {
-    let others = || others.iter().copied();
+fn plan(own: HostStatus, hosts: &Hosts) -> Option<(&NodeId, usize)> {
+    if !may_move(own, hosts) {
+        return None;
+    }
+    let topology = &hosts.topology;
+    let others = || {
+        (hosts.statuses.iter())
+            .filter(|(node, _)| *node != topology.me)
+            .filter(|(node, _)| topology.region_of(node) == topology.zone.region())
+            .filter_map(|(node, status)| Some((node, (*status)?)))
+    };
     // Shares are proportional to capacities if all hosts state one, and otherwise equal.
     let is_weighted = own.capacity.is_some() && others().all(|(_, it)| it.capacity.is_some());
     let weight = |status: HostStatus| status.capacity.filter(|_| is_weighted).unwrap_or(1) as f64;
@@ -159,6 +166,7 @@ fn plan<'a>(own: HostStatus, others: &[(&'a NodeId, HostStatus)]) -> Option<(&'a
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lease::topology::{Topology, Zone};
 
     fn host(actors: usize, capacity: Option<usize>) -> HostStatus {
         HostStatus {
@@ -196,10 +204,21 @@ mod tests {
             (host(100, None), Some(incompatible), 0),
             (host(100, None), None, 0),
         ] {
-            let node = NodeId::new("other").unwrap();
-            let others = Vec::from_iter(other.map(|status| (&node, status)));
-            let count = plan(own, &others).map_or(0, |(_, count)| count);
+            let [me, node] = ["me", "other"].map(|name| NodeId::new(name).unwrap());
+            let mut hosts = Hosts {
+                statuses: vec![(me.clone(), Some(own)), (node, other)],
+                topology: Arc::new(Topology {
+                    me,
+                    zone: Zone("a".to_owned()),
+                    peers: BTreeMap::new(),
+                }),
+            };
+            let count = plan(own, &hosts).map_or(0, |(_, count)| count);
             assert_eq!(count, expected, "{own:?} {other:?}");
+            hosts
+                .statuses
+                .push((NodeId::new("released").unwrap(), None));
+            assert_eq!(plan(own, &hosts), None);
         }
     }
 }
