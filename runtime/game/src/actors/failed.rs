@@ -15,6 +15,7 @@ use super::ActorError;
 use super::backups::fetch::Fetched;
 use super::kind::ActorKind;
 use super::placement_record::{PlacementClaim, RELEASED_TERM};
+use super::snapshot::keep_alarm;
 use crate::lease::{NodeServices, expect_ready};
 
 /// A hash with a field `KIND:ID` for each failed actor.
@@ -188,7 +189,9 @@ pub async fn restart(
     expect_ready(presence.persist(&key))?;
     // The operator accepts the older state.
     let stored = kind.latest_snapshot(&claim).unwrap_or_default();
-    let latest = Fetched::without_copies(stored).into_snapshot(&kind, &claim);
+    let latest = Fetched::without_copies(stored.clone()).into_snapshot(&kind, &claim);
+    // A pointer has the alarm of the snapshot that was lost.
+    let latest = keep_alarm(&latest, &stored).map_or(latest, Into::into);
     kind.write_snapshot(&claim, &latest)?;
     kind.forget_crashes(&claim)?;
     presence.shared().wait_for_replication().await;

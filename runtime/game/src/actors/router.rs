@@ -14,6 +14,7 @@ use headcount_presence::Error;
 use tokio::time::Instant;
 
 use super::ActorError;
+use super::backups::fetch::describe_outage;
 use super::error::check_name;
 use super::host_status::Hosts;
 use super::kind::ActorKind;
@@ -94,7 +95,8 @@ impl ActorRouter {
                 sleep_until(retry_at).await;
             }
             if retry_at.max(Instant::now()) + RETRY_MARGIN >= deadline {
-                return Err(unknown.unwrap_or(error));
+                let outage = || describe_outage(&self.kind, id).map(|it| not_reached(id, it));
+                return Err(unknown.or_else(outage).unwrap_or(error));
             }
         }
     }

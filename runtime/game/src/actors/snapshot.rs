@@ -91,6 +91,24 @@ impl Header {
     }
 }
 
+/// Gives an older snapshot the alarm of a later header, unless it has its own.
+pub(super) fn keep_alarm(snapshot: &[u8], later: &[u8]) -> serde_json::Result<Vec<u8>> {
+    let later = Header::parse(later)?;
+    let mut header = Header::parse(snapshot)?;
+    let (seating, saved) = Seating::parse(snapshot)?;
+    if header.alarm.is_some() || later.alarm.is_none() && !later.is_alarm_running {
+        return Ok(snapshot.to_vec());
+    }
+    header.alarm = later.alarm;
+    header.is_alarm_running |= later.is_alarm_running;
+    let mut merged = header.encode(&seating);
+    if let Some(saved) = saved {
+        merged.push(b'\n');
+        merged.extend(saved);
+    }
+    Ok(merged)
+}
+
 impl<A: Hosted> Here<A> {
     /// Whether a snapshot must be written now.
     pub(super) fn is_snapshot_due(&self) -> bool {

@@ -131,6 +131,29 @@ fn without_any_copy_an_actor_fails_and_a_restart_has_its_awaited_saves() {
 }
 
 #[test]
+fn a_restart_without_any_copy_keeps_the_alarm() {
+    for has_awaited_save in [false, true] {
+        run_scenario(cluster::<false>(1, 6), |world| {
+            let host = create(world, "n0", "a");
+            if has_awaited_save {
+                order(world, &host, "a", Order::AddAndWait(10));
+            }
+            order(world, &host, "a", Order::SetAlarm(secs(20), secs(0)));
+            world.run_for(secs(1));
+            for node in backups_of(world, &host, "a").iter().chain([&host]) {
+                world.crash(node);
+            }
+            let caller = other_than(world, &[]);
+            let guilds = guilds::<false>(&world.node(&caller));
+            world.until("the actor fails", secs(15), |_| guilds.failed().len() == 1);
+            world.on(&caller, async move |_| guilds.restart("a").await.unwrap());
+            world.until("the alarm", secs(20), |_| event_count("a alarm done") == 1);
+            assert_eq!(gold(world, &caller), 10 * u64::from(has_awaited_save));
+        });
+    }
+}
+
+#[test]
 fn an_actor_waits_for_a_paused_backup_node_or_a_disk() {
     for has_disks in [false, true] {
         let simulation = cluster::<false>(1, 6);
@@ -150,7 +173,10 @@ fn an_actor_waits_for_a_paused_backup_node_or_a_disk() {
                 world.pause(&second);
             }
             let waiting = try_order(world, &caller, "a", Order::Read);
-            assert!(matches!(waiting, Err(ActorError::NotReached { .. })));
+            assert!(
+                matches!(&waiting, Err(ActorError::NotReached { reason, .. }) if reason.contains(&second)),
+                "{waiting:?}"
+            );
             if has_disks {
                 world.start(&second);
             } else {

@@ -101,6 +101,22 @@ pub(in crate::actors) async fn fetch(
     })
 }
 
+/// Explains why an actor cannot be restored, if its host and all its backup nodes are unreachable.
+pub(in crate::actors) fn describe_outage(kind: &ActorKind, id: &str) -> Option<String> {
+    let claim = kind.claim(id).ok()??;
+    let pointer = Pointer::parse(&kind.nearest_snapshot(&claim)?)?;
+    let names: Vec<&str> = pointer.confirmed().map(NodeId::whole).collect();
+    let is_reachable = (pointer.confirmed().chain([&claim.node])).any(|it| kind.is_linked(it));
+    (!names.is_empty() && !is_reachable).then(|| {
+        format!(
+            "its host {} and its backup nodes ({}) are unreachable, and no other node has its \
+             latest snapshot; restart or reconnect them",
+            claim.node,
+            names.join(", ")
+        )
+    })
+}
+
 /// Returns those of the absent backup nodes, and the host, that may still have the snapshot in
 /// memory or on disk.
 fn nodes_that_may_return<'a>(

@@ -594,7 +594,7 @@ impl<A: Hosted> ActorHost<A> {
         reason: &str,
     ) -> ReconcileResult {
         let kind = &self.kind;
-        tracing::error!(node = %claim.node, "the actor {id:?} of kind {:?} has failed and was \
+        tracing::error!(node = %kind.services.me, "the actor {id:?} of kind {:?} has failed and was \
             stopped, because {}. Its last snapshot is kept for a week, and ACTORS RESTART starts it again",
             kind.name, reason.escape_debug());
         self.remove(id);
