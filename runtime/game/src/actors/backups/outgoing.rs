@@ -28,7 +28,7 @@ const MAX_COPY_AGE: Duration = Duration::from_mins(10);
 pub(in crate::actors) enum Reach {
     /// To the backup nodes, if the host has any.
     Backups,
-    /// To all nodes, because somebody waits for it.
+    /// To all nodes, for an awaited save or an award.
     All,
     /// To all nodes, as the last one from this host. That also works at the memory limit.
     Final,
