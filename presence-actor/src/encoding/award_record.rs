@@ -1,4 +1,4 @@
-//! The parts of a leaderboard's award record that the replica reads: its key, and one flag.
+//! The parts of a leaderboard's award record that the replica reads: its key, and two flags.
 //!
 //! The record belongs to one field of a hash. `headcount-game` defines the rest of its format.
 
@@ -11,6 +11,9 @@ pub const VERSION: u8 = 2;
 /// The flag in the trailer's second byte that says that the player's field has been written.
 pub const IS_COPIED: u8 = 1;
 
+/// The flag that says that the field was written directly, and so replaces the record's total.
+pub const IS_TOTAL_OUTDATED: u8 = 4;
+
 /// The key of a player's record.
 pub fn key(leaderboard: &str, player: &str) -> String {
     format!("{KEY_PREFIX}{}:{leaderboard}:{player}", leaderboard.len())
@@ -19,4 +22,13 @@ pub fn key(leaderboard: &str, player: &str) -> String {
 /// A record of release 0.1.2 has no trailer, and counts as copied.
 pub(crate) fn is_copied(record: &[u8]) -> bool {
     !matches!(record.as_chunks::<8>().1, [VERSION, flags, ..] if flags & IS_COPIED == 0)
+}
+
+/// Returns the record with [`IS_TOTAL_OUTDATED`], unless it already has that flag.
+pub(crate) fn with_outdated_total(record: &[u8]) -> Option<Vec<u8>> {
+    let (words, trailer) = record.as_chunks::<8>();
+    let mut trailer = <[u8; 7]>::try_from(trailer).unwrap_or([VERSION, IS_COPIED, 0, 0, 0, 0, 0]);
+    let was_outdated = trailer[1] & IS_TOTAL_OUTDATED != 0;
+    trailer[1] |= IS_TOTAL_OUTDATED;
+    (!was_outdated).then(|| [words.as_flattened(), &trailer].concat())
 }

@@ -42,12 +42,13 @@ impl Replica {
     ) -> Result<usize> {
         self.check_key_and_memory(key)?;
         self.limits.check_values("hset", pairs)?;
+        self.update_award_records(key, pairs.iter().copied().step_by(2), now);
         if let [field, value] = pairs
             && self.try_overwrite_field(owner, key, [field, value], now)
         {
             return Ok(0);
         }
-        self.prepare_fields(key, pairs.iter().copied().step_by(2), now);
+        self.remove_stale_mark(key, now);
         self.write_fields(owner, key, pairs, now)
     }
 

@@ -2,8 +2,8 @@
 //!
 //! No operation writes two keys atomically, so an award is committed by one `compare_and_set` on
 //! the player's [record](super::record), which holds both the total and the latest matches. The
-//! leaderboard's hash holds only a copy of the total. Repeating an award adds no points, but
-//! repairs that copy.
+//! leaderboard's hash holds only a copy of the total, until a command writes the field directly.
+//! Repeating an award adds no points, but repairs that copy.
 //!
 //! Invariant: a match is evicted from the record only after its [receipt](super::receipts) was
 //! written. A node that has confirmed the record with an atomic command therefore finds every
@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 use super::receipts::Receipts;
 use super::record::{MAX_OVERHEAD_BYTES, MatchHash, Record, match_hash, record_key, rounded};
-use super::sweeper::{delete_record, seems_deleted};
+use super::sweeper::{delete_record, seems_deleted, warn_of_conflict};
 use crate::lease::{NodeServices, RETRY_BACKOFF};
 use crate::wait_queue::{WaitQueue, Wakeups};
 
@@ -263,6 +263,9 @@ impl Committer {
             return self.copy_total(stored.as_deref(), total).await;
         }
 
+        if shared.read(|state, _| state.has_concurrent_values(self.key.as_bytes())) {
+            warn_of_conflict(&services.me, (&self.leaderboard, &self.player), 1);
+        }
         let (new, evicted) = record.extended(total, &added);
         receipts.add(evicted)?;
         if !evicted.is_empty() && has_old_peer() {
@@ -335,7 +338,7 @@ impl Committer {
             let is_visible = state.hget(key, pair[0], now)?.as_deref() == Some(pair[1]);
             // A node that marks a record must write the field itself: later callers are sure to see
             // this node's writes, but not those that it has read.
-            let must_write = stored.is_some()
+            let must_write = record.total.is_some()
                 && !(is_visible && record.is_copied)
                 && !seems_deleted(state, now, (&self.leaderboard, &self.player), record);
             if must_write {

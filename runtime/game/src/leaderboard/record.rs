@@ -9,7 +9,7 @@
 //! trailer, and cuts them to 64 matches.
 
 use headcount_presence::internal::Score;
-use headcount_presence::internal::award_record::{IS_COPIED, VERSION};
+use headcount_presence::internal::award_record::{IS_COPIED, IS_TOTAL_OUTDATED, VERSION};
 pub(super) use headcount_presence::internal::award_record::{
     KEY_PREFIX as RECORD_PREFIX, key as record_key,
 };
@@ -49,7 +49,7 @@ pub(super) fn rounded(score: Score) -> i64 {
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Record<'a> {
-    /// `None` before the player's first award.
+    /// `None` before the player's first award, and after a direct write to the player's field.
     pub(super) total: Option<Score>,
     pub(super) matches: &'a [MatchHash],
     pub(super) salt: Salt,
@@ -73,7 +73,7 @@ impl<'a> Record<'a> {
             _ => (Some(i64::from_le_bytes(*total).into()), matches),
         };
         Self {
-            total,
+            total: total.filter(|_| flags & IS_TOTAL_OUTDATED == 0),
             matches,
             salt,
             is_copied: flags & IS_COPIED != 0,

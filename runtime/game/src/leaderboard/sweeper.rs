@@ -2,15 +2,16 @@
 //!
 //! Any client can delete, trim or expire a leaderboard's hash, while no node has it open. Each node
 //! therefore scans its keys slowly and continuously, and deletes the leftovers whose home node it is.
-//! No result depends on the scan, because an award checks its own record in the same way.
+//! No result depends on the scan, because an award checks its own record in the same way. The scan
+//! also reports records that both sides of a partition have changed.
 
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use headcount_cluster::WallMs;
 use headcount_cluster::executor::sleep;
+use headcount_cluster::{NodeId, WallMs};
 use headcount_presence::core::State;
 use headcount_presence::{ClusterPresence, Error, Presence as _};
 
@@ -62,13 +63,23 @@ pub(super) async fn delete_record(
         && presence.compare_and_set(&key, stored, None).await?)
 }
 
+/// Logs that `count` records, including this player's, have hidden a concurrent change.
+pub(super) fn warn_of_conflict(node: &NodeId, (leaderboard, player): (&str, &str), count: usize) {
+    tracing::warn!(%node, players = count, "scores were changed concurrently, and one side's awards may be lost, \
+        for example for {player:?} on the leaderboard {leaderboard:?}. After a partition, correct these scores; \
+        home_requires = \"majority\" prevents it. Otherwise do not mix awards with direct writes");
+}
+
 /// Starts this node's sweeper, which runs until the node leaves.
 pub fn start(services: &Arc<NodeServices>) {
     let leaving = services.leaving.clone();
     let mut sweeper = Sweeper {
+        node: services.me.clone(),
         presence: services.presence.clone(),
         cursor: 0,
         unused_receipts: Vec::new(),
+        conflicts: None,
+        known_conflicts: 0,
     };
     services.threads.node.spawn(async move || {
         let sweep = async {
@@ -82,11 +93,17 @@ pub fn start(services: &Arc<NodeServices>) {
 }
 
 struct Sweeper {
+    node: NodeId,
     presence: ClusterPresence,
     cursor: u32,
     /// Keys of receipts whose leaderboard was missing in the previous round. Waiting a round spares
     /// those of a new leaderboard whose hash has yet to replicate.
     unused_receipts: Vec<Vec<u8>>,
+    /// How many records with concurrent values this pass has found, and the last one's leaderboard
+    /// and player.
+    conflicts: Option<(usize, String, String)>,
+    /// How many the previous pass found. They remain until the player's next award.
+    known_conflicts: usize,
 }
 
 impl Sweeper {
@@ -114,8 +131,15 @@ impl Sweeper {
                 idle_slices += 1;
             }
             if self.cursor == 0 {
-                break;
+                return self.report_conflicts();
             }
+        }
+    }
+
+    fn report_conflicts(&mut self) {
+        let (count, leaderboard, player) = self.conflicts.take().unwrap_or_default();
+        if count > std::mem::replace(&mut self.known_conflicts, count) {
+            warn_of_conflict(&self.node, (&leaderboard, &player), count);
         }
     }
 
@@ -137,6 +161,12 @@ impl Sweeper {
                     )
                 {
                     records.push((leaderboard.to_owned(), player.to_owned(), stored.to_vec()));
+                } else if let Some((leaderboard, rest)) = split_key(key, RECORD_PREFIX)
+                    && let Some(player) = rest.strip_prefix(':')
+                    && state.has_concurrent_values(key)
+                {
+                    let count = self.conflicts.as_ref().map_or(0, |it| it.0) + 1;
+                    self.conflicts = Some((count, leaderboard.to_owned(), player.to_owned()));
                 } else if is_unused_receipts(state, now, key) {
                     self.unused_receipts.push(key.to_vec());
                 }

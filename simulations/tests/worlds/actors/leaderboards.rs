@@ -14,6 +14,7 @@ use super::tally::{
     NODES, TallyCommand, ask, cluster, create, run_default, run_scenario, spawn, wait_for_task,
 };
 use crate::inspect::{field, secs};
+use crate::log::{capture_warnings, warnings_with};
 
 #[test]
 fn a_leaderboard_agrees_with_a_sorted_hash_after_each_write() {
@@ -647,6 +648,45 @@ fn a_score_that_is_written_after_a_deletion_does_not_regain_the_old_sum() {
             wait_for_task(world, task);
             assert_points(world, 8);
         }
+    });
+}
+
+#[test]
+fn an_award_continues_from_a_score_that_was_written_directly_and_still_counts_once() {
+    run_default(|world| {
+        run_awards(world, "n0", 0..3);
+        for (at, node) in (0..).zip(NODES) {
+            world.on(node, async move |presence| match at {
+                0 => drop(presence.hset("wins", "ann", 100).await.unwrap()),
+                1 => drop(presence.hincrby("wins", "ann", 99).await.unwrap()),
+                _ => drop(presence.atomic().hincrby("wins", "ann", 99).await.unwrap()),
+            });
+            let corrected = 100 * (at + 1);
+            world.run_for(secs(1));
+            run_awards(world, "n1", 0..3 + at);
+            assert_points(world, corrected);
+            run_awards(world, "n2", 0..4 + at);
+            assert_points(world, corrected + 1);
+        }
+    });
+}
+
+#[test]
+fn awards_on_both_sides_of_a_partition_are_reported_once() {
+    capture_warnings();
+    run_default(|world| {
+        let warnings = || warnings_with(r#"for "ann" on the leaderboard "wins""#).len();
+        for (id, node) in (0..).zip(NODES) {
+            run_awards(world, node, id..id + 1);
+        }
+        world.partition(&["n0"], &["n1", "n2"]);
+        world.run_for(secs(6));
+        run_awards(world, "n0", 3..4);
+        run_awards(world, "n1", 4..5);
+        assert_eq!(warnings(), 0);
+        world.heal();
+        world.run_for(secs(30));
+        assert_eq!(warnings(), NODES.len());
     });
 }
 
