@@ -83,6 +83,12 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             "{peer} runs an older release that does not accept messages over {limit} bytes: its subscribers will miss \
              a message of {bytes} bytes, and others of that size. Upgrade {peer}"
         ),
+        StateEvent::ListenersMissedMessages { peer } => warn!(
+            %node, %peer,
+            "subscribed Redis clients have missed any messages that were published on {peer} while the link to it was \
+             broken. For messages that must arrive, use a stream"
+        ),
+        StateEvent::ElementRemovedTwice { key } => log_removed_twice(node, key),
         StateEvent::ValueTooLong { peer } => error!(
             %node, %peer,
             "{peer} runs a release before 0.1.4 and cannot catch up, because the cluster has a write of more than 8 MiB. \
@@ -131,7 +137,7 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             "this node and {peer} have applied the same writes but store different data, for example in the key \"{}\"; \
              merging a snapshot of {peer} to repair it. This can follow an absence of more than a day. If it repeats, \
              report it as a bug",
-            key[..key.len().min(MAX_LOGGED_KEY_BYTES)].escape_ascii()
+            logged_key(key)
         ),
         StateEvent::SnapshotTooLarge { limit } => error!(
             %node,
@@ -183,6 +189,11 @@ fn log_absent_persistent_nodes(node: &str, absent: &[NodeId]) {
     }
 }
 
+fn log_removed_twice(node: &str, key: &[u8]) {
+    warn!(%node, "another node popped or removed an element of the list \"{}\" that LREM also removed on this node, so \
+        both callers were told that they had it. LREM is atomic only with resp.mode = \"primary\"", logged_key(key));
+}
+
 fn log_memory(node: &str, memory: MemoryPressure, used: usize, limit: usize) {
     match memory {
         MemoryPressure::Normal => {
@@ -203,6 +214,10 @@ fn log_memory(node: &str, memory: MemoryPressure, used: usize, limit: usize) {
              data fail with OOM, while deletes and reads still work; delete keys, or restart with a higher limit"
         ),
     }
+}
+
+fn logged_key(key: &[u8]) -> impl std::fmt::Display {
+    key[..key.len().min(MAX_LOGGED_KEY_BYTES)].escape_ascii()
 }
 
 fn join_names(nodes: &[NodeId]) -> String {

@@ -61,6 +61,17 @@ pub enum StateEvent {
         /// The maximum length that the peer accepts, in bytes.
         limit: usize,
     },
+    /// A link has recovered, and the Redis protocol cannot notify subscribers of the gap.
+    ListenersMissedMessages {
+        /// The peer whose messages may be missing.
+        peer: NodeId,
+    },
+    /// Another node has also removed an element that `LREM` removed here. Reported at most once a
+    /// minute.
+    ElementRemovedTwice {
+        /// The key of the list.
+        key: Bytes,
+    },
     /// A peer older than 0.1.4 cannot receive a stored value, and so cannot catch up.
     ValueTooLong {
         /// The peer.

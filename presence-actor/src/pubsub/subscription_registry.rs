@@ -98,6 +98,10 @@ impl Topics {
         self.count
     }
 
+    pub(crate) fn has_listeners(&self) -> bool {
+        self.listener_count > 0
+    }
+
     /// Subscribers to a name.
     pub(crate) fn subscribers(&self, kind: SubscriptionKind, name: &[u8]) -> u32 {
         self.groups.get(kind, name).map_or(0, SubscriberGroup::len)
@@ -321,7 +325,7 @@ impl Topics {
     ) -> Delivered {
         let exact = self.groups.get(SubscriptionKind::Topic, topic);
         let mut delivered = Delivered::default();
-        if self.listener_count > 0 {
+        if self.has_listeners() {
             delivered.subscribers = self.notify_listeners(topic, payload);
         }
         let mut matching = Vec::new();

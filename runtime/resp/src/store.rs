@@ -248,6 +248,7 @@ impl Writer<'_> {
     delegate! { self: &mut Self => self.state;
         // Writes that also concern home nodes
         remove_elements(key: Key<'_>, elements: &[ElementKey]) now;
+        claim_elements(key: Key<'_>, elements: &[ElementKey]) now;
         edit_list(key: Key<'_>, at: ElementKey, edit: ListEdit, value: &[u8]) now -> Result<()>;
         end_session(owner: Owner) now;
         try_reply_locally(command: &AtomicCommand) now -> Result<Option<AtomicReply>>;

@@ -697,8 +697,11 @@ impl State {
         let call = call_reply
             .as_ref()
             .map(|call_reply| (call_reply.caller, call_reply.number));
-        if let Some(popped) = popped.as_ref().filter(|_| is_absent && call.is_some()) {
-            self.note_evicted_pop(popped.element);
+        if let Some(popped) = popped.as_ref().filter(|_| is_absent) {
+            self.check_claimed(popped);
+            if call.is_some() {
+                self.note_evicted_pop(popped.element);
+            }
         }
         let requeue_at = popped.as_ref().map_or(RequeueAt::Nowhere, |popped| {
             self.record_pop(popped.element, dot, call)

@@ -45,6 +45,7 @@ pub(crate) use self::home::CallRequest;
 use self::home::UnconfirmedCall;
 pub(crate) use self::lease::ViewLease;
 use self::leave::LeaveStage;
+use self::list_removal::ClaimedElements;
 use self::primary::PrimaryState;
 use self::queue::CallQueue;
 use self::quorum::VoteStatus;
@@ -64,6 +65,7 @@ pub(crate) struct AtomicState {
     pub(crate) requeue: Requeue,
     pub(crate) primary: PrimaryState,
     causality: Causality,
+    claimed: ClaimedElements,
     fetches: Fetches,
     view: OnceLock<View>,
     vote: VoteStatus,

@@ -1,13 +1,17 @@
 //! Broken or missing links: subscribing does not wait for the peer, and subscribers are notified of
 //! a gap.
 
+use std::sync::Arc;
+
 use headcount_cluster::{ClusterEvent, Incarnation, Member, NodeId};
 
 use super::world::{World, drain};
+use crate::core::StateEvent;
 use crate::core::peer::FIRST_LINK_ROUNDS;
+use crate::internal::{ListenerMessage, MessageListener};
 use crate::limits::Limits;
-use crate::pubsub::Event;
 use crate::pubsub::direct::{DIRECT_PREFIX, DirectEvent};
+use crate::pubsub::{Event, SubscriptionKind};
 
 fn is_interest_acked(world: &World, node: usize) -> bool {
     world.nodes[node].acked_interest_version() == world.nodes[node].interest_version
@@ -44,6 +48,43 @@ fn a_new_subscriber_waits_only_briefly_for_a_peer_that_was_never_linked() {
     }
     world.flush();
     assert!(is_interest_acked(&world, 0));
+}
+
+#[test]
+fn a_restored_link_is_reported_if_a_redis_client_is_subscribed() {
+    #[derive(Debug)]
+    struct RedisClient;
+
+    impl MessageListener for RedisClient {
+        fn on_message(&self, _: &mut ListenerMessage<'_>) {}
+
+        fn on_gap(&self) {
+            panic!("a client that is disconnected may not subscribe again");
+        }
+    }
+
+    let mut world = World::new(2);
+    let client: Arc<dyn MessageListener> = Arc::new(RedisClient);
+    let subscribed = world.nodes[1].listen(SubscriptionKind::Topic, &[b"t"], &client);
+    subscribed.unwrap();
+    world.settle();
+    for (node, peer) in [(0, 1), (1, 0)] {
+        let broken = ClusterEvent::LinkDown {
+            peer: world.members[peer].clone(),
+            reason: "cut".to_owned(),
+            is_graceful: false,
+        };
+        world.nodes[node].handle_cluster(&broken, world.now);
+    }
+    world.cut(0, 1);
+    world.link(0, 1);
+    world.settle();
+    let reports = [0, 1].map(|node| {
+        let events = std::iter::from_fn(|| world.nodes[node].poll_event());
+        let is_report = |it: &StateEvent| matches!(it, StateEvent::ListenersMissedMessages { .. });
+        events.filter(is_report).count()
+    });
+    assert_eq!(reports, [0, 1]);
 }
 
 #[test]

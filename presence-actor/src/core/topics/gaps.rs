@@ -7,7 +7,7 @@
 
 use headcount_cluster::Origin;
 
-use crate::core::State;
+use crate::core::{State, StateEvent};
 
 /// Minimum gossip rounds between two gap notifications: one second at the default interval.
 const GAP_ROUNDS: u64 = 5;
@@ -51,6 +51,11 @@ impl State {
         };
         peer.link.interest_acked = peer.link.interest_acked.max(version);
         if std::mem::take(&mut peer.broken_links) > 0 {
+            if self.topics.has_listeners() {
+                let peer = peer.member.node.clone();
+                self.events
+                    .push_back(StateEvent::ListenersMissedMessages { peer });
+            }
             self.record_gap();
         }
     }

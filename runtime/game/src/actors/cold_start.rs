@@ -57,6 +57,11 @@ impl ColdStart {
             let (me, peers) = shared.read(|state, _| (state.origin(), state.linked_peers()));
             suspended.retain(|_, host| host.is_none_or(|it| it != me && !peers.contains(&it)));
         } else {
+            if count > 0 && services.is_missing_files() {
+                tracing::warn!(node = %services.me, "{count} actors may resume from an older snapshot, because a \
+                    persistent node has not returned within {COLD_START_TIMEOUT:?} of this host's start. Start all \
+                    nodes together after a full shutdown");
+            }
             suspended.clear();
         }
         suspended.len() < count

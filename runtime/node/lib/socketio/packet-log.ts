@@ -11,6 +11,7 @@ import type { BroadcastOptions } from "socket.io-adapter";
 
 import { type RoomInterval, decodeEvent } from "./messages.js";
 import { roomToString } from "./room-names.js";
+import { warn } from "./warnings.js";
 
 /** The maximum total size of the kept packets, in bytes. A single packet may exceed it. */
 const MAX_BYTES = 64 * 1024 * 1024;
@@ -39,6 +40,8 @@ interface RunState {
   lossAt: number;
   /** When the server left, or `Infinity` if it has sent a message since. */
   leftAt: number;
+  /** Whether a message of this run has arrived, after which all its packets should. */
+  isConnected: boolean;
 }
 
 /** An offset: the sequence number of each server's last packet. */
@@ -138,7 +141,12 @@ export class PacketLog {
    */
   observe(from: string, sequence: number, counted: 0 | 1): void {
     const run = this.#runs.get(from) ?? this.#add(from, 0);
-    if (sequence > run.last + counted) this.#markMissing(run, sequence - counted);
+    const missed = sequence - counted - run.last;
+    if (missed > 0) this.#markMissing(run, sequence - counted);
+    if (missed > 0 && run.isConnected) {
+      warn(new Error(`the clients of this server, including recovered ones, have missed ${String(missed)} packets of another server; check the network between the nodes`));
+    }
+    run.isConnected = true;
     run.lossAt = -Infinity;
     run.leftAt = Infinity;
     if (sequence > run.last) {
@@ -230,7 +238,7 @@ export class PacketLog {
   }
 
   #add(from: string, last: number): RunState {
-    const run = { last, missingUpTo: 0, missingSince: 0, lossAt: -Infinity, leftAt: Infinity };
+    const run = { last, missingUpTo: 0, missingSince: 0, lossAt: -Infinity, leftAt: Infinity, isConnected: false };
     this.#runs.set(from, run);
     this.#updateOffset();
     return run;

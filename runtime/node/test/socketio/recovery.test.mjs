@@ -66,6 +66,14 @@ describe("the packet log", () => {
     assert.deepEqual(since(log, "a 9,b 1"), []);
   });
 
+  test("warns of packets that were lost between two messages of a server", async () => {
+    const log = new PacketLog(60_000);
+    log.observe("a", 20, 0);
+    const warned = nextWarning(/have missed 12 packets of another server/);
+    log.observe("a", 32, 0);
+    await warned;
+  });
+
   test("a loss does not affect this server's own packets, or a departed server's once its last is known", () => {
     const log = new PacketLog(60_000, "own");
     log.append("dead", 1, to(), event("one"));

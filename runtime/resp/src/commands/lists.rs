@@ -163,7 +163,11 @@ fn lrem(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         .map(|(name, _)| name)
         .take(zero_as_unlimited(count.unsigned_abs() as usize))
         .collect();
-    call.store.remove_elements(args[0], &to_remove);
+    if call.is_primary {
+        call.store.remove_elements(args[0], &to_remove);
+    } else {
+        call.store.claim_elements(args[0], &to_remove);
+    }
     call.finish_counted(
         to_remove.len(),
         Event::removal(Class::LIST, "lrem"),

@@ -195,6 +195,28 @@ fn the_first_host_after_a_full_shutdown_waits_for_newer_snapshots() {
 }
 
 #[test]
+fn a_host_warns_when_it_stops_waiting_for_newer_snapshots() {
+    crate::log::capture_warnings();
+    let simulation = cluster(1, Any).tick(secs(1) / 20);
+    run_scenario(
+        simulation.configure(|config| config.data_dir = Some("data".into())),
+        |world| {
+            let warnings = || crate::log::warnings_with("may resume from an older snapshot").len();
+            create(world, "a");
+            for node in NODES {
+                ask(world, node, "a", TallyCommand::Add(1)).unwrap();
+                world.leave(node);
+            }
+            world.start("n0");
+            world.run_for(secs(55));
+            assert_eq!(warnings(), 0);
+            world.run_for(secs(20));
+            assert_eq!(warnings(), 1);
+        },
+    );
+}
+
+#[test]
 fn hosts_that_restart_in_turn_fail_no_call_and_lose_no_count() {
     for (seed, requires) in seeds(0..2).zip([Any, Majority].into_iter().cycle()) {
         run_scenario(cluster(seed, requires).nodes(4), |world| {

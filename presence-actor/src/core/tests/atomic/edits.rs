@@ -170,6 +170,30 @@ fn a_trim_converges_with_a_concurrent_push_and_pop() {
 }
 
 #[test]
+fn an_lrem_that_is_concurrent_with_a_pop_of_its_element_is_reported() {
+    for (claimed, is_reported) in [(0, true), (1, false)] {
+        let mut world = World::new(3);
+        let name = world.key_with_home(2);
+        let mut lease_request = world.call(2, pop(&name));
+        world.flush();
+        assert!(lease_request.outcome().is_some());
+        world.push(0, &name, &["a", "b"]);
+        world.flush();
+        let (now, key) = (world.now, name.as_bytes());
+        let elements = world.nodes[0].elements(key, now).unwrap();
+        let element = elements.map(|(it, _)| it).nth(claimed).unwrap();
+        let mut call = world.call(2, pop(&name));
+        world.nodes[0].claim_elements(key, &[element], now);
+        world.settle();
+        assert_eq!(call.outcome(), Some(Ok(value("a"))));
+        let key = key.to_vec().into();
+        let expected = crate::core::StateEvent::ElementRemovedTwice { key };
+        let mut events = std::iter::from_fn(|| world.nodes[0].poll_event());
+        assert_eq!(events.any(|event| event == expected), is_reported);
+    }
+}
+
+#[test]
 fn a_message_waits_at_its_subscriber_for_what_a_home_wrote_for_its_publisher() {
     let mut world = World::new(3);
     let (name, mailbox) = (world.key_with_home(2), world.subscribe(1, "news"));
