@@ -131,7 +131,8 @@ pub(crate) enum ConfirmStatus {
 /// This node's calls.
 #[derive(Debug, Default)]
 pub(crate) struct PendingCalls {
-    open: BTreeMap<u64, PendingCall>,
+    /// Boxed, because calls mostly end in order, which shifts the rest of a tree node.
+    open: BTreeMap<u64, Box<PendingCall>>,
     last_number: u64,
     /// This node's previous origins, one for each time it timed out and returned. Elements popped
     /// for them belong to this node.
@@ -211,7 +212,7 @@ impl PendingCalls {
             .map(|(_, outcome)| outcome)
     }
 
-    fn end(&mut self, number: u64) -> Option<PendingCall> {
+    fn end(&mut self, number: u64) -> Option<Box<PendingCall>> {
         let call = self.open.remove(&number)?;
         self.ended.insert(number);
         while self.ended.remove(&(self.ended_through + 1)) {
@@ -318,7 +319,7 @@ impl State {
             is_cancelled: false,
             reply_to,
         };
-        calls.open.insert(number, call);
+        calls.open.insert(number, Box::new(call));
         self.route(number);
         number
     }
@@ -520,10 +521,11 @@ impl State {
         outcome: Result<AtomicReply, Rejection>,
     ) {
         let (me, home) = (self.origin(), self.name_of(from));
-        let is_pending = |call: &PendingCall| call.sent_to == Some(from) && !call.is_cancelled;
         // The response to an earlier withdrawal does not apply to a call that has been resent.
         if outcome == Err(Rejection::Cancelled)
-            && self.atomic.calls.open.get(&number).is_some_and(is_pending)
+            && let Some(call) = self.atomic.calls.open.get(&number)
+            && call.sent_to == Some(from)
+            && !call.is_cancelled
         {
             return;
         }
@@ -631,7 +633,7 @@ impl State {
             .calls
             .open
             .get(&number)
-            .is_some_and(PendingCall::is_pop);
+            .is_some_and(|call| call.is_pop());
         self.requeue_executions(number);
         let error = if is_pop {
             Error::TryAgain(TryAgain::NoAnswer)

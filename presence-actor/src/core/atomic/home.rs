@@ -5,7 +5,6 @@ use headcount_cluster::{Origin, WallMs};
 
 use super::Executed;
 use super::causality::CallerContext;
-use super::queue::QueuedCall;
 use super::requeue::RequeueAt;
 use crate::atomic::{AtomicCommand, AtomicReply, Dot, Rejection};
 use crate::core::State;
@@ -124,7 +123,7 @@ impl State {
             && self.check_lease(now)
         {
             budget -= 1;
-            let Some(QueuedCall { request, .. }) = self.atomic.queue.take(caller, number) else {
+            let Some(request) = self.atomic.queue.take(caller, number) else {
                 break;
             };
             if !self.should_execute(caller, &request) {
@@ -145,10 +144,10 @@ impl State {
         if self.snapshot_loader.is_merging() {
             return None; // the command would read entries that no fence can name yet
         }
-        self.atomic.queue.first(|QueuedCall { caller, request }| {
-            self.is_caller_up(*caller)
-                && self.origins.applied(*caller) >= request.after
+        self.atomic.queue.first(|caller, request| {
+            self.origins.applied(caller) >= request.after
                 && self.has_applied(&request.dependencies)
+                && self.is_caller_up(caller)
         })
     }
 

@@ -1,4 +1,8 @@
-//! The queue of atomic commands that wait until this node may serve, in arrival order.
+//! The queue of atomic commands that wait until this node may serve.
+//!
+//! A caller's commands are executed in the order of their numbers, and callers are served in order
+//! of arrival. A later call depends on all that an earlier one does, so only each caller's first
+//! call needs checking, however many are waiting behind it.
 
 use std::collections::BTreeMap;
 
@@ -8,32 +12,33 @@ use headcount_cluster::knobs::Knob;
 use super::home::CallRequest;
 use crate::limits::{MAX_PARKED_BYTES, MAX_PARKED_COMMANDS};
 
-/// A queued command.
 #[derive(Debug)]
-pub(super) struct QueuedCall {
-    pub(super) caller: Origin,
-    pub(super) request: CallRequest,
+struct QueuedCall {
+    arrival: u64,
+    request: Box<CallRequest>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct CallQueue {
-    by_arrival: BTreeMap<u64, QueuedCall>,
-    by_call: BTreeMap<(Origin, u64), u64>,
+    /// Each caller's calls, by number.
+    by_caller: BTreeMap<Origin, BTreeMap<u64, QueuedCall>>,
+    len: usize,
     bytes: usize,
     arrivals: u64,
 }
 
 impl CallQueue {
     pub(super) fn len(&self) -> usize {
-        self.by_arrival.len()
+        self.len
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.by_arrival.is_empty()
+        self.len == 0
     }
 
     pub(super) fn contains(&self, caller: Origin, number: u64) -> bool {
-        self.by_call.contains_key(&(caller, number))
+        let calls = self.by_caller.get(&caller);
+        calls.is_some_and(|calls| calls.contains_key(&number))
     }
 
     /// Whether there is room for another.
@@ -42,34 +47,45 @@ impl CallQueue {
             && (self.is_empty() || self.bytes + request.command.byte_len() <= MAX_PARKED_BYTES)
     }
 
+    /// Adds a call that the queue does not [contain](Self::contains).
     pub(super) fn add(&mut self, caller: Origin, request: CallRequest) {
+        self.len += 1;
         self.bytes += request.command.byte_len();
         self.arrivals += 1;
-        self.by_call.insert((caller, request.number), self.arrivals);
-        self.by_arrival
-            .insert(self.arrivals, QueuedCall { caller, request });
+        let (number, arrival) = (request.number, self.arrivals);
+        let request = Box::new(request);
+        let calls = self.by_caller.entry(caller).or_default();
+        calls.insert(number, QueuedCall { arrival, request });
     }
 
-    /// The oldest command that satisfies the predicate.
-    pub(super) fn first(&self, is_runnable: impl Fn(&QueuedCall) -> bool) -> Option<(Origin, u64)> {
-        let first = self.by_arrival.values().find(|queued| is_runnable(queued));
-        first.map(|queued| (queued.caller, queued.request.number))
+    /// The oldest of the callers' first commands that satisfies the predicate.
+    pub(super) fn first(
+        &self,
+        is_runnable: impl Fn(Origin, &CallRequest) -> bool,
+    ) -> Option<(Origin, u64)> {
+        let firsts = (self.by_caller.iter())
+            .filter_map(|(caller, calls)| Some((*caller, calls.first_key_value()?.1)));
+        firsts
+            .filter(|(caller, call)| is_runnable(*caller, &call.request))
+            .min_by_key(|(_, call)| call.arrival)
+            .map(|(caller, call)| (caller, call.request.number))
     }
 
-    pub(super) fn take(&mut self, caller: Origin, number: u64) -> Option<QueuedCall> {
-        let arrival = self.by_call.remove(&(caller, number))?;
-        let queued = self.by_arrival.remove(&arrival)?;
-        self.bytes -= queued.request.command.byte_len();
-        Some(queued)
+    pub(super) fn take(&mut self, caller: Origin, number: u64) -> Option<Box<CallRequest>> {
+        let calls = self.by_caller.get_mut(&caller)?;
+        let QueuedCall { request, .. } = calls.remove(&number)?;
+        if calls.is_empty() {
+            self.by_caller.remove(&caller);
+        }
+        self.len -= 1;
+        self.bytes -= request.command.byte_len();
+        Some(request)
     }
 
     pub(super) fn drop_caller(&mut self, caller: Origin) {
-        let calls = self
-            .by_call
-            .range((caller, 0)..=(caller, u64::MAX))
-            .map(|((_, number), _)| *number);
-        for number in calls.collect::<Vec<u64>>() {
-            self.take(caller, number);
+        for call in self.by_caller.remove(&caller).unwrap_or_default().values() {
+            self.len -= 1;
+            self.bytes -= call.request.command.byte_len();
         }
     }
 }
