@@ -3,11 +3,12 @@
 //! A caller may drop its future at any time, so each wait has a drop guard that ensures no popped
 //! element is lost.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::channel::oneshot;
-use headcount_cluster::executor;
+use headcount_cluster::{WallMs, executor};
 
 use super::{ClusterPresence, Shared};
 use crate::atomic::{AtomicCommand, AtomicReply};
@@ -22,6 +23,38 @@ impl ClusterPresence {
     #[doc(hidden)] // for the Redis protocol
     pub async fn execute_atomic(&self, command: AtomicCommand) -> Result<AtomicReply> {
         Ok(self.execute_on_home(command).await?.reply)
+    }
+
+    /// Begins a command other than a pop while the caller holds the state lock, so that several
+    /// calls can share a frame. The call must be dropped only after the lock has been released.
+    #[doc(hidden)] // for the Redis protocol
+    pub fn begin_atomic(
+        &self,
+        state: &mut State,
+        command: AtomicCommand,
+        now: WallMs,
+    ) -> Result<AtomicCall> {
+        Ok(match state.call(command, now)? {
+            CallStart::Executed(executed) => AtomicCall::Executed(executed.reply),
+            CallStart::Pending { number, outcome } => {
+                AtomicCall::Pending(self.guard_call(number, None, outcome))
+            }
+        })
+    }
+
+    fn guard_call(
+        &self,
+        number: u64,
+        pop_source: Option<(End, Blob)>,
+        outcome: oneshot::Receiver<Result<Executed>>,
+    ) -> CallGuard {
+        CallGuard {
+            shared: Arc::clone(&self.scope.shared),
+            number,
+            pop_source,
+            outcome,
+            has_ended: false,
+        }
     }
 
     /// Like [`execute_atomic`](Self::execute_atomic), but the result survives the crash of any one
@@ -70,20 +103,8 @@ impl ClusterPresence {
         let Executed { reply, dot } = match started {
             CallStart::Executed(executed) => executed,
             CallStart::Pending { number, outcome } => {
-                let mut call = CallGuard {
-                    shared,
-                    number,
-                    pop_source: pop_source.clone(),
-                    outcome,
-                    has_ended: false,
-                };
-                match executor::timeout(wait, &mut call.outcome).await {
-                    Ok(outcome) => {
-                        call.has_ended = true;
-                        outcome.unwrap_or(Err(Error::Closed))?
-                    }
-                    Err(_) => return Err(self.write(|state, _, _| state.cancel_call(number))),
-                }
+                let call = self.guard_call(number, pop_source.clone(), outcome);
+                call.wait(wait).await?
             }
         };
         if wanted == 0 {
@@ -170,10 +191,20 @@ impl ClusterPresence {
     }
 }
 
+/// An atomic command that has begun.
+#[derive(Debug)]
+pub enum AtomicCall {
+    /// This node is the home node, and has executed it.
+    Executed(AtomicReply),
+    /// It waits for its home node.
+    Pending(CallGuard),
+}
+
 /// The guard of a pending atomic command. Dropping it cancels the call and requeues any element
 /// popped for it.
-struct CallGuard<'a> {
-    shared: &'a Shared,
+#[derive(Debug)]
+pub struct CallGuard {
+    shared: Arc<Shared>,
     number: u64,
     /// The list that it pops from, if it does.
     pop_source: Option<(End, Blob)>,
@@ -181,7 +212,26 @@ struct CallGuard<'a> {
     has_ended: bool,
 }
 
-impl Drop for CallGuard<'_> {
+impl CallGuard {
+    /// Waits for the reply, and cancels the call after `timeout`.
+    pub async fn reply(self, timeout: Duration) -> Result<AtomicReply> {
+        Ok(self.wait(timeout).await?.reply)
+    }
+
+    async fn wait(mut self, timeout: Duration) -> Result<Executed> {
+        let outcome = match self.outcome.try_recv().transpose() {
+            Some(outcome) => Ok(outcome),
+            None => executor::timeout(timeout, &mut self.outcome).await,
+        };
+        let Ok(outcome) = outcome else {
+            return Err((self.shared).write(|state, _| state.cancel_call(self.number)));
+        };
+        self.has_ended = true;
+        outcome.unwrap_or(Err(Error::Closed))
+    }
+}
+
+impl Drop for CallGuard {
     fn drop(&mut self) {
         if self.has_ended {
             return;

@@ -14,6 +14,7 @@ use std::sync::{Arc, Weak};
 
 use headcount_cluster::WallMs;
 
+pub use self::atomic::{AtomicCall, CallGuard};
 pub use self::shared::{SendGuard, Shared};
 use crate::ack::AckPolicy;
 use crate::core::{Replica, State};

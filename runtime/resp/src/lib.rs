@@ -30,6 +30,7 @@ mod commands;
 mod connection;
 pub mod console;
 mod context;
+mod counter_pipeline;
 mod error;
 mod error_log;
 mod failover_events;

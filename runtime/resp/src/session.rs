@@ -24,6 +24,7 @@ use super::clients::{Client, ClientGuard};
 use super::command_stats::{CommandMeter, Counter};
 use super::commands::{self, prelude::*};
 use super::context::{CommandContext, Deferred};
+use super::counter_pipeline::CounterPipeline;
 use super::notifications::Notifier;
 use super::output::LARGE_BYTES;
 use super::ownership::Ownership;
@@ -695,24 +696,32 @@ impl Session {
             !command.has(PRIMARY_ONLY) && !session.needs_primary(command)
         };
         if first.is_read() {
-            let is_eligible =
-                |session: &Self, next: &CommandSpec| next.is_read() && is_local(session, next);
+            let is_eligible = |session: &Self, next: &CommandSpec, _: Args<'_>| {
+                next.is_read() && is_local(session, next)
+            };
             return shared.read(|store| {
                 self.run_batch(first, parser, is_eligible, |session, command, args| {
                     session.run_read(command, args, store);
                 })
             });
         }
-        let is_eligible =
-            |session: &Self, next: &CommandSpec| next.takes_lock() && is_local(session, next);
-        shared.write_and_send(|store| {
+        let is_eligible = |session: &Self, next: &CommandSpec, _: Args<'_>| {
+            next.takes_lock() && is_local(session, next)
+        };
+        let mut counters = CounterPipeline::default();
+        let done = shared.write_and_send(|store| {
             server.order_after_forwarded(store);
+            if first.is_counter() && store.may_overlap_calls() {
+                return counters.begin(self, first, parser, store);
+            }
             self.run_batch(first, parser, is_eligible, |session, command, args| {
                 session.run(command, args, store);
                 // A blocked pop gets an element before the next command can take it.
                 store.drive_atomic();
             })
-        })
+        });
+        counters.finish(self);
+        done
     }
 
     /// Runs `command` and the eligible requests after it. Returns how many were answered.
@@ -721,7 +730,7 @@ impl Session {
         &mut self,
         mut command: &'static CommandSpec,
         parser: &mut RequestParser,
-        is_eligible: impl Fn(&Self, &CommandSpec) -> bool,
+        is_eligible: impl Fn(&Self, &CommandSpec, Args<'_>) -> bool,
         mut run: impl FnMut(&mut Self, &'static CommandSpec, Args<'_>),
     ) -> u64 {
         let mut done = 0;
@@ -730,8 +739,8 @@ impl Session {
             let Some(request) = parser.front() else { break };
             if done > 0 {
                 let is_batchable = |next: &&CommandSpec| {
-                    is_eligible(self, next)
-                        && next.accepts_arity(&request[1..])
+                    next.accepts_arity(&request[1..])
+                        && is_eligible(self, next, &request[1..])
                         && !next.has(UNBATCHED)
                         && self.may_run(next, &request[1..])
                 };
@@ -841,13 +850,13 @@ impl Session {
 
     /// Returns where a command's reply will begin, and when it started.
     #[inline]
-    fn start_command(&mut self) -> (usize, Instant) {
+    pub(super) fn start_command(&mut self) -> (usize, Instant) {
         (self.out.mark(), self.meter.start())
     }
 
     /// Counts a command. If it failed, replaces everything that it wrote with its error.
     #[inline]
-    fn finish_command(
+    pub(super) fn finish_command(
         &mut self,
         command: &CommandSpec,
         args: Args<'_>,
@@ -882,15 +891,13 @@ impl Session {
     }
 
     /// Counts and logs an error reply. Errors of unauthenticated clients are not logged, so that
-    /// they cannot fill the log. Nor is `LOADING`, which is normal at startup.
+    /// they cannot fill the log.
     #[cold]
     pub(super) fn record_error(&self, command: &[u8], error: &ErrorReply) {
-        if self.client.id == CONSOLE_ID {
-            return;
-        }
-        self.server.handle.refused.fetch_add(1, Ordering::Relaxed);
-        if self.is_authenticated() && !error.0.starts_with("LOADING") {
-            self.server.error_log.record(&self.client, command, error);
+        if self.is_authenticated() {
+            self.server.record_error(&self.client, command, error);
+        } else {
+            self.server.handle.refused.fetch_add(1, Ordering::Relaxed);
         }
     }
 
@@ -931,5 +938,20 @@ impl Session {
         continuation: impl AsyncFnOnce(&ServerState, &mut ReplyWriter) -> RespResult + 'static,
     ) {
         self.deferred = Some(Deferred::new(&self.server, &self.out, continuation));
+    }
+}
+
+impl ServerState {
+    /// Counts and logs an error reply to an authenticated client. `LOADING` is normal at startup,
+    /// and so is not logged.
+    #[cold]
+    pub(super) fn record_error(&self, client: &Client, command: &[u8], error: &ErrorReply) {
+        if client.id == CONSOLE_ID {
+            return;
+        }
+        self.handle.refused.fetch_add(1, Ordering::Relaxed);
+        if !error.0.starts_with("LOADING") {
+            self.error_log.record(client, command, error);
+        }
     }
 }

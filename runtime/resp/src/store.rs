@@ -16,6 +16,7 @@ use headcount_presence::Result;
 pub(crate) use headcount_presence::checks::deadline_at;
 use headcount_presence::core::{QuorumShortfall, State};
 use headcount_presence::handle::Shared;
+pub(crate) use headcount_presence::handle::{AtomicCall, CallGuard};
 pub(crate) use headcount_presence::integer::parse_integer;
 pub(crate) use headcount_presence::internal::{
     AtomicCommand, AtomicReply, Blob, ClientSession, ClientSlot, Condition, Confirmation, Database,
@@ -177,6 +178,7 @@ impl<S: Deref<Target = State>> Locked<S> {
         quorum_shortfall() -> Option<QuorumShortfall>;
         primary() -> Option<&NodeId>;
         is_primary() -> bool;
+        may_overlap_calls() -> bool;
         can_read_as_primary(now: WallMs) -> bool;
         is_linked(node: &NodeId) -> Option<bool>;
         is_congested(node: &NodeId, bytes: usize) -> bool;
@@ -199,6 +201,15 @@ impl Writer<'_> {
     ) -> std::result::Result<T, E> {
         let now = self.now;
         (self.state).transaction(now, |state| write(&mut Locked { state, now }))
+    }
+
+    /// The call must be dropped only after the lock has been released.
+    pub(crate) fn begin_atomic(
+        &mut self,
+        presence: &ClusterPresence,
+        command: AtomicCommand,
+    ) -> Result<AtomicCall> {
+        presence.begin_atomic(self.state, command, self.now)
     }
 
     /// Runs a write that moves or replaces data, and so is allowed at the memory limit.

@@ -7,6 +7,7 @@ mod access;
 mod acl;
 mod cluster;
 mod console;
+mod counter_pipeline;
 mod databases;
 mod durability;
 mod ephemeral;

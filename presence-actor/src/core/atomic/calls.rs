@@ -233,6 +233,12 @@ impl State {
         Ok(CallStart::Pending { number, outcome })
     }
 
+    /// Whether a caller that could wait for one call to end may begin the next instead. Such calls
+    /// take only a small share of `max_homed_calls`, so that they make no other call fail.
+    pub fn may_overlap_calls(&self) -> bool {
+        !self.peers.is_empty() && self.atomic.calls.open.len() < self.limits.max_homed_calls / 10
+    }
+
     /// Executes a command if this node is its home node and can serve immediately. `None` means
     /// that nothing was executed.
     pub fn try_reply_locally(

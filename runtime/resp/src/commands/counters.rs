@@ -26,8 +26,18 @@ const fn counter(
 }
 
 fn increment(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
-    let Role::Increment(parse) = call.command.role else {
-        unreachable!("only counters have this handler")
+    let (command, events) = parse_counter(call.command, args)?;
+    call.execute_atomic(command, events)
+}
+
+/// The atomic command for a request, and the events that it causes.
+#[inline]
+pub(crate) fn parse_counter(
+    spec: &CommandSpec,
+    args: Args<'_>,
+) -> RespResult<(AtomicCommand, &'static [Event])> {
+    let Role::Increment(parse) = spec.role else {
+        unreachable!("the caller checked that this is a counter command")
     };
     let (field, by) = parse(args)?;
     let is_hash = field.is_some();
@@ -37,7 +47,7 @@ fn increment(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
         by,
         seconds: None,
     };
-    call.execute_atomic(command, events(is_hash))
+    Ok((command, events(is_hash)))
 }
 
 pub(crate) const fn events(is_hash: bool) -> &'static [Event] {

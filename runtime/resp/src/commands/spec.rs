@@ -298,6 +298,11 @@ impl CommandSpec {
     }
 
     #[inline]
+    pub(crate) fn is_counter(&self) -> bool {
+        matches!(self.role, Role::Increment(_))
+    }
+
+    #[inline]
     pub(crate) fn is_exec(&self) -> bool {
         matches!(self.role, Role::Exec)
     }

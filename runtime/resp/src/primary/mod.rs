@@ -167,7 +167,7 @@ impl Session {
                     self.run_batch(
                         first,
                         parser,
-                        |_, next| next.is_read(),
+                        |_, next, _| next.is_read(),
                         |session, command, args| {
                             session.run_read(command, args, store);
                         },
@@ -183,7 +183,7 @@ impl Session {
             let done = self.run_batch(
                 first,
                 parser,
-                |_, next| next.takes_lock(),
+                |_, next, _| next.takes_lock(),
                 |session, command, args| {
                     session.run_atomically(command, args, store);
                     // A blocked pop gets an element before the next command can take it.
