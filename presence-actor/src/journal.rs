@@ -56,6 +56,7 @@ pub struct Journal {
     /// The next operation of the current stream, which needs no new [`JournalRecord::Stream`].
     next: Option<(Origin, u64)>,
     has_gap: bool,
+    ops: u64,
 }
 
 /// A position in a journal.
@@ -88,6 +89,7 @@ impl Journal {
         if self.next.replace((origin, seq + 1)) != Some((origin, seq)) {
             self.add(&JournalRecord::Stream(origin, seq));
         }
+        self.ops += 1;
         self.open.push(OP_TAG);
         let start = self.open.len();
         encode(&mut self.open);
@@ -147,6 +149,11 @@ impl Journal {
     /// Whether earlier records were dropped, so that the file must continue with a new checkpoint.
     pub fn has_gap(&self) -> bool {
         self.has_gap
+    }
+
+    /// How many operations were added.
+    pub fn ops(&self) -> u64 {
+        self.ops
     }
 
     /// The encoded records, in pages that each hold whole records.

@@ -16,6 +16,7 @@
 //! is checked first. It is only a hint, and is verified by comparing the name.
 
 use rand::{Rng, RngExt as _};
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blob::Blob;
@@ -625,8 +626,11 @@ impl<V> Segment<V> {
             half + 2,
         );
         let mut lower = Self::new(self.bits, self.prefix, half + 2);
-        for (name, value) in std::mem::take(&mut self.entries) {
-            let hash = xxh3_64_with_seed(&name, seed);
+        // A loop without an unpredictable branch lets the cache misses for long names overlap.
+        let names = self.entries.iter().map(|(name, _)| name);
+        let hashes: SmallVec<[u64; MAX_SEGMENT_ENTRIES]> =
+            names.map(|name| xxh3_64_with_seed(name, seed)).collect();
+        for (hash, (name, value)) in hashes.into_iter().zip(std::mem::take(&mut self.entries)) {
             let into = if top_bits(hash, self.bits) & 1 == 1 {
                 &mut upper
             } else {

@@ -53,7 +53,7 @@ const BENCHMARKS: [(&str, Run); 14] = [
     ("clients", clients::run),
     ("compare", compare::run),
     ("deploy", |_| deploy::run()),
-    ("disk", |_| disk::run()),
+    ("disk", disk::run),
     ("failover", failover::run),
     ("history", history::run),
     ("presence", |_| presence::run()),
@@ -64,9 +64,11 @@ const BENCHMARKS: [(&str, Run); 14] = [
 ];
 
 /// The arguments with which a full run repeats a benchmark, after running it without any.
-const VARIANTS: [(&str, &str); 5] = [
+const VARIANTS: [(&str, &str); 7] = [
     ("actors", "snapshots"),
     ("actors", "alarms"),
+    ("disk", "load"),
+    ("disk", "written"),
     ("resp", "acl"),
     ("resp", "transfer"),
     ("resp", "majority"),

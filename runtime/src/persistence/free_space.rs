@@ -23,6 +23,11 @@ impl DiskSpace {
         self.max_reserve_bytes = self.max_reserve_bytes.or(free_bytes.map(|free| free / 2));
     }
 
+    /// Whether a file of this length should be kept short, at the cost of more frequent rewrites.
+    pub(super) fn is_scarce(&self, file_bytes: u64) -> bool {
+        self.total_bytes.is_none_or(|total| file_bytes > total / 3)
+    }
+
     /// Whether the file may grow to this length.
     pub(super) fn can_grow_to(&self, file_bytes: u64) -> bool {
         let reserve = (file_bytes / 3).min(self.max_reserve_bytes.unwrap_or(0));

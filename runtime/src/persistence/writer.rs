@@ -1,7 +1,7 @@
 //! The background writer of the data file. Commands wait for it only if they request a sync.
 //!
 //! Four times a second, it appends the *journal* (the changes that have not been saved yet) to the
-//! file. When the file has grown by half, the writer rewrites the data into a second file, and
+//! file. When the file has grown enough, the writer rewrites the data into a second file, and
 //! continues to append to the first in the meantime. After a write to a file fails, the writer
 //! never appends to that file again, because the operating system may have discarded the failed
 //! write. Instead it starts a rewrite, and retries until one succeeds.
@@ -40,6 +40,14 @@ const SLOW_WRITE: Duration = Duration::from_secs(2);
 
 /// The size at which a block is closed.
 pub(super) const BLOCK_BYTES: usize = 4 << 20;
+
+/// The file is rewritten at this multiple of its checkpoint. Two bytes are then appended for each
+/// that is rewritten, so the disk gets at most 1.5 times the bytes of the journal.
+const MAX_GROWTH: u64 = 3;
+
+/// With more operations than this after its checkpoint, or on a small volume, the file is rewritten
+/// once it has grown by half. Each operation adds a microsecond or two to the next start.
+const MAX_REPLAYED_OPS: u64 = 100_000;
 
 /// Growth below this size does not justify a rewrite.
 const SLACK_BYTES: u64 = 16 << 10;
@@ -94,6 +102,8 @@ pub(crate) struct DiskWriter {
     retry_at: Option<Instant>,
     /// The data's memory usage at the last checkpoint.
     memory_bytes: u64,
+    /// The operations that this process has appended since then.
+    appended_ops: u64,
     space: DiskSpace,
     measure_at: Instant,
     status: Arc<Mutex<DiskStatus>>,
@@ -119,6 +129,7 @@ impl DiskWriter {
             failure: None,
             retry_at: None,
             memory_bytes: file.checkpoint_bytes,
+            appended_ops: 0,
             space: DiskSpace::default(),
             measure_at: Instant::now(),
             file,
@@ -190,7 +201,12 @@ impl DiskWriter {
         if is_leaving {
             return self.failure.is_some();
         }
-        let has_grown = length > checkpoint_bytes + checkpoint_bytes / 2 + SLACK_BYTES;
+        let max_length = if self.appended_ops > MAX_REPLAYED_OPS || self.space.is_scarce(length) {
+            checkpoint_bytes + checkpoint_bytes / 2
+        } else {
+            checkpoint_bytes * MAX_GROWTH
+        };
+        let has_grown = length > max_length + SLACK_BYTES;
         let has_shrunk = memory_bytes + SLACK_BYTES < self.memory_bytes / 2;
         (self.failure.is_some() || has_grown || has_shrunk)
             && self.retry_at.is_none_or(|at| at <= Instant::now())
@@ -199,6 +215,7 @@ impl DiskWriter {
     /// Appends a journal to the current file, and passes each block to `on_block`.
     async fn append(&mut self, journal: Journal, mut on_block: impl FnMut(Vec<u8>)) {
         self.due_at = Instant::now() + APPEND_INTERVAL;
+        self.appended_ops += journal.ops();
         if journal.has_gap() {
             self.fail(&too_slow_error());
         }
@@ -269,7 +286,7 @@ impl DiskWriter {
     async fn write_next(&mut self, mut checkpoint: Checkpoint) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
         let memory_bytes = shared.read(|state, _| state.data_bytes() as u64);
-        let header = self.file.header.clone();
+        let (header, earlier_ops) = (self.file.header.clone(), self.appended_ops);
         let (mut length, mut backlog) = (header.len() as u64, Vec::new());
         self.execute(vec![
             StorageOp::Discard,
@@ -299,6 +316,7 @@ impl DiskWriter {
             self.file.checkpoint_bytes,
             self.memory_bytes,
         ) = (length, checkpoint_bytes, memory_bytes);
+        self.appended_ops -= earlier_ops;
         self.space = DiskSpace::default();
         self.measure_at = Instant::now();
         Ok(())

@@ -226,6 +226,23 @@ fn a_disk_of_three_times_the_data_is_enough_and_the_file_shrinks_with_the_data()
 }
 
 #[test]
+fn on_a_large_volume_the_file_is_rewritten_at_three_times_the_data() {
+    const DATA_BYTES: u64 = 100 * 4000;
+    with_disks(0).nodes(1).run(|world| {
+        world.start_all();
+        let mut longest = 0;
+        for write in 0..800 {
+            let field = (write % 100).to_string();
+            let written = world.on("n0", async |it| it.hset("k", field, "x".repeat(4000)).await);
+            written.unwrap();
+            save(world, "n0", 1).unwrap();
+            longest = longest.max(world.node("n0").stats().presence.disk_bytes);
+        }
+        assert_eq!(longest / DATA_BYTES, 3, "{longest}");
+    });
+}
+
+#[test]
 fn a_volume_that_the_file_has_filled_recovers_once_the_data_takes_less_than_a_quarter() {
     with_disks(0).nodes(1).run(|world| {
         world.set_disk_size("n0", 400_000);

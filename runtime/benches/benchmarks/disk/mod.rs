@@ -1,10 +1,13 @@
 //! The cost of `data_dir`: write speed compared with an in-memory node and with Redis, disk usage,
 //! and startup time.
 //!
-//! `cargo bench -p headcount --all-features -- disk` prints a table. There are no timing
-//! assertions.
+//! `cargo bench -p headcount --all-features -- disk` prints a table. `disk load` compares the
+//! startup time with that of Redis, and `disk written` counts the bytes that reach the disk. There
+//! are no timing assertions.
 
-use std::net::{TcpListener, TcpStream};
+mod load;
+
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -14,7 +17,11 @@ use futures::future::join_all;
 use headcount::{Node, Presence as _};
 use tempfile::TempDir;
 
+use crate::competitor::Competitor;
 use crate::measure::{MILLION, expect_ready, median, millions_per_second};
+use crate::ports::free_port;
+use crate::wait::blocking_until;
+use crate::wire::Client;
 
 const VALUE: [u8; 32] = [b'x'; 32];
 
@@ -22,7 +29,15 @@ const VALUE: [u8; 32] = [b'x'; 32];
 const BATCH: u64 = 100;
 
 #[tokio::main(flavor = "current_thread")]
-pub(crate) async fn run() {
+pub(crate) async fn run(args: &[String]) {
+    match args.first().map(String::as_str) {
+        Some("load") => load::compare(),
+        Some("written") => count_written_bytes().await,
+        _ => compare_writes().await,
+    }
+}
+
+async fn compare_writes() {
     let directory = directory();
     let nodes = [
         ("in memory", start(None).await),
@@ -81,11 +96,34 @@ pub(crate) async fn run() {
             save_rate(&node, callers).await
         );
     }
-    restart(node, directory.path(), "a million").await;
+    node.leave().await;
+}
+
+/// Overwrites the snapshots of 1,000 matches, once a second.
+async fn count_written_bytes() {
+    const MATCHES: u64 = 1000;
+    const ROUNDS: u64 = 30;
+    let written = || {
+        let io = fs::read_to_string("/proc/self/io").expect("Linux");
+        let bytes = io.lines().find_map(|it| it.strip_prefix("write_bytes: "));
+        bytes.and_then(|it| it.parse::<u64>().ok()).expect("Linux")
+    };
+    let directory = directory();
     let node = start(Some(directory.path())).await;
-    (MILLION..10 * MILLION)
-        .for_each(|n| expect_ready(node.presence().set(key(n), VALUE)).expect("a write"));
-    restart(node, directory.path(), "ten million").await;
+    let (snapshot, before) = (vec![b'x'; 10_000], written());
+    for _ in 0..ROUNDS {
+        for n in 0..MATCHES {
+            expect_ready(node.presence().set(key(n), &snapshot)).expect("a write");
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    node.leave().await;
+    let saved = ROUNDS * MATCHES * snapshot.len() as u64;
+    println!(
+        "{} MB saved; the disk got {:.2} times as much",
+        saved / MILLION,
+        (written() - before) as f64 / saved as f64
+    );
 }
 
 /// Not the system's temporary directory, which may be in memory.
@@ -157,51 +195,10 @@ async fn save_rate(node: &Node, callers: u64) -> f64 {
     (500 * callers) as f64 / began.elapsed().as_secs_f64()
 }
 
-/// Three starts, with journals of different lengths.
-async fn restart(mut node: Node, directory: &Path, label: &str) {
-    print!("startup with {label} keys:");
-    for _ in 0..3 {
-        set(&node, 0..MILLION / 8);
-        node.leave().await;
-        // Let the previous node free its memory.
-        thread::sleep(Duration::from_secs(3));
-        let (bytes, began) = (
-            fs::metadata(directory.join("a/data"))
-                .expect("a file")
-                .len(),
-            Instant::now(),
-        );
-        node = start(Some(directory)).await;
-        print!(
-            "  {:.2} s ({} MB)",
-            began.elapsed().as_secs_f64(),
-            bytes / MILLION
-        );
-    }
-    println!();
-    node.leave().await;
-}
-
 /// Millions of writes a second.
 fn redis_rate() -> Option<f64> {
-    let (directory, addr) = (
-        directory(),
-        TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?,
-    );
-    let settings = format!(
-        "--bind 127.0.0.1 --port {} --appendonly yes --appendfsync everysec --save ",
-        addr.port()
-    );
-    let mut server = Command::new("redis-server");
-    let mut server = server
-        .args(settings.split(' '))
-        .current_dir(&directory)
-        .stdout(Stdio::null())
-        .spawn()
-        .ok()?;
-    (0..500)
-        .take_while(|_| TcpStream::connect(addr).is_err())
-        .for_each(|_| thread::sleep(Duration::from_millis(10)));
+    let directory = directory();
+    let (_server, addr) = start_redis(directory.path())?;
     let load = format!(
         "-h 127.0.0.1 -p {} -t set -n 3000000 -r {MILLION} -d {} -P 100 --csv",
         addr.port(),
@@ -219,6 +216,30 @@ fn redis_rate() -> Option<f64> {
         table.lines().last()?.split('"').nth(3)?.parse().ok()
     };
     let rates: Option<Vec<f64>> = (0..3).map(rate).collect();
-    server.kill().and_then(|()| server.wait()).ok()?;
     Some(median(rates?) / MILLION as f64)
+}
+
+/// Starts Redis with an append-only file, and returns once it has loaded that file.
+fn start_redis(directory: &Path) -> Option<(Competitor, SocketAddr)> {
+    let addr = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let settings = format!(
+        "--bind 127.0.0.1 --port {} --appendonly yes --appendfsync everysec --save ",
+        addr.port()
+    );
+    let server = Command::new("redis-server")
+        .args(settings.split(' '))
+        .current_dir(directory)
+        .stdout(Stdio::null())
+        .spawn();
+    let server = Competitor(server.ok()?);
+    wait_until_loaded(addr);
+    Some((server, addr))
+}
+
+fn wait_until_loaded(addr: SocketAddr) {
+    blocking_until("the server listens", || TcpStream::connect(addr).is_ok());
+    let mut client = Client::connect(addr);
+    blocking_until("it has loaded its file", || {
+        client.call("EXISTS none") == ":0"
+    });
 }
