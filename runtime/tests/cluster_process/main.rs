@@ -65,6 +65,7 @@ mod keys;
 #[cfg(all(feature = "resp", target_os = "linux"))]
 mod large_data;
 mod log;
+mod mixed_hosts;
 mod port_ranges;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;
