@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 /// The most words of prose that the pages for users may have together.
 const MAX_WORDS: usize = 45_000;
 
-/// The pages for users that may name earlier releases.
-const PAGES_WITH_EARLIER_RELEASES: [&str; 2] = ["guides/upgrading.md", "reference/benchmarks.md"];
+/// The only page for users that may name earlier releases.
+const UPGRADE_PAGE: &str = "guides/upgrading.md";
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -179,11 +179,7 @@ fn earlier_releases_are_told_apart_from_addresses_and_other_versions() {
 #[test]
 fn notes_on_earlier_releases_stay_on_the_upgrade_page() {
     let mut pages = pages_for_users();
-    pages.retain(|page| {
-        !PAGES_WITH_EARLIER_RELEASES
-            .iter()
-            .any(|name| page.ends_with(name))
-    });
+    pages.retain(|page| !page.ends_with(UPGRADE_PAGE));
     for page in pages {
         let text = fs::read_to_string(&page).unwrap();
         let named = earlier_releases(&text);
