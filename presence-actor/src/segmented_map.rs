@@ -128,12 +128,10 @@ impl<V> SegmentedMap<V> {
         self.get_mut(name).map(|value| &*value)
     }
 
-    /// The entry, if [`lookup_for_write`](Self::lookup_for_write) cached its position and nothing
-    /// was inserted or removed since.
+    /// As [`get`](Self::get), but faster if [`lookup_for_write`](Self::lookup_for_write) has just
+    /// cached the entry's position.
     pub(crate) fn get_hinted(&self, name: &[u8]) -> Option<&V> {
-        self.at(self.hint)
-            .filter(|(known, _)| known.equals(name))
-            .map(|(_, value)| value)
+        self.at(self.find(name)?).map(|(_, value)| value)
     }
 
     #[inline]

@@ -658,8 +658,8 @@ fn an_award_continues_from_a_score_that_was_written_directly_and_still_counts_on
         for (at, node) in (0..).zip(NODES) {
             world.on(node, async move |presence| match at {
                 0 => drop(presence.hset("wins", "ann", 100).await.unwrap()),
-                1 => drop(presence.hincrby("wins", "ann", 99).await.unwrap()),
-                _ => drop(presence.atomic().hincrby("wins", "ann", 99).await.unwrap()),
+                1 => assert_eq!(presence.hincrby("wins", "ann", 99).await, Ok(200)),
+                _ => assert_eq!(presence.atomic().hincrby("wins", "ann", 99).await, Ok(300)),
             });
             let corrected = 100 * (at + 1);
             world.run_for(secs(1));
