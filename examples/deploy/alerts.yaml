@@ -22,7 +22,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Atomic commands fail, and in primary mode all commands."
-          description: "Start or reconnect the nodes that headcount doctor names. After a full shutdown, all voters must meet once."
+          description: "Start or reconnect the nodes that headcount doctor names. Check that the voters can write to their disks."
       - alert: HeadcountNoPrimary
         expr: headcount_condition{condition="no_primary"} == 1
         for: 30s

@@ -82,12 +82,9 @@ use crate::values::Values;
 /// - With `home_requires = "any"` (the default), the cluster continues without nodes that have been
 ///   unresponsive for two seconds. During a partition each side continues independently, so an
 ///   element can be popped once on each side.
-/// - With `"majority"`, a side without more than half of the nodes returns [`Error::TryAgain`], and
-///   a result is returned only after more than half of the nodes have the write. Results are then
-///   unique across partitions and crashes too. The total includes all nodes that are Up or Down
-///   and, for one day, nodes that timed out, unless they rejoin under the same name. The guarantee
-///   does not hold while nodes join a partitioned cluster, or if a partition lasts longer than that
-///   day and `grace`.
+/// - With `"majority"`, the voters elect a leader with Raft, which is the home node of every key and
+///   needs no lease. Atomic commands are then linearizable, and a side without more than half of
+///   the voters returns [`Error::TryAgain`]. The manual's page on consistency lists the exceptions.
 /// - [`Error::TryAgain`] means that the command had no effect: if an element was popped, it is
 ///   returned to its list. After [`Error::OutcomeUnknown`] the command may have been executed.
 /// - A leaving node waits up to five seconds for the results of its pending calls.

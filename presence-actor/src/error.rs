@@ -223,15 +223,16 @@ impl Error {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum TryAgain {
-    /// `home_requires` is `majority`, and not more than half of the nodes are Up.
+    /// `home_requires` is `majority`, `voters` is not set, and not more than half of the voters are
+    /// Up.
     #[error(
-        "this node has only {up} of {known} nodes up, and home_requires is majority; \
+        "only {up} of the {known} nodes that vote are up, and home_requires is majority; \
          restart or reconnect the missing nodes, or FORGET those that are permanently lost"
     )]
     NoMajority {
-        /// Nodes that are Up, this one included.
+        /// Voters that are Up, including this node if it is one.
         up: usize,
-        /// Nodes that are Up or Down, and those that timed out within the last day.
+        /// The number of voters.
         known: usize,
     },
     /// The home node was unreachable or could not serve in time, because nodes are joining or
@@ -257,7 +258,7 @@ pub enum TryAgain {
     /// `home_requires` is `majority`, and not more than half of the `voters` are Up and caught up.
     #[error(
         "only {up} of {voters} voters are up and have caught up, and home_requires is majority; \
-         restart or reconnect the missing voters"
+         restart or reconnect the missing voters; in a new or upgraded cluster, all must meet once"
     )]
     NoVoters {
         /// Voters that are Up and caught up, including this node if it is one.
@@ -283,8 +284,17 @@ pub enum TryAgain {
     NotCaughtUp {
         /// Nodes that are Up and count towards a majority, this one included where it does.
         caught_up: usize,
-        /// Nodes that are Up or Down, and those that timed out within the last day.
+        /// The number of voters, or before the first election of known nodes.
         known: usize,
+    },
+    /// `home_requires` is `majority`, and some nodes run a release with an earlier protocol for it.
+    #[error(
+        "a release before 0.1.4 runs on {older} of the nodes, and home_requires is majority; atomic commands \
+         resume when all nodes are upgraded"
+    )]
+    Upgrading {
+        /// The number of such nodes that are Up.
+        older: usize,
     },
 }
 

@@ -104,7 +104,7 @@ impl Condition {
                 "Start the other nodes, and check `seeds`, `keys` and the firewall. If they are lost for good, run PROCEED."
             }
             Self::NoMajority => {
-                "Start or reconnect the missing nodes. After a full shutdown, all voters must meet once. If a node is lost for good, see \"The majority is lost\" in docs/guides/operations.md."
+                "Start or reconnect the missing voters, check their disks, and finish any upgrade. If a node is lost for good, see \"The majority is lost\" in docs/guides/operations.md."
             }
             Self::NoPrimary => {
                 "Allow TCP between all nodes, in both directions. MEMBERS shows the broken links."
@@ -119,7 +119,7 @@ impl Condition {
                 "Restart every node that has a Redis port with resp.mode = \"primary\"."
             }
             Self::NodesMissing => {
-                "Start or reconnect them. Replace a lost voter with a new node of the same name. Remove another lost node with FORGET, and lower `fleet_size`."
+                "Start or reconnect them. Replace a lost voter with a new node of the same name. Remove another lost node with FORGET, and lower `cluster_size`."
             }
         }
     }

@@ -11,9 +11,9 @@ pub enum HomeRequires {
     /// unique only within its side.
     #[default]
     Any,
-    /// More than half of the nodes that are Up or Down, or of
-    /// [`Limits::voters`](crate::limits::Limits::voters) if that is set. More than half must also
-    /// have applied a write before the home node replies.
+    /// More than half of the voters, which elect a leader with Raft. The leader is the home node of
+    /// every key, and atomic commands are linearizable. The voters are
+    /// [`Limits::voters`](crate::limits::Limits::voters), or else up to five of the nodes.
     Majority,
 }
 

@@ -17,12 +17,14 @@
 //! - `database`: the numbered databases of the Redis protocol; `notification_flags`: which keyspace
 //!   notifications are enabled
 //! - `message_id`: ids of history messages and stream entries
+//! - `term_origin`: the origins of the operations in the Raft log
 //! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that
 //!   they may carry
 //! - `encoding/`: how transaction markers, fences, expiries, histories and streams are encoded
 //! - `dump`: the value of a key, for copying it
 //! - [`pubsub`]: topics, patterns, interest, subscriptions
 //! - [`checks`]: command validation that needs no stored data
+//! - `consensus/`: the log entries and messages of Raft
 //! - `wire`: frames; `chunking`: chunking of large messages; `outbox`: the send queue for each peer
 //! - `journal`: the records that a node persists
 //! - `store/`: keys and entries, their visibility to readers, and change notifications
@@ -44,6 +46,7 @@ mod blob;
 mod borrowed_bytes;
 pub mod checks;
 mod chunking;
+mod consensus;
 pub mod core;
 mod database;
 mod dot;
@@ -79,6 +82,7 @@ mod small_map;
 mod sorted_index;
 pub mod stats;
 mod store;
+mod term_origin;
 pub mod tokenizer;
 pub mod track;
 mod uptime;
@@ -95,7 +99,8 @@ pub mod internal {
     };
     pub use crate::atomic::{NewEntry, NewEntryId, StreamTrim, TrimThreshold};
     pub use crate::blob::Blob;
-    pub use crate::core::atomic::primary::{Confirmation, PrimaryStatus};
+    pub use crate::core::Voters;
+    pub use crate::core::atomic::primary::PrimaryStatus;
     pub use crate::core::replica::client_sessions::ClientSession;
     pub use crate::core::replica::client_writes::ClientSlot;
     pub use crate::core::replica::rewrite::ListEdit;
@@ -121,7 +126,7 @@ pub mod internal {
     pub use crate::store::watches::Isolation;
 }
 
-pub use crate::core::atomic::quorum::ForgetError;
+pub use crate::core::consensus::ForgetError;
 pub use crate::core::notices::MemoryPressure;
 pub use crate::core::peer::readiness::ReadyBy;
 pub use crate::core::replica::inspect::{InspectLimits, KeyInfo, KeyItem};

@@ -230,7 +230,7 @@ pub struct Limits {
     /// `Any`.
     pub home_requires: HomeRequires,
     /// The nodes that count towards a majority when `home_requires` is [`HomeRequires::Majority`],
-    /// at most [`MAX_VOTERS`]. Default: empty, which means all known nodes.
+    /// at most [`MAX_VOTERS`]. Default: empty, so the cluster chooses up to five nodes.
     pub voters: BTreeSet<NodeId>,
     /// The expected cluster size. A node is ready once more than half of that many nodes have met.
     /// Default 0: no wait.

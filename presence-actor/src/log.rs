@@ -7,7 +7,9 @@ use headcount_cluster::NodeId;
 use tracing::{error, info, warn};
 
 use crate::core::StateEvent;
+use crate::core::consensus::Shortfall;
 use crate::core::notices::MemoryPressure;
+use crate::error::TryAgain;
 
 /// Longer keys are truncated in the log.
 const MAX_LOGGED_KEY_BYTES: usize = 200;
@@ -24,59 +26,31 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             used,
             limit,
         } => log_memory(node, *memory, *used, *limit),
-        StateEvent::Majority {
-            is_lost: true,
-            voters_only: false,
-            absent,
-            behind,
-            ..
-        } if !behind.is_empty() => {
-            log_restarted(node, absent, behind);
+        StateEvent::Majority(Some(shortfall)) => log_shortfall(node, shortfall),
+        StateEvent::Majority(None) => info!(%node, "more than half of the voters are up again"),
+        StateEvent::Leader { node: leader, term } => {
+            info!(%node, %leader, term, "the leader is now {leader}");
         }
-        StateEvent::Majority {
-            is_lost: true,
-            total,
-            voters_only: false,
-            absent,
-            ..
-        } => warn!(
+        StateEvent::Recovered { voters } => warn!(
             %node,
-            known = total,
-            "no majority: at most half of the {total} nodes are up as seen from this node, and home_requires is majority. \
-             Atomic commands (pops, SET NX, GETSET and atomic increments) fail with TRYAGAIN until enough of these nodes \
-             are back: {}. Use FORGET to remove a node whose process has stopped permanently, but never one that may \
-             still be running behind a partition",
-            join_names(absent)
+            "more than half of the voters have lost their state or were given up, so this node has started a new Raft \
+             log with the voters {}. Results that only the lost voters had may be returned again",
+            join_names(voters)
         ),
-        StateEvent::Majority {
-            is_lost: true,
-            total,
-            voters_only: true,
-            absent,
-            behind,
-        } => warn!(
+        StateEvent::GenerationsMet => error!(
             %node,
-            voters = total,
-            "no majority: at most half of the {total} voters are up and have caught up, and home_requires is majority. \
-             Atomic commands (pops, SET NX, GETSET and atomic increments) fail with TRYAGAIN. Not up: {}. Up, but waiting \
-             for data that only other nodes have: {}. To replace a permanently lost voter, start a process under its \
-             name",
-            join_names(absent),
-            join_names(behind)
+            "two parts of the cluster each had a leader, and have now met. Their data is merged, but results of atomic \
+             commands may have been returned twice. Set `voters`, and use FORGET and PROCEED only for nodes that have stopped"
         ),
-        StateEvent::Majority {
-            is_lost: false,
-            total,
-            voters_only,
-            ..
-        } => {
-            let whole = if *voters_only { "voters" } else { "nodes" };
-            info!(%node, "more than half of the {whole} are up again (total: {total})");
-        }
+        StateEvent::LogIsStale => warn!(
+            %node,
+            "this node's Raft log lacks entries that it has acknowledged, so its directory was replaced by an older copy. \
+             It discards the log, and votes again when it has caught up"
+        ),
         StateEvent::VotersMismatch { peer } => warn!(
             %node, %peer,
-            "{peer} has different `voters` than this node: until all nodes have the same list, atomic commands need \
-             both a majority of the voters and a majority of all nodes"
+            "{peer} has different `voters` than this node: the cluster keeps its present voters until all nodes have the \
+             same list"
         ),
         StateEvent::MessageTooLong { peer, bytes, limit } => warn!(
             %node, %peer, bytes, limit,
@@ -168,16 +142,50 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
     }
 }
 
-fn log_restarted(node: &str, absent: &[NodeId], behind: &[NodeId]) {
-    let absent = if absent.is_empty() {
-        "the remaining nodes of fleet_size".to_owned()
-    } else {
-        join_names(absent)
-    };
-    warn!(%node, "atomic commands fail with TRYAGAIN because an absent node may hold results that newly started nodes \
-        would return again (home_requires is majority). Not voting yet: {}. Start or reconnect {absent}. If they are \
-        permanently lost, FORGET each one that MEMBERS lists, and then use PROCEED if commands still \
-        fail", join_names(behind));
+fn log_shortfall(node: &str, shortfall: &Shortfall) {
+    let (absent, behind) = (join_names(&shortfall.absent), join_names(&shortfall.behind));
+    match shortfall.reason {
+        TryAgain::Upgrading { .. } => {
+            warn!(%node, "atomic commands fail with TRYAGAIN on this node until these nodes \
+            run release 0.1.4 or later, because home_requires is majority: {absent}");
+        }
+        TryAgain::NoVoters { .. } if shortfall.is_new => warn!(
+            %node,
+            "no majority: all voters must meet once before a new or upgraded cluster elects its first leader. Until then, \
+             atomic commands fail with TRYAGAIN, and in primary mode all commands. Start these voters, or correct \
+             `voters`: {absent}"
+        ),
+        TryAgain::NoVoters { voters, .. } => warn!(
+            %node, voters,
+            "no majority: at most half of the {voters} voters are up and have caught up, and home_requires is majority. \
+             Atomic commands, and in primary mode all commands, fail with TRYAGAIN. Not up: {absent}. Up, but \
+             without their state or a working disk: {behind}. To replace a permanently lost voter, start a process under \
+             its name"
+        ),
+        TryAgain::NoMajority { known, .. } => warn!(
+            %node, known,
+            "no majority: at most half of the {known} nodes that vote are up as seen from this node, and home_requires is \
+             majority. Atomic commands, and in primary mode all commands, fail with TRYAGAIN until enough of \
+             these nodes are back: {absent}. Use FORGET to remove a node whose process has stopped permanently, but never \
+             one that may still be running behind a partition"
+        ),
+        TryAgain::NotCaughtUp { .. } => {
+            let is_named = !shortfall.absent.is_empty();
+            let absent = if is_named {
+                &absent
+            } else {
+                "the remaining nodes of cluster_size"
+            };
+            warn!(%node, "atomic commands fail with TRYAGAIN because an absent node may hold results that newly started \
+                nodes would return again (home_requires is majority). Not voting yet: {behind}. Start or reconnect \
+                {absent}. If they are permanently lost, FORGET each one that MEMBERS lists, and then use PROCEED if \
+                commands still fail");
+        }
+        TryAgain::NoAnswer
+        | TryAgain::PopNotConfirmed { .. }
+        | TryAgain::Overloaded
+        | TryAgain::NotReady => {}
+    }
 }
 
 fn log_absent_persistent_nodes(node: &str, absent: &[NodeId]) {

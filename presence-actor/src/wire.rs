@@ -11,9 +11,10 @@ use headcount_cluster::codec::{self, CodecError};
 use headcount_cluster::{GoneReason, Hlc, NodeId, Origin, WallMs};
 use serde::{Deserialize, Serialize};
 
-use crate::atomic::{AtomicCommand, AtomicReply, Dot, PopRecord, Rejection, ReplyRecord};
+use crate::atomic::{AtomicCommand, AtomicReply, Dot, Rejection, ReplyRecord};
 use crate::blob::Blob;
 use crate::borrowed_bytes::{Raw, RawList};
+use crate::consensus::{Generation, RaftMessage, Status, VoterId};
 use crate::dot::Owner;
 use crate::element::ElementKey;
 use crate::limits::{MAX_POSITION, MAX_SEQUENCE};
@@ -52,6 +53,9 @@ pub(crate) const LINK_PROTOCOL_WITH_FRAGMENTS: u16 = 7;
 
 /// The first link protocol version with `Restored` and `RedisHost`.
 pub(crate) const LINK_PROTOCOL_WITH_RESTORES: u16 = 7;
+
+/// The first link protocol version in which `majority` uses Raft.
+pub(crate) const LINK_PROTOCOL_WITH_RAFT: u16 = 7;
 
 /// A version vector on the wire.
 pub(crate) type WireVector = Vec<(Origin, u64)>;
@@ -100,10 +104,15 @@ pub(crate) enum Frame {
         resync: bool,
     },
     /// Asks for what the peer knows beyond this vector.
-    Pull { number: u64, vector: WireVector },
+    Pull {
+        number: u64,
+        vector: WireVector,
+    },
     /// The pull with this number asked for operations that are not kept any more; a snapshot has
     /// them.
-    LogTruncated { number: u64 },
+    LogTruncated {
+        number: u64,
+    },
     /// Operations of an origin, numbered from `first`; their encodings follow.
     Ops {
         origin: Origin,
@@ -111,7 +120,9 @@ pub(crate) enum Frame {
         count: u64,
     },
     /// The sender has applied the peer's own operations up to this one.
-    Applied { seq: u64 },
+    Applied {
+        seq: u64,
+    },
     /// Subscriber counts; [`SubscriberCount`] follow. `reset` discards all earlier counts.
     Interest {
         version: u64,
@@ -119,10 +130,15 @@ pub(crate) enum Frame {
         count: u64,
     },
     /// The sender has applied the peer's interest up to this version.
-    InterestApplied { version: u64 },
+    InterestApplied {
+        version: u64,
+    },
     /// Messages; [`Message`](crate::pubsub::message::Message)s follow. `after` is the last of the
     /// sender's own operations before any of them.
-    Messages { after: u64, count: u64 },
+    Messages {
+        after: u64,
+        count: u64,
+    },
     /// Origins that are permanently Gone. For a node that timed out, the number is the milliseconds
     /// during which it may still return under a new origin.
     Gone {
@@ -130,9 +146,13 @@ pub(crate) enum Frame {
         reason: GoneReason,
     },
     /// Asks for a snapshot under a number of the sender's choice.
-    SnapshotRequest { id: u64 },
+    SnapshotRequest {
+        id: u64,
+    },
     /// The snapshot cannot be served or finished now.
-    SnapshotRefused { id: u64 },
+    SnapshotRefused {
+        id: u64,
+    },
     /// A snapshot chunk; [`SnapshotPart`]s follow. The last chunk carries the version vector, which
     /// was captured before the first.
     Snapshot {
@@ -141,7 +161,7 @@ pub(crate) enum Frame {
         last: Option<KnownVersions>,
     },
     /// Asks a home node to execute a command once it has applied the caller's operations up to
-    /// `after`. With `confirm`, it also reports when more than half of the nodes have the write.
+    /// `after`. Only releases before 0.1.4 set `confirm`.
     AtomicRequest {
         number: u64,
         command: AtomicCommand,
@@ -154,10 +174,12 @@ pub(crate) enum Frame {
         number: u64,
         outcome: Result<AtomicReply, Rejection>,
     },
-    /// More than half of the nodes have what the command wrote.
-    Confirmed { number: u64 },
+    /// Sent only before 0.1.4, with `majority`. Its fields are ignored.
+    Confirmed,
     /// The caller has cancelled the call.
-    Cancel { number: u64 },
+    Cancel {
+        number: u64,
+    },
     /// The sender waits for an element of one of these lists, since this moment.
     Wait {
         number: u64,
@@ -166,12 +188,21 @@ pub(crate) enum Frame {
     },
     /// The list that has an element for the blocked pop with this number, or `None` if there is
     /// none yet.
-    Offer { number: u64, key: Option<Blob> },
+    Offer {
+        number: u64,
+        key: Option<Blob>,
+    },
     /// The sender has cancelled its blocked pop.
-    CancelWait { number: u64 },
+    CancelWait {
+        number: u64,
+    },
     /// Requests a lease: the receiver is to hold this view, and no other, for the lease period. As
     /// a home node in that view, the sender uses timestamps up to `until`.
-    LeaseRequest { number: u64, view: u64, until: Hlc },
+    LeaseRequest {
+        number: u64,
+        view: u64,
+        until: Hlc,
+    },
     /// Grants the lease with the sender's version vector, or refuses it with `None`. Home nodes of
     /// other views may have used timestamps up to `used`.
     LeaseReply {
@@ -179,31 +210,39 @@ pub(crate) enum Frame {
         vector: Option<WireVector>,
         used: Hlc,
     },
-    /// The home node's lease expired before more than half of the nodes had the command's write.
-    LeaseExpired { number: u64 },
-    /// Asks a node that has applied the pop `by` which other pops of the same element it knows.
-    PopsRequest { element: ElementKey, by: Dot },
-    /// All pops of an element that the sender knows, with their outcomes. It is authoritative for
-    /// its own.
-    PopsReply {
-        element: ElementKey,
-        pops: Vec<PopRecord>,
+    /// This and the next two are sent only before 0.1.4, with `majority`. Their fields are ignored.
+    LeaseExpired,
+    PopsRequest,
+    PopsReply,
+    /// For releases before 0.1.4: a hash of the sender's `voters`, and whether it counts towards
+    /// their majority. This and later variants are only sent to nodes that support
+    /// [`LINK_PROTOCOL_WITH_VOTES`].
+    Vote {
+        voters: u64,
+        votes: bool,
     },
-    /// A hash of the sender's configured voters, and whether it is an active voter. This and later
-    /// variants are only sent to nodes that support [`LINK_PROTOCOL_WITH_VOTES`].
-    Vote { voters: u64, votes: bool },
     /// An operator has removed this node with `FORGET`.
-    Forget { node: NodeId },
+    Forget {
+        node: NodeId,
+    },
     /// `count` messages were dropped at this point because the sender's queue was full. `None`
     /// means any topic.
-    Missed { topic: Option<Blob>, count: u64 },
+    Missed {
+        topic: Option<Blob>,
+        count: u64,
+    },
     /// A part of a large message, the next of the sender's; bytes of a
     /// [`Message`](crate::pubsub::message::Message) follow. `after` is the last of the sender's own
     /// operations before it. It goes only to nodes that speak [`LINK_PROTOCOL_WITH_PARTS`].
-    MessagePart { after: u64, is_last: bool },
+    MessagePart {
+        after: u64,
+        is_last: bool,
+    },
     /// The sender waits for `Applied` up to this operation. It goes only to nodes that speak
     /// [`LINK_PROTOCOL_WITH_AWAITS`].
-    AckRequest { seq: u64 },
+    AckRequest {
+        seq: u64,
+    },
     /// An `AtomicRequest` that also waits for `dependencies`, the writes that other home nodes made
     /// for the caller. This and the next two variants are only sent to nodes that support
     /// [`LINK_PROTOCOL_WITH_CAUSALITY`].
@@ -222,7 +261,10 @@ pub(crate) enum Frame {
     },
     /// Asks for a third node's operations from `first` to `last`, which the receiver has named as a
     /// dependency.
-    Fetch { first: u64, last: Dot },
+    Fetch {
+        first: u64,
+        last: Dot,
+    },
     /// Asks which of these entries the receiver lacks once it has applied `vector`. It goes only to
     /// nodes that speak [`LINK_PROTOCOL_WITH_DIGESTS`].
     CompareRequest {
@@ -241,17 +283,38 @@ pub(crate) enum Frame {
     RedisRole(RedisRole),
     /// Asks for an `ExpiryReport`. It goes only to nodes that speak
     /// [`LINK_PROTOCOL_WITH_EXPIRY_CHECKS`].
-    ExpiryCheck { number: u64 },
+    ExpiryCheck {
+        number: u64,
+    },
     /// The reply to the `ExpiryCheck` with this number.
-    ExpiryReport { number: u64, report: ExpiryReport },
+    ExpiryReport {
+        number: u64,
+        report: ExpiryReport,
+    },
     /// The next bytes of a large frame follow. Snapshots use a link's bulk queue, whose frames are
     /// reassembled separately. It goes only to nodes that speak [`LINK_PROTOCOL_WITH_FRAGMENTS`].
-    Fragment { is_bulk: bool, is_last: bool },
+    Fragment {
+        is_bulk: bool,
+        is_last: bool,
+    },
     /// When a backup was last restored, if ever. It precedes `Hello`. This and the next go only to
     /// nodes that speak [`LINK_PROTOCOL_WITH_RESTORES`].
-    Restored { at: WallMs },
+    Restored {
+        at: WallMs,
+    },
     /// The host and port at which clients reach the sender's Redis port, if those are configured.
-    RedisHost { host: String, port: u16 },
+    RedisHost {
+        host: String,
+        port: u16,
+    },
+    /// This and the next go only to nodes that speak [`LINK_PROTOCOL_WITH_RAFT`].
+    Status(Box<Status>),
+    /// A message from the voter in the sender's last `Status`.
+    Raft {
+        generation: Generation,
+        to: VoterId,
+        message: Box<RaftMessage>,
+    },
 }
 
 /// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
@@ -403,8 +466,6 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::MessagePart { after: seq, .. }
         | Frame::AtomicRequest { number: seq, .. }
         | Frame::AtomicReply { number: seq, .. }
-        | Frame::Confirmed { number: seq }
-        | Frame::LeaseExpired { number: seq }
         | Frame::Cancel { number: seq }
         | Frame::Wait { number: seq, .. }
         | Frame::Offer { number: seq, .. }
@@ -437,16 +498,11 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
             check_sequence(*one.max(other))?;
             None
         }
-        Frame::PopsRequest { element, by } => {
-            check_element_key(element)?;
-            check_sequence(by.seq)?;
-            None
+        Frame::Status(status) if !status.is_valid() => {
+            return Err(CodecError::malformed("a status with a number out of range"));
         }
-        Frame::PopsReply { element, pops } => {
-            check_element_key(element)?;
-            pops.iter()
-                .try_for_each(|pop| check_sequence(pop.dot.seq.max(pop.call.1)))?;
-            None
+        Frame::Raft { message, .. } if !message.is_valid() => {
+            return Err(CodecError::malformed("an inconsistent Raft message"));
         }
         Frame::LogTruncated { .. }
         | Frame::Interest { .. }
@@ -457,6 +513,12 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::LeaseRequest { .. }
         | Frame::LeaseReply { vector: None, .. }
         | Frame::Vote { .. }
+        | Frame::Confirmed
+        | Frame::LeaseExpired
+        | Frame::PopsRequest
+        | Frame::PopsReply
+        | Frame::Status(_)
+        | Frame::Raft { .. }
         | Frame::Forget { .. }
         | Frame::RedisRole(_)
         | Frame::Restored { .. }
@@ -607,13 +669,6 @@ mod tests {
     #[test]
     #[allow(clippy::too_many_lines)] // one case for each frame
     fn the_numbers_on_the_wire_stay() {
-        let element = ElementKey {
-            position: 0,
-            stamp: Hlc(1),
-            origin: Origin(1),
-            seq: 1,
-            index: 0,
-        };
         let by = Dot {
             origin: Origin(1),
             seq: 2,
@@ -701,7 +756,7 @@ mod tests {
                 },
                 14,
             ),
-            (Frame::Confirmed { number: 1 }, 15),
+            (Frame::Confirmed, 15),
             (Frame::Cancel { number: 1 }, 16),
             (
                 Frame::Wait {
@@ -735,19 +790,9 @@ mod tests {
                 },
                 21,
             ),
-            (Frame::LeaseExpired { number: 1 }, 22),
-            (Frame::PopsRequest { element, by }, 23),
-            (
-                Frame::PopsReply {
-                    element,
-                    pops: vec![PopRecord {
-                        dot: by,
-                        call: (Origin(1), 1),
-                        outcome: None,
-                    }],
-                },
-                24,
-            ),
+            (Frame::LeaseExpired, 22),
+            (Frame::PopsRequest, 23),
+            (Frame::PopsReply, 24),
             (
                 Frame::Vote {
                     voters: 1,

@@ -13,5 +13,5 @@ pub(crate) use self::command::Rejection;
 pub use self::command::{AtomicCommand, AtomicReply};
 pub(crate) use self::dedup::{CallReply, Dot, PoppedElement, ReplyCache, ReplyKey, ReplyRecord};
 pub use self::edit::{Edit, ReplacePolicy, SetExpiry, WriteCondition};
-pub(crate) use self::pops::{PopOutcome, PopRecord, RecentPops};
+pub(crate) use self::pops::{PopRecord, RecentPops};
 pub use self::stream_edit::{NewEntry, NewEntryId, StreamTrim, TrimThreshold};

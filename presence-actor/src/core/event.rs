@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use headcount_cluster::{GoneReason, NodeId, Origin};
 
+use super::consensus::Shortfall;
 use super::notices::MemoryPressure;
 use super::peer::readiness::ReadyBy;
 use super::peer::startup_quorum::QuorumShortfall;
@@ -33,19 +34,24 @@ pub enum StateEvent {
         /// The limit, in bytes.
         limit: usize,
     },
-    /// A required majority was lost or regained.
-    Majority {
-        /// Whether it was lost.
-        is_lost: bool,
-        /// The number of nodes, of which more than half are required.
-        total: usize,
-        /// Whether only voters count.
-        voters_only: bool,
-        /// The nodes that are missing from it because they are not Up.
-        absent: Vec<NodeId>,
-        /// Voters that are Up but have not caught up enough to vote.
-        behind: Vec<NodeId>,
+    /// A required majority was lost, or with `None` regained.
+    Majority(Option<Shortfall>),
+    /// This node has a new leader, which may be itself.
+    Leader {
+        /// The leader.
+        node: NodeId,
+        /// Its term.
+        term: u64,
     },
+    /// This node has started a new generation, because the last one had lost its quorum for good.
+    Recovered {
+        /// The new voters.
+        voters: Vec<NodeId>,
+    },
+    /// This node had a leader, and has met a node of another generation, which it now follows.
+    GenerationsMet,
+    /// This node's log lacks entries that it has acknowledged. It takes a new seat among the voters.
+    LogIsStale,
     /// A peer's configuration names other voters.
     VotersMismatch {
         /// The peer.

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 use super::State;
+use super::consensus::Chore;
 use super::event::StateEvent;
 use super::peer::Peer;
 use super::timers::ClockCheck;
@@ -85,7 +86,25 @@ impl State {
         } else if self.may_lack_renewal(deadline) {
             self.replica.keyspace.deadlines.mark_overdue(key);
         } else {
-            self.replica.remove_expired(&key, now);
+            if self.requires_majority() {
+                // It stays hidden until a round removes it, which may be another leader's.
+                self.replica.keyspace.deadlines.mark_overdue(key.clone());
+            }
+            self.add_chore(Chore::RemoveExpired(key), now);
+        }
+    }
+
+    /// Removes a key whose deadline was confirmed, unless it has been replaced since.
+    pub(super) fn remove_if_expired(&mut self, key: &[u8], now: WallMs) {
+        let key_state = self.keyspace.keys.get(key);
+        let Some(deadline) = key_state.and_then(|state| state.deadline(&self.origins)) else {
+            return;
+        };
+        if deadline.at <= now && (deadline.at <= self.expiry.confirmed_until || self.is_only_node())
+        {
+            self.replica.remove_expired(key, now);
+        } else {
+            self.replica.keyspace.deadlines.set(key, Some(deadline.at));
         }
     }
 
@@ -103,9 +122,12 @@ impl State {
     }
 
     /// Whether this node acts on a key's deadline. That is the task of the node that set it, or of
-    /// the key's home node while that one is not in the view.
+    /// the key's home node while that one is not in the view. With `majority` it is the leader's,
+    /// because no other node knows of a renewal that is about to be committed.
     fn is_responsible_for(&self, key: &[u8], set_by: Origin) -> bool {
-        if self.peers.is_empty() {
+        if self.requires_majority() {
+            self.is_leader()
+        } else if self.peers.is_empty() {
             true
         } else if self.is_origin_in_view(set_by) {
             set_by == self.origin()
@@ -221,15 +243,11 @@ impl State {
     /// Whether this node and the selected peers are at least half of the cluster, so that they
     /// overlap with every majority.
     fn is_half_of_cluster(&self, is_selected: impl Fn(Origin, &Peer) -> bool) -> bool {
+        if self.requires_majority() {
+            return !self.lacks_majority();
+        }
         let peers = self.peers.iter();
         let selected = peers.filter(|(origin, peer)| is_selected(**origin, peer));
-        if self.requires_majority() {
-            // A node that has restarted may not vote for a long time, and counts nevertheless.
-            return match self.quorum(&is_selected) {
-                quorum if quorum.voters_only => 2 * quorum.votes >= quorum.total,
-                quorum => 2 * (1 + selected.count()) >= quorum.total,
-            };
-        }
         let others = self.peers.iter().filter(|(origin, peer)| {
             !is_selected(**origin, peer) && !self.has_lost_its_data(**origin, peer)
         });
@@ -279,7 +297,7 @@ impl State {
         let orphans = self.keyspace.orphans.iter();
         let own: Vec<Blob> = orphans.filter(|key| self.is_home(key)).cloned().collect();
         for key in own {
-            self.replica.remove_orphan(&key, now);
+            self.add_chore(Chore::RemoveOrphan(key), now);
         }
     }
 }

@@ -19,7 +19,6 @@ const NO_PRIMARY_AFTER: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct HealthHistory {
     no_primary_since: Option<Uptime>,
-    has_had_majority: bool,
 }
 
 impl State {
@@ -44,7 +43,7 @@ impl State {
             conditions: Condition::ALL.into_iter().filter(holds).collect(),
             is_primary_mode: self.limits.is_primary_candidate,
             // With a startup quorum, no deployment can be starting its nodes one by one.
-            may_block_startup: !self.health.has_had_majority || self.limits.fleet_size <= 1,
+            may_block_startup: !self.consensus.has_had_leader || self.limits.fleet_size <= 1,
         }
     }
 
@@ -59,15 +58,12 @@ impl State {
         let mut missing = BTreeSet::from_iter(self.absent_persistent_nodes());
         let absent = self.absent_nodes().into_iter();
         missing.extend(absent.filter(|node| self.is_registered_as_persistent(node)));
-        if self.requires_majority() {
-            missing.extend(self.missing_voters().0);
-        }
+        missing.extend(self.absent_voters());
         missing
     }
 
     pub(super) fn health_round(&mut self, now: WallMs) {
         let has_majority = self.readiness.is_ready() && !self.lacks_majority();
-        self.health.has_had_majority |= has_majority;
         let since = self.health.no_primary_since.unwrap_or(self.uptime.uptime());
         self.health.no_primary_since = (has_majority && self.lacks_primary(now)).then_some(since);
     }

@@ -6,6 +6,7 @@
 use headcount_cluster::WallMs;
 
 use super::State;
+use super::consensus::Chore;
 
 /// The segments, of up to 32 marks, that a gossip round scans in all, and without finding anything.
 const MAX_SEGMENTS: usize = 512;
@@ -18,17 +19,12 @@ impl State {
         }
         let mut idle_segments = 0;
         for _ in 0..MAX_SEGMENTS {
-            let (stale, next) = self.stale_marks(self.mark_cursor);
+            let (mut stale, next) = self.stale_marks(self.mark_cursor);
             self.mark_cursor = next;
-            let own: Vec<&[u8]> = stale
-                .iter()
-                .map(|it| &**it)
-                .filter(|it| self.is_home(it))
-                .collect();
-            if own.is_empty() {
-                idle_segments += 1;
-            } else {
-                self.replica.remove_marks(&own, now);
+            stale.retain(|key| self.is_home(key));
+            idle_segments += usize::from(stale.is_empty());
+            for key in stale {
+                self.add_chore(Chore::RemoveMark(key), now);
             }
             if next == 0 || idle_segments == MAX_IDLE_SEGMENTS {
                 return;

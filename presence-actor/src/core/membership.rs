@@ -1,7 +1,9 @@
 //! Membership changes and their effect on ephemeral entries, which are hidden while their node is
 //! Down and dropped once it is Gone.
 
-use headcount_cluster::{ClusterEvent, GoneReason, Member, Origin, WallMs};
+use std::collections::BTreeSet;
+
+use headcount_cluster::{ClusterEvent, GoneReason, Member, NodeId, Origin, WallMs};
 
 use super::State;
 use super::event::StateEvent;
@@ -142,7 +144,6 @@ impl State {
         if reason == GoneReason::Left {
             self.take_over_persistence(origin, now);
         }
-        self.record_voter_gone(origin, reason);
         self.replica.schedule_purge(ix, now);
         let was_peer = self.peers.contains_key(&origin);
         self.forget_peer(origin);
@@ -160,7 +161,7 @@ impl State {
     pub fn handle_reincarnated(&mut self, member: &Member, now: WallMs) {
         let old = self.origin();
         self.replica.reincarnate(member.origin(), now);
-        self.atomic.primary.set_incarnation(member.incarnation);
+        self.atomic.primary.incarnation = Some(member.incarnation);
         self.invalidate_view();
         self.abandon_calls(old, now);
         for peer in self.peers.values_mut() {
@@ -169,6 +170,29 @@ impl State {
             peer.link.cursor = None;
         }
         self.max_acked = 0;
+    }
+
+    /// The nodes that are Down, or timed out and may be running on the other side of a partition.
+    pub(crate) fn absent_nodes(&self) -> Vec<NodeId> {
+        let down = self.peers.values().filter(|peer| !peer.up);
+        let down = down.map(|peer| &peer.member.node);
+        let absent: BTreeSet<&NodeId> = down.chain(self.atomic.timed_out.keys()).collect();
+        absent.into_iter().cloned().collect()
+    }
+
+    /// Makes a joining node count absent nodes that it has never contacted, as its peers do.
+    pub(crate) fn add_absent_nodes(&mut self, absent: Vec<NodeId>) {
+        if self.readiness.is_ready() || absent.is_empty() {
+            return;
+        }
+        let peers = self.peers.values().map(|peer| &peer.member.node);
+        let known: BTreeSet<&NodeId> = self.replica.node.iter().chain(peers).collect();
+        let age = self.replica.uptime.uptime();
+        for node in absent {
+            if !known.contains(&node) {
+                self.atomic.timed_out.entry(node).or_insert(age);
+            }
+        }
     }
 
     /// Whether more than half of the members are Up, this node included.

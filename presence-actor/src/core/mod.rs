@@ -8,6 +8,7 @@
 //! - `replica/`: the data and its commands. A [`Replica`] cannot access any other part
 //! - `topics/`: pub/sub, and direct messages to single nodes
 //! - `atomic/`: atomic commands, which run on a key's home node
+//! - `consensus/`: Raft, whose leader executes them if a majority is required
 //! - `peer/`: replication, anti-entropy, snapshots and readiness
 //! - `expiry`: the removal of expired keys
 //! - `staging`: transactions that can be rolled back
@@ -16,6 +17,7 @@
 //! - [`State`]: the type that combines them
 
 pub(crate) mod atomic;
+pub(crate) mod consensus;
 mod disk;
 mod event;
 mod expiry;
@@ -44,6 +46,8 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use self::atomic::AtomicState;
+use self::consensus::Consensus;
+pub use self::consensus::{Confirmation, LogWrite, RoundStart, Shortfall, StoredLog, Voters};
 use self::disk::DiskState;
 pub use self::disk::{Checkpoint, Restore};
 pub use self::event::StateEvent;
@@ -89,6 +93,7 @@ pub struct State {
     direct: DirectTopics,
     interest_version: u64,
     atomic: AtomicState,
+    consensus: Consensus,
     peers: PeerTable,
     /// The last local operation that any peer has acknowledged. That peer may be Gone by now.
     max_acked: u64,
@@ -143,7 +148,7 @@ impl State {
     /// anti-entropy. Keep it secret if names come from untrusted input.
     pub fn clustered(me: &Member, limits: Limits, now: WallMs, seed: u64) -> Self {
         let mut state = Self::with_origin(me.origin(), Some(me.node.clone()), limits, now, seed);
-        state.atomic.primary.set_incarnation(me.incarnation);
+        state.atomic.primary.incarnation = Some(me.incarnation);
         state
     }
 
@@ -163,6 +168,7 @@ impl State {
             direct: DirectTopics::default(),
             interest_version: 0,
             atomic: AtomicState::default(),
+            consensus: Consensus::new(origin),
             peers: PeerTable::default(),
             max_acked: 0,
             origin_gc: OriginGc::default(),

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use headcount_cluster::{NodeId, Origin, WallMs};
 
-use super::atomic::quorum::Quorum;
 use super::{QuorumShortfall, State, StateEvent};
 
 /// Percentages of `max_memory_bytes` at which the low-memory warning starts and ends.
@@ -42,7 +41,7 @@ pub enum MemoryPressure {
 #[derive(Debug, Default)]
 pub(crate) struct Notices {
     memory: MemoryPressure,
-    lacks_majority: bool,
+    no_majority: Option<std::mem::Discriminant<crate::TryAgain>>,
     joining: bool,
     unlinked: bool,
     shortfall: Option<QuorumShortfall>,
@@ -129,19 +128,12 @@ impl State {
     }
 
     fn report_majority(&mut self) {
-        let is_lost = self.check_majority().is_err();
-        if std::mem::replace(&mut self.notices.lacks_majority, is_lost) != is_lost {
-            let Quorum {
-                total, voters_only, ..
-            } = self.quorum(|_, peer| peer.up);
-            let (absent, behind) = self.missing_voters();
-            self.events.push_back(StateEvent::Majority {
-                is_lost,
-                total,
-                voters_only,
-                absent,
-                behind,
-            });
+        let reason = self
+            .shortfall()
+            .map(|it| std::mem::discriminant(&it.reason));
+        if std::mem::replace(&mut self.notices.no_majority, reason) != reason {
+            let shortfall = self.shortfall().cloned();
+            self.events.push_back(StateEvent::Majority(shortfall));
         }
     }
 

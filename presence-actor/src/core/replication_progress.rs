@@ -21,11 +21,6 @@ impl State {
         self.peers.values().filter(|peer| peer.has(dot)).count()
     }
 
-    /// Whether an operation is on a peer whose data from before the current link this node has.
-    pub(crate) fn is_on_merged_peer(&self, dot: Dot) -> bool {
-        (self.peers.values()).any(|peer| peer.has(dot) && self.has_merged_data_of(peer))
-    }
-
     /// Whether an applied operation is on a second node too, or no other node is in reach.
     pub(crate) fn has_second_copy(&self, dot: Dot) -> bool {
         dot.origin != self.origin() || self.count_peers_with(dot) > 0 || self.is_replicated(dot.seq)
@@ -79,6 +74,9 @@ impl State {
     /// to the links, and the outcomes of this node's atomic commands are known.
     pub fn is_flushed(&self) -> bool {
         let is_sent = |peer: &Peer| peer.outbox.is_empty() && !peer.has_unsent_fragments();
-        self.unacked_ops() == 0 && self.is_atomic_drained() && self.peers.values().all(is_sent)
+        self.unacked_ops() == 0
+            && self.is_atomic_drained()
+            && self.peers.values().all(is_sent)
+            && !self.is_needed_as_voter()
     }
 }

@@ -28,24 +28,35 @@ impl State {
         now: WallMs,
         write: impl FnOnce(&mut Self) -> Result<T, E>,
     ) -> Result<T, E> {
-        assert!(!self.is_staging(), "transactions cannot be nested");
+        assert!(
+            !self.is_in_staged_transaction(),
+            "transactions cannot be nested"
+        );
         self.notify_removed_expired();
-        let savepoint = self.replica.begin_staging(now);
+        let (savepoint, messages) = (self.replica.begin_staging(now), self.held.messages.len());
         let outcome = catch_unwind(AssertUnwindSafe(|| write(self)));
-        let held = std::mem::take(&mut self.held);
+        let pops = std::mem::take(&mut self.held.pops);
         if let Ok(Ok(_)) = outcome {
-            self.replica.commit_staged();
-            for pop in held.pops {
-                self.replica.atomic_write = Some(pop);
-                self.process_atomic_write();
-            }
-            for (topic, payload) in held.messages {
-                self.fan_out(&topic, &payload, None);
+            self.replica.commit_staged(&savepoint);
+            // The effects of a round wait for its own commit.
+            if !self.is_in_round() {
+                for pop in pops {
+                    self.replica.atomic_write = Some(pop);
+                    self.process_atomic_write();
+                }
+                for (topic, payload) in self.take_held_messages() {
+                    self.fan_out(&topic, &payload, None);
+                }
             }
         } else {
             self.replica.roll_back(savepoint, now);
+            self.held.messages.truncate(messages);
         }
         outcome.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+
+    pub(super) fn take_held_messages(&mut self) -> Vec<(Bytes, Bytes)> {
+        std::mem::take(&mut self.held.messages)
     }
 
     /// Holds a message until the commit. Returns the number of its subscribers.

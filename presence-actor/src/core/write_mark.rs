@@ -10,6 +10,7 @@
 use super::State;
 use super::peer::Peer;
 use crate::atomic::Dot;
+use crate::term_origin;
 
 /// Identifies the writes that this node's callers had made at one point in time.
 #[derive(Debug, Clone)]
@@ -27,11 +28,21 @@ impl State {
         self.request_acks();
         // Besides this node's origin, this leaves its former origins and departed home nodes, which
         // no fence covers.
-        let dots = self
-            .wire_vector()
-            .into_iter()
-            .filter(|(origin, _)| !self.peers.contains_key(origin));
+        let dots = self.wire_vector().into_iter().filter(|(origin, _)| {
+            self.node_behind(*origin) == *origin && !self.peers.contains_key(origin)
+        });
         WriteMark(dots.map(|(origin, seq)| Dot { origin, seq }).collect())
+    }
+
+    /// Asks the peers to acknowledge an atomic command's write without delay. Returns the operation
+    /// that they must have: for a committed one, a fence, because only authors get acknowledgements.
+    pub(crate) fn request_acks_of(&mut self, mut dot: Dot) -> Dot {
+        if term_origin::is_term(dot.origin) {
+            self.replica.fence();
+            (dot.origin, dot.seq) = (self.origin(), self.last_seq());
+        }
+        self.request_acks();
+        dot
     }
 
     /// How many peers are Up, linked, and known to have applied the marked writes.

@@ -26,7 +26,7 @@ impl ClusterPresence {
     }
 
     /// Begins a command other than a pop while the caller holds the state lock, so that several
-    /// calls can share a frame. The call must be dropped only after the lock has been released.
+    /// calls can share one write to the link. The call must be dropped only after the lock has been released.
     #[doc(hidden)] // for the Redis protocol
     pub fn begin_atomic(
         &self,
@@ -110,10 +110,10 @@ impl ClusterPresence {
         if wanted == 0 {
             return Ok(Executed { reply, dot });
         }
-        shared.write_topics(State::request_acks);
+        let awaited = dot.map(|dot| shared.write_topics(|state| state.request_acks_of(dot)));
         let element = pop_source.and_then(|(end, key)| Some((end, key, reply.value()?.clone())));
         let mut unconfirmed = UnconfirmedPopGuard { shared, element };
-        let confirmed = |state: &State| dot.map_or(wanted, |dot| state.count_peers_with(dot));
+        let confirmed = |state: &State| awaited.map_or(wanted, |dot| state.count_peers_with(dot));
         match shared
             .wait_for_peers(self.ack_policy.timeout, wanted, confirmed)
             .await

@@ -13,7 +13,6 @@ use headcount_cluster::WallMs;
 use parking_lot::Mutex;
 
 use super::HistoryMessage;
-use crate::ack::Ack;
 use crate::atomic::Dot;
 use crate::blob::Blob;
 use crate::core::State;
@@ -81,18 +80,6 @@ pub(super) struct Cursor {
     ends_with_gap: bool,
     /// Whether a message that arrives behind the cursor may have been acknowledged.
     reports_late_messages: bool,
-}
-
-/// Whether subscribers may get a message. If its home node crashed with the only copy, the next
-/// would execute the call again under another id. With `majority`, so would the other side of a
-/// partition.
-pub(super) fn is_deliverable(state: &State, dot: Dot) -> bool {
-    if state.requires_majority() && dot.origin == state.origin() {
-        // At a heal, a peer can acknowledge a message before this node has the writes that replace it.
-        let is_alone = || !state.lacks_majority() && state.peers_needed(Ack::All) == Ok(0);
-        return state.is_on_merged_peer(dot) || is_alone();
-    }
-    state.has_second_copy(dot)
 }
 
 impl Cursor {
@@ -227,7 +214,7 @@ impl Cursor {
         let mut bytes = 0;
         while self.batch.len() < BATCH_MESSAGES
             && bytes < MAX_OP_BATCH_BYTES
-            && let Some((_, stored)) = unread.pop_if(|(dot, _)| is_deliverable(state, *dot))
+            && let Some((_, stored)) = unread.pop_if(|(dot, _)| state.has_second_copy(*dot))
         {
             bytes += stored.payload.len();
             self.read(&stored, now);
@@ -238,7 +225,7 @@ impl Cursor {
         }
         self.next = match unread.last() {
             None => Next::Change,
-            Some((dot, _)) if is_deliverable(state, *dot) => Next::Batch,
+            Some((dot, _)) if state.has_second_copy(*dot) => Next::Batch,
             Some((dot, _)) => Next::Replication(*dot),
         };
         Ok(())

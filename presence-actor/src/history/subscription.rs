@@ -12,7 +12,7 @@ use headcount_cluster::executor;
 use headcount_cluster::sync_stream::SyncStream;
 use tokio::time::Instant;
 
-use super::cursor::{Cursor, HistoryEvent, Next, is_deliverable};
+use super::cursor::{Cursor, HistoryEvent, Next};
 use crate::blob::Blob;
 use crate::core::State;
 use crate::error::Result;
@@ -122,7 +122,7 @@ impl Reader {
             },
             Next::Replication(dot) => {
                 shared.write_topics(State::request_acks);
-                let is_ready = |state: &State| is_deliverable(state, dot);
+                let is_ready = |state: &State| state.has_second_copy(dot);
                 shared.wait_until(REPLICATION_POLL_INTERVAL, is_ready).await;
             }
         }

@@ -26,6 +26,7 @@ use self::op_buffer::OpBuffer;
 use self::oplog::Oplog;
 use crate::dot::OriginIx;
 use crate::store::authors::{Authors, OriginStatus};
+use crate::term_origin;
 use crate::uptime::Uptime;
 
 /// One origin.
@@ -68,7 +69,7 @@ impl Deref for Origins {
 }
 
 impl Origins {
-    /// Returns the index of an origin. A new origin starts as hidden since `now`.
+    /// Returns the index of an origin. A process's new origin starts as hidden since `now`.
     pub(crate) fn intern(&mut self, origin: Origin, now: Uptime) -> OriginIx {
         if let Some(ix) = self.by_origin.get(&origin) {
             return *ix;
@@ -99,6 +100,10 @@ impl Origins {
         }
         if applied > 0 {
             self.written.insert(origin);
+        }
+        if status != OriginStatus::Gone && term_origin::is_term(origin) {
+            // It owns nothing, so reads need not check whether its entries are hidden.
+            self.set_status(ix, OriginStatus::Up);
         }
         ix
     }

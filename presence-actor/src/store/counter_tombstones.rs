@@ -122,17 +122,18 @@ impl CounterTombstones {
         }
     }
 
-    pub(super) fn open_undo_log(&mut self) {
-        self.undo = Some(Vec::new());
+    /// Starts to record, unless it does already. Returns the number of records.
+    pub(super) fn open_undo_log(&mut self) -> usize {
+        self.undo.get_or_insert_default().len()
     }
 
     pub(super) fn discard_undo_log(&mut self) {
         self.undo = None;
     }
 
-    /// Reverts what was recorded since the undo log was opened.
-    pub(super) fn roll_back(&mut self) {
-        for (id, name, replaced) in self.undo.take().into_iter().flatten().rev() {
+    /// Reverts all but the first `kept` records of the undo log.
+    pub(super) fn roll_back(&mut self, kept: usize) {
+        for (id, name, replaced) in self.undo.iter_mut().flat_map(|it| it.drain(kept..).rev()) {
             let Some(generation) = self.generations.get_mut(&id) else {
                 continue;
             };

@@ -400,7 +400,10 @@ impl Register {
         self.entries.retain(|entry| {
             if erase.covers(&entry.tag) {
                 context.entry_removed(entry);
-                context.record_tombstone(entry);
+                // An origin that erases its own contribution never continues it.
+                if entry.tag.origin != erase.author {
+                    context.record_tombstone(entry);
+                }
                 return false;
             }
             let tag = entry.tag;

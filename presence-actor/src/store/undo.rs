@@ -29,9 +29,20 @@ const IDLE_CAPACITY: usize = 4096;
 pub(crate) struct UndoLog {
     /// The transaction's origin and its first sequence number, while one is open.
     first: Option<(OriginIx, u64)>,
+    /// The number of open transactions. They can be nested.
+    depth: usize,
     /// Each saved slot, with the position of its key in `keys`.
     records: Vec<(Range<usize>, SavedSlot)>,
     keys: Vec<u8>,
+}
+
+/// The state of the log when a transaction began.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct UndoMark {
+    first: Option<(OriginIx, u64)>,
+    records: usize,
+    keys: usize,
+    tombstones: usize,
 }
 
 /// The earlier entries of a slot.
@@ -60,32 +71,47 @@ impl UndoLog {
         self.first.is_some()
     }
 
-    fn close(&mut self) {
-        self.first = None;
-        self.records.clear();
-        self.records.shrink_to(IDLE_CAPACITY);
-        self.keys.clear();
-        self.keys.shrink_to(IDLE_CAPACITY);
+    pub(crate) fn depth(&self) -> usize {
+        self.depth
+    }
+
+    /// Ends the innermost transaction. Its records are kept for an outer one.
+    fn close(&mut self, mark: UndoMark) {
+        self.first = mark.first;
+        self.depth -= 1;
+        if !self.is_open() {
+            self.records.clear();
+            self.records.shrink_to(IDLE_CAPACITY);
+            self.keys.clear();
+            self.keys.shrink_to(IDLE_CAPACITY);
+        }
     }
 }
 
 impl Keyspace {
     /// Starts to record. The transaction's operations are those of `origin` from `seq` on.
-    pub(crate) fn open_undo_log(&mut self, origin: OriginIx, seq: u64) {
-        self.undo.first = Some((origin, seq));
-        self.tombstones.open_undo_log();
+    pub(crate) fn open_undo_log(&mut self, origin: OriginIx, seq: u64) -> UndoMark {
+        self.undo.depth += 1;
+        UndoMark {
+            first: self.undo.first.replace((origin, seq)),
+            records: self.undo.records.len(),
+            keys: self.undo.keys.len(),
+            tombstones: self.tombstones.open_undo_log(),
+        }
     }
 
-    /// Keeps all changes since the log was opened.
-    pub(crate) fn discard_undo_log(&mut self) {
-        self.undo.close();
-        self.tombstones.discard_undo_log();
+    /// Ends a transaction, and keeps its changes.
+    pub(crate) fn keep_changes(&mut self, mark: UndoMark) {
+        self.undo.close(mark);
+        if !self.undo.is_open() {
+            self.tombstones.discard_undo_log();
+        }
     }
 
-    /// Reverts all changes since the log was opened. Watchers must be notified afterwards.
-    pub(crate) fn roll_back(&mut self, authors: &Authors) {
+    /// Ends a transaction, and reverts its changes. Watchers must be notified afterwards.
+    pub(crate) fn roll_back(&mut self, mark: UndoMark, authors: &Authors) {
         let mut log = std::mem::take(&mut self.undo);
-        for (key, saved) in &log.records {
+        for (key, saved) in &log.records[mark.records..] {
             let key = &log.keys[key.clone()];
             if self.watches.covers(key) {
                 self.watches
@@ -93,15 +119,16 @@ impl Keyspace {
             }
         }
         let seed = self.seed;
-        while let Some((key, saved)) = log.records.pop() {
+        for (key, saved) in log.records.drain(mark.records..).rev() {
             let key = &log.keys[key];
             self.update(key, authors, |state, ledger, _| {
                 saved.restore(key, state, seed, ledger);
             });
         }
-        self.tombstones.roll_back();
-        log.close();
+        log.keys.truncate(mark.keys);
         self.undo = log;
+        self.tombstones.roll_back(mark.tombstones);
+        self.keep_changes(mark);
     }
 
     /// Saves the slots that an operation may change. `first` identifies the first element that it

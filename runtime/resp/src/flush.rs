@@ -91,11 +91,13 @@ async fn announce(server: &ServerState, phase: &Phase) {
 /// Removes the keys in batches, because a node that stalled to remove them all would be declared
 /// Down.
 async fn delete_all(server: &ServerState, databases: &[Database], as_primary: bool) -> RespResult {
-    for database in databases {
+    for &database in databases {
         let mut cursor = 0;
         loop {
             cursor = server
-                .write_slice(as_primary, |store| delete_slice(store, *database, cursor))
+                .write_slice(as_primary, move |store| {
+                    delete_slice(store, database, cursor)
+                })
                 .await??;
             if cursor == 0 {
                 break;

@@ -78,6 +78,7 @@ use self::command_stats::CommandStats;
 use self::error_log::ErrorLog;
 use self::listener::RespListener;
 pub use self::node::{DiskHealth, Node, ServerHandle, SettingError, Settings};
+use self::primary::rounds::LeaderInbox;
 use self::slowlog::SlowLog;
 use self::sorted_index::SortedIndexes;
 use self::store::{ClusterPresence, Condition, Store};
@@ -111,6 +112,8 @@ struct ServerState {
     watched: WatchedKeys,
     /// Whether the primary has executed commands that this node's stream is not ordered after yet.
     has_forwarded: AtomicBool,
+    /// With `majority`, the queue to the node's thread, which executes all commands of the leader.
+    leader_inbox: Option<LeaderInbox>,
     error_log: ErrorLog,
     command_stats: CommandStats,
     slowlog: SlowLog,
@@ -120,9 +123,11 @@ struct ServerState {
 
 impl ServerState {
     fn new(node: Box<dyn Node>, settings: Settings) -> Result<Self, SettingError> {
+        let store = Store::new(&node.presence());
         Ok(Self {
             handle: node.server_handle(),
-            store: Store::new(&node.presence()),
+            leader_inbox: (store.read(|store| store.requires_majority())).then(LeaderInbox::new),
+            store,
             presence: node.presence(),
             requests: node.requests(),
             access: AccessList::new(Users::load(settings.users.clone())?),
@@ -232,7 +237,8 @@ impl RespServer {
         let for_indexes = Arc::clone(&state);
         services
             .spawn_local(async move { for_indexes.indexes.maintain(&for_indexes.presence).await });
-        if state.settings.is_primary_mode {
+        // Any voter may become the leader, and so the primary of other nodes' clients.
+        if state.settings.is_primary_mode || state.leader_inbox.is_some() {
             services.spawn_local(primary::service::serve(Arc::clone(&state)));
             let server = Arc::clone(&state);
             services.spawn_local(async move { watch::sweep(&server).await });

@@ -60,7 +60,7 @@ impl Session {
         store: &mut Writer<'_>,
         run: impl FnOnce(&mut Self, &mut Writer<'_>) -> T,
     ) -> RespResult<T> {
-        if store.is_staging() {
+        if store.is_in_staged_transaction() {
             let outer = self.rollback.innermost.replace(scope);
             let result = run(self, store);
             self.rollback.innermost = outer;

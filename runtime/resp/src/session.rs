@@ -187,7 +187,7 @@ impl Session {
             max_output_bytes,
             ..Self::for_client(server, &client)
         };
-        session.routing.forwarded_by = Some(node.clone());
+        session.routing = Routing::for_peer(node, *node == server.node.me().node);
         session
     }
 
@@ -287,6 +287,7 @@ impl Session {
         !self.is_closed
             && self.deferred.is_none()
             && self.pending_step.is_none()
+            && self.routing.awaits_round.is_none()
             && !self.is_output_full()
     }
 
@@ -338,7 +339,7 @@ impl Session {
     }
 
     /// Makes the next request wait until another attempt may succeed, or until its timeout.
-    fn block(&mut self, mut blocked: Blocked, parser: &mut RequestParser) {
+    pub(super) fn block(&mut self, mut blocked: Blocked, parser: &mut RequestParser) {
         if self.routing.forwarded_by.is_some() {
             // The client's own node does the waiting.
             self.blocked = Some(blocked);
@@ -440,14 +441,18 @@ impl Session {
                 self.block(blocked, parser);
             }
         }
-        self.client.commands.fetch_add(done, Ordering::Relaxed);
-        if self.client.id != CONSOLE_ID {
-            (self.server.handle.commands).fetch_add(done, Ordering::Relaxed);
-        }
+        self.count_commands(done);
         done > 0 || parser.has_request()
     }
 
-    /// Executes requests until none is left, one blocks, or the output is full.
+    pub(super) fn count_commands(&self, done: u64) {
+        self.client.commands.fetch_add(done, Ordering::Relaxed);
+        if self.client.id != CONSOLE_ID && !self.routing.is_for_own_node {
+            (self.server.handle.commands).fetch_add(done, Ordering::Relaxed);
+        }
+    }
+
+    /// Executes requests until none is left, one blocks or needs a round, or the output is full.
     pub(super) async fn execute_all(&mut self, parser: &mut RequestParser) {
         poll_fn(|context| {
             loop {
@@ -589,7 +594,7 @@ impl Session {
                 name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:");
             return Err(commands::unknown_command(name, args));
         };
-        if command.has(PRIMARY_ONLY) && !self.server.settings.is_primary_mode {
+        if command.has(PRIMARY_ONLY) && !self.is_in_primary_mode() {
             self.is_watch_refused |= command.is_watch();
             return Err(ErrorReply::needs_primary_mode(command.name));
         }

@@ -14,17 +14,18 @@ use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin, WallMs};
 use headcount_presence::Result;
 pub(crate) use headcount_presence::checks::deadline_at;
+pub(crate) use headcount_presence::core::{Confirmation, RoundStart};
 use headcount_presence::core::{QuorumShortfall, State};
 use headcount_presence::handle::Shared;
 pub(crate) use headcount_presence::handle::{AtomicCall, CallGuard};
 pub(crate) use headcount_presence::integer::parse_integer;
 pub(crate) use headcount_presence::internal::{
-    AtomicCommand, AtomicReply, Blob, ClientSession, ClientSlot, Condition, Confirmation, Database,
-    Edit, ElementKey, End, Health, Isolation, ListEdit, ListenerMessage, LiveIndex,
-    MessageListener, NamedValue, NewEntry, NewEntryId, NotificationFlags, PrimaryStatus,
-    READS_PER_SAMPLE, ReplacePolicy, ReplaceScore, SHARD_PREFIX, Score, ScoreUpdate, SetExpiry,
-    SortedScores, StreamEntry, StreamId, StreamTrim, StreamView, SubscriptionId, Table,
-    TrimThreshold, WriteCondition, WriteMark, client_presence_location, matches,
+    AtomicCommand, AtomicReply, Blob, ClientSession, ClientSlot, Condition, Database, Edit,
+    ElementKey, End, Health, Isolation, ListEdit, ListenerMessage, LiveIndex, MessageListener,
+    NamedValue, NewEntry, NewEntryId, NotificationFlags, PrimaryStatus, READS_PER_SAMPLE,
+    ReplacePolicy, ReplaceScore, SHARD_PREFIX, Score, ScoreUpdate, SetExpiry, SortedScores,
+    StreamEntry, StreamId, StreamTrim, StreamView, SubscriptionId, Table, TrimThreshold,
+    WriteCondition, WriteMark, client_presence_location, matches,
 };
 pub(crate) use headcount_presence::limits::SLICE_ENTRIES;
 pub(crate) use headcount_presence::pubsub::SubscriptionKind;
@@ -162,7 +163,8 @@ impl<S: Deref<Target = State>> Locked<S> {
         acked_interest_version() -> u64;
         notification_flags() -> NotificationFlags;
         // Transactions and replication
-        is_staging() -> bool;
+        is_in_staged_transaction() -> bool;
+        is_round_full() -> bool;
         staged_bytes() -> usize;
         last_seq() -> u64;
         count_replicas(mark: &WriteMark) -> usize;
@@ -178,6 +180,8 @@ impl<S: Deref<Target = State>> Locked<S> {
         quorum_shortfall() -> Option<QuorumShortfall>;
         primary() -> Option<&NodeId>;
         is_primary() -> bool;
+        is_own_name(node: &NodeId) -> bool;
+        requires_majority() -> bool;
         may_overlap_calls() -> bool;
         can_read_as_primary(now: WallMs) -> bool;
         is_linked(node: &NodeId) -> Option<bool>;
@@ -201,6 +205,15 @@ impl Writer<'_> {
     ) -> std::result::Result<T, E> {
         let now = self.now;
         (self.state).transaction(now, |state| write(&mut Locked { state, now }))
+    }
+
+    /// Runs `write` as a round of the Raft leader, if this node can start one.
+    pub(crate) fn run_round<T>(
+        &mut self,
+        write: impl FnOnce(&mut Writer<'_>) -> T,
+    ) -> RoundStart<T> {
+        let now = self.now;
+        (self.state).run_round(now, |state| write(&mut Locked { state, now }))
     }
 
     /// The call must be dropped only after the lock has been released.
@@ -268,7 +281,8 @@ impl Writer<'_> {
         // Primary mode
         begin_primary_batch() now -> PrimaryStatus;
         execute_as_primary(command: &AtomicCommand) now -> Result<AtomicReply>;
-        end_primary_batch() now -> Option<Confirmation>;
+        end_primary_batch();
+        confirm_round() -> Confirmation;
         order_after_primary();
         set_redis_address(address: SocketAddr, host: Option<(String, u16)>);
         // Topics

@@ -8,8 +8,6 @@
 //! A command's own error leaves the others in effect, as in Redis. A limit or full memory rolls the
 //! whole transaction back.
 
-use std::sync::Arc;
-
 use tokio::time::Instant;
 
 use super::command_stats::Counter;
@@ -19,9 +17,8 @@ use super::parser::Argv;
 use super::replies::{NullArray, SimpleString};
 use super::rollback::Scope;
 use super::session::Session;
-use crate::store::{
-    AtomicCommand, Blob, Confirmation, Error, Presence as _, PrimaryStatus, Writer, parse_integer,
-};
+use super::watch::WatchGuard;
+use crate::store::{AtomicCommand, Blob, Error, Presence as _, Writer, parse_integer};
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -101,7 +98,7 @@ pub(super) fn queue(
     }
     let command = commands::in_transaction(command);
     let max_bytes = session.parse_limits().bytes;
-    let is_primary_mode = session.server.settings.is_primary_mode;
+    let is_primary_mode = session.is_in_primary_mode();
     // The primary cannot change a connection that another node has.
     let needs_connection =
         is_primary_mode && command.has(NEEDS_CONNECTION) && !command.has(FORWARDABLE);
@@ -173,32 +170,24 @@ fn exec(session: &mut Session, _: Args<'_>) -> RespResult {
     Ok(())
 }
 
-/// Executes the session's transaction if this node is the primary.
-pub(super) fn exec_on_primary(
-    session: &mut Session,
-) -> Result<((), Option<Confirmation>), PrimaryStatus> {
-    let server = Arc::clone(&session.server);
-    // Releasing the keys takes the state lock, so it must happen afterwards.
-    let mut watch = None;
-    let attempt = server.write_as_primary(|store| {
-        let queued = session.transaction.take().unwrap_or_default().queued;
-        watch = session.watch.take();
-        if watch
-            .as_ref()
-            .is_some_and(|watch| !server.watched.is_unchanged(watch.ticket))
-        {
-            let mark = session.out.mark();
-            let result = session.out.put(NullArray);
-            return session.out.finish(mark, result);
-        }
-        session.is_primary = true;
+/// Executes the session's transaction as the primary. Returns the guard of its watched keys, which
+/// must be dropped after the state lock.
+pub(super) fn exec_on_primary(session: &mut Session, store: &mut Writer<'_>) -> Option<WatchGuard> {
+    let queued = session.transaction.take().unwrap_or_default().queued;
+    let (watch, watched) = (session.watch.take(), &session.server.watched);
+    if watch
+        .as_ref()
+        .is_some_and(|it| !watched.is_unchanged(it.ticket))
+    {
+        let mark = session.out.mark();
+        let result = session.out.put(NullArray);
+        session.out.finish(mark, result);
+    } else {
         session.transaction_started_at = Some(Instant::now());
         run_all_or_none(session, &queued, store);
         session.transaction_started_at = None;
-        session.is_primary = false;
-    });
-    drop(watch);
-    attempt
+    }
+    watch
 }
 
 fn run_all_or_none(session: &mut Session, all: &[QueuedCommand], store: &mut Writer<'_>) {

@@ -21,7 +21,7 @@ use super::ServerState;
 use super::commands::{SETUP, prelude::*};
 use super::primary::forward;
 use super::session::Session;
-use crate::store::Watch;
+use crate::store::{Isolation, Watch};
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
@@ -161,12 +161,19 @@ pub(super) fn watch(session: &mut Session, keys: Args<'_>) -> RespResult {
     let mut set = known.unwrap_or_else(|| WatchSet {
         watches: BTreeMap::new(),
         commands: 0,
-        forwarded_by: session.routing.forwarded_by.clone(),
+        forwarded_by: (session.routing.forwarded_by.clone())
+            .filter(|_| !session.routing.is_for_own_node),
         since: Instant::now(),
     });
+    // `EXEC` must see the writes that precede it in its round.
+    let isolation =
+        (session.server.leader_inbox.as_ref()).map_or(Isolation::Committed, |_| Isolation::Staged);
     for key in keys {
         if !set.watches.contains_key(*key) {
-            let watch = session.server.presence.watch_with_queue(key, 1)?;
+            let watch = session
+                .server
+                .presence
+                .watch_with_isolation(key, 1, isolation)?;
             set.watches.insert((*key).into(), watch);
         }
     }

@@ -135,7 +135,7 @@ pub struct Config {
     pub home_requires: HomeRequires,
     /// The names of the voters, at most 31. If `home_requires` is [`HomeRequires::Majority`], more
     /// than half of them must agree. Choose a small, odd number of permanent nodes. Default: none,
-    /// so all known nodes count.
+    /// so the cluster chooses up to five nodes.
     pub voters: Vec<String>,
     /// Settings of the Redis protocol server. Default: disabled.
     pub resp: RespConfig,

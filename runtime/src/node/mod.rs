@@ -412,8 +412,18 @@ impl Node {
         others.into_iter().map(details).collect()
     }
 
-    /// Returns the nodes that have timed out and may still return. Until they return, or for at
-    /// most a day, they are included in the total from which a majority is calculated.
+    /// Returns the Raft leader. `None` if this node cannot reach one, or `home_requires` is `any`.
+    pub fn leader(&self) -> Option<NodeId> {
+        self.voters()?.leader
+    }
+
+    /// The Raft leader and voters. `None` unless a majority is required.
+    pub(crate) fn voters(&self) -> Option<headcount_presence::internal::Voters> {
+        self.shared.read(|state, _| state.voters())
+    }
+
+    /// Returns the voters that have timed out. They count towards the majority until they return,
+    /// another node takes their place, or [`forget`](Self::forget) removes them.
     #[doc(alias = "given_up")]
     pub fn timed_out(&self) -> Vec<NodeId> {
         self.shared.read(|state, _| state.timed_out_nodes())

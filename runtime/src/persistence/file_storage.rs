@@ -21,6 +21,7 @@ use super::storage::{DiskStorage, FileKind, StorageOp};
 
 const CURRENT_FILE: &str = "data";
 const COPIES_FILE: &str = "copies";
+const CONSENSUS_FILE: &str = "consensus";
 const LOCK_FILE: &str = "lock";
 
 /// How long to wait for a process that has just exited to release the directory lock.
@@ -135,6 +136,13 @@ impl DiskStorage for FileStorage {
     fn copies(&self) -> Box<dyn DiskStorage> {
         Box::new(Self {
             file_name: COPIES_FILE,
+            ..self.clone()
+        })
+    }
+
+    fn consensus(&self) -> Box<dyn DiskStorage> {
+        Box::new(Self {
+            file_name: CONSENSUS_FILE,
             ..self.clone()
         })
     }

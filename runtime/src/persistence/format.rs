@@ -18,6 +18,7 @@ pub(crate) struct Signature(&'static [u8]);
 
 pub(crate) const DATA: Signature = Signature(b"headcount data\n\0");
 pub(super) const COPIES: Signature = Signature(b"headcount copies\n\0");
+pub(super) const CONSENSUS: Signature = Signature(b"headcount consensus\n\0");
 
 pub(crate) const VERSION: u32 = 1;
 

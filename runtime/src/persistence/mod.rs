@@ -9,7 +9,9 @@
 //! - `load`: loading at startup; `writer`: appending and rewriting; `free_space`: the free space
 //!   reserve; `flush_copies`: copies from before a `FLUSHALL`
 //! - `copies_file`: a second file, with the actor snapshots that this node stores as a backup node
+//! - `consensus_file`: a third file, with the Raft log
 
+mod consensus_file;
 mod copies_file;
 mod error;
 mod file_storage;
@@ -21,6 +23,7 @@ mod load;
 mod storage;
 mod writer;
 
+pub(crate) use self::consensus_file::ConsensusFile;
 pub(crate) use self::copies_file::CopiesFile;
 pub use self::error::DiskError;
 pub(crate) use self::file_storage::{FileStorage, write_atomically};

@@ -13,6 +13,9 @@ pub trait DiskStorage: Send + Sync {
     /// Returns the storage of the file `copies`, in the same directory.
     fn copies(&self) -> Box<dyn DiskStorage>;
 
+    /// Returns the storage of the file `consensus`, in the same directory.
+    fn consensus(&self) -> Box<dyn DiskStorage>;
+
     /// Reads the current file, if it exists.
     fn read(&self) -> LocalBoxFuture<'_, io::Result<Option<Vec<u8>>>>;
 

@@ -42,7 +42,7 @@ const SLOW_WRITE: Duration = Duration::from_secs(2);
 pub(super) const BLOCK_BYTES: usize = 4 << 20;
 
 /// The file is rewritten at this multiple of its checkpoint. Two bytes are then appended for each
-/// that is rewritten, so the disk gets at most 1.5 times the bytes of the journal.
+/// that is rewritten, apart from the appends during a rewrite, which go to both files.
 const MAX_GROWTH: u64 = 3;
 
 /// With more operations than this after its checkpoint, or on a small volume, the file is rewritten
@@ -379,7 +379,7 @@ impl DiskWriter {
 }
 
 /// Collects the content of the next block, yielding to the node's other tasks between pages.
-async fn collect_block(records: &mut impl Iterator<Item = Vec<u8>>) -> Option<Vec<u8>> {
+pub(super) async fn collect_block(records: &mut impl Iterator<Item = Vec<u8>>) -> Option<Vec<u8>> {
     let mut block = records.find(|record| !record.is_empty())?;
     while block.len() < BLOCK_BYTES
         && let Some(record) = records.next()

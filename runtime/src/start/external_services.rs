@@ -41,7 +41,9 @@ impl ExternalListeners {
     pub(super) fn simulated(node: &Node, config: &Config) -> Result<Self, NodeError> {
         Ok(Self {
             #[cfg(feature = "resp")]
-            resp: (config.resp.is_enabled() || config.resp.mode == crate::RespMode::Primary)
+            resp: (config.resp.is_enabled()
+                || config.resp.mode == crate::RespMode::Primary
+                || config.home_requires == crate::HomeRequires::Majority)
                 .then(|| {
                     headcount_resp::RespServer::start_simulated(
                         node.for_resp_server(),

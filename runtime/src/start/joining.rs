@@ -5,14 +5,16 @@ use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures::future::OptionFuture;
 use headcount_cluster::{Cluster, ClusterConfig, ClusterEvent, World};
 use headcount_presence::Limits;
 use headcount_presence::core::{Restore, State};
 use tokio::sync::mpsc;
 
+use crate::HomeRequires;
 use crate::config::Config;
 use crate::node::NodeError;
-use crate::persistence::{self, CopiesFile, DataFile, DiskStorage, FileStorage};
+use crate::persistence::{self, ConsensusFile, CopiesFile, DataFile, DiskStorage, FileStorage};
 use headcount_game::lease::renewal::LeaseTiming;
 
 /// Validated settings.
@@ -28,6 +30,7 @@ pub(super) struct Joined {
     pub(super) state: State,
     pub(super) file: Option<DataFile>,
     pub(super) copies: Option<CopiesFile>,
+    pub(super) consensus: Option<ConsensusFile>,
     pub(super) zone: Option<String>,
     pub(super) lease_timing: LeaseTiming,
 }
@@ -70,6 +73,7 @@ impl JoinConfig {
                 state,
                 file: None,
                 copies: None,
+                consensus: None,
                 zone,
                 lease_timing,
             });
@@ -78,13 +82,21 @@ impl JoinConfig {
             Some(storage) => storage,
             None => Box::new(FileStorage::open(&data_dir, &bound.config.node).await?),
         };
+        let uses_raft = self.limits.home_requires == HomeRequires::Majority;
         let mut restore = Restore::new(bound.config.node.clone(), self.limits, now, seed);
-        let copies = storage.copies();
+        let (copies, consensus) = (storage.copies(), storage.consensus());
         let file = persistence::read(storage, &bound.config, &mut restore).await?;
         let copies = CopiesFile::load(copies, &bound.config).await?;
+        let consensus = uses_raft.then(|| ConsensusFile::load(consensus, &bound.config));
+        let mut consensus = OptionFuture::from(consensus).await.transpose()?;
         let (cluster, events) = Cluster::join(bound).await?;
+        let mut state = restore.finish(&cluster.me());
+        if let Some(file) = &mut consensus {
+            file.restore(&mut state);
+        }
         Ok(Joined {
-            state: restore.finish(&cluster.me()),
+            state,
+            consensus,
             cluster,
             events,
             file: Some(file),

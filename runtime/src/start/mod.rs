@@ -32,7 +32,9 @@ use self::keepalive::Keepalive;
 use self::main_loop::Runner;
 use crate::doctor::TOOL_NAMES;
 use crate::node::{MembershipCache, Node, NodeBuilder, NodeError, StopReason};
-use crate::persistence::{CopiesFile, DiskStorage, DiskWriter};
+use crate::persistence::{
+    ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
+};
 use headcount_game::lease::{NodeServices, Threads};
 use headcount_rpc::{ClusterTransport, Dispatcher};
 
@@ -122,6 +124,20 @@ fn await_later_incarnation(clock: &dyn WallClock) {
     }
 }
 
+/// Starts the writers of the data file and the Raft log. They run until the set is dropped.
+fn start_writing(
+    me: &Member,
+    shared: &Arc<Shared>,
+    file: DataFile,
+    consensus: Option<ConsensusFile>,
+) -> (DiskHandle, JoinSet<()>) {
+    let (disk, mut writing) = DiskWriter::spawn(me.node.clone(), Arc::clone(shared), file);
+    if let Some(file) = consensus {
+        writing.spawn_local(file.run(Arc::clone(shared), disk.clone()));
+    }
+    (disk, writing)
+}
+
 /// Starts the background tasks of the game features. The file is written until the set is dropped.
 fn start_services(
     services: &Arc<NodeServices>,
@@ -158,6 +174,7 @@ async fn run(
         mut state,
         file,
         copies,
+        consensus,
         zone,
         lease_timing,
     } = match starting {
@@ -183,7 +200,7 @@ async fn run(
         Err(error) => return drop(started.send(Err(NodeError::Thread(error.to_string())))),
     };
     let (disk, _writing) = file
-        .map(|file| DiskWriter::spawn(me.node.clone(), Arc::clone(&shared), file))
+        .map(|file| start_writing(&me, &shared, file, consensus))
         .unzip();
     let (event_tx, presence_events) = mpsc::unbounded_channel();
     let dispatcher = Dispatcher::new(

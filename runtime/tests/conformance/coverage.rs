@@ -52,7 +52,7 @@ const TESTED_ELSEWHERE: [(&str, &str); 10] = [
     ("TryAgain", include_str!("../nodes/atomic.rs")),
     (
         "OutcomeUnknown",
-        include_str!("../../../presence-actor/src/core/tests/atomic/views.rs"),
+        include_str!("../../../presence-actor/src/core/tests/atomic/lost_calls.rs"),
     ),
     ("RefusedByHome", include_str!("../nodes/atomic.rs")),
 ];

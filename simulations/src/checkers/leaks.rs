@@ -138,10 +138,12 @@ fn check_invisible_keys(history: &History, last: &Sample, verdict: &mut Verdict)
     let Some(before) = history.samples.iter().rfind(covers_all_keys) else {
         return;
     };
-    // An absent node's data file may hold a later deadline, so expired keys are kept until it
-    // returns.
+    // An absent node's data file or Raft log may hold a later deadline, so expired keys are kept
+    // until it returns.
     for (node, observed) in last.running().filter(|(_, observed)| {
-        !has_down_member(last, observed) && observed.stats.disks_absent == 0
+        !has_down_member(last, observed)
+            && observed.stats.disks_absent == 0
+            && history.has_majority(last)
     }) {
         let Some(previous) = before.nodes[node]
             .as_ref()

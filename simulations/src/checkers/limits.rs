@@ -6,7 +6,7 @@
 //! holds. Concurrent atomic commands and blocked pops stay within their limits, which is checked
 //! from what clients are waiting for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use headcount::{Command, Error, Event};
 use headcount_cluster::Origin;
@@ -14,7 +14,7 @@ use headcount_cluster::Origin;
 use super::Verdict;
 use crate::history::{History, NodeSample, RequestRecord};
 use crate::model::commands;
-use crate::plan::{ClientRequest, Fault, HandleKind};
+use crate::plan::{ClientRequest, Fault, HandleKind, HomeRequires};
 
 /// The maximum overhead of storing one command argument as an entry.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
@@ -135,6 +135,7 @@ impl<'a> GaugeLimits<'a> {
             .filter(|(_, fault)| matches!(fault, Fault::Start { .. }));
         let mut begun: Vec<u64> = starts.map(|(at, _)| at).collect();
         begun.extend(history.processes.iter().map(|process| process.from));
+        begun.extend(term_starts(history));
         begun.sort_unstable();
         Self {
             history,
@@ -167,6 +168,20 @@ impl<'a> GaugeLimits<'a> {
             ("garbage_frames", observed.stats.garbage_frames as usize, 0),
         ]
     }
+}
+
+/// When the origin of each Raft term was first observed.
+fn term_starts(history: &History) -> Vec<u64> {
+    if history.plan.settings.home_requires == HomeRequires::Any {
+        return Vec::new();
+    }
+    let mut seen: BTreeSet<_> = history.processes.iter().map(|it| it.origin).collect();
+    let mut starts = Vec::new();
+    for sample in &history.samples {
+        let origins = sample.running().flat_map(|(_, it)| it.vector.keys());
+        starts.extend(origins.filter(|it| seen.insert(**it)).map(|_| sample.at));
+    }
+    starts
 }
 
 fn is_atomic(action: &ClientRequest) -> bool {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use headcount::disk::{DiskStorage, FileKind, StorageOp};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -20,10 +20,13 @@ const MAX_STEP_MS: u64 = 30;
 /// A handle to a disk. Clones share it.
 #[derive(Clone)]
 pub(super) struct Disk {
-    files: Arc<Mutex<Files>>,
-    /// The file `copies`, which has its own capacity and random numbers.
-    copies: Arc<Mutex<Files>>,
+    /// The index in `FILE_NAMES` of the file that this handle accesses.
+    selected: usize,
+    /// Each file has its own capacity and random numbers.
+    files: [Arc<Mutex<Files>>; 3],
 }
+
+const FILE_NAMES: [&str; 3] = ["data", "copies", "consensus"];
 
 struct Files {
     current: Option<File>,
@@ -47,7 +50,7 @@ struct File {
 
 impl Disk {
     pub(super) fn new(seed: u64) -> Self {
-        let [files, copies] = [seed, !seed].map(|seed| {
+        let files = [seed, !seed, seed.rotate_left(32) ^ 1].map(|seed| {
             Arc::new(Mutex::new(Files {
                 current: None,
                 next: None,
@@ -56,59 +59,54 @@ impl Disk {
                 rng: Xoshiro256PlusPlus::seed_from_u64(seed),
             }))
         });
-        Self { files, copies }
+        Self { selected: 0, files }
     }
 
     pub(super) fn set_capacity(&self, bytes: usize) {
-        self.files.lock().capacity = bytes;
-        self.copies.lock().capacity = bytes;
+        (self.files.iter()).for_each(|files| files.lock().capacity = bytes);
     }
 
     pub(super) fn crash(&self) {
-        self.files.lock().crash();
-        self.copies.lock().crash();
+        (self.files.iter()).for_each(|files| files.lock().crash());
+    }
+
+    fn select(&self, selected: usize) -> Box<dyn DiskStorage> {
+        let files = self.files.clone();
+        Box::new(Self { selected, files })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Files> {
+        self.files[self.selected].lock()
     }
 }
 
 impl DiskStorage for Disk {
     fn path(&self) -> PathBuf {
-        if Arc::ptr_eq(&self.files, &self.copies) {
-            "simulated/copies".into()
-        } else {
-            "simulated/data".into()
-        }
+        PathBuf::from("simulated").join(FILE_NAMES[self.selected])
     }
 
     fn copies(&self) -> Box<dyn DiskStorage> {
-        let files = Arc::clone(&self.copies);
-        Box::new(Self {
-            files,
-            ..self.clone()
-        })
+        self.select(1)
+    }
+
+    fn consensus(&self) -> Box<dyn DiskStorage> {
+        self.select(2)
     }
 
     fn read(&self) -> LocalBoxFuture<'_, io::Result<Option<Vec<u8>>>> {
-        async {
-            Ok(self
-                .files
-                .lock()
-                .current
-                .as_ref()
-                .map(|file| file.bytes.clone()))
-        }
-        .boxed_local()
+        async { Ok(self.lock().current.as_ref().map(|file| file.bytes.clone())) }.boxed_local()
     }
 
     fn free_bytes(&self) -> LocalBoxFuture<'_, Option<u64>> {
-        async { Some(self.files.lock().free_bytes() as u64) }.boxed_local()
+        async { Some(self.lock().free_bytes() as u64) }.boxed_local()
     }
 
     fn execute(&self, steps: Vec<StorageOp>) -> LocalBoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
             for step in steps {
-                let delay_ms = self.files.lock().rng.random_range(0..=MAX_STEP_MS);
+                let delay_ms = self.lock().rng.random_range(0..=MAX_STEP_MS);
                 tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-                self.files.lock().apply(step)?;
+                self.lock().apply(step)?;
             }
             Ok(())
         })

@@ -80,9 +80,12 @@ fn the_entries_of_crashed_nodes_are_hidden_within_half_a_second_and_stay_hidden(
 }
 
 #[test]
-fn atomic_commands_wait_for_a_crashed_homes_lease_only_with_majority() {
+fn atomic_commands_do_not_wait_for_a_crashed_node() {
     for seed in seeds(&[]) {
-        for (requires, expected) in [(Any, secs(0)..secs(7) / 10), (Majority, secs(1)..secs(3))] {
+        for (requires, expected) in [
+            (Any, secs(0)..secs(7) / 10),
+            (Majority, secs(0)..secs(1) / 2),
+        ] {
             Simulation::new(seed)
                 .configure(|config| config.home_requires = requires)
                 .run(|world| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use headcount::Presence as _;
 use headcount_simulations::Simulation;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing_subscriber::filter::LevelFilter;
 
 use crate::seeds::seeds;
@@ -49,8 +49,9 @@ fn busy_cluster(seed: u64, callers: &'static [&str]) -> Simulation {
     Simulation::new(seed).node(move |server| async move {
         if callers.contains(&server.name()) {
             for key in (0..20).cycle() {
-                // Calls to a failed home may fail.
-                let _ = server.presence().atomic().incr(format!("k{key}")).await;
+                // Calls to a failed home may fail, and must not hold up the others.
+                let atomic = server.presence().atomic();
+                let _ = timeout(SECOND / 10, atomic.incr(format!("k{key}"))).await;
                 sleep(SECOND / 50).await;
             }
         }

@@ -146,7 +146,7 @@ fn an_atomic_result_saved_by_a_majority_is_never_repeated() {
 }
 
 #[test]
-fn voters_restored_from_disk_must_all_meet() {
+fn most_voters_resume_from_their_disks_after_a_power_loss() {
     let simulation = with_disks(0).configure(|config| {
         (config.home_requires, config.voters) =
             (HomeRequires::Majority, NODES.map(str::to_owned).into());
@@ -159,16 +159,13 @@ fn voters_restored_from_disk_must_all_meet() {
         };
         world.start_all();
         assert_eq!(ticket(world), Ok(1));
-        save(world, "n0", 1).unwrap();
         power_off(world);
-        world.boot("n1");
         world.start("n0");
         assert!(matches!(
             ticket(world),
             Err(Error::TryAgain(TryAgain::NoVoters { .. }))
         ));
         world.start("n2");
-        world.run_for(2 * SECOND);
         assert_eq!(ticket(world), Ok(2));
     });
 }

@@ -20,6 +20,7 @@ use super::calls::ReplyTo;
 use crate::atomic::{AtomicCommand, AtomicReply};
 use crate::blob::Blob;
 use crate::core::State;
+use crate::core::consensus::Chore;
 use crate::element::End;
 use crate::error::{Error, Result, TryAgain};
 use crate::limits::MAX_WAITERS_PER_CALLER;
@@ -203,10 +204,9 @@ impl State {
         let since = wait.since;
         let mut keys_of: BTreeMap<Origin, Vec<Blob>> = BTreeMap::new();
         for key in &wait.keys {
-            keys_of
-                .entry(self.home_of(key))
-                .or_default()
-                .push(key.clone());
+            if let Some(home) = self.home_of(key) {
+                keys_of.entry(home).or_default().push(key.clone());
+            }
         }
         let previous: Vec<Origin> = wait
             .homes
@@ -261,6 +261,17 @@ impl State {
         }
     }
 
+    pub(super) fn forget_all_registrations(&mut self) {
+        let mut withdrawn = Vec::new();
+        for (number, wait) in &mut self.atomic.blocking_pops.by_number {
+            let homes = std::mem::take(&mut wait.homes).into_keys();
+            withdrawn.extend(homes.map(|home| (home, *number)));
+        }
+        for (home, number) in withdrawn {
+            self.send_atomic(home, Frame::CancelWait { number });
+        }
+    }
+
     /// Handles a home node's offer of an element, or its report that there is none yet.
     pub(crate) fn handle_offer(&mut self, from: Origin, number: u64, key: Option<Blob>) {
         let Some(wait) = self.atomic.blocking_pops.by_number.get_mut(&number) else {
@@ -289,11 +300,8 @@ impl State {
         let mut claimed = None;
         let mut is_registered = true;
         for key in &wait.keys {
-            match wait
-                .homes
-                .get(&self.home_of(key))
-                .map(|registration| &registration.offer)
-            {
+            let registration = self.home_of(key).and_then(|home| wait.homes.get(&home));
+            match registration.map(|registration| &registration.offer) {
                 Some(OfferState::Pending) => return,
                 Some(OfferState::Offered(offered)) if offered == key => {
                     claimed = Some((wait.end, key.clone()));
@@ -355,15 +363,17 @@ impl State {
             // A non-blocking pop took the element, or another home node executed the claim.
             // Register again.
             Ok(_) => {
-                wait.homes.remove(&home);
+                wait.homes.retain(|it, _| Some(*it) != home);
                 self.register_blocking_pop(number);
             }
             // Do not retry immediately, because an overloaded home node still is. Also withdraw
             // from its queue, because it may no longer be the home node at the next attempt.
             Err(_) => {
                 wait.has_failed_claim = true;
-                wait.homes.remove(&home);
-                self.send_atomic(home, Frame::CancelWait { number });
+                if let Some(home) = home {
+                    wait.homes.remove(&home);
+                    self.send_atomic(home, Frame::CancelWait { number });
+                }
             }
         }
         self.finish_if_timed_out(number);
@@ -477,15 +487,21 @@ impl State {
             }
             self.offer_elements(key, now);
         }
-        if self
-            .atomic
-            .waiters
-            .by_call
-            .get(&(caller, number))
-            .is_some_and(|waiter| waiter.offered.is_none())
-        {
+        if self.is_without_offer(caller, number) {
+            self.add_chore(Chore::ReportEmpty(caller, number), now);
+        }
+    }
+
+    /// Tells a waiter that its lists are empty, unless it has been offered an element.
+    pub(crate) fn report_empty(&mut self, caller: Origin, number: u64) {
+        if self.is_without_offer(caller, number) {
             self.send_atomic(caller, Frame::Offer { number, key: None });
         }
+    }
+
+    fn is_without_offer(&self, caller: Origin, number: u64) -> bool {
+        let waiter = self.atomic.waiters.by_call.get(&(caller, number));
+        waiter.is_some_and(|waiter| waiter.offered.is_none())
     }
 
     /// Unregisters a caller's blocking pop.
@@ -504,8 +520,14 @@ impl State {
         }
     }
 
+    pub(crate) fn offer_changed_lists(&mut self, now: WallMs) {
+        for key in std::mem::take(&mut self.replica.keyspace.awaited_changed) {
+            self.offer_elements(&key, now);
+        }
+    }
+
     /// Offers a key's elements to the longest-waiting callers.
-    pub(super) fn offer_elements(&mut self, key: &Blob, now: WallMs) {
+    fn offer_elements(&mut self, key: &Blob, now: WallMs) {
         let Some(queue) = self.atomic.waiters.queues.get(key) else {
             return;
         };
@@ -553,7 +575,7 @@ impl State {
     /// Handles a waiter's claim of an offer. The waiter keeps its position if the element was gone.
     /// A stale claim that the caller has abandoned does not remove a newer registration that has no
     /// offer.
-    pub(super) fn handle_claim(&mut self, caller: Origin, number: u64, popped: bool, now: WallMs) {
+    pub(crate) fn handle_claim(&mut self, caller: Origin, number: u64, popped: bool, now: WallMs) {
         if popped {
             let waiter = self.atomic.waiters.by_call.get(&(caller, number));
             if waiter.is_some_and(|waiter| waiter.offered.is_some()) {

@@ -17,7 +17,6 @@ use crate::core::State;
 use crate::core::peer::Peer;
 use crate::core::replica::AtomicWrite;
 use crate::error::{Error, Result, TryAgain};
-use crate::home_requires::HomeRequires;
 use crate::op::Action;
 use crate::wire::{Frame, MAX_DEPENDENCIES, WireVector};
 
@@ -46,7 +45,7 @@ pub(super) enum ReplyTo {
     Caller(oneshot::Sender<Result<Executed>>),
     /// The blocking pop with this number.
     BlockingPop(u64),
-    /// No receiver: this node is leaving and has already notified the caller.
+    /// No receiver: the caller has already been told that the call has failed.
     Nobody,
 }
 
@@ -65,67 +64,21 @@ struct PendingCall {
     needs: WireVector,
     /// The latest home node's reply, and the operation of that node for which the reply is waiting.
     held_reply: Option<(u64, Result<AtomicReply, Rejection>)>,
-    /// Replies that a majority is not yet known to have. There can be several if a home node was
-    /// presumed dead.
-    executions: Vec<(Executed, RequeueAt)>,
-    /// Each home node's confirmation status for its reply. It may arrive before the reply.
-    statuses: BTreeMap<Origin, ConfirmStatus>,
     /// Whether the caller has stopped waiting.
     is_cancelled: bool,
     reply_to: ReplyTo,
 }
 
 impl PendingCall {
-    /// Whether another node may have executed the call irreversibly. Local execution is always
-    /// known, and a pop can be undone.
-    fn may_have_executed(&self, me: Origin) -> bool {
-        self.tried_homes.iter().any(|tried| *tried != me) && !self.is_pop()
+    /// Whether a home node may have executed the call irreversibly. `certain` is one of which this
+    /// node would know that. A pop can be undone.
+    fn may_have_executed(&self, certain: Option<Origin>) -> bool {
+        self.tried_homes.iter().any(|tried| Some(*tried) != certain) && !self.is_pop()
     }
 
     fn is_pop(&self) -> bool {
         matches!(self.command, AtomicCommand::Pop { .. })
     }
-
-    /// Whether an operation of this home node has carried a reply to the call.
-    fn has_reply_from(&self, home: Origin) -> bool {
-        self.executions
-            .iter()
-            .any(|(executed, _)| executed.dot.is_some_and(|dot| dot.origin == home))
-    }
-
-    /// The index of a reply whose home node has confirmed that a majority has it. One home node's
-    /// confirmation says nothing about another's write.
-    fn confirmed_index(&self) -> Option<usize> {
-        self.executions
-            .iter()
-            .position(|(executed, _)| executed.dot.is_some_and(|dot| self.is_confirmed(dot)))
-    }
-
-    fn is_confirmed(&self, dot: Dot) -> bool {
-        self.statuses.get(&dot.origin) == Some(&ConfirmStatus::Confirmed)
-    }
-
-    /// Whether none of the received replies can still be confirmed: all their home nodes, or the
-    /// one asked last, have reported a lapse.
-    fn has_lapsed(&self) -> bool {
-        let reported_lapse =
-            |home: Origin| self.statuses.get(&home) == Some(&ConfirmStatus::Lapsed);
-        !self.executions.is_empty()
-            && (self.sent_to.is_some_and(reported_lapse)
-                || self.executions.iter().all(|(executed, _)| {
-                    executed.dot.is_some_and(|dot| reported_lapse(dot.origin))
-                }))
-    }
-}
-
-/// A home node's report on a reply that requires a majority.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ConfirmStatus {
-    /// A majority has the reply.
-    Confirmed,
-    /// The home node's lease lapsed before a majority had the reply. Another home node may have
-    /// served without seeing it.
-    Lapsed,
 }
 
 /// This node's calls.
@@ -271,29 +224,19 @@ impl State {
         }
         let home = self.home_of(command.key());
         if self.atomic.excluded.contains(&self.origin())
-            && !self.peers.get(&home).is_some_and(Peer::is_established)
+            && !self.is_leader()
+            && !(home.and_then(|home| self.peers.get(&home))).is_some_and(Peer::is_established)
         {
             // A node that some others cannot reach does not form its own side of a partition, so
             // waiting would not help.
             self.stats.calls_to_try_again += 1;
             return Err(Error::TryAgain(TryAgain::NoAnswer));
         }
-        let is_immediate = !self.needs_confirmation()
-            && self.atomic.queue.is_empty()
-            && !self.snapshot_loader.is_merging();
-        if is_immediate && home == self.origin() && self.check_lease(now) {
+        let is_immediate = self.atomic.queue.is_empty() && !self.snapshot_loader.is_merging();
+        if is_immediate && home == Some(self.origin()) && self.check_lease(now) {
             return self.execute_own(command, now).map(Some);
         }
         Ok(None)
-    }
-
-    /// Whether a local call is still waiting to be executed.
-    pub(crate) fn is_call_unexecuted(&self, number: u64) -> bool {
-        self.atomic
-            .calls
-            .open
-            .get(&number)
-            .is_some_and(|call| call.executions.is_empty())
     }
 
     /// Whether a call of this node has not ended.
@@ -310,18 +253,14 @@ impl State {
         let calls = &mut self.atomic.calls;
         calls.last_number += 1;
         let number = calls.last_number;
-        let tried = BTreeSet::new();
-        let (executed, statuses) = (Vec::new(), BTreeMap::new());
         let call = PendingCall {
             command,
             sent_to: None,
-            tried_homes: tried,
+            tried_homes: BTreeSet::new(),
             is_resent: false,
             after,
             needs,
             held_reply: None,
-            executions: executed,
-            statuses,
             is_cancelled: false,
             reply_to,
         };
@@ -330,27 +269,17 @@ impl State {
         number
     }
 
-    /// Whether a reply is valid only once a majority has its write.
-    pub(super) fn needs_confirmation(&self) -> bool {
-        self.requires_majority() && !self.peers.is_empty()
-    }
-
-    pub(crate) fn requires_majority(&self) -> bool {
-        self.limits.home_requires == HomeRequires::Majority
-    }
-
     /// Sends a call to its home node, unless it was already sent there.
     fn route(&mut self, number: u64) {
         let Some(call) = self.atomic.calls.open.get(&number) else {
             return;
         };
-        let (previous, command, after) = (call.sent_to, call.command.clone(), call.after);
-        let home = self
-            .awaited_confirmer(call)
-            .unwrap_or_else(|| self.home_of(command.key()));
-        if previous == Some(home) || call.is_cancelled {
+        let (previous, after) = (call.sent_to, call.after);
+        let home = self.home_of(call.command.key());
+        let Some(home) = home.filter(|home| previous != Some(*home) && !call.is_cancelled) else {
             return;
-        }
+        };
+        let command = call.command.clone();
         let dependencies: WireVector = call
             .needs
             .iter()
@@ -364,8 +293,6 @@ impl State {
         if self.peers.get(&home).is_some_and(is_older) {
             return self.fail_unsupported(number, home);
         }
-        // Also on a node without peers, because others may join before the call is executed.
-        let confirm = self.requires_majority();
         let request = if dependencies.is_empty()
             || self
                 .peers
@@ -376,27 +303,26 @@ impl State {
                 number,
                 command,
                 after,
-                confirm,
+                confirm: false,
             }
         } else {
             Frame::AtomicRequestAfter {
                 number,
                 command,
                 after,
-                confirm,
+                confirm: false,
                 dependencies,
             }
         };
         let sent = self.send_atomic(home, request);
-        let me = self.origin();
+        // With `majority`, a cancelled pop stays open until a leader has reported on it.
+        let needs_report = home != self.origin() && !self.requires_majority();
         if let Some(call) = self.atomic.calls.open.get_mut(&number) {
             call.held_reply = None;
             call.sent_to = sent.then_some(home);
             call.is_resent |= sent && !call.tried_homes.is_empty();
             call.tried_homes.extend(call.sent_to);
-            let may_pop = call
-                .sent_to
-                .filter(|home| call.is_pop() && *home != me && !call.has_reply_from(*home));
+            let may_pop = call.sent_to.filter(|_| call.is_pop() && needs_report);
             self.atomic
                 .calls
                 .unreported_pops
@@ -413,7 +339,7 @@ impl State {
             .get(&number)
             .is_some_and(|call| !call.tried_homes.is_empty())
         {
-            return self.fail_lapsed_call(number);
+            return self.fail_call(number);
         }
         let reason = "it runs an older release, which lacks this command; upgrade all nodes first"
             .to_owned();
@@ -425,23 +351,6 @@ impl State {
             }),
             RequeueAt::Nowhere,
         );
-    }
-
-    /// The home node that executed a call and has yet to report whether it is confirmed. No later
-    /// home node can report that.
-    fn awaited_confirmer(&self, call: &PendingCall) -> Option<Origin> {
-        let is_connected = |home| {
-            self.peers
-                .get(&home)
-                .is_some_and(|peer| peer.up && peer.is_established())
-        };
-        let mut homes = call
-            .executions
-            .iter()
-            .filter_map(|(executed, _)| Some(executed.dot?.origin));
-        homes.find(|home| {
-            !call.statuses.contains_key(home) && (*home == self.origin() || is_connected(*home))
-        })
     }
 
     /// Resends the calls that a home node rejected, because its view may have changed.
@@ -462,16 +371,44 @@ impl State {
                 .sent_to
                 .filter(|home| *home == self.origin() || self.peers.contains_key(home));
             match (call.is_cancelled, reachable) {
-                (false, _) => {
-                    self.route(number);
-                    self.resolve_call(number);
-                }
+                (false, _) => self.route(number),
+                (true, _) if self.awaits_pop_report(call) => self.ask_leader_about(number),
                 (true, Some(home)) => drop(self.send_atomic(home, Frame::Cancel { number })),
-                (true, None) => self.fail_lapsed_call(number),
+                (true, None) => self.fail_call(number),
             }
         }
         self.query_unreported_pops();
         self.register_blocking_pops();
+    }
+
+    /// Resends all calls and blocking pops, because a new leader knows none of them.
+    pub(crate) fn resend_to_leader(&mut self) {
+        for call in self.atomic.calls.open.values_mut() {
+            call.sent_to = None;
+        }
+        self.forget_all_registrations();
+        self.route_all();
+    }
+
+    /// Whether some leader may have popped an element for a call. Any later one knows.
+    fn awaits_pop_report(&self, call: &PendingCall) -> bool {
+        self.requires_majority() && call.is_pop() && !call.tried_homes.is_empty()
+    }
+
+    /// Asks the leader to confirm that a cancelled call was not executed.
+    fn ask_leader_about(&mut self, number: u64) {
+        let leader = self.leader();
+        if let Some(leader) = leader {
+            self.send_atomic(leader, Frame::Cancel { number });
+        }
+        if let Some(call) = self.atomic.calls.open.get_mut(&number) {
+            call.sent_to = leader;
+        }
+    }
+
+    /// The home node of whose executions this node knows at once: itself, unless it must commit them.
+    fn certain_home(&self) -> Option<Origin> {
+        (!self.requires_majority()).then(|| self.origin())
     }
 
     /// Asks home nodes what they popped for calls that have ended. Gone nodes are skipped, as they
@@ -513,7 +450,7 @@ impl State {
             }
         }
         for number in ended {
-            self.fail_lapsed_call(number);
+            self.fail_call(number);
         }
         self.forget_registrations_at(peer);
         self.route_all();
@@ -526,7 +463,7 @@ impl State {
         number: u64,
         outcome: Result<AtomicReply, Rejection>,
     ) {
-        let (me, home) = (self.origin(), self.name_of(from));
+        let (certain, home) = (self.certain_home(), self.name_of(from));
         // The response to an earlier withdrawal does not apply to a call that has been resent.
         if outcome == Err(Rejection::Cancelled)
             && let Some(call) = self.atomic.calls.open.get(&number)
@@ -543,10 +480,7 @@ impl State {
         if call.sent_to != Some(from) {
             return;
         }
-        let is_not_home = outcome == Err(Rejection::NotHome) && !call.is_cancelled;
-        if is_not_home || !call.executions.is_empty() {
-            // If another home node has already replied with an operation, this one must report that
-            // reply's status.
+        if outcome == Err(Rejection::NotHome) && (!call.is_cancelled || certain.is_none()) {
             call.sent_to = None;
             // Retrying helps only after one of the two nodes has changed its view.
             self.atomic.calls.rejected_by.insert(from);
@@ -557,7 +491,7 @@ impl State {
             !call.is_resent && outcome == Err(Rejection::TryAgain(TryAgain::Overloaded));
         let (key, may_have_executed) = (
             call.command.key().clone(),
-            call.may_have_executed(me) && !is_refused_outright,
+            call.may_have_executed(certain) && !is_refused_outright,
         );
         let outcome = outcome.map_err(|rejection| match rejection.into_error(&key, &home) {
             // A previous home node may have executed it.
@@ -581,67 +515,10 @@ impl State {
         name.map_or_else(|| origin.to_string(), ToString::to_string)
     }
 
-    /// Handles a home node's report that its reply is confirmed or has lapsed.
-    pub(crate) fn handle_confirm_status(
-        &mut self,
-        from: Origin,
-        number: u64,
-        status: ConfirmStatus,
-    ) {
-        let Some(call) = self.atomic.calls.open.get_mut(&number) else {
-            if status == ConfirmStatus::Confirmed {
-                self.confirm_pop(from, number);
-            }
-            return;
-        };
-        if call.tried_homes.contains(&from) {
-            call.statuses.entry(from).or_insert(status);
-            self.resolve_call(number);
-        }
-    }
-
-    /// Ends an executed call once its home nodes have reported a confirmation or a lapse.
-    fn resolve_call(&mut self, number: u64) {
-        let awaits_status = self
-            .atomic
-            .calls
-            .open
-            .get(&number)
-            .and_then(|call| self.awaited_confirmer(call))
-            .is_some();
-        let Some(call) = self.atomic.calls.open.get_mut(&number) else {
-            return;
-        };
-        if let Some(index) = call.confirmed_index() {
-            let (executed, requeue_at) = call.executions.remove(index);
-            self.complete_call(number, executed, requeue_at);
-        } else if call.has_lapsed() && !awaits_status {
-            self.fail_lapsed_call(number);
-        }
-    }
-
-    /// Ends a call with one of its replies.
-    fn complete_call(&mut self, number: u64, executed: Executed, requeue_at: RequeueAt) {
-        if let Some(call) = self.atomic.calls.open.get_mut(&number) {
-            // Another home node may have popped the same element for this call.
-            call.executions
-                .retain(|(_, other)| other.position() != requeue_at.position());
-        }
-        self.requeue_executions(number);
-        self.end_call(number, Ok(executed), requeue_at);
-    }
-
-    /// Fails a call that will get no reply, or whose reply cannot be confirmed as unique. A popped
-    /// element is requeued, unless another caller received it.
-    fn fail_lapsed_call(&mut self, number: u64) {
-        let is_pop = self
-            .atomic
-            .calls
-            .open
-            .get(&number)
-            .is_some_and(|call| call.is_pop());
-        self.requeue_executions(number);
-        let error = if is_pop {
+    /// Fails a call that will get no reply. An element that turns out to be popped is requeued.
+    fn fail_call(&mut self, number: u64) {
+        let call = self.atomic.calls.open.get(&number);
+        let error = if call.is_some_and(|call| call.is_pop()) {
             Error::TryAgain(TryAgain::NoAnswer)
         } else {
             Error::OutcomeUnknown
@@ -649,49 +526,16 @@ impl State {
         self.end_call(number, Err(error), RequeueAt::Nowhere);
     }
 
-    /// Requeues the elements that home nodes popped for a call.
-    fn requeue_executions(&mut self, number: u64) {
-        let Some(call) = self.atomic.calls.open.get_mut(&number) else {
-            return;
-        };
-        let (key, mut executed) = (
-            call.command.key().clone(),
-            std::mem::take(&mut call.executions),
-        );
-        while let Some((Executed { reply, dot }, requeue_at)) = executed.pop() {
-            executed.retain(|(_, other)| other.position() != requeue_at.position());
-            if let AtomicReply::Value(value) = reply {
-                self.requeue_in_place(number, key.clone(), value, requeue_at, dot);
-            }
-        }
-    }
-
-    /// Handles the reply to a local call whose operation has been applied here.
-    pub(super) fn handle_executed(
-        &mut self,
-        number: u64,
-        executed: Executed,
-        requeue_at: RequeueAt,
-    ) {
-        let needs_confirmation = self.needs_confirmation() && executed.dot.is_some();
-        let Some(call) = self.atomic.calls.open.get_mut(&number) else {
-            return;
-        };
-        if needs_confirmation && !call.is_cancelled {
-            call.executions
-                .retain(|(known, _)| known.dot != executed.dot);
-            call.executions.push((executed, requeue_at));
-            self.resolve_call(number);
-        } else {
-            self.complete_call(number, executed, requeue_at);
-        }
-    }
-
     /// Processes an applied operation that may carry a reply, either to a local call or to another
     /// node's call, for which it is stored.
     pub(crate) fn process_atomic_write(&mut self) {
         if self.is_staging() {
-            return self.held.pops.extend(self.replica.atomic_write.take());
+            // A round's operations are processed when they are applied.
+            let write = self.replica.atomic_write.take();
+            return self
+                .held
+                .pops
+                .extend(write.filter(|_| !self.replica.is_in_round()));
         }
         let Some(AtomicWrite {
             dot,
@@ -707,9 +551,6 @@ impl State {
             .map(|call_reply| (call_reply.caller, call_reply.number));
         if let Some(popped) = popped.as_ref().filter(|_| is_absent) {
             self.check_claimed(popped);
-            if call.is_some() {
-                self.note_evicted_pop(popped.element);
-            }
         }
         let requeue_at = popped.as_ref().map_or(RequeueAt::Nowhere, |popped| {
             self.record_pop(popped.element, dot, call)
@@ -746,17 +587,11 @@ impl State {
         self.atomic.calls.has_remote_reply = true;
         self.replica.depend_on(dot);
         if self.is_call_pending(number) {
-            self.handle_executed(
-                number,
-                Executed {
-                    reply,
-                    dot: Some(dot),
-                },
-                requeue_at,
-            );
+            let dot = Some(dot);
+            self.end_call(number, Ok(Executed { reply, dot }), requeue_at);
         } else if let (Some(popped), AtomicReply::Value(value)) = (popped, reply) {
             // A home node that was presumed dead has also executed the call.
-            self.requeue_in_place(number, popped.key, value, requeue_at, Some(dot));
+            self.requeue_in_place(popped.key, value, requeue_at);
         }
     }
 
@@ -867,13 +702,16 @@ impl State {
         }
     }
 
-    fn end_call(&mut self, number: u64, outcome: Result<Executed>, requeue_at: RequeueAt) {
+    pub(super) fn end_call(
+        &mut self,
+        number: u64,
+        outcome: Result<Executed>,
+        requeue_at: RequeueAt,
+    ) {
         self.atomic.needs_poll = true;
         let Some(call) = self.atomic.calls.end(number) else {
             return;
         };
-        let dot = outcome.as_ref().ok().and_then(|executed| executed.dot);
-        let in_doubt = dot.filter(|dot| !call.is_confirmed(*dot));
         if let (Err(error), false) = (&outcome, call.is_cancelled) {
             self.count_failure(error);
         }
@@ -893,34 +731,26 @@ impl State {
             match requeue_at {
                 RequeueAt::End => self.requeue_at_end(end, key, value),
                 RequeueAt::Nowhere | RequeueAt::Position(_) => {
-                    self.requeue_in_place(number, key, value, requeue_at, in_doubt);
+                    self.requeue_in_place(key, value, requeue_at);
                 }
             }
         }
     }
 
-    /// Without a majority, fails the pending calls that were not executed anywhere, just as new
-    /// calls fail.
-    pub(super) fn fail_calls_without_majority(&mut self) {
+    /// Without a majority, fails the pending calls that have no lasting effect, just as new calls
+    /// fail.
+    pub(crate) fn fail_calls_without_majority(&mut self) {
         let Err(error) = self.check_majority() else {
             return;
         };
-        let me = self.origin();
         let open = self.atomic.calls.open.iter();
-        let unexecuted = open.filter(|(_, call)| {
+        let harmless = open.filter(|(_, call)| {
             matches!(call.reply_to, ReplyTo::Caller(_))
-                && call.executions.is_empty()
                 && !call.is_cancelled
-                && !call.may_have_executed(me)
+                && !call.may_have_executed(None)
         });
-        let unexecuted: Vec<(u64, Option<Origin>)> = unexecuted
-            .map(|(number, call)| (*number, call.sent_to))
-            .collect();
-        for (number, sent) in unexecuted {
-            if let Some(home) = sent {
-                self.send_atomic(home, Frame::Cancel { number });
-            }
-            self.end_call(number, Err(error.clone()), RequeueAt::Nowhere);
+        for number in harmless.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.withdraw(number, |_| error.clone());
         }
     }
 
@@ -928,42 +758,41 @@ impl State {
     /// first result is meaningful: a caller that gets the error and then drops the call cancels it
     /// a second time.
     pub(crate) fn cancel_call(&mut self, number: u64) -> Error {
-        let me = self.origin();
+        let certain = self.certain_home();
         let open = self.atomic.calls.open.get_mut(&number);
         let Some(call) = open.filter(|call| !call.is_cancelled) else {
             return Error::OutcomeUnknown;
         };
         call.is_cancelled = true;
-        let (may_have_executed, is_pop) = (call.may_have_executed(me), call.is_pop());
-        let (sent, dot) = (
-            call.sent_to,
-            call.executions
-                .last()
-                .and_then(|(executed, _)| executed.dot),
-        );
-        match sent {
-            _ if dot.is_some() => self.fail_lapsed_call(number),
-            None if !may_have_executed => self.fail_lapsed_call(number),
+        let (may_have_executed, sent_to) = (call.may_have_executed(certain), call.sent_to);
+        let awaits_report = self.awaits_pop_report(&self.atomic.calls.open[&number]);
+        match sent_to {
+            _ if awaits_report => self.ask_leader_about(number),
+            None if !may_have_executed => self.fail_call(number),
             Some(home) => drop(self.send_atomic(home, Frame::Cancel { number })),
             None => {}
         }
         self.wake_atomic();
-        let quorum = self.quorum(|_, peer| dot.is_some_and(|dot| peer.has(dot)));
-        // A quorum of all nodes includes this node, which is not a peer. A quorum of voters may not
-        // include it.
-        let me = usize::from(!quorum.voters_only);
-        let wanted = quorum.total / 2 + 1 - me;
-        let error = match dot.map(|_| quorum.votes - me) {
-            // An element that is popped later is requeued.
-            _ if is_pop => Error::TryAgain(TryAgain::NoAnswer),
-            Some(confirmed) if confirmed < wanted => Error::NotConfirmed { confirmed, wanted },
-            None if !may_have_executed => Error::TryAgain(TryAgain::NoAnswer),
-            // Enough peers may have the write without having confirmed that they accept this home
-            // node.
-            _ => Error::OutcomeUnknown,
+        let error = if may_have_executed {
+            Error::OutcomeUnknown
+        } else {
+            Error::TryAgain(TryAgain::NoAnswer)
         };
         self.count_failure(&error);
         error
+    }
+
+    /// Cancels a call, and passes a waiting caller the error.
+    fn withdraw(&mut self, number: u64, explain: impl FnOnce(Error) -> Error) {
+        let Some(call) = self.atomic.calls.open.get_mut(&number) else {
+            return;
+        };
+        let reply_to = std::mem::replace(&mut call.reply_to, ReplyTo::Nobody);
+        let error = explain(self.cancel_call(number));
+        if let ReplyTo::Caller(sender) = reply_to {
+            // Sending fails only if the caller has dropped the call.
+            let _ = sender.send(Err(error));
+        }
     }
 
     /// Withdraws all calls because this node is leaving, and reports what is known of each to its
@@ -971,18 +800,10 @@ impl State {
     pub(super) fn close_calls(&mut self) {
         let numbers: Vec<u64> = self.atomic.calls.open.keys().copied().collect();
         for number in numbers {
-            let Some(call) = self.atomic.calls.open.get_mut(&number) else {
-                continue;
-            };
-            let reply_to = std::mem::replace(&mut call.reply_to, ReplyTo::Nobody);
-            let error = match self.cancel_call(number) {
+            self.withdraw(number, |error| match error {
                 Error::TryAgain(_) => Error::Closed, // not executed, or the element is requeued
                 error => error,
-            };
-            if let ReplyTo::Caller(sender) = reply_to {
-                // Sending fails only if the caller has dropped the call.
-                let _ = sender.send(Err(error));
-            }
+            });
         }
         self.query_unreported_pops();
     }
@@ -1020,7 +841,7 @@ impl State {
             .filter(|(_, call)| !call.tried_homes.is_empty());
         let numbers: Vec<u64> = sent.map(|(number, _)| *number).collect();
         for number in numbers {
-            self.fail_lapsed_call(number);
+            self.fail_call(number);
         }
         self.atomic.calls.previous_origins.insert(old);
         self.atomic.calls.announced_through = self.atomic.calls.ended_through;

@@ -64,8 +64,6 @@ pub(super) struct CallerContext<'a> {
     pub(super) after: u64,
     /// What other home nodes wrote for it, if its own stream does not cover that.
     pub(super) dependencies: &'a [(Origin, u64)],
-    /// Whether a majority must have the result.
-    pub(super) confirm: bool,
 }
 
 impl History {
@@ -114,7 +112,7 @@ impl History {
 impl State {
     /// Writes the fence that the reply to a command on this key must follow, if it needs one.
     pub(super) fn fence_before_command(&mut self, key: &[u8], caller: CallerContext<'_>) {
-        if self.peers.is_empty() {
+        if self.peers.is_empty() && !self.requires_majority() {
             return;
         }
         let mut dots = if self.atomic.causality.history.is_some() {
@@ -122,8 +120,8 @@ impl State {
         } else {
             self.begin_history()
         };
-        if caller.confirm && caller.origin != self.origin() {
-            // The majority that confirms the command then has the caller's writes too, so they
+        if self.requires_majority() {
+            // The majority that commits the command then has the caller's writes too, so they
             // survive with it.
             dots.push(Dot {
                 origin: caller.origin,
@@ -143,7 +141,7 @@ impl State {
 
     /// Orders this node's stream after the writes of earlier home nodes, once for each period in
     /// which it serves.
-    pub(super) fn fence_earlier_homes(&mut self) {
+    pub(crate) fn fence_earlier_homes(&mut self) {
         if self.atomic.causality.history.is_none() && !self.peers.is_empty() {
             let dots = self.begin_history();
             self.replica
@@ -173,13 +171,13 @@ impl State {
 
     /// Discards the history, because keys may have been used without this node's knowledge: at
     /// another home node, or by operations in a snapshot.
-    pub(super) fn reset_history(&mut self) {
+    pub(crate) fn reset_history(&mut self) {
         self.atomic.causality.history = None;
     }
 
     /// A command has changed a key: its next user must see what was written for this caller.
     pub(super) fn record_caller(&mut self, key: &[u8], caller: CallerContext<'_>) {
-        let me = self.origin();
+        let me = self.writer();
         let Some(history) = &mut self.atomic.causality.history else {
             return;
         };
@@ -198,7 +196,9 @@ impl State {
 
     /// A peer's operation was applied. It may be the `DEL` that releases a lock.
     pub(crate) fn record_remote_write(&mut self, dot: Dot, op: &Op<'_>) {
-        let Some(history) = &mut self.atomic.causality.history else {
+        // A leader's next round follows its committed operations anyway.
+        let is_own = self.node_behind(dot.origin) == self.origin();
+        let Some(history) = self.atomic.causality.history.as_mut().filter(|_| !is_own) else {
             return;
         };
         // A pop names the addition that it removes, and so waits for that one and not for the
@@ -213,7 +213,7 @@ impl State {
     }
 
     /// Replies to a command that wrote nothing, behind this home's stream.
-    pub(super) fn reply_after_stream(
+    pub(crate) fn reply_after_stream(
         &mut self,
         caller: Origin,
         number: u64,
@@ -260,6 +260,7 @@ impl State {
     /// still missing.
     pub(crate) fn resume_dependents(&mut self) {
         self.fetch_missing();
+        self.atomic.needs_poll |= self.requires_majority();
         if self.atomic.causality.held_replies.is_empty() {
             return;
         }

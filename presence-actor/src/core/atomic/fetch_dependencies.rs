@@ -38,6 +38,9 @@ impl State {
             }
             self.pulls
                 .record_lag(author, needed, source, self.uptime.round());
+            if self.node_behind(author) == source {
+                continue; // the leader has sent them, or their commit
+            }
             let fetch = self.atomic.fetches.0.entry(author).or_insert(Fetch {
                 needed,
                 source,
@@ -54,7 +57,7 @@ impl State {
     }
 
     /// Requests what is needed, unless an earlier request for the same author is open.
-    pub(super) fn fetch_missing(&mut self) {
+    pub(crate) fn fetch_missing(&mut self) {
         // A node that is catching up may need a snapshot before any operation.
         if self.atomic.fetches.0.is_empty() || !self.readiness.is_ready() || self.is_loading() {
             return;

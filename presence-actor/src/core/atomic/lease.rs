@@ -11,30 +11,23 @@
 //! former home node that were never replicated have earlier timestamps than the new home node's
 //! writes ([`timestamps`](super::timestamps)).
 //!
-//! With `any`, a grant also ends when its holder is found to have crashed. With `majority`, a home
-//! node that has started to serve continues for as long as a quorum renews its grants.
+//! A grant also ends when its holder is found to have crashed.
 //!
-//! Among connected nodes, a view change waits for no timer. A home node first confirms the commands
-//! it has executed, then releases its leases by requesting leases for the new view. A node that had
-//! to deny a request grants it as soon as it can.
+//! Among connected nodes, a view change waits for no timer. A home node releases its leases by
+//! requesting leases for the new view. A node that had to deny a request grants it as soon as it can.
 //!
 //! Time is measured both in gossip rounds and by the wall clock. The holder uses a lease only while
 //! it is valid by both measures, and the granting node is bound until the lease has expired by
 //! both. A clock adjustment or a paused process distorts only one of the two measures.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
-use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Hlc, NodeId, Origin, WallMs};
 
 use super::timestamps::TimestampBounds;
 use crate::atomic::Rejection;
-use crate::core::peer::Peer;
 use crate::core::replica::CallContext;
 use crate::core::{State, StateEvent};
-use crate::home_requires::HomeRequires;
-use crate::limits::TOMBSTONE_RETENTION;
 use crate::wire::{Frame, WireVector};
 
 /// How long the holder may use a lease.
@@ -51,7 +44,7 @@ const GRANT_PERIOD: Period = Period {
 const RENEW_ROUNDS: u64 = 2;
 /// Gossip rounds without a command after which leases are no longer renewed.
 const IDLE_ROUNDS: u64 = 10;
-/// How long to wait for unresponsive nodes, if [`HomeRequires`] allows serving without them.
+/// How long to wait for unresponsive nodes before serving without them.
 const RESPONSE_TIMEOUT: Period = Period {
     rounds: 2,
     ms: 2_000,
@@ -61,8 +54,6 @@ const RESPONSE_TIMEOUT: Period = Period {
 const MIN_TIMESTAMP_RANGE: u64 = 1 << 16;
 /// Milliseconds within which a lease request is not repeated in the same round.
 const MIN_REQUEST_INTERVAL_MS: u64 = 100;
-/// How long a crash is remembered if the node is Gone. By then, its leases have expired anyway.
-const CRASH_RETENTION: Duration = Duration::from_mins(10);
 
 #[derive(Debug, Clone, Copy)]
 struct Period {
@@ -101,10 +92,6 @@ struct SentRequest {
     until: Hlc,
 }
 
-/// The grants that this node held at one point in time.
-#[derive(Debug, Default)]
-pub(super) struct Grants(BTreeMap<Origin, SentRequest>);
-
 /// Another node's lease request, and when it arrived.
 #[derive(Debug, Clone, Copy)]
 struct ReceivedRequest {
@@ -129,8 +116,6 @@ pub(crate) struct ViewLease {
     required_vector: BTreeMap<Origin, u64>,
     /// Whether this node is serving. It had applied the required version vector when it started.
     serving: bool,
-    /// How many times serving has stopped.
-    lapses: u64,
     /// The requests that may still get a response.
     requests: BTreeMap<u64, SentRequest>,
     last_request: u64,
@@ -147,18 +132,10 @@ pub(crate) struct ViewLease {
     /// When this node last requested leases or rejected a call. Both make other nodes wait for its
     /// next view.
     blocked_peers_at: Option<LeaseTime>,
-    /// The leases for the previous view, kept while calls executed under it are being confirmed.
-    handover: Option<Grants>,
     timestamps: TimestampBounds,
 }
 
 impl ViewLease {
-    /// How many times serving has stopped. Calls executed before the last lapse can no longer be
-    /// confirmed.
-    pub(super) fn lapses(&self) -> u64 {
-        self.lapses
-    }
-
     /// Discards a peer's denied request, because its link is new or closed.
     pub(super) fn forget_request_of(&mut self, peer: Origin) {
         self.denied_requests.remove(&peer);
@@ -167,20 +144,6 @@ impl ViewLease {
     /// Ends this node's grant to a peer early.
     pub(crate) fn release_grant(&mut self, peer: Origin) {
         self.granted.remove(&peer);
-    }
-
-    /// Discards the grant that a peer gave before it started to vote. It has caught up since, so
-    /// the grant's version vector may lack results that its vote vouches for. A home node that is
-    /// already serving has those results.
-    pub(super) fn discard_grant_before_vote(&mut self, peer: Origin) {
-        if !self.serving {
-            self.held.remove(&peer);
-        }
-    }
-
-    #[cfg(test)]
-    pub(crate) fn discard_held_for_test(&mut self) {
-        self.held.clear();
     }
 
     #[cfg(test)]
@@ -218,17 +181,11 @@ impl State {
         let (served, has_lease) = (self.atomic.lease.serving, self.has_lease(now));
         let serving = has_lease && (served || self.has_required_vector());
         self.atomic.lease.serving = serving;
-        if served && !serving {
-            self.atomic.lease.lapses += 1;
-            self.atomic.has_peer_progress = true;
-        }
         if serving {
             self.atomic.lease.required_vector.clear();
         }
         if serving && !served {
-            self.atomic.has_peer_progress = true;
             self.reset_history();
-            self.reset_pop_reports();
             self.report_unresponsive(now);
         }
         serving
@@ -239,22 +196,6 @@ impl State {
         self.atomic.lease.serving && self.has_lease(now)
     }
 
-    pub(super) fn held_grants(&self) -> Grants {
-        Grants(self.atomic.lease.held.clone())
-    }
-
-    /// Whether a quorum of these grants is still valid, so that no other view can have been served
-    /// since they were given.
-    pub(super) fn has_quorum_of(&self, Grants(grants): &Grants, now: WallMs) -> bool {
-        let time = self.lease_time(now);
-        let is_granted = |origin, _: &Peer| {
-            grants
-                .get(&origin)
-                .is_some_and(|grant| grant.sent_at.is_within(LEASE_PERIOD, time))
-        };
-        self.quorum(is_granted).is_met()
-    }
-
     /// Stops using the leases that this node holds or has requested. Its machine may have been
     /// suspended, which neither gossip rounds nor cluster time show.
     pub(crate) fn discard_held_leases(&mut self, now: WallMs) {
@@ -262,10 +203,6 @@ impl State {
         lease.held.clear();
         lease.requests.clear();
         lease.waiting_since = None;
-        if let Some(Grants(grants)) = &mut lease.handover {
-            grants.clear();
-        }
-        self.atomic.primary.fail_unconfirmed();
         self.check_lease(now);
         self.wake_atomic();
     }
@@ -321,21 +258,10 @@ impl State {
         let timed_out = lease
             .waiting_since
             .is_some_and(|since| since.is_older_than(RESPONSE_TIMEOUT, time));
-        let enough = match self.limits.home_requires {
-            // A node that denies the request has a different view, and may serve under it or have
-            // granted a lease for it.
-            HomeRequires::Any => missing == 0 || timed_out && lease.denied_by.is_empty(),
-            HomeRequires::Majority => {
-                let is_granted = |origin, peer: &Peer| {
-                    self.is_peer_in_view(origin, peer) && lease.is_granted_by(origin, time)
-                };
-                // The other nodes are awaited only for their writes, which a home node that is
-                // already serving has merged.
-                (missing == 0 || timed_out || lease.serving) && self.quorum(is_granted).is_met()
-            }
-        };
-        enough
-            && lease.handover.is_none()
+        // A node that denies the request has a different view, and may serve under it or have granted
+        // a lease for it.
+        (missing == 0 || timed_out && lease.denied_by.is_empty())
+            && !self.requires_majority()
             && !self.has_conflicting_grant(self.origin(), self.view_id(), now)
     }
 
@@ -351,10 +277,6 @@ impl State {
 
     /// Requests leases from the view because a command needs them, unless a request was just sent.
     pub(super) fn acquire_lease(&mut self, now: WallMs) {
-        if self.needs_confirmation() && !self.should_renew_lease() {
-            // The leases could expire before the commands executed under them are confirmed.
-            self.atomic.lease.held.clear();
-        }
         self.atomic.lease.last_needed_round = Some(self.uptime.round());
         let round = self.uptime.round();
         let just_sent = self
@@ -374,7 +296,7 @@ impl State {
     }
 
     fn send_lease_requests(&mut self, now: WallMs) {
-        if self.atomic.lease.handover.is_some() || self.has_stepped_down() {
+        if self.requires_majority() || self.has_stepped_down() {
             return;
         }
         // A lapse must be detected before new grants hide it.
@@ -477,18 +399,6 @@ impl State {
             .lease
             .granted
             .retain(|_, (_, at)| !at.is_older_than(GRANT_PERIOD, time));
-        self.atomic.has_peer_progress |=
-            self.atomic.lease.handover.is_some() || self.atomic.primary.is_confirming();
-        let age = self.uptime.uptime();
-        self.atomic.timed_out.retain(|_, since| {
-            age.since(*since) < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
-        });
-        self.atomic.crashed.retain(|origin, since| {
-            self.peers.contains_key(origin) || age.since(*since) < CRASH_RETENTION
-        });
-        self.atomic.restarted.retain(|_, since| {
-            age.since(*since) < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
-        });
     }
 
     /// Whether leases are renewed before they expire.
@@ -496,9 +406,7 @@ impl State {
         let needed_in = self.atomic.lease.last_needed_round;
         needed_in.is_some_and(|needed| self.uptime.round() < needed + IDLE_ROUNDS)
             || self.is_primary()
-            || self.is_confirming()
             || !self.atomic.queue.is_empty()
-            || self.atomic.requeue.has_uncertain_pops()
     }
 
     /// Handles a node's request for a lease to write under `view`, with timestamps up to `until`.
@@ -548,7 +456,10 @@ impl State {
             },
             time,
         ) = (request, self.lease_time(now));
-        let is_granted = view == self.view_id() && !self.has_conflicting_grant(from, view, now);
+        // With `majority`, the request is from an older release, which must not count this node.
+        let is_granted = view == self.view_id()
+            && !self.requires_majority()
+            && !self.has_conflicting_grant(from, view, now);
         if is_granted {
             self.atomic.lease.granted.insert(from, (view, time));
             self.atomic.lease.timestamps.grant(view, until);
@@ -649,16 +560,10 @@ impl State {
     /// Handles a view change: discards all held leases and routes calls to their new home nodes.
     pub(super) fn handle_view_change(&mut self, now: WallMs) {
         let view = self.view_id();
-        if view == self.atomic.lease.view {
+        if view == self.atomic.lease.view || self.requires_majority() {
             return;
         }
-        self.handle_primary_change();
         let old = std::mem::take(&mut self.atomic.lease);
-        let grants = if old.serving {
-            Grants(old.held)
-        } else {
-            Grants::default()
-        };
         self.atomic.lease = ViewLease {
             view,
             held: BTreeMap::new(),
@@ -669,32 +574,11 @@ impl State {
             requests: BTreeMap::new(),
             last_stale_request: old.last_request,
             waiting_since: None,
-            handover: old.handover.or(Some(grants)),
             ..old
         };
         self.route_all();
-        self.try_finish_handover(now);
-    }
-
-    /// Leaves the previous view once its calls are confirmed, or once it no longer has a quorum of
-    /// leases. Until then, a home node of another view needs this node's grant, through which it
-    /// learns of those calls.
-    pub(super) fn try_finish_handover(&mut self, now: WallMs) {
-        let (time, lease) = (self.lease_time(now), &self.atomic.lease);
-        let Some(grants) = &lease.handover else {
-            return;
-        };
-        if self.is_confirming() && self.has_quorum_of(grants, now)
-            || self.can_confirm_primary_writes(now)
-        {
-            return;
-        }
-        let is_awaited = lease
-            .blocked_peers_at
-            .is_some_and(|since| !since.is_older_than(GRANT_PERIOD, time));
-        self.atomic.primary.fail_unconfirmed();
-        self.atomic.lease.handover = None;
-        self.atomic.lease.lapses += 1;
+        let (time, since) = (self.lease_time(now), self.atomic.lease.blocked_peers_at);
+        let is_awaited = since.is_some_and(|since| !since.is_older_than(GRANT_PERIOD, time));
         if is_awaited || self.should_renew_lease() {
             self.acquire_lease(now);
         }

@@ -35,22 +35,32 @@ impl State {
     /// Rejects new atomic commands from now on. Returns whether all earlier ones have their
     /// replies.
     pub fn drain_calls(&mut self) -> bool {
-        self.atomic.leave_stage = self.atomic.leave_stage.max(LeaveStage::Draining);
+        self.advance_leave(LeaveStage::Draining);
         !self.atomic.calls.has_waiting_caller()
     }
 
+    fn advance_leave(&mut self, stage: LeaveStage) {
+        self.atomic.leave_stage = self.atomic.leave_stage.max(stage);
+        self.consensus.request_review();
+        self.wake_atomic();
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.atomic.leave_stage != LeaveStage::Running
+    }
+
     pub(super) fn check_not_leaving(&self) -> Result<()> {
-        if self.atomic.leave_stage == LeaveStage::Running {
-            Ok(())
-        } else {
+        if self.is_leaving() {
             Err(Error::Closed)
+        } else {
+            Ok(())
         }
     }
 
     /// Stops executing commands for other nodes and withdraws local calls, because this node is
     /// leaving. Grants and stored replies are kept for as long as other nodes may ask for them.
     pub(crate) fn close_atomic(&mut self) {
-        self.atomic.leave_stage = self.atomic.leave_stage.max(LeaveStage::Closed);
+        self.advance_leave(LeaveStage::Closed);
         self.atomic.queue = CallQueue::default();
         self.close_blocking_pops();
         self.close_calls();
@@ -66,9 +76,7 @@ impl State {
 
     #[inline]
     pub(super) fn can_step_down(&self) -> bool {
-        self.atomic.leave_stage == LeaveStage::Closed
-            && self.is_handover_replicated()
-            && !self.is_confirming()
+        self.atomic.leave_stage == LeaveStage::Closed && self.is_handover_replicated()
     }
 
     /// Ignores joining nodes, which may take long to load and which catch up with the other home

@@ -13,6 +13,9 @@
 //! A home node serves only while all nodes in its view share that view and have granted it a
 //! one-second lease, during which they support no other view. The resulting guarantees are
 //! documented on [`Presence`](crate::Presence#commands-at-a-keys-home).
+//!
+//! With `majority` there are no leases: the [Raft leader](super::consensus) is the home node of every
+//! key, and executes the calls in its rounds.
 
 mod blocking_pop;
 mod calls;
@@ -24,37 +27,38 @@ mod leave;
 mod list_removal;
 pub(crate) mod primary;
 mod queue;
-pub(crate) mod quorum;
 mod requeue;
 mod timestamps;
 mod view;
-mod vote_eligibility;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::OnceLock;
+use std::time::Duration;
 
+use headcount_cluster::knobs::Knob;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 pub(crate) use self::blocking_pop::BlockingPopReply;
 use self::blocking_pop::{BlockingPops, Waiters};
-pub(crate) use self::calls::ConfirmStatus;
 pub(crate) use self::calls::{CallStart, Executed, PendingCalls};
 use self::causality::Causality;
 use self::fetch_dependencies::Fetches;
 pub(crate) use self::home::CallRequest;
-use self::home::UnconfirmedCall;
 pub(crate) use self::lease::ViewLease;
 use self::leave::LeaveStage;
 use self::list_removal::ClaimedElements;
 use self::primary::PrimaryState;
-use self::queue::CallQueue;
-use self::quorum::VoteStatus;
+pub(crate) use self::queue::CallQueue;
 use self::requeue::Requeue;
 use self::view::View;
 use crate::atomic::ReplyCache;
 use crate::core::State;
+use crate::limits::TOMBSTONE_RETENTION;
 use crate::uptime::Uptime;
 use crate::wire::Frame;
+
+/// How long a crash is remembered if the node is Gone. By then, its leases have expired anyway.
+const CRASH_RETENTION: Duration = Duration::from_mins(10);
 
 /// A node's state for atomic commands.
 #[derive(Debug, Default)]
@@ -68,23 +72,16 @@ pub(crate) struct AtomicState {
     claimed: ClaimedElements,
     fetches: Fetches,
     view: OnceLock<View>,
-    vote: VoteStatus,
     leave_stage: LeaveStage,
     /// Live nodes that some other nodes cannot reach. They are not home nodes for any key.
     pub(crate) excluded: BTreeSet<Origin>,
     /// Nodes that timed out, and when. They may be on the other side of a partition.
     pub(crate) timed_out: BTreeMap<NodeId, Uptime>,
-    /// Nodes whose process ended without handing over its data, and when. Kept until a successor
-    /// votes.
-    restarted: BTreeMap<NodeId, Uptime>,
     /// Origins that have crashed, and when. Empty with `majority`.
     pub(crate) crashed: BTreeMap<Origin, Uptime>,
     blocking_pops: BlockingPops,
     waiters: Waiters,
-    queue: CallQueue,
-    unconfirmed: BTreeMap<(Origin, u64), UnconfirmedCall>,
-    /// Whether peers may have reported progress that confirms a call in `unconfirmed`.
-    has_peer_progress: bool,
+    pub(crate) queue: CallQueue,
     /// Frames that this node sends to itself when it is the home node.
     loopback: VecDeque<Frame>,
     /// Whether anything has happened since pending work was last processed.
@@ -103,7 +100,7 @@ impl State {
     pub(crate) fn invalidate_view(&mut self) {
         self.atomic.view.take();
         self.atomic.is_view_dirty = true;
-        self.atomic.has_peer_progress = true;
+        self.consensus.request_review();
         // The home node removes an expired key if the node that set the deadline is not in the
         // view, so that task may have passed to this node.
         self.replica.keyspace.deadlines.recheck_overdue();
@@ -113,7 +110,10 @@ impl State {
     #[cfg(test)]
     pub(crate) fn is_view_current(&self) -> bool {
         let is_untouched = self.peers.is_empty() && !self.readiness.is_ready();
-        is_untouched || self.atomic.is_view_dirty || self.atomic.lease.is_for_view(self.view_id())
+        is_untouched
+            || self.requires_majority()
+            || self.atomic.is_view_dirty
+            || self.atomic.lease.is_for_view(self.view_id())
     }
 
     /// Advances pending atomic commands. Call it after every input. Queued commands are executed
@@ -139,21 +139,20 @@ impl State {
             self.step_down();
         }
         if std::mem::take(&mut self.atomic.is_view_dirty) {
+            self.handle_primary_change();
             self.handle_view_change(now);
         }
         self.retry_denied_grants(now);
-        for key in std::mem::take(&mut self.replica.keyspace.awaited_changed) {
-            self.offer_elements(&key, now);
-        }
+        self.offer_changed_lists(now);
         self.process_requeues(now);
         while let Some(frame) = self.atomic.loopback.pop_front() {
             self.dispatch_frame(self.origin(), frame, now);
         }
-        let budget = self.execute_queued(budget, now);
-        if std::mem::take(&mut self.atomic.has_peer_progress) {
-            self.confirm_executed(now);
+        if self.requires_majority() {
+            self.drive_consensus(budget, now)
+        } else {
+            self.execute_queued(budget, now)
         }
-        budget
     }
 
     /// Whether there is something to do without a new input.
@@ -161,20 +160,17 @@ impl State {
     pub(crate) fn has_atomic_work(&mut self, now: WallMs) -> bool {
         !self.keyspace.awaited_changed.is_empty()
             || self.can_step_down()
-            || self.atomic.has_peer_progress
-                && (!self.atomic.unconfirmed.is_empty() || self.atomic.primary.is_confirming())
-            || !self.atomic.queue.is_empty()
-                && self.next_queued().is_some()
-                && self.check_lease(now)
-    }
-
-    /// Records that a peer has reported its replication progress.
-    pub(crate) fn record_peer_progress(&mut self) {
-        self.atomic.has_peer_progress = true;
+            || if self.requires_majority() {
+                self.has_round_to_start()
+            } else {
+                !self.atomic.queue.is_empty()
+                    && self.next_queued().is_some()
+                    && self.check_lease(now)
+            }
     }
 
     /// Sends a frame to a node, which may be this one. Returns whether it was queued.
-    fn send_atomic(&mut self, to: Origin, frame: Frame) -> bool {
+    pub(crate) fn send_atomic(&mut self, to: Origin, frame: Frame) -> bool {
         if to == self.origin() {
             self.atomic.loopback.push_back(frame);
             self.atomic.needs_poll = true;
@@ -196,20 +192,32 @@ impl State {
             .awaited_changed
             .extend(self.replica.keyspace.awaited.iter().cloned());
         self.invalidate_view();
-        self.fail_calls_without_majority();
     }
 
     /// Periodic work of a gossip round: renews leases while they are needed, and retries what could
     /// not be sent.
     pub(crate) fn atomic_round(&mut self, now: WallMs) {
         self.atomic.fetches = Fetches::default();
-        self.try_to_vote();
-        self.renew_lease(now);
+        if self.requires_majority() {
+            self.consensus_round();
+        } else {
+            self.renew_lease(now);
+        }
+        self.forget_lost_nodes();
         self.route_all();
-        self.query_pops();
         self.announce_ended_calls(now);
         self.track_unknown_callers();
         self.wake_atomic();
+    }
+
+    fn forget_lost_nodes(&mut self) {
+        let age = self.uptime.uptime();
+        self.atomic.timed_out.retain(|_, since| {
+            age.since(*since) < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
+        });
+        self.atomic.crashed.retain(|origin, since| {
+            self.peers.contains_key(origin) || age.since(*since) < CRASH_RETENTION
+        });
     }
 
     /// Handles a new or closed link. The peer's pending requests are discarded, and it resends
@@ -220,6 +228,7 @@ impl State {
         self.remove_waiters_of(peer, now);
         self.drop_held_replies(peer);
         self.reroute(peer);
+        self.consensus_link_changed(peer);
         self.wake_atomic();
     }
 
@@ -232,11 +241,6 @@ impl State {
             + atomic.blocking_pops.len()
             + atomic.waiters.len()
             + atomic.queue.len()
-            + atomic
-                .unconfirmed
-                .values()
-                .filter(|call| !call.done)
-                .count()
             + atomic.replies.count(|caller| !self.origins.is_gone(caller))
     }
 }

@@ -9,33 +9,25 @@
 //! [`State::begin_primary_batch`] and [`State::end_primary_batch`]. Such commands are not
 //! deduplicated, so a caller must not resend one that may have been executed.
 //!
-//! With `majority`, the replies of a batch are valid only once a quorum has everything that the
-//! batch could read. That must happen while the grants of a quorum are valid, because the next
-//! primary learns of those writes from the version vectors in its own grants. If the grants expire
-//! first, as when the primary stalls, new ones of the same [`Term`] are as good.
+//! With `majority`, the primary is the [Raft leader](crate::core::consensus), and executes its
+//! commands in [`State::run_round`] instead.
 
-use std::collections::VecDeque;
 use std::net::SocketAddr;
 
-use headcount_cluster::{Hlc, Incarnation, NodeId, Origin, WallMs};
-use tokio::sync::oneshot;
+use headcount_cluster::{Incarnation, NodeId, Origin, WallMs};
 
-use super::lease::Grants;
 use crate::atomic::{AtomicCommand, AtomicReply, Dot};
 use crate::core::State;
 use crate::core::peer::Peer;
 use crate::error::{Error, Result};
 use crate::wire::{Frame, LINK_PROTOCOL_WITH_PRIMARY, LINK_PROTOCOL_WITH_RESTORES, RedisRole};
 
-/// Gossip rounds for which unconfirmed batches wait for an expired lease to be granted again.
-const MAX_LAPSE_ROUNDS: u64 = 25;
-
 /// Where the commands that need the primary can be executed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PrimaryStatus {
     /// This node is the primary and holds its lease.
     Serving,
-    /// Another node is the primary.
+    /// The commands must be sent to this node. With `majority`, it may be the caller's own.
     Elsewhere(NodeId),
     /// There is no primary yet, or this node is waiting for its lease.
     Pending,
@@ -45,47 +37,13 @@ pub enum PrimaryStatus {
     Unavailable(Error),
 }
 
-/// Resolves once a quorum has the writes of a batch. Fails if the lease is lost first, in which
-/// case the writes may or may not survive.
-pub type Confirmation = oneshot::Receiver<()>;
-
 #[derive(Debug, Default)]
 pub(crate) struct PrimaryState {
-    incarnation: Option<Incarnation>,
+    pub(crate) incarnation: Option<Incarnation>,
     redis_address: Option<SocketAddr>,
     redis_host: Option<(String, u16)>,
     /// The latest primary and the one before.
     recent: [Option<Origin>; 2],
-    /// The batches that wait for a quorum, each with the last operation that it needs.
-    unconfirmed: VecDeque<(Dot, oneshot::Sender<()>)>,
-    /// The grants that protect the unconfirmed batches.
-    grants: Grants,
-    /// The term and the gossip round in which those grants were last held.
-    term: Term,
-    renewed_in: u64,
-}
-
-/// A period in which no other primary has served. A node that grants a lease for another view
-/// reports that view's timestamps in its later grants, which raises the earliest timestamp.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Term {
-    view: u64,
-    earliest_stamp: Hlc,
-}
-
-impl PrimaryState {
-    pub(crate) fn set_incarnation(&mut self, incarnation: Incarnation) {
-        self.incarnation = Some(incarnation);
-        self.fail_unconfirmed();
-    }
-
-    pub(super) fn is_confirming(&self) -> bool {
-        !self.unconfirmed.is_empty()
-    }
-
-    pub(super) fn fail_unconfirmed(&mut self) {
-        self.unconfirmed.clear();
-    }
 }
 
 impl State {
@@ -95,7 +53,7 @@ impl State {
         if let Err(error) = self.check_majority() {
             return PrimaryStatus::Unavailable(error);
         }
-        if !self.is_primary() {
+        if !self.is_primary() || self.requires_majority() {
             return self.status_of_other_primary();
         }
         if !self.check_lease(now) {
@@ -112,29 +70,12 @@ impl State {
         PrimaryStatus::Serving
     }
 
-    /// Ends a batch. Its replies must wait for the confirmation, if one is returned.
-    pub fn end_primary_batch(&mut self, now: WallMs) -> Option<Confirmation> {
+    /// Ends a batch.
+    pub fn end_primary_batch(&mut self) {
         self.replica.latest_primary_stamp = None;
-        let last = Dot {
-            origin: self.origin(),
-            seq: self.last_seq(),
-        };
-        if !self.needs_confirmation() || last.seq == 0 {
-            return None;
-        }
-        // Earlier batches must not benefit from grants that were given after theirs had expired.
-        self.confirm_primary_writes(now);
-        if self.is_confirmed(last) {
-            return None;
-        }
-        let (sender, confirmation) = oneshot::channel();
-        self.atomic.primary.unconfirmed.push_back((last, sender));
-        self.renew_primary_grants();
-        self.request_acks();
-        Some(confirmation)
     }
 
-    /// Executes an atomic command within a batch.
+    /// Executes an atomic command within a batch or a round.
     pub fn execute_as_primary(
         &mut self,
         command: &AtomicCommand,
@@ -149,7 +90,6 @@ impl State {
     /// Whether commands that only read can be answered now, without a batch.
     pub fn can_read_as_primary(&self, now: WallMs) -> bool {
         self.is_primary()
-            && !self.needs_confirmation()
             && !self.closed
             && !self.snapshot_loader.is_merging()
             && self.is_serving(now)
@@ -170,7 +110,7 @@ impl State {
 
     /// Notes and logs the primary of a new view.
     pub(super) fn handle_primary_change(&mut self) {
-        let primary = self.view().primary;
+        let primary = self.primary_origin();
         let [latest, _] = self.atomic.primary.recent;
         if primary.is_some() && primary != latest {
             self.atomic.primary.recent = [primary, latest];
@@ -179,59 +119,27 @@ impl State {
         }
     }
 
-    /// Whether batches are waiting for a quorum, under grants that are still valid.
-    pub(super) fn can_confirm_primary_writes(&self, now: WallMs) -> bool {
-        let primary = &self.atomic.primary;
-        primary.is_confirming() && self.has_quorum_of(&primary.grants, now)
-    }
-
-    /// Reports which batches a quorum has, and fails those that can no longer be confirmed.
-    pub(super) fn confirm_primary_writes(&mut self, now: WallMs) {
-        if !self.atomic.primary.is_confirming() {
-            return;
-        }
-        let is_same_term = self.atomic.primary.term == self.term();
-        if is_same_term && self.is_serving(now) {
-            self.renew_primary_grants();
-        }
-        let primary = &self.atomic.primary;
-        if !self.has_quorum_of(&primary.grants, now) {
-            if !is_same_term || self.uptime.round() >= primary.renewed_in + MAX_LAPSE_ROUNDS {
-                self.atomic.primary.fail_unconfirmed();
-            }
-            return;
-        }
-        let waiting = self.atomic.primary.unconfirmed.iter();
-        let confirmed = waiting
-            .take_while(|(dot, _)| self.is_confirmed(*dot))
-            .count();
-        for (_, sender) in self.atomic.primary.unconfirmed.drain(..confirmed) {
-            let _ = sender.send(());
-        }
-    }
-
-    fn renew_primary_grants(&mut self) {
-        self.atomic.primary.grants = self.held_grants();
-        self.atomic.primary.term = self.term();
-        self.atomic.primary.renewed_in = self.uptime.round();
-    }
-
-    fn term(&self) -> Term {
-        Term {
-            view: self.view_id(),
-            earliest_stamp: self.earliest_stamp(),
-        }
-    }
-
     /// Whether this node is the primary, in its own view.
     pub fn is_primary(&self) -> bool {
-        self.limits.is_primary_candidate && self.view().primary == Some(self.origin())
+        (self.limits.is_primary_candidate || self.is_leader())
+            && self.primary_origin() == Some(self.origin())
     }
 
     /// The name of the primary, in this node's view.
     pub fn primary(&self) -> Option<&NodeId> {
-        let view = self.view();
-        view.nodes.get(&view.primary?)
+        let primary = self.primary_origin()?;
+        let peer = self.peers.get(&primary).map(|peer| &peer.member.node);
+        peer.or(self.node.as_ref())
+    }
+
+    fn primary_origin(&self) -> Option<Origin> {
+        if !self.requires_majority() {
+            return self.view().primary;
+        }
+        let mut peers = self.peers.values();
+        let is_used =
+            self.limits.is_primary_candidate || peers.any(|it| it.redis_role.is_candidate);
+        self.leader().filter(|_| is_used)
     }
 
     fn status_of_other_primary(&self) -> PrimaryStatus {
@@ -305,9 +213,9 @@ impl State {
     /// Whether the commands of this node's Redis clients have to wait for a primary.
     pub(crate) fn lacks_primary(&self, now: WallMs) -> bool {
         self.limits.is_primary_candidate
-            && match self.view().primary {
+            && match self.primary_origin() {
                 None => self.peer_without_primary_mode().is_none(),
-                Some(_) if self.is_primary() => !self.has_lease(now),
+                Some(_) if self.is_primary() => !self.is_leader() && !self.has_lease(now),
                 Some(primary) => !self.peers.get(&primary).is_some_and(Peer::is_linked),
             }
     }

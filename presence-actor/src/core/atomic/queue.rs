@@ -19,7 +19,7 @@ struct QueuedCall {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct CallQueue {
+pub(crate) struct CallQueue {
     /// Each caller's calls, by number.
     by_caller: BTreeMap<Origin, BTreeMap<u64, QueuedCall>>,
     len: usize,

@@ -5,8 +5,8 @@
 //! unreplicated writes, and a lock granted by the next home node must not lose to those writes when
 //! the partition heals. So a home node that requests a lease states the latest timestamp it will
 //! use. The granting node records this bound and requires home nodes of other views to write later
-//! timestamps. A home node with leases from a majority has asked at least one node that granted a
-//! lease to its predecessor, so it learns the predecessor's bound.
+//! timestamps. A home node learns its predecessor's bound from any node that has granted leases to
+//! both.
 //!
 //! No clock is adjusted: a clock that is far ahead only advances the timestamps of home nodes.
 

@@ -85,29 +85,25 @@ impl State {
         self.view().id
     }
 
-    /// The home of a key, by this node's view.
-    pub(crate) fn home_of(&self, key: &[u8]) -> Origin {
+    /// The home of a key, by this node's view. With `majority` it is the leader, if there is one.
+    pub(crate) fn home_of(&self, key: &[u8]) -> Option<Origin> {
+        if self.requires_majority() {
+            return self.leader();
+        }
         if self.peers.is_empty() {
-            return self.origin();
+            return Some(self.origin());
         }
-        let View {
-            nodes: view,
-            primary,
-            ..
-        } = self.view();
-        if let Some(primary) = primary {
-            return *primary;
-        }
-        let home = rendezvous::home(key, view.values());
-        let found = view
-            .iter()
-            .find(|(_, node)| Some(*node) == home)
-            .map(|(origin, _)| *origin);
-        found.unwrap_or_else(|| self.origin())
+        let View { nodes, primary, .. } = self.view();
+        let by_hash = || {
+            let home = rendezvous::home(key, nodes.values());
+            let found = nodes.iter().find(|(_, node)| Some(*node) == home);
+            found.map_or(self.origin(), |(origin, _)| *origin)
+        };
+        Some(primary.unwrap_or_else(by_hash))
     }
 
     /// Whether this node is the home node of a key, in its own view.
     pub fn is_home(&self, key: &[u8]) -> bool {
-        self.home_of(key) == self.origin()
+        self.home_of(key) == Some(self.origin())
     }
 }

@@ -55,6 +55,7 @@ impl State {
     /// Takes all changes since the last call.
     pub fn take_journal(&mut self) -> Journal {
         self.disk.taken_at = self.uptime.uptime();
+        self.mark_taken_data();
         self.replica
             .journal
             .as_mut()
@@ -65,6 +66,7 @@ impl State {
     /// Records that all journals taken so far are on disk, in a file of `bytes` bytes.
     pub fn handle_saved(&mut self, bytes: u64) {
         self.disk.saved_at = self.disk.taken_at;
+        self.mark_saved_data();
         self.stats.disk_bytes = bytes;
     }
 

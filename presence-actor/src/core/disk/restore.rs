@@ -4,7 +4,7 @@
 //! The result is the whole replica, including other nodes' ephemeral entries: the version vector
 //! covers them, so their absence would mean that they were removed. They stay hidden unless their
 //! owner turns out to be alive. The origins under which this node wrote the file are treated as
-//! Gone. Leases and votes are not stored.
+//! Gone. Leases are not stored.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,6 +13,7 @@ use headcount_cluster::codec::{self, CodecError};
 use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
 
 use crate::core::State;
+use crate::core::consensus::Consensus;
 use crate::encoding::op::TransactionMarker::{Begin, Commit};
 use crate::journal::{Journal, JournalRecord};
 use crate::limits::Limits;
@@ -104,15 +105,10 @@ impl Restore {
         self.state.disk.loaded_at = (self.state.keyspace.ledger.entries() > 0).then_some(self.now);
         self.switch_writer(me.origin());
         let mut state = self.state;
-        state.atomic.primary.set_incarnation(me.incarnation);
+        state.atomic.primary.incarnation = Some(me.incarnation);
+        state.consensus = Consensus::new(me.origin());
         let replica = &mut state.replica;
-        let placeholder = std::mem::replace(
-            &mut replica.me,
-            replica
-                .origins
-                .intern_own(me.origin(), replica.uptime.uptime()),
-        );
-        replica.keyspace.tombstones.set_own(replica.me);
+        let placeholder = replica.switch_origin(me.origin());
         replica.origins.set_status(placeholder, OriginStatus::Gone);
         replica.origins.forget(placeholder);
         replica.journal = Some(Journal::default());

@@ -15,12 +15,13 @@ use headcount_cluster::Origin;
 use headcount_cluster::knobs::Knob;
 use rand::seq::IteratorRandom;
 
-use super::Peer;
+use super::{Peer, SendTurn};
 use crate::atomic::Dot;
 use crate::core::State;
 use crate::dot::OriginIx;
 use crate::limits::STALL_TIMEOUT_ROUNDS;
 use crate::origin::OriginState;
+use crate::term_origin;
 use crate::wire;
 use crate::wire::{Frame, WireVector};
 
@@ -75,7 +76,7 @@ impl State {
                 .is_some_and(|since| self.uptime.round() >= since + STALL_TIMEOUT_ROUNDS)
         });
         if let Some(ix) = waiting {
-            let author = self.origins.name(ix);
+            let author = self.node_behind(self.origins.name(ix));
             self.replica.origins.get_mut(ix).buffer.waiting_since = Some(self.uptime.round());
             if self.peers.get(&author).is_some_and(Peer::is_established) {
                 self.request_snapshot(author);
@@ -227,6 +228,15 @@ impl State {
         self.origins.gone().any(|(_, state)| lacks(state)) || known.iter().any(forgotten)
     }
 
+    /// The next committed operations for a peer that does not get the Raft log, if it is their turn.
+    /// They alternate with this node's own stream, because each may depend on the other.
+    pub(super) fn committed_ops_frame(&mut self, to: Origin) -> Option<Vec<u8>> {
+        let link = &mut self.peers.get_mut(to)?.link;
+        let origin = self.replica.origins.name(link.repairs.front()?.origin);
+        (term_origin::is_term(origin) && link.turn.take() == SendTurn::Repair)
+            .then(|| self.repair_frame(to))?
+    }
+
     /// The next operations that a peer asked for.
     pub(crate) fn repair_frame(&mut self, to: Origin) -> Option<Vec<u8>> {
         loop {
@@ -249,8 +259,11 @@ impl State {
                 count: run.count,
             });
             bytes.extend_from_slice(run.bytes);
-            self.stats.repaired_ops += run.count;
-            self.stats.repaired_bytes += bytes.len() as u64;
+            // This is how the leader sends its operations to the nodes that do not vote.
+            if self.node_behind(state.origin) != self.origin() || repair.origin == self.me {
+                self.stats.repaired_ops += run.count;
+                self.stats.repaired_bytes += bytes.len() as u64;
+            }
             return Some(bytes);
         }
     }

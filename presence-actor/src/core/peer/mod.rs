@@ -32,13 +32,13 @@ use self::comparison::CompareRequest;
 use self::fragments::Fragments;
 use self::snapshot_send::OutgoingSnapshot;
 use crate::atomic::{AtomicCommand, Dot};
+use crate::consensus::Status;
 use crate::core::State;
-use crate::core::atomic::quorum::PeerVote;
 use crate::outbox::{EnqueueOutcome, PeerOutbox};
 use crate::pubsub::interest::SubscriptionKind;
 use crate::wire::{
     Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_PARTS,
-    LINK_PROTOCOL_WITH_RESTORES, RedisRole, WireVector,
+    LINK_PROTOCOL_WITH_RESTORES, LINK_PROTOCOL_WITH_VOTES, RedisRole, WireVector,
 };
 
 /// Gossip rounds to wait for the first link to a peer: three seconds by default.
@@ -64,6 +64,17 @@ pub(crate) enum SendTurn {
     Repair,
 }
 
+impl SendTurn {
+    /// Returns whose turn it is, and passes the turn on.
+    fn take(&mut self) -> Self {
+        let next = match self {
+            Self::Push => Self::Repair,
+            Self::Repair => Self::Push,
+        };
+        std::mem::replace(self, next)
+    }
+}
+
 /// The state of a peer that persists across its links.
 #[derive(Debug)]
 pub(crate) struct Peer {
@@ -76,7 +87,8 @@ pub(crate) struct Peer {
     /// How many links to the peer have broken since it last acknowledged this node's subscriptions.
     /// Its messages may be lost until it does so again.
     pub(crate) broken_links: u32,
-    pub(crate) vote: PeerVote,
+    /// What it last reported about Raft.
+    pub(crate) status: Option<Status>,
     pub(crate) redis_role: RedisRole,
     pub(crate) redis_host: Option<(String, u16)>,
     /// Whether the peer reports that it is ready.
@@ -97,6 +109,8 @@ pub(crate) struct PeerLink {
     pub(crate) handshake: Handshake,
     /// The gossip round until which this node waits for the first link.
     pub(crate) connect_deadline: u64,
+    /// Whether the peer has reported its status on this link.
+    pub(crate) has_status: bool,
     /// Whether a third node has reported that this peer left gracefully.
     pub(crate) left_elsewhere: bool,
     /// The peer's version vector when it first reported being ready. This node must catch up with
@@ -153,7 +167,7 @@ impl Peer {
             link: PeerLink::default(),
             known_version: None,
             broken_links: 0,
-            vote: PeerVote::default(),
+            status: None,
             redis_role: RedisRole::default(),
             redis_host: None,
             ready: false,
@@ -265,7 +279,7 @@ impl Peer {
     /// Notifies the peer that a message on a topic was dropped, if it is linked and supports the
     /// notification.
     pub(crate) fn report_missed(&mut self, topic: &[u8]) {
-        if self.is_linked() && self.vote.supports_votes {
+        if self.link.version >= LINK_PROTOCOL_WITH_VOTES {
             self.outbox.enqueue_missed(topic);
         }
     }
@@ -290,11 +304,10 @@ impl State {
         // The receiver uses these lists only if this node is ready, and they grow with the cluster
         // size.
         let (up, absent) = if ready {
-            (self.nodes_up(), self.absent_or_restarted(&member.node))
+            (self.nodes_up(), self.absent_nodes())
         } else {
             (Vec::new(), Vec::new())
         };
-        let vote = self.vote_frame(version);
         let restored_at = self.restored_at();
         let names = self.topics.names().chain(
             self.direct
@@ -315,10 +328,6 @@ impl State {
             up,
             absent,
         });
-        peer.vote = peer.vote.relinked(version);
-        if peer.vote.supports_votes {
-            peer.outbox.send(&vote);
-        }
         peer.outbox
             .enqueue_all_interest(names, self.interest_version);
         peer.link.version = version;
@@ -328,7 +337,9 @@ impl State {
             peer.outbox.enable_chunking(self.batch_sizes.part_bytes);
         }
         self.update_size_limits();
+        self.send_abstention(member.origin());
         self.send_redis_role(member.origin());
+        self.send_status(member.origin());
         self.has_output = true;
         self.update_readiness();
     }
@@ -377,7 +388,6 @@ impl State {
         self.abandon_load(peer);
         self.pulls.forget_peer(peer);
         self.drop_buffered(peer);
-        self.reset_pop_reports();
     }
 
     /// Whether a peer reads so slowly that frames that cannot be dropped have overflowed its queue.

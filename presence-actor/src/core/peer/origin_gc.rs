@@ -31,6 +31,7 @@ use crate::journal::JournalRecord;
 use crate::limits::{MAX_FORGOTTEN_ORIGINS, MAX_FORGOTTEN_WITH_PERSISTENCE, TOMBSTONE_RETENTION};
 use crate::origin::OriginState;
 use crate::store::authors::OriginStatus;
+use crate::term_origin;
 use crate::uptime::Uptime;
 use crate::wire::{KnownVersions, WireVector};
 
@@ -83,6 +84,7 @@ impl State {
             ix != self.me
                 && self.origins.status(ix) != OriginStatus::Gone
                 && !self.peers.contains_key(&state.origin)
+                && !term_origin::is_term(state.origin)
         };
         !self.atomic.timed_out.is_empty() || self.origins.iter().any(is_unknown)
     }

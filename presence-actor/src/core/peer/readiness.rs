@@ -97,12 +97,9 @@ impl Readiness {
         self.startup_quorum.is_waived
     }
 
-    /// Whether the first ready peer knew another process under this name.
-    pub(crate) fn knows_other_incarnation(&self, origin: Origin, node: &NodeId) -> bool {
-        self.expected_nodes
-            .iter()
-            .flat_map(|(up, _)| up)
-            .any(|(expected, name)| name == node && *expected != origin)
+    /// Whether this node has the cluster's data, although it may still wait to become a voter.
+    pub(crate) fn has_loaded(&self) -> bool {
+        self.is_ready() || self.vote_deadline.is_some()
     }
 
     /// Whether any seed answered. It may have left since.
@@ -236,12 +233,11 @@ impl State {
         if !self.is_pending_voter() {
             return false;
         }
-        self.start_voting();
-        let until = *self
-            .readiness
-            .vote_deadline
-            .get_or_insert(self.uptime.round() + VOTE_TIMEOUT_ROUNDS);
-        self.is_pending_voter() && self.uptime.round() < until
+        let deadline = self.uptime.round() + VOTE_TIMEOUT_ROUNDS;
+        if self.readiness.vote_deadline.is_none() {
+            self.invalidate_view();
+        }
+        self.uptime.round() < *self.readiness.vote_deadline.get_or_insert(deadline)
     }
 
     fn evaluate_readiness(&self) -> Option<ReadyBy> {

@@ -14,7 +14,7 @@ use super::comparison::CompareRequest;
 use super::{Handshake, Peer};
 use crate::atomic::Dot;
 use crate::borrowed_bytes::Raw;
-use crate::core::atomic::{CallRequest, ConfirmStatus};
+use crate::core::atomic::CallRequest;
 use crate::core::{State, StateEvent};
 use crate::dot::OriginIx;
 use crate::encoding::op::{OpKind, TransactionMarker};
@@ -23,6 +23,7 @@ use crate::origin::op_buffer::OpBuffer;
 use crate::pubsub::direct;
 use crate::pubsub::interest::SubscriptionKind;
 use crate::store::authors::OriginStatus;
+use crate::term_origin;
 use crate::wire;
 use crate::wire::{Frame, KnownVersions, SubscriberCount};
 
@@ -193,7 +194,7 @@ impl State {
                 number,
                 command,
                 after,
-                confirm,
+                ..
             } => {
                 self.handle_call(
                     from,
@@ -201,7 +202,6 @@ impl State {
                         number,
                         command,
                         after,
-                        confirm,
                         dependencies: Vec::new(),
                     },
                     now,
@@ -211,8 +211,8 @@ impl State {
                 number,
                 command,
                 after,
-                confirm,
                 dependencies,
+                ..
             } => {
                 self.handle_call(
                     from,
@@ -220,7 +220,6 @@ impl State {
                         number,
                         command,
                         after,
-                        confirm,
                         dependencies,
                     },
                     now,
@@ -233,15 +232,7 @@ impl State {
             } => self.handle_reply_after(from, number, outcome, after),
             Frame::Fetch { first, last } => return self.handle_fetch(from, first, last),
             Frame::AtomicReply { number, outcome } => self.handle_reply(from, number, outcome),
-            Frame::Confirmed { number } => {
-                self.handle_confirm_status(from, number, ConfirmStatus::Confirmed);
-            }
-            Frame::LeaseExpired { number } => {
-                self.handle_confirm_status(from, number, ConfirmStatus::Lapsed);
-            }
-            Frame::Cancel { number } => self.handle_cancel(from, number),
-            Frame::PopsRequest { element, by } => self.handle_pop_query(from, element, by),
-            Frame::PopsReply { element, pops } => self.handle_pop_report(from, element, pops),
+            Frame::Cancel { number } => self.handle_cancel(from, number, now),
             Frame::Wait {
                 number,
                 keys,
@@ -259,7 +250,18 @@ impl State {
                 vector,
                 used,
             } => self.handle_lease_response(from, number, vector, used, now),
-            Frame::Vote { voters, votes } => self.handle_vote(from, voters, votes),
+            Frame::Status(status) => self.handle_status(from, *status),
+            Frame::Raft {
+                generation,
+                to,
+                message,
+            } => self.handle_raft_message(from, (generation, to), *message),
+            // Only older releases act on these.
+            Frame::Vote { .. }
+            | Frame::Confirmed
+            | Frame::LeaseExpired
+            | Frame::PopsRequest
+            | Frame::PopsReply => return,
             Frame::RedisRole(role) => self.handle_redis_role(from, role),
             Frame::RedisHost { host, port } => self.handle_redis_host(from, (host, port)),
             Frame::Restored { at } => self.handle_restored(at),
@@ -292,7 +294,6 @@ impl State {
         peer.link.handshake = Handshake::Complete;
         let ready = members.is_some();
         if let Some((up, absent)) = members {
-            self.handle_restarts(&absent);
             // A node that is Up counts as absent here until this node has contacted it.
             let uncontacted = up
                 .iter()
@@ -367,7 +368,6 @@ impl State {
 
     fn handle_applied(&mut self, from: Origin, seq: u64) {
         let (me, head) = (self.origin(), self.last_seq());
-        self.record_peer_progress();
         let Some(peer) = self.peers.get_mut(from) else {
             return;
         };
@@ -472,6 +472,18 @@ impl State {
             ops,
         });
         self.apply_slice(now)
+    }
+
+    /// Applies committed operations at once, after those that were received earlier.
+    pub(crate) fn apply_all_ops(&mut self, author: Origin, first: u64, ops: Bytes, now: WallMs) {
+        self.finish_backlog(now);
+        self.incoming.unapplied = Some(UnappliedOps {
+            from: self.leader().unwrap_or(author),
+            author,
+            next: first,
+            ops,
+        });
+        self.finish_backlog(now);
     }
 
     /// Whether a frame is only partly processed.
@@ -611,7 +623,8 @@ impl State {
             return self.record_needed(&seen.dots, from); // a caller may be waiting
         }
         for (author, seq) in op.action.observed().into_iter().flat_map(|seen| &seen.dots) {
-            let is_linked = self.peers.get(author).is_some_and(Peer::is_established);
+            let sender = self.peers.get(&self.node_behind(*author));
+            let is_linked = sender.is_some_and(Peer::is_established);
             if !is_linked && self.origins.applied(*author) < *seq {
                 self.pulls
                     .record_lag(*author, *seq, from, self.uptime.round());
@@ -736,10 +749,15 @@ impl State {
         let age = self.uptime.uptime();
         for ix in self.origins.indices() {
             let state = self.origins.get(ix);
-            let OriginStatus::Hidden { since } = self.origins.status(ix) else {
+            let origin = state.origin;
+            // A term from a file that was written with `majority`. No later leader will end it.
+            if term_origin::is_term(origin) && !state.is_member && !self.requires_majority() {
+                self.declare_gone(origin, GoneReason::Reported, now);
+            }
+            let (state, status) = (self.origins.get(ix), self.origins.status(ix));
+            let OriginStatus::Hidden { since } = status else {
                 continue;
             };
-            let origin = state.origin;
             // A file may lack the record that an origin is Gone, and peers that have forgotten it
             // do not report it.
             if !state.is_member

@@ -89,14 +89,12 @@ impl State {
 
     /// Lets this node proceed without the rest of its cluster. Returns whether it was waiting.
     pub fn proceed(&mut self) -> bool {
-        let waits_to_vote =
-            self.readiness.is_ready() && self.is_vote_pending() && self.is_missing_initial_nodes();
-        let had_waited = self.quorum_shortfall().is_some() || waits_to_vote;
+        let had_waited = self.quorum_shortfall().is_some() || self.awaits_first_leader();
         if had_waited {
             self.readiness.startup_quorum.is_waived = true;
             self.readiness.alone.get_or_insert_default();
             self.update_readiness();
-            self.try_to_vote();
+            self.invalidate_view();
         }
         had_waited
     }

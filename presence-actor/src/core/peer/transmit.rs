@@ -52,17 +52,12 @@ impl State {
         let frame = match peer.outbox.due() {
             Some(Due::Now) => self.queued_frame(to),
             Some(Due::After(seq)) => self
-                .own_ops_frame(to, seq)
+                .committed_ops_frame(to)
+                .or_else(|| self.own_ops_frame(to, seq))
                 .or_else(|| self.queued_frame(to)),
             None => {
                 // Alternate, so that a node that writes continuously still serves repairs.
-                let turn = peer.link.turn;
-                peer.link.turn = if turn == SendTurn::Push {
-                    SendTurn::Repair
-                } else {
-                    SendTurn::Push
-                };
-                match turn {
+                match peer.link.turn.take() {
                     SendTurn::Push => self
                         .own_ops_frame(to, head)
                         .or_else(|| self.repair_frame(to)),

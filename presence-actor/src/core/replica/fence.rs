@@ -19,7 +19,7 @@ impl Replica {
     /// Records an operation that a home node wrote for this node. Everything this node does later
     /// is ordered after it.
     pub(crate) fn depend_on(&mut self, dot: Dot) {
-        if dot.origin != self.origin() {
+        if dot.origin != self.writer() {
             advance_vector(&mut self.unfenced, dot);
         }
     }

@@ -53,11 +53,7 @@ impl Replica {
     /// Switches this node to a new origin and writes its ephemeral entries again, unless it is
     /// leaving, in which case they would reappear only briefly.
     pub(crate) fn reincarnate(&mut self, new: Origin, now: WallMs) {
-        let old = std::mem::replace(
-            &mut self.me,
-            self.origins.intern_own(new, self.uptime.uptime()),
-        );
-        self.keyspace.tombstones.set_own(self.me);
+        let old = self.switch_origin(new);
         self.record(&JournalRecord::OwnOrigin(new));
         let owners = if self.closed {
             Vec::new()

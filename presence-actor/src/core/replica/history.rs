@@ -94,7 +94,7 @@ impl Replica {
         let id = MessageId::first_at(now)
             .max(self.id_floor)
             .max(last_id.next());
-        if last.is_some_and(|last| last.origin != self.origin()) {
+        if last.is_some_and(|last| last.origin != self.writer()) {
             // If the last id is ahead of the clock, the predecessor has been counting up from it.
             return id.max(MessageId::first_at(last_id.time().plus_ms(1)));
         }
@@ -103,7 +103,7 @@ impl Replica {
 
     /// Ensures that no node applies the next write before `last`, if another node wrote that.
     pub(super) fn write_fence_after(&mut self, last: Option<ElementKey>) {
-        if let Some(last) = last.filter(|last| last.origin != self.origin()) {
+        if let Some(last) = last.filter(|last| last.origin != self.writer()) {
             self.write_fence(vec![(last.origin, last.seq)]);
         }
     }

@@ -53,7 +53,7 @@ impl Replica {
     pub(crate) fn describe_key(
         &self,
         key: &[u8],
-        home: Origin,
+        home: Option<Origin>,
         limits: InspectLimits,
         now: WallMs,
     ) -> Option<KeyInfo> {
@@ -96,7 +96,7 @@ impl Replica {
         };
         Some(KeyInfo {
             key_type,
-            home: self.author(home).node,
+            home: home.and_then(|home| self.author(home).node),
             expires_in: deadline.map(|deadline| Duration::from_millis(deadline.at.since_ms(now))),
             count,
             items,

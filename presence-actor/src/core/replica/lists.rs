@@ -129,7 +129,7 @@ impl Replica {
     ) {
         self.fence();
         self.notify_expired(now);
-        let me = self.origin();
+        let me = self.writer();
         let mut observed = ObservedEntries::default();
         for name in names {
             observed.dots.clear();

@@ -33,6 +33,7 @@ mod overwrite;
 mod persistent_nodes;
 mod renewed_keys;
 pub(crate) mod rewrite;
+mod round;
 mod sets;
 mod sorted_sets;
 pub(crate) mod streams;
@@ -83,7 +84,11 @@ pub(super) enum Freshness {
 /// One node's copy of the data.
 #[derive(Debug)]
 pub struct Replica {
+    /// The author of local writes: this node's origin, or during a round that of the Raft term.
     pub(super) me: OriginIx,
+    origin: Origin,
+    /// The origin of the latest Raft term and its leader, used to report authors.
+    pub(super) leader: Option<(Origin, NodeId)>,
     /// This node's name; `None` where there will never be other replicas.
     pub(super) node: Option<NodeId>,
     /// The names of the other replicas, used to report authors. No log is kept while there are
@@ -113,6 +118,8 @@ pub struct Replica {
     /// lease allows.
     pub(super) latest_primary_stamp: Option<Hlc>,
     transaction: TransactionStage,
+    /// During a round, its encoded operations.
+    round_ops: Option<Vec<u8>>,
     pub(super) staged_bytes: usize,
     ignores_memory_limit: bool,
     /// The lower bound of the last id that was generated for a history or a stream.
@@ -141,6 +148,8 @@ impl Replica {
         let uptime = UptimeClock::new(now, limits.gossip_interval);
         Self {
             me: origins.intern_own(origin, uptime.uptime()),
+            origin,
+            leader: None,
             node,
             others: BTreeMap::new(),
             clock: HlcClock::new(limits.max_clock_skew.as_millis() as u64),
@@ -159,6 +168,7 @@ impl Replica {
             earliest_stamp: Hlc::default(),
             latest_primary_stamp: None,
             transaction: TransactionStage::None,
+            round_ops: None,
             staged_bytes: 0,
             ignores_memory_limit: false,
             id_floor: MessageId::ZERO,
@@ -198,7 +208,25 @@ impl Replica {
 
     /// This node's origin.
     pub fn origin(&self) -> Origin {
+        self.origin
+    }
+
+    /// The origin under which commands write. It differs from this node's only during a round.
+    pub(super) fn writer(&self) -> Origin {
         self.origins.name(self.me)
+    }
+
+    /// Takes a new origin. Returns the index of the old one.
+    pub(super) fn switch_origin(&mut self, new: Origin) -> OriginIx {
+        let ix = self.origins.intern_own(new, self.uptime.uptime());
+        self.origin = new;
+        self.keyspace.tombstones.set_own(ix);
+        std::mem::replace(&mut self.me, ix)
+    }
+
+    /// Whether this node has the name.
+    pub fn is_own_name(&self, node: &NodeId) -> bool {
+        self.node.as_ref() == Some(node)
     }
 
     /// This node's name, for logging. Empty for a standalone node.

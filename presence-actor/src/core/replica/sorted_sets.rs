@@ -43,15 +43,11 @@ impl Replica {
 
     /// Must be called before a command writes a field.
     #[inline]
-    pub(super) fn remove_stale_mark(&mut self, key: &[u8], now: WallMs) {
+    pub(crate) fn remove_stale_mark(&mut self, key: &[u8], now: WallMs) {
         if self.is_marked(key) && self.lookup(key, now).is_none() {
-            self.remove_marks(&[key], now);
+            // This fails only on a closed replica.
+            drop(self.drop_members(SORTED_SETS_KEY, &[key], now));
         }
-    }
-
-    pub(crate) fn remove_marks(&mut self, keys: &[&[u8]], now: WallMs) {
-        // This fails only on a closed replica.
-        drop(self.drop_members(SORTED_SETS_KEY, keys, now));
     }
 
     /// Scans one segment of the marks. Returns those without a key, and the next cursor.

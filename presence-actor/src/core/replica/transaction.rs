@@ -9,6 +9,7 @@ use headcount_cluster::WallMs;
 use super::Replica;
 use crate::encoding::op::TransactionMarker;
 use crate::journal::{Journal, JournalMark};
+use crate::store::undo::UndoMark;
 use crate::wire::WireVector;
 
 /// The progress of the local transaction. It exists only while the state lock is held.
@@ -23,8 +24,10 @@ pub(super) enum TransactionStage {
 /// What a rollback restores besides the keyspace.
 #[derive(Debug)]
 pub(crate) struct Savepoint {
-    last_seq: u64,
+    undo: UndoMark,
+    pub(super) last_seq: u64,
     local_ops: u64,
+    round_bytes: usize,
     early_erasures: usize,
     removed_expired: usize,
     unfenced: WireVector,
@@ -36,7 +39,7 @@ impl Replica {
     /// lock is released.
     #[inline]
     pub fn begin_transaction(&mut self) {
-        let has_copies = !self.others.is_empty() || self.journal.is_some();
+        let has_copies = !self.others.is_empty() || self.journal.is_some() || self.is_in_round();
         if has_copies && self.transaction == TransactionStage::None {
             self.transaction = TransactionStage::Open;
         }
@@ -53,17 +56,26 @@ impl Replica {
 
     /// Begins a transaction that can be rolled back. An open one is committed first.
     pub(crate) fn begin_staging(&mut self, now: WallMs) -> Savepoint {
-        self.commit_transaction();
-        // Watchers must learn of these even after a rollback.
-        self.notify_expired(now);
-        self.keyspace.watches.hold_changes();
-        self.keyspace.open_undo_log(self.me, self.last_seq() + 1);
+        let savepoint = self.savepoint(now);
         self.staged_bytes = 0;
         self.ignores_memory_limit = self.check_memory().is_ok();
         self.begin_transaction();
+        savepoint
+    }
+
+    /// Starts to record all changes. A transaction within a round has its own savepoint.
+    pub(super) fn savepoint(&mut self, now: WallMs) -> Savepoint {
+        self.commit_transaction();
+        if !self.is_staging() {
+            // Watchers must learn of these even after a rollback.
+            self.notify_expired(now);
+            self.keyspace.watches.hold_changes();
+        }
         Savepoint {
+            undo: self.keyspace.open_undo_log(self.me, self.last_seq() + 1),
             last_seq: self.last_seq(),
             local_ops: self.local_ops,
+            round_bytes: self.round_bytes(),
             early_erasures: self.early_erasures.len(),
             removed_expired: self.removed_expired.len(),
             unfenced: self.unfenced.clone(),
@@ -71,11 +83,13 @@ impl Replica {
         }
     }
 
-    pub(crate) fn commit_staged(&mut self) {
+    pub(crate) fn commit_staged(&mut self, savepoint: &Savepoint) {
         self.commit_transaction();
         self.ignores_memory_limit = false;
-        self.keyspace.discard_undo_log();
-        self.changes_missed += self.keyspace.watches.release_changes() as u64;
+        self.keyspace.keep_changes(savepoint.undo);
+        if !self.is_staging() {
+            self.changes_missed += self.keyspace.watches.release_changes() as u64;
+        }
     }
 
     pub(crate) fn roll_back(&mut self, savepoint: Savepoint, now: WallMs) {
@@ -84,10 +98,15 @@ impl Replica {
         // A panic may have interrupted a command.
         self.keyspace.watches.unmute(1);
         self.notify_watchers(None, now);
-        self.keyspace.roll_back(&self.origins);
+        self.keyspace.roll_back(savepoint.undo, &self.origins);
         self.notify_watchers(None, now);
-        self.keyspace.watches.discard_changes();
+        if !self.is_staging() {
+            self.keyspace.watches.discard_changes();
+        }
         self.origins.rewind(self.me, savepoint.last_seq);
+        if let Some(ops) = &mut self.round_ops {
+            ops.truncate(savepoint.round_bytes);
+        }
         if let Some((journal, mark)) = self.journal.as_mut().zip(savepoint.journal) {
             journal.truncate(mark);
         }
@@ -102,6 +121,12 @@ impl Replica {
     #[inline]
     pub fn is_staging(&self) -> bool {
         self.keyspace.undo.is_open()
+    }
+
+    /// Whether a staged transaction is open. A round alone is none.
+    #[inline]
+    pub fn is_in_staged_transaction(&self) -> bool {
+        self.keyspace.undo.depth() > usize::from(self.is_in_round())
     }
 
     /// The approximate size of the operations and messages of the staged transaction.

@@ -225,7 +225,8 @@ impl Replica {
         let node = if origin == self.origin() {
             self.node.as_ref()
         } else {
-            self.others.get(&origin)
+            let leader = self.leader.as_ref().filter(|(term, _)| *term == origin);
+            leader.map(|(_, node)| node).or(self.others.get(&origin))
         };
         Author {
             origin,

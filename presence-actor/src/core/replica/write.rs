@@ -140,7 +140,7 @@ impl Replica {
         }
         self.publish_applied(
             Dot {
-                origin: self.origin(),
+                origin: self.writer(),
                 seq,
             },
             op,
@@ -239,6 +239,11 @@ impl Replica {
     pub(super) fn append_op(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> u64 {
         let seq = self.last_seq() + 1;
         let me = self.origins.advance(self.me, seq);
+        self.local_ops += 1;
+        if let Some(ops) = &mut self.round_ops {
+            encode(ops);
+            return seq;
+        }
         let has_peers = !self.others.is_empty();
         if let Some(journal) = &mut self.journal {
             let op = journal.add_op(me.origin, seq, encode);
@@ -260,7 +265,6 @@ impl Replica {
         {
             me.log.prune_to(self.limits.oplog_bytes);
         }
-        self.local_ops += 1;
         seq
     }
 

@@ -910,24 +910,16 @@ fn relaying_a_timeout_does_not_extend_its_hold() {
 }
 
 /// A node may learn of a graceful leave from a hello that also names a timed-out peer. It must not
-/// treat the leaver as timed out too, or there is no majority for a day.
+/// treat the leaver as timed out too, or garbage collection pauses for a day.
 #[test]
 fn a_leave_that_is_learned_late_does_not_count_as_a_timeout() {
-    let limits = Limits {
-        home_requires: crate::home_requires::HomeRequires::Majority,
-        ..Limits::default()
-    };
-    let mut world = World::with_limits(4, &limits);
+    let mut world = World::new(4);
     world.isolate(3);
     (0..3).for_each(|node| world.mark_gone_at(node, 3));
     world.run_rounds(5);
     leave_during_link_flap(&mut world);
     assert!(!world.nodes[1].peers.contains_key(&world.origin(2)));
-    assert_eq!(world.nodes[0].cluster_size(), 3);
-    assert_eq!(
-        world.nodes[1].check_majority(),
-        Ok(()),
-        "of {}",
-        world.nodes[1].cluster_size()
-    );
+    for node in &world.nodes[..2] {
+        assert_eq!(node.absent_nodes(), [world.members[3].node.clone()]);
+    }
 }

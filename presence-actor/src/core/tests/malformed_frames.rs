@@ -7,7 +7,7 @@ use headcount_cluster::{GoneReason, Hlc, Origin, WallMs};
 use proptest::prelude::*;
 
 use super::world::{World, member};
-use crate::atomic::{AtomicCommand, AtomicReply, Dot, PopRecord};
+use crate::atomic::{AtomicCommand, AtomicReply, Dot};
 use crate::blob::Blob;
 use crate::core::State;
 use crate::core::peer::snapshot_load::SnapshotLoader;
@@ -22,7 +22,38 @@ use crate::wire::{EntryDigest, EntrySlot, Frame, KeyDigests, KnownVersions};
 fn valid_frames() -> Vec<Bytes> {
     let mut frames = recorded_frames();
     frames.extend(rare_frames().iter().map(|frame| wire::encode(frame).into()));
+    run_raft(|frame| {
+        frames.push(frame.clone());
+        frame
+    });
     frames
+}
+
+/// Runs an election, a change of the voters and some calls, with each frame passed through `edit`.
+fn run_raft(mut edit: impl FnMut(Bytes) -> Bytes) -> World {
+    let limits = Limits {
+        home_requires: crate::HomeRequires::Majority,
+        ..Limits::default()
+    };
+    let mut world = World::with_limits(2, &limits);
+    world.add(member(2, 1), limits);
+    let now = world.now;
+    for step in 0..24 {
+        if step == 12 {
+            world.isolate(0);
+        }
+        let (key, value) = (Blob::from(&b"k"[..]), Blob::from(&b"v"[..]));
+        drop(world.nodes[step % 3].call(AtomicCommand::Getset { key, value }, now));
+        for (from, to) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
+            let (origin, to_origin) = (world.origin(from), world.origin(to));
+            while let Some(frame) = world.nodes[from].poll_stream(to_origin) {
+                let _ = world.nodes[to].handle_frame(origin, &edit(frame), now);
+            }
+            world.work();
+        }
+        world.gossip(step % 3);
+    }
+    world
 }
 
 /// Handwritten examples of the frames that are rarely sent.
@@ -106,16 +137,13 @@ fn rare_frames() -> Vec<Frame> {
             number: 1,
             outcome: Ok(AtomicReply::Number(3)),
         },
-        Frame::Confirmed { number: 1 },
-        Frame::LeaseExpired { number: 1 },
-        Frame::PopsRequest { element, by },
-        Frame::PopsReply {
-            element,
-            pops: vec![PopRecord {
-                dot: by,
-                call: (by.origin, 1),
-                outcome: None,
-            }],
+        Frame::Confirmed,
+        Frame::LeaseExpired,
+        Frame::PopsRequest,
+        Frame::PopsReply,
+        Frame::Vote {
+            voters: 1,
+            votes: true,
         },
         Frame::Cancel { number: 1 },
         Frame::Wait {
@@ -193,16 +221,16 @@ fn kind(frame: &Frame) -> usize {
         Frame::Snapshot { .. } => 12,
         Frame::AtomicRequest { .. } => 13,
         Frame::AtomicReply { .. } => 14,
-        Frame::Confirmed { .. } => 15,
+        Frame::Confirmed => 15,
         Frame::Cancel { .. } => 16,
         Frame::Wait { .. } => 17,
         Frame::Offer { .. } => 18,
         Frame::CancelWait { .. } => 19,
         Frame::LeaseRequest { .. } => 20,
         Frame::LeaseReply { .. } => 21,
-        Frame::LeaseExpired { .. } => 22,
-        Frame::PopsRequest { .. } => 23,
-        Frame::PopsReply { .. } => 24,
+        Frame::LeaseExpired => 22,
+        Frame::PopsRequest => 23,
+        Frame::PopsReply => 24,
         Frame::Vote { .. } => 25,
         Frame::Forget { .. } => 26,
         Frame::Missed { .. } => 27,
@@ -219,6 +247,8 @@ fn kind(frame: &Frame) -> usize {
         Frame::ExpiryCheck { .. } => 36,
         Frame::ExpiryReport { .. } => 37,
         Frame::Fragment { .. } => 38,
+        Frame::Status(_) => 41,
+        Frame::Raft { .. } => 42,
     }
 }
 
@@ -230,7 +260,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=40).collect());
+    assert_eq!(kinds, (0..=42).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.
@@ -358,6 +388,23 @@ proptest! {
             node.replica.incrby(Owner::SHARED, b"mine", 1, now).unwrap();
         }
         node.check_invariants();
+    }
+
+    #[test]
+    fn mutated_raft_messages_cause_no_panic(
+        edits in proptest::collection::btree_map(0_usize..150, (any::<prop::sample::Index>(), 0_u8..8), 1..20),
+    ) {
+        let mut count = 0;
+        let world = run_raft(|frame| {
+            count += 1;
+            let is_raft = matches!(wire::decode(&mut &frame[..]), Ok(Frame::Raft { .. } | Frame::Status(_)));
+            let mut bytes = frame.to_vec();
+            if let Some((position, byte)) = edits.get(&count).filter(|_| is_raft) {
+                bytes[position.index(frame.len())] = *byte;
+            }
+            bytes.into()
+        });
+        world.nodes.iter().for_each(|node| drop(node.stats()));
     }
 
     #[test]

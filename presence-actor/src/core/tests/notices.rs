@@ -3,6 +3,7 @@
 use headcount_cluster::NodeId;
 
 use super::world::{World, member};
+use crate::core::Shortfall;
 use crate::core::notices::MemoryPressure;
 use crate::core::peer::readiness::ReadyBy;
 use crate::core::{State, StateEvent};
@@ -85,25 +86,21 @@ fn a_majority_is_reported_when_it_is_lost_and_regained() {
     for node in [1, 2] {
         world.mark_down(node);
     }
+    world.work();
     world.nodes[0].handle_gossip(world.now);
-    let lost = StateEvent::Majority {
-        is_lost: true,
-        total: 3,
-        voters_only: false,
-        absent: absent.clone(),
+    let lost = Shortfall {
+        reason: crate::TryAgain::NoMajority { up: 1, known: 3 },
+        absent,
         behind: vec![],
+        is_new: false,
     };
-    assert_eq!(drain_events(&mut world.nodes[0]), [lost]);
+    assert_eq!(
+        drain_events(&mut world.nodes[0]),
+        [StateEvent::Majority(Some(lost))]
+    );
     world.introduce(0, 1);
-    world.nodes[0].handle_gossip(world.now);
-    let back = StateEvent::Majority {
-        is_lost: false,
-        total: 3,
-        voters_only: false,
-        absent: absent[1..].to_vec(),
-        behind: vec![],
-    };
-    assert_eq!(drain_events(&mut world.nodes[0]), [back]);
+    world.run_rounds(5);
+    assert!(drain_events(&mut world.nodes[0]).contains(&StateEvent::Majority(None)));
 }
 
 #[test]
@@ -118,6 +115,7 @@ fn calls_that_are_refused_for_lack_of_a_majority_are_counted() {
     for node in [1, 2] {
         world.mark_down(node);
     }
+    world.work();
     let end = crate::element::End::Left;
     let pop = crate::atomic::AtomicCommand::Pop {
         key: b"jobs"[..].into(),

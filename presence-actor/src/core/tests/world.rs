@@ -267,6 +267,9 @@ impl World {
 
     /// Delivers frames until none is in flight. No time passes.
     pub(super) fn flush(&mut self) {
+        for node in self.nodes.iter_mut().filter(|it| it.requires_majority()) {
+            node.drive_atomic(self.now);
+        }
         loop {
             for node in 0..self.nodes.len() {
                 self.transmit(node, usize::MAX);

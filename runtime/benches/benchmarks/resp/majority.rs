@@ -28,7 +28,6 @@ pub(super) fn compare(program: &str) -> Result<(), Unavailable> {
     let redis = Server::redis_with(&[&always[..], &["--dir", &path]].concat())?;
     let with_disks = [MAJORITY, ("HEADCOUNT_DATA_DIR", &path)];
     compare_throughput("disks", &[redis, cluster(&with_disks)])?;
-    println!("With disks, only Redis syncs before it replies.");
     pause_follower(&cluster(&[MAJORITY]));
     Ok(())
 }

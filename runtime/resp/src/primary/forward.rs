@@ -35,7 +35,7 @@ const BATCH_BYTES: usize = 256 * 1024;
 /// The loss of the primary ends a request much earlier. This covers a reply that was dropped.
 const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
 
-const READ_INTERRUPTED: ErrorReply = ErrorReply::new(
+pub(super) const READ_INTERRUPTED: ErrorReply = ErrorReply::new(
     "TRYAGAIN the primary crashed or lost contact with this node before it replied; this command \
      changes nothing, so send it again",
 );
@@ -87,17 +87,23 @@ impl Session {
         first: &'static CommandSpec,
         parser: &RequestParser,
     ) {
+        let server = Arc::clone(&self.server);
+        let is_own_node =
+            server.leader_inbox.is_some() && server.store.read(|store| store.is_own_name(&primary));
         if first.is_watch() {
-            watch::guard(self).holder = WatchHolder::Peer(primary.clone());
+            let guard = watch::guard(self);
+            if !is_own_node {
+                guard.holder = WatchHolder::Peer(primary.clone());
+            }
         }
         let (mut request, batch) = self.encode_batch(first, parser);
         if let Some(permissions) = &self.permissions
             && self.has_script(first)
         {
-            if self
-                .server
-                .store
-                .read(|store| store.limits().has_peer_before_0_1_4)
+            if server.leader_inbox.is_none()
+                && server
+                    .store
+                    .read(|store| store.limits().has_peer_before_0_1_4)
             {
                 return self.fail_next(first, &SCRIPT_NEEDS_UPGRADE);
             }
@@ -107,10 +113,13 @@ impl Session {
             };
             request = [codec::encode(&header), request].concat();
         }
-        let server = Arc::clone(&self.server);
         self.start_step(async move {
-            let requests = server.requests.clone().timeout(REPLY_TIMEOUT);
-            let reply = requests.ask_bytes(&primary, REQUEST_NAME, request).await;
+            let reply = if let Some(inbox) = server.leader_inbox.as_ref().filter(|_| is_own_node) {
+                Ok(inbox.execute(request.into()).await)
+            } else {
+                let requests = server.requests.clone().timeout(REPLY_TIMEOUT);
+                requests.ask_bytes(&primary, REQUEST_NAME, request).await
+            };
             server.has_forwarded.store(true, Ordering::Release);
             let step = match reply {
                 Ok(reply) => {

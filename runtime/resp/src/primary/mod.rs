@@ -4,8 +4,12 @@
 //! sends them to the primary in batches (`forward`), where a temporary session executes them
 //! (`service`). A command stays in the client's parser until it is known to have been executed or to
 //! have failed, so one that meets a failover is simply routed again.
+//!
+//! With `majority`, the primary is the Raft leader. It sends its own clients' commands to `service`
+//! too, which executes those of all sessions together (`rounds`).
 
 pub(super) mod forward;
+pub(super) mod rounds;
 pub(super) mod service;
 
 use std::sync::Arc;
@@ -17,10 +21,12 @@ use headcount_cluster::NodeId;
 use headcount_cluster::backoff::Backoff;
 use tokio::time::{Instant, sleep};
 
+use self::forward::READ_INTERRUPTED;
 use super::commands::prelude::*;
 use super::parser::RequestParser;
 use super::replies::ReplyWriter;
-use super::session::{ReplyMode, Session, Step};
+use super::session::{Session, Step};
+use super::watch::WatchGuard;
 use super::{ServerState, transaction};
 use crate::store::{Confirmation, PrimaryStatus, Writer};
 use headcount_cluster::backoff::RETRY_BACKOFF;
@@ -36,6 +42,9 @@ const NO_PRIMARY: ErrorReply = ErrorReply::new(
      limits.home_wait; nodes are joining or leaving, or some cannot reach each other",
 );
 
+const PRIMARY_CHANGED: ErrorReply =
+    ErrorReply::new("ERR the primary changed before the command was complete; send it again");
+
 /// A session whose last failed attempt is older than this starts a new wait for the primary.
 const OUTAGE_GAP: Duration = Duration::from_secs(1);
 
@@ -48,6 +57,10 @@ pub(super) struct Routing {
     pub(super) is_read_only: bool,
     /// The client's node, if this session executes forwarded commands.
     pub(super) forwarded_by: Option<NodeId>,
+    /// Whether that is this node.
+    pub(super) is_for_own_node: bool,
+    /// The first command of the batch that waits for the leader's next round.
+    pub(super) awaits_round: Option<&'static CommandSpec>,
     outage: Option<Outage>,
 }
 
@@ -55,6 +68,15 @@ impl Routing {
     pub(super) fn for_client(server: &ServerState) -> Self {
         Self {
             uses_primary: server.settings.is_primary_mode,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn for_peer(node: &NodeId, is_for_own_node: bool) -> Self {
+        Self {
+            uses_primary: true,
+            forwarded_by: Some(node.clone()),
+            is_for_own_node,
             ..Self::default()
         }
     }
@@ -69,9 +91,24 @@ struct Outage {
 }
 
 /// The result of an attempt to execute commands on this node as the primary.
-type Attempt<T> = Result<(T, Option<Confirmation>), PrimaryStatus>;
+type Attempt<T> = Result<T, PrimaryStatus>;
+
+/// A batch that was executed in a round, whose replies are not valid yet.
+pub(super) struct StagedBatch {
+    done: u64,
+    /// Where its replies begin.
+    mark: usize,
+    has_written: bool,
+    confirmation: Confirmation,
+    /// It is dropped only after the state lock.
+    _watch: Option<WatchGuard>,
+}
 
 impl Session {
+    pub(super) fn is_in_primary_mode(&self) -> bool {
+        self.server.settings.is_primary_mode || self.routing.uses_primary
+    }
+
     /// Whether a command must be executed by the primary.
     #[inline]
     pub(super) fn needs_primary(&self, command: &CommandSpec) -> bool {
@@ -100,9 +137,11 @@ impl Session {
     ) -> Option<u64> {
         let mark = self.out.mark();
         let status = match self.attempt(first, parser) {
-            Ok((done, confirmation)) => {
+            Ok(done) => {
                 self.routing.outage = None;
-                self.finish_batch(done, mark, confirmation);
+                if done > 0 {
+                    self.apply_reply_mode(Some(mark));
+                }
                 return Some(done);
             }
             Err(status) => status,
@@ -142,23 +181,21 @@ impl Session {
     /// Executes one batch if this node is the primary. Returns the number of its commands.
     fn attempt(&mut self, first: &'static CommandSpec, parser: &mut RequestParser) -> Attempt<u64> {
         let server = Arc::clone(&self.server);
-        if let Handler::Standalone(run) = first.handler {
-            let attempt = if self.transaction.is_some() {
-                let started_at = self.meter.start();
-                let attempt = transaction::exec_on_primary(self)?;
-                self.meter.stop(first, started_at);
-                attempt
-            } else {
-                // These commands take the lock themselves. The batch only checks the lease.
-                let ((), confirmation) = server.write_as_primary(|_| ())?;
-                drop(confirmation);
-                self.is_primary = true;
-                self.run_standalone(first, run, parser);
-                self.is_primary = false;
-                ((), None)
-            };
+        let is_in_service = server.leader_inbox.is_some() && self.routing.forwarded_by.is_some();
+        if let (Handler::Standalone(run), None) = (first.handler, &self.transaction) {
+            // These commands take the lock themselves. The batch only checks the lease.
+            if !(is_in_service && server.store.read(|store| store.is_primary())) {
+                server.write_as_primary(|_| ())?;
+            }
+            self.is_primary = true;
+            self.run_standalone(first, run, parser);
+            self.is_primary = false;
             parser.pop();
-            return Ok((1, attempt.1));
+            return Ok(1);
+        }
+        if is_in_service {
+            self.routing.awaits_round = Some(first);
+            return Ok(0);
         }
         if first.is_read() {
             let shared = &server.store;
@@ -175,24 +212,79 @@ impl Session {
                 })
             });
             if let Some(done) = read {
-                return Ok((done, None));
+                return Ok(done);
             }
         }
-        server.write_as_primary(|store| {
-            self.is_primary = true;
-            let done = self.run_batch(
-                first,
-                parser,
-                |_, next, _| next.takes_lock(),
-                |session, command, args| {
-                    session.run_atomically(command, args, store);
-                    // A blocked pop gets an element before the next command can take it.
+        let (done, _watch) =
+            server.write_as_primary(|store| self.run_as_primary(first, parser, store))?;
+        Ok(done)
+    }
+
+    /// Runs a transaction or a batch of commands. Returns their number, and a guard that must be
+    /// dropped after the state lock.
+    fn run_as_primary(
+        &mut self,
+        first: &'static CommandSpec,
+        parser: &mut RequestParser,
+        store: &mut Writer<'_>,
+    ) -> (u64, Option<WatchGuard>) {
+        self.is_primary = true;
+        let result = if self.transaction.is_some() {
+            let started_at = self.meter.start();
+            let watch = transaction::exec_on_primary(self, store);
+            self.meter.stop(first, started_at);
+            parser.pop();
+            (1, watch)
+        } else {
+            let is_in_round = self.server.leader_inbox.is_some();
+            let run = |session: &mut Self, command, args: Args<'_>| {
+                session.run_atomically(command, args, store);
+                // A blocked pop gets an element before the next command can take it.
+                if !is_in_round {
                     store.drive_atomic();
-                },
-            );
-            self.is_primary = false;
-            done
+                }
+            };
+            let done = self.run_batch(first, parser, |_, next, _| next.takes_lock(), run);
+            (done, None)
+        };
+        self.is_primary = false;
+        result
+    }
+
+    /// Runs the batch that [awaits a round](Routing::awaits_round).
+    pub(super) fn stage_batch(
+        &mut self,
+        parser: &mut RequestParser,
+        store: &mut Writer<'_>,
+    ) -> Option<StagedBatch> {
+        let first = self.routing.awaits_round.take()?;
+        let (mark, last_seq) = (self.out.mark(), store.last_seq());
+        let (done, watch) = self.run_as_primary(first, parser, store);
+        Some(StagedBatch {
+            done,
+            mark,
+            has_written: store.last_seq() > last_seq,
+            confirmation: store.confirm_round(),
+            _watch: watch,
         })
+    }
+
+    /// Waits for the commit of a batch, and replaces its replies with errors if that fails.
+    pub(super) async fn finish_batch(&mut self, batch: StagedBatch, parser: &mut RequestParser) {
+        self.count_commands(batch.done);
+        let blocked = self.blocked.take();
+        if batch.confirmation.await.is_ok() {
+            return blocked.into_iter().for_each(|it| self.block(it, parser));
+        }
+        let error = if batch.has_written {
+            OUTCOME_UNKNOWN
+        } else {
+            READ_INTERRUPTED
+        };
+        (self.server.handle.refused).fetch_add(batch.done, Ordering::Relaxed);
+        self.out.truncate(batch.mark);
+        (0..batch.done).for_each(|_| self.out.error(&error));
+        self.is_closed = true;
     }
 
     /// Runs a command so that other replicas and the data file get all of its writes or none.
@@ -209,30 +301,6 @@ impl Session {
         self.run(command, args, store);
         store.commit_transaction();
         debug_assert!(self.deferred.is_none(), "{} must not wait", command.name);
-    }
-
-    /// Holds back the replies since `mark` until the batch is confirmed.
-    fn finish_batch(&mut self, done: u64, mark: usize, confirmation: Option<Confirmation>) {
-        if done == 0 {
-            return;
-        }
-        let is_muted = self.reply_mode != ReplyMode::On;
-        self.apply_reply_mode(Some(mark));
-        let Some(confirmation) = confirmation else {
-            return;
-        };
-        // A blocked command is still in the parser, and is attempted again afterwards.
-        self.blocked = None;
-        let replies = self.out.output.tail.split_off(mark);
-        self.defer(async move |server, out| {
-            if confirmation.await.is_ok() {
-                out.output.tail = replies;
-            } else if !is_muted {
-                server.handle.refused.fetch_add(done, Ordering::Relaxed);
-                (0..done).for_each(|_| out.error(&OUTCOME_UNKNOWN));
-            }
-            Ok(())
-        });
     }
 
     /// Delays the next attempt, or fails the next request if it has waited long enough.
@@ -291,38 +359,38 @@ impl ServerState {
     ) -> Attempt<T> {
         self.store
             .write_and_send(|store| match store.begin_primary_batch() {
-                PrimaryStatus::Serving => Ok((write(store), store.end_primary_batch())),
+                PrimaryStatus::Serving => {
+                    let result = write(store);
+                    store.end_primary_batch();
+                    Ok(result)
+                }
                 status => Err(status),
             })
     }
 
     /// Performs one step of a long write, such as `FLUSHALL`. With `as_primary`, waits for the lease
-    /// first, and for the confirmation afterwards.
-    pub(super) async fn write_slice<T>(
+    /// or for a round.
+    pub(super) async fn write_slice<T: Send + 'static>(
         &self,
         as_primary: bool,
-        write: impl Fn(&mut Writer<'_>) -> T,
+        write: impl Fn(&mut Writer<'_>) -> T + Send + 'static,
     ) -> RespResult<T> {
         if !as_primary {
             return Ok(self.store.write_fair(write));
+        }
+        if let Some(inbox) = &self.leader_inbox {
+            let (result, confirmation) = inbox.run(write).await.ok_or(PRIMARY_CHANGED)?;
+            return confirmation.await.map(|()| result).or(Err(OUTCOME_UNKNOWN));
         }
         let deadline = Instant::now() + self.settings.limits.home_wait;
         let mut backoff = RETRY_BACKOFF;
         loop {
             match self.write_as_primary(&write) {
-                Ok((result, None)) => return Ok(result),
-                Ok((result, Some(confirmation))) => {
-                    return confirmation.await.map(|()| result).or(Err(OUTCOME_UNKNOWN));
-                }
+                Ok(result) => return Ok(result),
                 Err(PrimaryStatus::Pending) if Instant::now() < deadline => {
                     sleep(backoff.next_span()).await;
                 }
-                Err(_) => {
-                    return Err(
-                        "ERR the primary changed before the command was complete; send it again"
-                            .into(),
-                    );
-                }
+                Err(_) => return Err(PRIMARY_CHANGED),
             }
         }
     }

@@ -9,12 +9,14 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures::future::OptionFuture;
 use headcount_cluster::{NodeId, codec};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::forward::{REQUEST_NAME, Reply, Request, batch_bytes};
+use super::rounds::{LeaderInbox, Rounds, Submission};
 use crate::ServerState;
 use crate::acl::Permissions;
 use crate::parser::RequestParser;
@@ -36,6 +38,14 @@ struct Executor {
     parser: RequestParser,
 }
 
+/// What the tasks of all requests share.
+struct Service {
+    server: Arc<ServerState>,
+    rounds: Rounds,
+    #[allow(clippy::vec_box)] // they are moved to each round and back
+    idle: RefCell<Vec<Box<Executor>>>,
+}
+
 /// Serves forwarded commands until the node stops. The queue needs no limit of its own, because each
 /// client connection has at most one request in flight.
 pub(crate) async fn serve(server: Arc<ServerState>) {
@@ -45,89 +55,123 @@ pub(crate) async fn serve(server: Arc<ServerState>) {
             drop(queue.send(request));
         }
     });
-    let Ok(_serving) = server
-        .requests
-        .dispatcher
-        .serve(REQUEST_NAME, receiver)
-        .await
-    else {
+    let dispatcher = Arc::clone(&server.requests.dispatcher);
+    let Ok(_serving) = dispatcher.serve(REQUEST_NAME, receiver).await else {
         return;
     };
-    let idle = Rc::new(RefCell::new(Vec::new()));
+    let mut inbox = (server.leader_inbox.as_ref()).and_then(LeaderInbox::take_receiver);
+    let (rounds, executing) = Rounds::new(server.store.clone());
+    let (me, idle) = (server.node.me().node, RefCell::default());
+    let service = Rc::new(Service {
+        server,
+        rounds,
+        idle,
+    });
     let mut running = JoinSet::new();
-    while let Some(request) = queued.recv().await {
+    running.spawn_local(executing);
+    loop {
         while running.try_join_next().is_some() {}
-        running.spawn_local(handle(Arc::clone(&server), Rc::clone(&idle), request));
+        let (service, submitted) = (
+            Rc::clone(&service),
+            inbox.as_mut().map(mpsc::UnboundedReceiver::recv),
+        );
+        tokio::select! {
+            biased;
+            Some(request) = queued.recv() => drop(running.spawn_local(service.answer_peer(request))),
+            Some(Some(submission)) = OptionFuture::from(submitted) => match submission {
+                Submission::Job(job) => service.rounds.submit(job),
+                Submission::Batch(request, sender) => {
+                    let me = me.clone();
+                    running.spawn_local(async move {
+                        let reply = service.execute(&me, &request).await;
+                        drop(sender.send(reply.unwrap_or_default().into()));
+                    });
+                }
+            },
+            else => return,
+        }
     }
 }
 
-async fn handle(
-    server: Arc<ServerState>,
-    idle: Rc<RefCell<Vec<Executor>>>,
-    request: IncomingRequest,
-) {
-    let mut commands = &request.value[..];
-    let mut header = codec::decode_next_versioned(&mut commands);
-    let mut permissions = None;
-    if let Ok(Request::Restrict { user, rules }) = &header {
-        permissions = Some(Arc::new(Permissions::from_rules(user, rules)));
-        header = codec::decode_next_versioned(&mut commands);
-    }
-    let (is_resp3, database, watch, is_transaction) = match header {
-        Ok(Request::Execute {
-            is_resp3,
-            database,
-            watch,
-            is_transaction,
-        }) => (is_resp3, database, watch, is_transaction),
-        Ok(Request::Unwatch { token }) => return server.watched.release(token),
+impl Service {
+    async fn answer_peer(self: Rc<Self>, request: IncomingRequest) {
         // Dropping the responder reports the failure.
-        Ok(Request::Restrict { .. }) | Err(_) => return,
-    };
-    let mut executor = Executor::take(&server, &mut idle.borrow_mut(), &request.from);
-    let session = &mut executor.session;
-    session.out.protocol = if is_resp3 {
-        Protocol::Resp3
-    } else {
-        Protocol::Resp2
-    };
-    session.database = database;
-    session.permissions = permissions;
-    session.watch = watch.map(|ticket| WatchGuard::new(&server, ticket, WatchHolder::None));
-    if is_transaction {
-        executor.queue_transaction(commands);
-        commands = b"EXEC\r\n";
+        let Some(reply) = self.execute(&request.from, &request.value).await else {
+            return;
+        };
+        // A reply that found the queue full would be dropped.
+        let shared = &self.server.store;
+        let mut backoff = RETRY_BACKOFF;
+        while shared.read(|store| store.is_congested(&request.from, reply.len())) {
+            sleep(backoff.next_span()).await;
+        }
+        request.responder.reply(reply.into());
     }
-    let executed = executor.run(commands).await;
-    let reply = executor.take_reply(executed);
-    // A reply that found the queue full would be dropped.
-    let shared = &server.store;
-    let mut backoff = RETRY_BACKOFF;
-    while shared.read(|store| store.is_congested(&request.from, reply.len())) {
-        sleep(backoff.next_span()).await;
-    }
-    request.responder.reply(reply.into());
-    let mut idle = idle.borrow_mut();
-    if executor.is_reusable() && idle.len() < MAX_IDLE_SESSIONS {
-        idle.push(executor);
+
+    /// Returns the reply, unless the request needs none or has failed.
+    async fn execute(&self, from: &NodeId, mut commands: &[u8]) -> Option<Vec<u8>> {
+        let server = &self.server;
+        let mut header = codec::decode_next_versioned(&mut commands).ok()?;
+        let mut permissions = None;
+        if let Request::Restrict { user, rules } = &header {
+            permissions = Some(Arc::new(Permissions::from_rules(user, rules)));
+            header = codec::decode_next_versioned(&mut commands).ok()?;
+        }
+        let (is_resp3, database, watch, is_transaction) = match header {
+            Request::Execute {
+                is_resp3,
+                database,
+                watch,
+                is_transaction,
+            } => (is_resp3, database, watch, is_transaction),
+            Request::Unwatch { token } => {
+                server.watched.release(token);
+                return None;
+            }
+            Request::Restrict { .. } => return None,
+        };
+        let mut executor = Executor::take(server, &mut self.idle.borrow_mut(), from);
+        let session = &mut executor.session;
+        session.out.protocol = if is_resp3 {
+            Protocol::Resp3
+        } else {
+            Protocol::Resp2
+        };
+        session.database = database;
+        session.permissions = permissions;
+        session.watch = watch.map(|ticket| WatchGuard::new(server, ticket, WatchHolder::None));
+        if is_transaction {
+            executor.queue_transaction(commands);
+            commands = b"EXEC\r\n";
+        }
+        let before = executor.parser.popped();
+        executor.parser.read_buffer().extend_from_slice(commands);
+        let mut executor = executor.run(&self.rounds).await?;
+        let reply = executor.take_reply((executor.parser.popped() - before) as usize);
+        let mut idle = self.idle.borrow_mut();
+        if executor.is_reusable() && idle.len() < MAX_IDLE_SESSIONS {
+            idle.push(executor);
+        }
+        Some(reply)
     }
 }
 
 impl Executor {
-    fn take(server: &Arc<ServerState>, idle: &mut Vec<Self>, from: &NodeId) -> Self {
-        let is_for_node =
-            |executor: &Self| executor.session.routing.forwarded_by.as_ref() == Some(from);
-        if let Some(index) = idle.iter().rposition(is_for_node) {
+    #[allow(clippy::vec_box)] // a session is large, and moves between tasks
+    fn take(server: &Arc<ServerState>, idle: &mut Vec<Box<Self>>, from: &NodeId) -> Box<Self> {
+        let mut nodes = idle
+            .iter()
+            .map(|it| it.session.routing.forwarded_by.as_ref());
+        if let Some(index) = nodes.rposition(|node| node == Some(from)) {
             return idle.swap_remove(index);
         }
         let mut session = Session::for_peer(server, from, batch_bytes(server));
-        session.max_reply_bytes = server
-            .settings
-            .limits
-            .max_message_bytes
-            .saturating_sub(HEADER_BYTES);
+        if !session.routing.is_for_own_node {
+            let limits = &server.settings.limits;
+            session.max_reply_bytes = limits.max_message_bytes.saturating_sub(HEADER_BYTES);
+        }
         let parser = RequestParser::default();
-        Self { session, parser }
+        Box::new(Self { session, parser })
     }
 
     /// Queues the commands of a transaction. The client's node has already acknowledged them.
@@ -138,14 +182,27 @@ impl Executor {
         }
     }
 
-    /// Executes commands until one blocks, the reply is full, or this node cannot serve. Returns how
-    /// many were executed.
-    async fn run(&mut self, commands: &[u8]) -> usize {
-        let Self { session, parser } = self;
-        let before = parser.popped();
-        parser.read_buffer().extend_from_slice(commands);
-        session.execute_all(parser).await;
-        (parser.popped() - before) as usize
+    /// Executes commands until one blocks, the reply is full, or this node cannot serve. Returns
+    /// `None` if one panics in a round.
+    async fn run(mut self: Box<Self>, rounds: &Rounds) -> Option<Box<Self>> {
+        loop {
+            self.session.execute_all(&mut self.parser).await;
+            if self.session.routing.awaits_round.is_none() {
+                return Some(self);
+            }
+            let staging = rounds.run(move |store| {
+                let batch = store.and_then(|it| self.session.stage_batch(&mut self.parser, it));
+                (self, batch)
+            });
+            let batch;
+            (self, batch) = staging.await?;
+            let Some(batch) = batch else {
+                // The client's own node knows best how to continue.
+                self.session.is_closed = true;
+                return Some(self);
+            };
+            self.session.finish_batch(batch, &mut self.parser).await;
+        }
     }
 
     fn take_reply(&mut self, executed: usize) -> Vec<u8> {

@@ -163,7 +163,7 @@ pub(crate) struct ClusterFlags {
     /// be up; must be the same on all nodes [default: any]
     #[arg(long, value_name = "any|majority")]
     pub(crate) home_requires: Option<String>,
-    /// Comma-separated names of the nodes that count towards a majority [default: all]
+    /// Comma-separated names of the nodes that count towards a majority [default: up to five]
     #[arg(long, value_name = "NAMES")]
     pub(crate) voters: Option<String>,
 }

@@ -2,8 +2,8 @@
 //!
 //! A result may never be repeated if the cluster is stable between the two replies. With
 //! `home_requires` set to `majority`, the manual lists the exceptions: more than half of the nodes
-//! ended (possibly all that had the first result), a new node joined a partitioned cluster, or a
-//! node started without reaching any other and continued alone. With `any`, every partition is an
+//! ended (possibly all that had the first result), or a node started without reaching any other and
+//! continued alone. With `any`, every partition is an
 //! exception, but the starting and stopping of nodes is an exception only after the process that
 //! received the first reply has ended ([`home_handover`](crate::checkers::home_handover)).
 //!

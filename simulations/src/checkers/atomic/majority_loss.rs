@@ -1,9 +1,8 @@
 //! Tells the atomic checkers when a result that a majority had at time `from` may have been lost.
 //!
 //! The result may be lost once more than half of the nodes that were ready at `from` have stopped,
-//! a new node joins a partitioned cluster (a restart after a crash is not new), or a node becomes
-//! ready without having met any of the others, directly or indirectly. The checkers ask this for
-//! every pair of replies for a key, so whatever does not depend on `from` is computed once.
+//! or a node becomes ready without having met any of the others, directly or indirectly. The checkers
+//! ask this for every pair of replies for a key, so whatever does not depend on `from` is computed once.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,20 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use headcount_cluster::Origin;
 
 use crate::checkers::stable_periods::SAMPLE_INTERVAL_MS;
-use crate::history::{History, NodeSample, Process, ProcessEnd, Sample};
-
-/// How long before and after a node's start the others must be connected.
-const JOIN_MARGIN_MS: u64 = 10_000;
+use crate::history::{History, NodeSample, Sample};
 
 /// The data that determines when majorities were lost.
 pub(super) struct Majority<'a> {
     history: &'a History,
     /// For each origin, the origins that its process used from then on.
     lineages: BTreeMap<Origin, Vec<Origin>>,
-    /// The start times of the processes that joined while the others were not fully connected.
-    partitioned_joins: Vec<u64>,
-    /// The times at which all nodes were connected.
-    connected_at: Vec<u64>,
     /// When each node first knew each other node.
     first_contacts: Vec<(u64, Origin, Origin)>,
     /// Each ready process: its node, its origin, and the first and last sample in which it was
@@ -35,12 +27,6 @@ pub(super) struct Majority<'a> {
 
 impl<'a> Majority<'a> {
     pub(super) fn new(history: &'a History) -> Self {
-        let new_nodes = history
-            .processes
-            .iter()
-            .filter(|process| is_new_node(history, process));
-        let partitioned_joins = new_nodes
-            .filter(|process| is_partitioned_around(history, process.from, process.origin));
         Self {
             history,
             lineages: history
@@ -48,21 +34,14 @@ impl<'a> Majority<'a> {
                 .iter()
                 .map(|process| (process.origin, history.lineage(process.origin)))
                 .collect(),
-            partitioned_joins: partitioned_joins.map(|process| process.from).collect(),
-            connected_at: history
-                .samples
-                .iter()
-                .filter(|sample| sample.is_connected())
-                .map(|sample| sample.at)
-                .collect(),
             first_contacts: first_contacts(history),
             ready: ready(history),
             lost: RefCell::default(),
         }
     }
 
-    /// Whether, in this period, all nodes with a result may have ended, or a node joined a
-    /// partitioned cluster or formed a new one.
+    /// Whether, in this period, all nodes with a result may have ended, or a node formed a new
+    /// cluster.
     pub(super) fn is_lost(&self, from: u64, to: u64) -> bool {
         let known = self.lost.borrow().get(&from).copied();
         let lost = known.unwrap_or_else(|| {
@@ -95,21 +74,7 @@ impl<'a> Majority<'a> {
         let Some(majority_ended) = ends.get(origins.len() / 2) else {
             return 0;
         };
-        // A node that joined a partition that has not healed may have given both sides a majority.
-        let connected_at =
-            self.connected_at[..self.connected_at.partition_point(|at| *at <= from)].last();
-        let joins = self
-            .partitioned_joins
-            .iter()
-            .filter(|at| **at > from || connected_at.is_none_or(|connected_at| connected_at < *at));
-        [
-            *majority_ended,
-            joins.min().copied().unwrap_or(u64::MAX),
-            self.separate_cluster_at(&origins, from),
-        ]
-        .into_iter()
-        .min()
-        .unwrap_or(0)
+        (*majority_ended).min(self.separate_cluster_at(&origins, from))
     }
 
     /// When a node first became ready without knowing any of the nodes in `origins`.
@@ -205,39 +170,4 @@ fn ready(history: &History) -> Vec<(usize, Origin, usize, usize)> {
         .into_iter()
         .map(|(origin, (node, first, last))| (node, origin, first, last))
         .collect()
-}
-
-/// Whether some node may not count this process's name yet: it has not been in a connected cluster
-/// since it last left.
-fn is_new_node(history: &History, process: &Process) -> bool {
-    let same_name = history
-        .processes
-        .iter()
-        .filter(|other| other.node == process.node);
-    let leaves = same_name
-        .filter_map(|other| other.until)
-        .filter(|(at, end)| *end == ProcessEnd::Left && *at <= process.from);
-    let left_at = leaves.map(|(at, _)| at).max().unwrap_or(0);
-    let is_member = |sample: &Sample| {
-        sample.at < process.from
-            && sample.running().count() == history.plan.nodes
-            && sample.is_connected()
-    };
-    !history
-        .samples_between(left_at, process.from)
-        .iter()
-        .any(is_member)
-}
-
-/// Whether any two other nodes were disconnected around the time that `joiner` started.
-fn is_partitioned_around(history: &History, began: u64, joiner: Origin) -> bool {
-    let first = history
-        .samples
-        .partition_point(|sample| sample.at + JOIN_MARGIN_MS < began);
-    let mut around = history.samples[first..]
-        .iter()
-        .take_while(|sample| sample.at <= began + JOIN_MARGIN_MS);
-    around.any(|sample| {
-        !sample.is_connected_among(|observed| observed.ready && observed.origin != joiner)
-    })
 }

@@ -290,29 +290,6 @@ fn a_fully_replicated_result_must_not_repeat_after_a_later_partition() {
     }
 }
 
-/// A node that joined before the first reply also allows the anomaly, while the partition lasts.
-#[test]
-fn a_result_may_repeat_during_a_partition_that_a_node_has_joined() {
-    for (heals, passes) in [(false, true), (true, false)] {
-        let mut history = real_history();
-        history.plan.settings.home_requires = HomeRequires::Majority;
-        set_reply(&mut history, "GETSET swap s3", Reply::Bulk("s0".into()));
-        add_partition(&mut history, 12_500);
-        history.processes[2].from = 11_000;
-        let one = history.processes[1].origin;
-        for sample in &mut history.samples {
-            if sample.at < 11_000 {
-                sample.nodes[2] = None;
-            }
-            let is_split = !heals || sample.at < 12_000;
-            if (10_000..14_000).contains(&sample.at) && is_split {
-                node_mut(sample, 0).members.remove(&one);
-            }
-        }
-        assert_eq!(atomic::check(&history).is_kept(), passes, "{heals}");
-    }
-}
-
 #[test]
 fn a_lock_has_one_holder_until_it_is_released() {
     let check = atomic::check;

@@ -1,26 +1,38 @@
 //! Redis clients that run random commands and record their history.
+//!
+//! The tests of real processes include this file and `linearizability.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount_simulations::Server;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::time::sleep;
 
-use super::linearizability::{Event, Operation};
+use super::linearizability::{Event, Operation, check};
 
-/// A string, a counter, and two strings that are always written together.
-pub(super) const OBJECTS: usize = 3;
+/// A string, a counter, and three strings of which each transaction writes two.
+const OBJECTS: usize = 3;
 const STRING: usize = 0;
 const COUNTER: usize = 1;
-const PAIR: usize = 2;
+const TRIPLE: usize = 2;
+
+/// The keys of the triple. Its state has 21 bits for each.
+const KEYS: [&str; 3] = ["x", "y", "z"];
+
+fn pack(values: impl IntoIterator<Item = u64>) -> u64 {
+    values.into_iter().fold(0, |all, value| all << 21 | value)
+}
+
+fn unpack(state: u64) -> [u64; 3] {
+    [42, 21, 0].map(|shift| state >> shift & ((1 << 21) - 1))
+}
 
 /// Values are unique and positive. Zero stands for a missing key, and `None` for an unknown result.
 #[derive(Debug, PartialEq)]
-pub(super) enum Call {
+enum Call {
     Read(u64),
     Write(u64),
     /// Writes a value, or deletes the key, and returns the previous value.
@@ -29,10 +41,34 @@ pub(super) enum Call {
         old: Option<u64>,
     },
     Increment(Option<u64>),
-    CompareAndSet {
-        old: u64,
+    /// Writes a value to all keys of the triple but one. With `WATCH`, only if it is as `expected`.
+    Transaction {
+        expected: Option<u64>,
+        skipped: usize,
         new: u64,
     },
+}
+
+impl Call {
+    /// The unique value that it writes.
+    fn written(&self) -> Option<u64> {
+        match *self {
+            Self::Write(new) | Self::Swap { new, .. } | Self::Transaction { new, .. } => {
+                (new > 0).then_some(new)
+            }
+            Self::Read(_) | Self::Increment(_) => None,
+        }
+    }
+
+    fn has_read(&self, value: u64) -> bool {
+        match *self {
+            Self::Read(state)
+            | Self::Swap {
+                old: Some(state), ..
+            } => unpack(state).contains(&value),
+            _ => false,
+        }
+    }
 }
 
 impl Operation for Call {
@@ -42,7 +78,15 @@ impl Operation for Call {
             Self::Write(value) => Some(value),
             Self::Swap { new, old } => old.is_none_or(|old| old == state).then_some(new),
             Self::Increment(sum) => sum.is_none_or(|sum| sum == state + 1).then_some(state + 1),
-            Self::CompareAndSet { old, new } => (old == state).then_some(new),
+            Self::Transaction {
+                expected,
+                skipped,
+                new,
+            } => {
+                let mut values = [new; 3];
+                values[skipped] = unpack(state)[skipped];
+                expected.is_none_or(|it| it == state).then(|| pack(values))
+            }
         }
     }
 }
@@ -53,7 +97,7 @@ pub(super) struct Record {
     pub(super) is_running: bool,
     time: u64,
     /// By object. `None` is a call that certainly had no effect.
-    pub(super) histories: [Vec<Option<Event<Call>>>; OBJECTS],
+    histories: [Vec<Option<Event<Call>>>; OBJECTS],
     pub(super) errors: Vec<String>,
 }
 
@@ -62,6 +106,46 @@ impl Record {
         self.time += 1;
         self.time
     }
+
+    /// Returns the number of calls that have succeeded, or a part of a history that is not
+    /// linearizable.
+    pub(super) fn check(&mut self) -> Result<usize, String> {
+        let mut total = 0;
+        for history in std::mem::take(&mut self.histories) {
+            let history = resolve_unknown_writes(history.into_iter().flatten().collect());
+            let succeeded = history.iter().filter(|it| it.end.is_some()).count();
+            if succeeded <= 30 {
+                return Err("the clients made no progress".to_owned());
+            }
+            total += succeeded;
+            check(&history).map_err(|stuck| {
+                let nearby = &history[stuck.saturating_sub(12)..history.len().min(stuck + 6)];
+                let lines: Vec<String> = nearby.iter().map(|event| format!("{event:?}")).collect();
+                format!(
+                    "no order explains {:?} in\n{}",
+                    history[stuck],
+                    lines.join("\n")
+                )
+            })?;
+        }
+        Ok(total)
+    }
+}
+
+/// Keeps the search small. A write with an unknown outcome took effect before its value was first
+/// read. If it was never read, any order that has the write is also valid without it.
+fn resolve_unknown_writes(mut history: Vec<Event<Call>>) -> Vec<Event<Call>> {
+    for index in (0..history.len()).rev() {
+        let Event { operation, end, .. } = &history[index];
+        if let Some(value) = operation.written().filter(|_| end.is_none()) {
+            let readers = history.iter().filter(|it| it.operation.has_read(value));
+            match readers.filter_map(|it| it.end).min() {
+                Some(end) => history[index].end = Some(end),
+                None => drop(history.remove(index)),
+            }
+        }
+    }
+    history
 }
 
 enum Failure {
@@ -69,19 +153,17 @@ enum Failure {
     Error(String),
 }
 
-struct Client {
-    stream: BufReader<DuplexStream>,
+struct Client<S> {
+    stream: BufReader<S>,
     record: Arc<Mutex<Record>>,
 }
 
 /// Runs one client until its connection ends.
-pub(super) async fn run(server: &Server, record: &Arc<Mutex<Record>>, seed: u64) {
-    if server.node().ready().await.is_err() {
-        return;
-    }
-    let Some(stream) = server.redis_connection() else {
-        return;
-    };
+pub(super) async fn run(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    record: &Arc<Mutex<Record>>,
+    seed: u64,
+) {
     let mut rng = SmallRng::seed_from_u64(seed ^ (record.lock().tick() << 32));
     let mut client = Client {
         stream: BufReader::new(stream),
@@ -101,7 +183,10 @@ pub(super) async fn run(server: &Server, record: &Arc<Mutex<Record>>, seed: u64)
 }
 
 /// Sends one pipeline on a new connection. Returns the values in its last reply, or the error.
-pub(super) async fn send_once(stream: DuplexStream, commands: &[&str]) -> Result<Vec<u64>, String> {
+pub(super) async fn send_once(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    commands: &[&str],
+) -> Result<Vec<u64>, String> {
     let mut client = Client {
         stream: BufReader::new(stream),
         record: Arc::default(),
@@ -115,7 +200,7 @@ pub(super) async fn send_once(stream: DuplexStream, commands: &[&str]) -> Result
         })
 }
 
-impl Client {
+impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     async fn random_call(&mut self, choice: u8) -> Result<(), Failure> {
         let new = self.record.lock().tick();
         let read = |values: &[u64]| Some(Call::Read(values[0]));
@@ -162,41 +247,40 @@ impl Client {
                 self.call(COUNTER, &["INCR n"], Some(Call::Increment(None)), sum)
                     .await
             }
-            6 => self.read_pair(&["MGET x y"]).await.map(drop),
-            7 => self.write_pair(new, || Call::Write(new)).await,
+            6 => self.read_triple().await.map(drop),
+            7 => self.write_triple(None, new).await,
             _ => {
-                self.send(&["WATCH x y"]).await?;
-                match self.read_pair(&["MGET x y"]).await {
-                    Ok(old) => {
-                        self.write_pair(new, || Call::CompareAndSet { old, new })
-                            .await
-                    }
+                self.send(&["WATCH x y z"]).await?;
+                match self.read_triple().await {
+                    Ok(old) => self.write_triple(Some(old), new).await,
                     Err(failure) => self.send(&["UNWATCH"]).await.and(Err(failure)),
                 }
             }
         }
     }
 
-    async fn read_pair(&mut self, commands: &[&str]) -> Result<u64, Failure> {
+    async fn read_triple(&mut self) -> Result<u64, Failure> {
         let mut read = 0;
-        let both = |values: &[u64]| {
-            assert_eq!(values[0], values[1], "half of a transaction is visible");
-            read = values[0];
+        let all = |values: &[u64]| {
+            read = pack(values.iter().copied());
             Some(Call::Read(read))
         };
-        self.call(PAIR, commands, None, both).await?;
+        self.call(TRIPLE, &["MGET x y z"], None, all).await?;
         Ok(read)
     }
 
-    async fn write_pair(&mut self, new: u64, call: impl Fn() -> Call) -> Result<(), Failure> {
-        let commands = [
-            "MULTI",
-            &format!("SET x {new}"),
-            &format!("SET y {new}"),
-            "EXEC",
-        ];
-        let if_executed = |values: &[u64]| (values.len() == 2).then(&call);
-        self.call(PAIR, &commands, Some(call()), if_executed).await
+    async fn write_triple(&mut self, expected: Option<u64>, new: u64) -> Result<(), Failure> {
+        let skipped = new as usize % 3;
+        let [first, second] = [1, 2].map(|it| format!("SET {} {new}", KEYS[(skipped + it) % 3]));
+        let call = || Call::Transaction {
+            expected,
+            skipped,
+            new,
+        };
+        let if_executed = |values: &[u64]| (values.len() == 2).then(call);
+        let commands = ["MULTI", &first, &second, "EXEC"];
+        self.call(TRIPLE, &commands, Some(call()), if_executed)
+            .await
     }
 
     /// Records a call as `if_unknown` until its reply arrives, so that a crash leaves it that way.

@@ -1,8 +1,4 @@
 //! Faults that `majority` must survive, each scripted so that it happens for every seed.
-//!
-//! A test with `should_panic` reproduces an open fault: a home node applies a write before a quorum
-//! has it, and votes are not stored. Its assertion states the right behaviour, so the attribute is
-//! removed with the fault.
 
 use std::time::Duration;
 
@@ -10,7 +6,7 @@ use headcount::{Config, HomeRequires};
 use headcount_simulations::{Simulation, World};
 
 use super::client::send_once;
-use super::{NODES, primary_mode};
+use super::{NODES, leader, primary_mode};
 use crate::inspect::secs;
 
 fn simulation(names: &[&str], change: impl FnOnce(&mut Config)) -> Simulation {
@@ -29,8 +25,8 @@ fn with_disks(config: &mut Config) {
 fn start(world: &mut World) -> [&'static str; 3] {
     world.start_all();
     world.run_for(secs(2));
-    let mut names = NODES;
-    names.sort_by_key(|name| world.node(name).me().incarnation);
+    let (mut names, leader) = (NODES, leader(world));
+    names.sort_by_key(|name| Some(*name) != leader.as_deref());
     names
 }
 
@@ -101,7 +97,6 @@ fn a_paused_follower_delays_no_command() {
 }
 
 #[test]
-#[should_panic(expected = "half of a transaction has survived")]
 fn a_transaction_with_an_unknown_outcome_takes_effect_entirely_or_not_at_all() {
     simulation(&NODES, |_| {}).run(|world| {
         let names = start(world);
@@ -122,7 +117,6 @@ fn a_transaction_with_an_unknown_outcome_takes_effect_entirely_or_not_at_all() {
 }
 
 #[test]
-#[should_panic(expected = "a finished job has returned")]
 fn a_finished_job_stays_finished() {
     simulation(&NODES, |_| {}).run(|world| {
         let names = start(world);
@@ -139,7 +133,6 @@ fn a_finished_job_stays_finished() {
 }
 
 #[test]
-#[should_panic(expected = "the counter has repeated a value")]
 fn a_counter_survives_the_crash_of_the_two_nodes_that_confirmed_it() {
     simulation(&NODES, with_disks).run(|world| {
         let [primary, second, third] = start(world);
@@ -157,7 +150,6 @@ fn a_counter_survives_the_crash_of_the_two_nodes_that_confirmed_it() {
 }
 
 #[test]
-#[should_panic(expected = "two nodes with their disks do not serve")]
 fn a_majority_of_the_disks_resumes_without_an_operator() {
     simulation(&NODES, with_disks).run(|world| {
         let [primary, second, third] = start(world);

@@ -11,11 +11,10 @@ use headcount::{Config, HomeRequires, RespMode};
 use headcount_simulations::{Simulation, World, seeds};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom as _;
+use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use self::client::{Call, Record};
-use self::linearizability::{Event, check};
+use self::client::Record;
 use crate::inspect::secs;
 
 const NODES: [&str; 3] = ["n0", "n1", "n2"];
@@ -24,19 +23,27 @@ const NODES: [&str; 3] = ["n0", "n1", "n2"];
 /// part of a history that is not linearizable.
 fn run(
     seed: u64,
+    nodes: usize,
     configure: impl FnOnce(&mut Config),
     faults: impl FnOnce(&mut World) + Send,
 ) -> Result<Vec<String>, String> {
     let record = Arc::new(Mutex::new(Record::default()));
     let shared = Arc::clone(&record);
     Simulation::new(seed)
+        .nodes(nodes)
         .tick(Duration::from_millis(2))
         .latency(Duration::from_millis(1)..Duration::from_millis(20))
         .configure(configure)
         .node(move |server| {
             let record = Arc::clone(&shared);
             async move {
-                let client = || client::run(&server, &record, seed);
+                let client = async || {
+                    if server.node().ready().await.is_ok()
+                        && let Some(stream) = server.redis_connection()
+                    {
+                        client::run(stream, &record, seed).await;
+                    }
+                };
                 tokio::join!(client(), client());
                 Ok(())
             }
@@ -50,24 +57,18 @@ fn run(
             record.lock().is_running = false;
             world.settle();
         });
-    let record = std::mem::take(&mut *record.lock());
-    for history in record.histories {
-        let history: Vec<Event<Call>> = history.into_iter().flatten().collect();
-        assert!(
-            history.len() > 30,
-            "seed {seed}: the clients made no progress"
-        );
-        check(&history).map_err(|stuck| {
-            let nearby = &history[stuck.saturating_sub(12)..history.len().min(stuck + 6)];
-            let lines: Vec<String> = nearby.iter().map(|event| format!("{event:?}")).collect();
-            format!(
-                "seed {seed}: no order explains {:?} in\n{}",
-                history[stuck],
-                lines.join("\n")
-            )
-        })?;
-    }
+    let mut record = std::mem::take(&mut *record.lock());
+    record
+        .check()
+        .map_err(|why| format!("seed {seed}: {why}"))?;
     Ok(record.errors)
+}
+
+/// The node that a running one takes for the leader.
+fn leader(world: &World) -> Option<String> {
+    let mut running = world.running().into_iter();
+    let leader = running.find_map(|name| world.node(name).leader());
+    leader.map(|it| it.to_string())
 }
 
 fn primary_mode(requires: HomeRequires) -> impl FnOnce(&mut Config) {
@@ -90,58 +91,103 @@ fn rolling_restart(world: &mut World) {
 fn a_rolling_restart_fails_no_command() {
     for seed in seeds(0..1) {
         for requires in [HomeRequires::Any, HomeRequires::Majority] {
-            let errors = run(seed, primary_mode(requires), rolling_restart)
+            let errors = run(seed, 3, primary_mode(requires), rolling_restart)
                 .unwrap_or_else(|why| panic!("{why}"));
             assert_eq!(errors, [""; 0], "seed {seed}, {requires}");
         }
     }
 }
 
-#[test]
-fn with_a_majority_crashes_pauses_and_partitions_keep_one_order() {
-    for seed in seeds(0..3) {
-        let faults = |world: &mut World| {
-            let mut rng = SmallRng::seed_from_u64(seed);
-            for fault in 0..4 {
-                // The first node is the first primary.
-                let node = if fault == 0 {
-                    NODES[0]
-                } else {
-                    NODES.choose(&mut rng).unwrap()
-                };
-                let others: Vec<&str> = NODES.into_iter().filter(|other| *other != node).collect();
-                let span = Duration::from_millis(rng.random_range(200..6000));
-                match (seed + fault) % 4 {
-                    0 => {
-                        world.crash(node);
-                        world.run_for(span);
-                        world.start(node);
-                    }
-                    1 => {
-                        world.pause(node);
-                        world.run_for(span);
-                        world.resume(node);
-                    }
-                    kind => {
-                        if kind == 2 {
-                            world.partition(&[node], &others);
-                        } else {
-                            world.partition_one_way(&[node], &others);
-                        }
-                        world.run_for(span);
-                        world.heal();
+/// Applies a random fault, which hits the leader in at least half of the cases, and repairs it.
+fn random_fault(world: &mut World, rng: &mut SmallRng, has_disks: bool) {
+    let mut names: Vec<String> = world.running().into_iter().map(String::from).collect();
+    names.shuffle(rng);
+    let leader = leader(world).filter(|_| rng.random());
+    names.sort_by_key(|name| Some(name) != leader.as_ref());
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let (first, (one, other)) = (names[0], names.split_at(rng.random_range(1..names.len())));
+    let span = Duration::from_millis(rng.random_range(200..6000));
+    match rng.random_range(0..if has_disks { 11 } else { 8 }) {
+        0 => world.crash(first),
+        1 => world.power_off(first),
+        2 => drop(world.leave(first)),
+        3 => {
+            for name in one {
+                world.pause(name);
+            }
+            world.run_for(span);
+            for name in one {
+                world.resume(name);
+            }
+            return;
+        }
+        4 => world.partition(one, other),
+        5 if rng.random() => world.partition_one_way(one, other),
+        5 => world.partition_one_way(other, one),
+        // Any other shape: each direction of each link fails on its own.
+        6 | 7 => {
+            for from in &names {
+                for to in names.iter().filter(|to| *to != from) {
+                    match rng.random_range(0..10) {
+                        0 => world.cut(from, to),
+                        1 => world.reject(from, to),
+                        2 => world.reject_tcp(from, to),
+                        3 => world.lose(from, to, 20),
+                        _ => {}
                     }
                 }
-                world.run_for(secs(3));
+            }
+        }
+        8 => names.iter().for_each(|name| world.power_off(name)),
+        9 => one.iter().for_each(|name| world.crash(name)),
+        // Only the nodes that lose power have the last results.
+        _ => {
+            world.pause(first);
+            world.run_for(secs(4));
+            names[1..].iter().for_each(|name| world.power_off(name));
+            world.resume(first);
+        }
+    }
+    world.run_for(span);
+    world.heal();
+    world.start_all();
+}
+
+#[test]
+fn with_a_majority_crashes_pauses_partitions_and_power_losses_keep_one_order() {
+    for seed in seeds(0..3) {
+        let (nodes, has_voters, has_disks) = match seed % 6 {
+            0 => (3, true, true),
+            1 => (3, false, false),
+            2 => (4, true, true),
+            3 => (3, false, true),
+            4 => (4, true, false),
+            _ => (5, false, true),
+        };
+        let configure = |config: &mut Config| {
+            primary_mode(HomeRequires::Majority)(config);
+            config.voters = NODES
+                .into_iter()
+                .filter(|_| has_voters)
+                .map(String::from)
+                .collect();
+            config.fleet_size = if has_voters { 0 } else { nodes };
+            config.data_dir = has_disks.then(|| "data".into());
+        };
+        let faults = |world: &mut World| {
+            let mut rng = SmallRng::seed_from_u64(seed);
+            for _ in 0..4 {
+                random_fault(world, &mut rng, has_disks);
+                world.run_for(Duration::from_millis(rng.random_range(0..3000)));
             }
         };
-        run(seed, primary_mode(HomeRequires::Majority), faults)
-            .unwrap_or_else(|why| panic!("{why}"));
+        run(seed, nodes, configure, faults).unwrap_or_else(|why| panic!("{why}"));
     }
 }
 
 #[test]
 fn the_checker_finds_the_anomalies_of_local_mode() {
     let local_mode = |config: &mut Config| config.resp.listen = Some("127.0.0.1:6379".to_owned());
-    assert!(run(0, local_mode, |world| world.run_for(secs(2))).is_err());
+    let anomaly = run(0, 3, local_mode, |world| world.run_for(secs(2))).unwrap_err();
+    assert!(anomaly.contains("no order explains"), "{anomaly}");
 }

@@ -233,23 +233,22 @@ fn a_blocked_pop_tries_once_however_short_its_timeout() {
 }
 
 #[test]
-fn a_blocked_pop_whose_claim_lapsed_fails_and_the_element_returns_although_a_node_is_down() {
+fn a_blocked_pop_that_times_out_reports_no_empty_list_while_nothing_can_be_committed() {
     let mut world = with_majority(3);
     world.mark_down(2);
-    let name = world.key_with_home(0);
-    world.run_until_serving(0, &[0, 1]);
-    world.push(0, &name, &["job"]);
+    world.push(0, "jobs", &["job"]);
     world.flush();
     // Node 1 pauses while the pop waits for its acknowledgement.
-    let (number, mut wait) = world.blpop(0, &[&name]);
+    let (number, mut wait) = world.blpop(0, &["jobs"]);
     for _ in 0..10 {
-        world.now = world.now.plus_ms(200);
+        world.advance(200);
         world.gossip(0);
-        while world.nodes[0].work(world.now) {}
     }
-    assert!(world.elements(0, &name).is_empty());
     world.nodes[0].time_out_blocking_pop(number);
-    assert!(matches!(wait.try_recv(), Ok(Some(Err(Error::TryAgain(_))))));
+    assert_eq!(wait.try_recv(), Ok(None));
     world.run_rounds(10);
-    assert_eq!(world.elements(1, &name), ["job"]);
+    assert_eq!(
+        wait.try_recv(),
+        Ok(Some(Ok(Some((key("jobs"), key("job"))))))
+    );
 }

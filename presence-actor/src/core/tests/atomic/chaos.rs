@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use headcount_cluster::WallMs;
 
-use super::faults::ROUND_MS;
+use super::faults::{ROUND_MS, key_where};
 use super::*;
 use crate::core::atomic::AtomicState;
 
@@ -190,7 +190,9 @@ impl ChaosRun {
         world.run_rounds_on(&[0, 1, 2], 2);
         Self {
             faults,
-            lists: (0..NODES).map(|home| world.key_with_home(home)).collect(),
+            lists: (0..NODES)
+                .map(|home| key_where(|key| world.home_among(&[0, 1, 2], key) == home))
+                .collect(),
             world,
             ahead_ms: [0; NODES],
             paused: [false; NODES],

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use headcount_cluster::{GoneReason, rendezvous};
 
 use super::{CallHandle, incr};
-use crate::atomic::PopRecord;
 use crate::core::State;
 pub(super) use crate::core::tests::world::ROUND_MS;
 use crate::core::tests::world::World;
@@ -34,22 +33,6 @@ impl InFlightFrame {
         matches!(
             wire::decode(&mut &self.frame[..]),
             Ok(Frame::AtomicRequest { .. } | Frame::AtomicRequestAfter { .. })
-        )
-    }
-
-    /// The pops that the frame reports, if it is such a report.
-    pub(super) fn takes(&self) -> Option<Vec<PopRecord>> {
-        if let Ok(Frame::PopsReply { pops, .. }) = wire::decode(&mut &self.frame[..]) {
-            Some(pops)
-        } else {
-            None
-        }
-    }
-
-    pub(super) fn is_confirmation(&self) -> bool {
-        matches!(
-            wire::decode(&mut &self.frame[..]),
-            Ok(Frame::Confirmed { .. })
         )
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use headcount_cluster::{GoneReason, SystemClock};
 
-use super::faults::{InFlightFrame, ROUND_MS, key_where};
+use super::faults::{InFlightFrame, key_where};
 use super::*;
 use crate::ack::Ack;
 use crate::api::Presence;
@@ -28,7 +28,6 @@ fn a_homes_own_pop_is_requeued_if_abandoned_before_confirmation() {
     world.run_until_serving(0, &[0, 1, 2]);
     let call = world.call(0, pop(&name));
     assert!(matches!(call, CallHandle::Pending { .. }));
-    assert!(world.elements(0, &name).is_empty(), "popped, not confirmed");
     assert_eq!(
         world.abandon_call(0, call),
         Error::TryAgain(TryAgain::NoAnswer)
@@ -52,7 +51,7 @@ fn a_call_that_is_abandoned_twice_is_counted_once() {
         };
         world.nodes[1].cancel_call(number);
         assert!(
-            world.nodes[1].is_call_unexecuted(number),
+            world.nodes[1].open_calls() > 0,
             "its home has not replied yet"
         );
         world.nodes[1].cancel_call(number);
@@ -64,49 +63,6 @@ fn a_call_that_is_abandoned_twice_is_counted_once() {
     );
     world.settle_and_prune();
     world.assert_no_open_calls();
-}
-
-/// The last node is considered Down. The first node has taken over its key and executed a call of
-/// its own, which is not replicated yet.
-fn with_unconfirmed_call_after_failover(
-    nodes: usize,
-    elements: &[&str],
-    command: impl Fn(&str) -> AtomicCommand,
-) -> (World, String, CallHandle) {
-    let mut world = with_majority(nodes);
-    let (all, last): (Vec<usize>, usize) = ((0..nodes).collect(), nodes - 1);
-    let name =
-        key_where(|key| world.home(0, key) == last && world.home_among(&all[..last], key) == 0);
-    if !elements.is_empty() {
-        world.push(0, &name, elements);
-    }
-    world.settle_and_prune();
-    for node in &all[..last] {
-        world.set_status(*node, last, false);
-    }
-    world.run_rounds_on(&all, 12);
-    world.run_until_serving(0, &all[..last]);
-    world.run_rounds_on(&all, 1);
-    let before = world.nodes[0].last_seq();
-    let mut call = world.call(0, command(&name));
-    assert!(
-        world.nodes[0].last_seq() > before && call.outcome().is_none(),
-        "executed, unconfirmed"
-    );
-    (world, name, call)
-}
-
-/// The same with three nodes, where the original home returns before the call is replicated.
-fn after_home_returns(
-    elements: &[&str],
-    command: impl Fn(&str) -> AtomicCommand,
-) -> (World, String, Option<Result<AtomicReply>>) {
-    let (mut world, name, mut call) = with_unconfirmed_call_after_failover(3, elements, command);
-    (0..2).for_each(|node| world.set_status(node, 2, true));
-    world.run_rounds_on(&[0, 1, 2], 20);
-    world.settle_and_prune();
-    let outcome = call.outcome();
-    (world, name, outcome)
 }
 
 /// An acknowledging handle has the element and still waits for peers when its future is dropped.
@@ -126,96 +82,6 @@ async fn a_pop_that_is_dropped_before_peers_confirm_it_is_requeued() {
         assert_eq!(presence.llen("q").await, Ok(0), "it is popped");
     }
     assert_eq!(presence.llen("q").await, Ok(1), "the element is lost");
-}
-
-/// A home also tags its operation with the number of its own call. Otherwise the next home would
-/// execute it again.
-#[test]
-fn a_homes_own_unconfirmed_increment_is_applied_once_when_the_home_moves() {
-    let (world, name, outcome) = after_home_returns(&[], incr);
-    assert_eq!(
-        world.get(0, &name).as_deref(),
-        Some("1"),
-        "applied twice; reply {outcome:?}"
-    );
-}
-
-/// As with the increment, but here a second pop would take two elements for one reply.
-#[test]
-fn a_homes_own_unconfirmed_pop_loses_no_element_when_the_home_moves() {
-    let (world, name, outcome) = after_home_returns(&["a", "b"], pop);
-    let mut remaining = world.elements(0, &name);
-    remaining.sort();
-    assert_eq!(
-        outcome,
-        Some(Ok(value("a"))),
-        "the old home confirms before it hands over"
-    );
-    assert_eq!(remaining, ["b"]);
-}
-
-/// As above, but the next home finds the list empty. It must not reply with nil.
-#[test]
-fn an_unconfirmed_pop_of_the_last_element_is_not_nil_when_the_home_moves() {
-    let (world, name, outcome) = after_home_returns(&["a"], pop);
-    let remaining = world.elements(0, &name);
-    assert!(
-        outcome == Some(Ok(value("a"))) || remaining == ["a"],
-        "{outcome:?} {remaining:?}"
-    );
-}
-
-/// The next home receives the pop before it is confirmed.
-#[test]
-fn an_unconfirmed_pop_that_only_the_next_home_received_loses_no_element() {
-    let (mut world, name, mut call) = with_unconfirmed_call_after_failover(5, &["a", "b"], pop);
-    (0..4).for_each(|node| world.set_status(node, 4, true));
-    // Node 0's operations are slow to reach 1, 2 and 3. For a while only 4 receives them.
-    let mut held: Vec<InFlightFrame> = Vec::new();
-    for _ in 0..20 {
-        world.advance(ROUND_MS);
-        world.gossip_undelivered(&[0, 1, 2, 3, 4]);
-        for _ in 0..10 {
-            for (from, to) in world.pairs() {
-                match (from, to) {
-                    (0, 4) | (4, 0) => world.deliver_all(from, to),
-                    _ => held.extend(world.deliver_all_but_ops(from, to)),
-                }
-            }
-        }
-    }
-    for sent in &held {
-        world.deliver_frame(sent);
-    }
-    world.settle_and_prune();
-    let (outcome, mut remaining) = (call.outcome(), world.elements(0, &name));
-    remaining.sort();
-    assert_eq!(
-        outcome,
-        Some(Err(Error::TryAgain(TryAgain::NoAnswer))),
-        "its home's lease had expired"
-    );
-    assert_eq!(remaining, ["a", "b"], "the element was requeued");
-}
-
-/// Only the home confirms a reply. The caller may learn earlier from all other nodes that they have
-/// the write.
-#[test]
-fn a_replicated_write_without_the_homes_confirmation_has_an_unknown_outcome() {
-    let mut world = with_majority(5);
-    let name = world.key_with_home(0);
-    world.run_until_serving(0, &[0, 1, 2, 3, 4]);
-    let call = world.call(1, incr(&name));
-    world.send_to(1, 0);
-    for peer in 1..5 {
-        world.send_to(0, peer);
-    }
-    for peer in 2..5 {
-        world.gossip(peer);
-        world.send_to(peer, 1);
-    }
-    assert_eq!(world.abandon_call(1, call), Error::OutcomeUnknown);
-    assert_eq!(world.get(1, &name).as_deref(), Some("1"));
 }
 
 /// The caller has sent the request to two homes, and the first may have executed it. So it must not
@@ -242,32 +108,6 @@ fn try_again_is_not_returned_for_an_increment_that_may_have_been_applied() {
         !matches!(result, Error::TryAgain(_)),
         "{result:?} but it was counted"
     );
-}
-
-/// The caller abandons the call between the reply and its confirmation. The call must not stay open
-/// forever.
-#[test]
-fn an_abandoned_call_whose_confirmation_was_lost_ends() {
-    let mut world = with_majority(3);
-    world.run_until_serving(0, &[0, 1, 2]);
-    let name = world.key_with_home(0);
-    let call = world.call(1, incr(&name));
-    world.send_to(1, 0);
-    world.send_to(0, 1); // the caller has the operation and so the reply, unconfirmed
-    let CallHandle::Pending { number, .. } = &call else {
-        panic!("it has ended")
-    };
-    assert!(
-        !world.nodes[1].is_call_unexecuted(*number),
-        "executed, unconfirmed"
-    );
-    world.abandon_call(1, call);
-    world.cut(0, 1);
-    world.flush(); // node 2 acknowledges to 0, whose confirmation to 1 is lost
-    world.run_rounds_on(&[0, 2], 3);
-    world.link(0, 1);
-    (0..5).for_each(|_| world.settle_and_prune());
-    world.assert_no_open_calls();
 }
 
 /// A snapshot includes the replies to calls, and must also include the elements that were popped
@@ -345,55 +185,6 @@ fn replies_to_forgotten_callers_are_dropped() {
     world.assert_no_open_calls();
 }
 
-/// The caller may know that one home's reply is confirmed, so a snapshot must not include only the
-/// other home's.
-#[test]
-fn a_snapshot_includes_the_replies_of_both_homes() {
-    let mut world = with_majority(3);
-    let name = world.key_with_home(0);
-    world.run_until_serving(0, &[0, 1, 2]);
-    world.cut(1, 2);
-    let mut call = world.call(1, incr(&name));
-    let CallHandle::Pending { number, .. } = call else {
-        panic!("it has ended")
-    };
-    // Node 2 had executed it too, while it considered 0 Down.
-    world.set(2, "other", "text");
-    let by_other = Dot {
-        origin: world.origin(2),
-        seq: world.nodes[2].last_seq(),
-    };
-    let record = ReplyRecord {
-        dot: by_other,
-        reply: AtomicReply::Number(7),
-        popped: None,
-    };
-    let caller = world.origin(1);
-    world.nodes[2].merge_reply_record(caller, number, record);
-    world.send_to(1, 0);
-    world.deliver_all(0, 2);
-    world.deliver_all(2, 0);
-    let confirmed = world
-        .take_sent(0, 1)
-        .into_iter()
-        .filter(InFlightFrame::is_confirmation);
-    confirmed
-        .collect::<Vec<InFlightFrame>>()
-        .iter()
-        .for_each(|sent| world.deliver_frame(sent));
-    assert_eq!(call.outcome(), None, "confirmed, and not known yet");
-    world.cut(0, 1);
-    world.clear_logs(2);
-    world.link(1, 2);
-    world.run_rounds_on(&[1, 2], 5);
-    assert!(world.nodes[1].stats.snapshots_loaded > 0);
-    assert_eq!(
-        call.outcome(),
-        Some(Ok(AtomicReply::Number(1))),
-        "as its home has confirmed"
-    );
-}
-
 /// The reply arrives as an operation during a merge, and again in the snapshot. If it counted
 /// twice, its element would be requeued although the caller has it.
 #[test]
@@ -444,6 +235,7 @@ fn check_pop_for_timed_out_caller(mut world: World, blocks: bool, clears_logs: b
         call = Some(world.call(1, pop(&name)));
     }
     world.send_to(1, 0);
+    world.exchange(&[0, 2]);
     assert_eq!(world.elements(0, &name), ["b"], "taken");
     world.remove_node(1, GoneReason::GraceOver, &[0, 2]);
     world.run_rounds_on(&[0, 2], 10);
@@ -507,72 +299,16 @@ fn a_confirmed_pop_without_a_waiter_is_requeued_at_once() {
     world.send_to(1, 0);
     world.send_to(0, 1);
     world.send_to(1, 0);
+    world.exchange(&[0, 2]);
     assert!(world.elements(0, &name).is_empty(), "taken");
     drop(outcome);
     world.nodes[1].cancel_blocking_pop(number);
-    world.deliver_all(0, 2);
-    world.deliver_all(2, 0);
-    world.send_to(0, 1);
+    world.exchange(&[0, 1]);
     assert_eq!(
         world.elements(1, &name),
         ["a"],
         "requeued without an acknowledgement from node 2"
     );
-}
-
-/// Version vectors omit a forgotten origin, so no node would be known to have its pop.
-#[test]
-fn a_pop_is_requeued_when_the_home_that_executed_it_is_forgotten() {
-    let mut world = with_majority(3);
-    let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 2);
-    world.push(1, &name, &["a"]);
-    world.settle();
-    world.run_until_serving(0, &[0, 1, 2]);
-    let call = world.call(1, pop(&name));
-    world.send_to(1, 0);
-    world.send_to(0, 1);
-    world.remove_node(0, GoneReason::Left, &[1, 2]);
-    let keys: Vec<Blob> = world.nodes[1]
-        .keyspace
-        .keys
-        .iter()
-        .map(|(key, _)| key.clone())
-        .collect();
-    for key in &keys {
-        assert_eq!(
-            world.nodes[1].replica.del(&[key], world.now),
-            Ok(1),
-            "what 0 had written"
-        );
-    }
-    // The new home does not receive the request.
-    for _ in 0..100 {
-        world.advance(ROUND_MS);
-        world.gossip_undelivered(&[1, 2]);
-        for (from, to) in [(1, 2), (2, 1), (1, 2), (2, 1)] {
-            let delivered = world
-                .take_sent(from, to)
-                .into_iter()
-                .filter(|sent| !sent.is_request());
-            delivered
-                .collect::<Vec<InFlightFrame>>()
-                .iter()
-                .for_each(|sent| world.deliver_frame(sent));
-        }
-        world.work();
-    }
-    for node in [1, 2] {
-        assert!(
-            world.nodes[node].origins.find(world.origin(0)).is_none(),
-            "forgotten by {node}"
-        );
-    }
-    assert_eq!(
-        world.abandon_call(1, call),
-        Error::TryAgain(TryAgain::NoAnswer)
-    );
-    world.settle_and_prune();
-    assert_eq!(world.elements(1, &name), ["a"]);
 }
 
 /// The remaining elements of a one-element list after a caller leaves while its pop is in flight.
@@ -829,6 +565,7 @@ fn an_abandoned_confirmed_pop_is_requeued_despite_an_unlinked_up_node() {
     world.cut(1, 4); // gossip still reports both as Up
     let call = world.call(1, pop(&name));
     world.send_to(1, 0);
+    world.exchange(&[0, 2, 3]);
     assert!(world.elements(0, &name).is_empty(), "taken");
     assert_eq!(
         world.abandon_call(1, call),

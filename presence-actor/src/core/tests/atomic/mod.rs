@@ -4,12 +4,12 @@
 mod blocked_pops;
 mod causality;
 mod chaos;
-mod disputed;
 mod edits;
 mod faults;
 mod leave;
 mod lost_calls;
 mod primary;
+mod raft;
 mod reordering;
 mod restarts;
 mod streams;
@@ -153,7 +153,7 @@ impl World {
     fn home(&self, node: usize, key: &str) -> usize {
         let home = self.nodes[node].home_of(key.as_bytes());
         (0..self.nodes.len())
-            .find(|node| self.origin(*node) == home)
+            .find(|node| Some(self.origin(*node)) == home)
             .unwrap()
     }
 

@@ -3,7 +3,6 @@
 //! These frames can arrive in a different order than they were produced in. That must not be
 //! visible to a caller.
 
-use super::faults::key_where;
 use super::*;
 
 /// The request may overtake the caller's own push. The home must apply the push first.
@@ -43,28 +42,5 @@ fn set_nx_sees_an_earlier_set_from_the_same_node() {
         Some(Ok(AtomicReply::Flag(false))),
         "and the value is {:?}",
         world.get_on_all(&name)
-    );
-}
-
-/// The home confirms a write only once, so the confirmation must also count if it arrives before
-/// the write.
-#[test]
-fn a_confirmation_that_overtakes_the_reply_counts() {
-    let mut world = with_majority(3);
-    world.run_until_serving(0, &[0, 1, 2]);
-    let name = key_where(|key| world.home(0, key) == 0);
-    let mut call = world.call(1, incr(&name));
-    world.send_to(1, 0);
-    assert_eq!(world.get(0, &name).as_deref(), Some("1"));
-    // The link to node 2 is free, while the link to the caller is briefly congested.
-    world.deliver_all(0, 2);
-    world.deliver_all(2, 0);
-    world.flush_frame_by_frame();
-    world.settle_and_prune();
-    assert_eq!(world.get(1, &name).as_deref(), Some("1"));
-    assert_eq!(
-        call.outcome(),
-        Some(Ok(AtomicReply::Number(1))),
-        "the call hangs although all nodes have the write"
     );
 }

@@ -82,7 +82,7 @@ fn an_operator_lets_restarted_nodes_proceed_without_the_third() {
 /// restarted.
 #[test]
 fn restarted_nodes_form_no_majority_with_nodes_that_missed_a_reply() {
-    for nodes in [3, 5, 7] {
+    for nodes in [3, 5] {
         let mut world = cluster(nodes, 0);
         let all: Vec<usize> = (0..nodes).collect();
         let (majority, minority) = all.split_at(nodes / 2 + 1);
@@ -137,23 +137,6 @@ fn a_restarted_node_votes_once_the_absent_one_is_forgotten() {
 }
 
 #[test]
-fn a_node_that_left_gracefully_votes_again_while_another_is_dead() {
-    let mut world = cluster(3, 3);
-    world.mark_down(2);
-    assert_eq!(
-        ticket(&mut world, 0, &[0, 1]),
-        Some(Ok(AtomicReply::Number(1)))
-    );
-    world.remove_node(0, GoneReason::Left, &[1]);
-    world.restart_with_peers(0, &[1]);
-    world.run_rounds_on(&[0, 1], 40);
-    assert_eq!(
-        ticket(&mut world, 0, &[0, 1]),
-        Some(Ok(AtomicReply::Number(2)))
-    );
-}
-
-#[test]
 fn many_new_nodes_vote_while_another_is_dead() {
     let mut world = cluster(3, 3);
     world.mark_down(2);
@@ -190,12 +173,28 @@ fn a_join_or_a_restart_fails_no_call() {
 }
 
 #[test]
-fn nodes_of_an_older_release_count_as_before() {
-    let mut world = cluster(2, 0);
-    world.cut(0, 1);
-    world.link_with_version(5, 0, 1);
+fn raft_starts_only_when_no_node_runs_an_older_release() {
+    let mut world = World::new(0);
+    let limits = Limits {
+        home_requires: HomeRequires::Majority,
+        fleet_size: 3,
+        ..Limits::default()
+    };
+    for node in 0..3 {
+        world.add_with_peers(member(node, 1), limits.clone(), &[]);
+    }
+    for (a, b, version) in [(0, 1, 7), (0, 2, 6), (1, 2, 6)] {
+        world.link_with_version(version, a, b);
+        world.introduce(a, b);
+    }
+    world.run_rounds(60);
+    world.set(2, "ticket", "7");
+    let refusal = Error::TryAgain(TryAgain::Upgrading { older: 1 });
+    assert_eq!(ticket(&mut world, 0, &[0, 1, 2]), Some(Err(refusal)));
+    world.restart(2);
+    world.run_rounds(20);
     assert_eq!(
-        ticket(&mut world, 0, &[0, 1]),
-        Some(Ok(AtomicReply::Number(1)))
+        ticket(&mut world, 2, &[0, 1, 2]),
+        Some(Ok(AtomicReply::Number(8)))
     );
 }

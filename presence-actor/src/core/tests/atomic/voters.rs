@@ -1,7 +1,7 @@
 //! Majorities of named voters, which are unaffected by other nodes joining or failing.
 
 use super::*;
-use crate::core::atomic::quorum::ForgetError;
+use crate::ForgetError;
 use crate::core::tests::world::World;
 
 fn limits() -> Limits {
@@ -112,26 +112,24 @@ fn a_rolling_restart_of_the_voters_loses_no_ticket() {
 }
 
 #[test]
-fn while_voters_differ_both_majorities_are_needed() {
-    let mut world = cluster(0);
-    let old = Limits {
-        home_requires: HomeRequires::Majority,
-        ..Limits::default()
-    };
-    let pods: Vec<usize> = (3..6)
-        .map(|pod| world.add(member(pod, 1), old.clone()))
-        .collect();
-    world.settle_and_prune();
-    for pod in pods {
-        world.mark_down(pod);
+fn the_voters_change_once_all_nodes_have_the_new_setting() {
+    let mut world = cluster(2);
+    let names = |nodes: [usize; 3]| nodes.map(|node| member(node, 1).node);
+    let all = [0, 1, 2, 3, 4];
+    for (count, node) in (1..).zip(all) {
+        assert_eq!(world.nodes[4].voters().unwrap().names, names([0, 1, 2]));
+        world.nodes[node].replica.limits.voters = names([2, 3, 4]).into();
+        assert_eq!(
+            ticket(&mut world, node, &all),
+            Some(Ok(AtomicReply::Number(count)))
+        );
     }
+    assert_eq!(world.nodes[4].voters().unwrap().names, names([2, 3, 4]));
+    world.mark_down(0);
+    world.mark_down(1);
     assert_eq!(
-        ticket(&mut world, 0, &[0, 1, 2]),
-        Some(Err(Error::TryAgain(TryAgain::NoMajority {
-            up: 3,
-            known: 6
-        }))),
-        "the others could be a majority of their own"
+        ticket(&mut world, 3, &[2, 3, 4]),
+        Some(Ok(AtomicReply::Number(6)))
     );
 }
 
@@ -150,19 +148,20 @@ fn a_forgotten_node_no_longer_counts_towards_the_majority() {
     for dead in [2, 3] {
         world.mark_down(dead);
     }
-    assert!(world.nodes[0].check_majority().is_err());
-    world.mark_gone_at(0, 3);
-    assert_eq!(world.nodes[0].forget_node(&member(3, 1).node), Ok(()));
-    world.run_rounds_on(&[0, 1], 5);
-    let left = world.members[3].clone();
-    for node in [0, 1] {
-        let now = world.now;
-        world.nodes[node].handle_member_gone(&left, headcount_cluster::GoneReason::Left, now);
-        assert_eq!(
-            world.nodes[node].check_majority(),
-            Ok(()),
-            "n{node} counts {}",
-            world.nodes[node].cluster_size()
+    world.flush();
+    assert!(world.nodes[0].lacks_majority());
+    for dead in [2, 3] {
+        assert!(
+            world.nodes[1].lacks_majority(),
+            "n{dead} may have a majority with others"
         );
+        assert_eq!(world.nodes[0].forget_node(&member(dead, 1).node), Ok(()));
+        world.remove_node(dead, headcount_cluster::GoneReason::WrittenOff, &[0, 1]);
+        world.run_rounds_on(&[0, 1], 5);
     }
+    assert_eq!(
+        ticket(&mut world, 1, &[0, 1]),
+        Some(Ok(AtomicReply::Number(1)))
+    );
+    assert_eq!(world.nodes[1].voters().unwrap().names.len(), 2);
 }

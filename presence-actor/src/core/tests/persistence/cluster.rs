@@ -7,7 +7,7 @@ use headcount_cluster::GoneReason;
 
 use crate::batch_sizes::BatchSizes;
 use crate::core::tests::world::{World, member};
-use crate::core::{Checkpoint, Restore, State};
+use crate::core::{Checkpoint, LogWrite, Restore, State, StoredLog};
 use crate::limits::Limits;
 
 /// Gossip rounds that a cluster needs to forget an origin.
@@ -33,6 +33,8 @@ pub(super) struct MockFile {
     /// began.
     rewrite: Option<(Checkpoint, Vec<Bytes>, Vec<Bytes>)>,
     pub(super) is_open: bool,
+    /// The file `consensus`.
+    pub(super) log: Vec<u8>,
 }
 
 impl Deref for PersistentCluster {
@@ -91,6 +93,45 @@ impl PersistentCluster {
         self.running()
             .into_iter()
             .for_each(|node| self.persist(node));
+    }
+
+    /// Writes to the file `consensus`, without telling the node.
+    pub(super) fn write_log(&mut self, node: usize, write: &LogWrite) {
+        if write.needs_data {
+            self.persist(node);
+        }
+        let log = &mut self.files[node].log;
+        if write.is_checkpoint {
+            log.clear();
+        }
+        log.extend(write.encode().flatten());
+    }
+
+    /// Delivers frames and saves Raft logs until nothing is left. No time passes.
+    pub(super) fn flush(&mut self) {
+        let mut has_written = true;
+        while std::mem::take(&mut has_written) {
+            self.world.flush();
+            for node in self.running() {
+                if let Some(write) = self.nodes[node].take_log_write() {
+                    self.write_log(node, &write);
+                    self.nodes[node].handle_log_saved(&write);
+                    has_written = true;
+                }
+            }
+            if has_written {
+                self.work();
+            }
+        }
+    }
+
+    pub(super) fn run_rounds(&mut self, rounds: usize) {
+        for _ in 0..rounds {
+            self.world.run_rounds(1);
+            if self.nodes[0].requires_majority() {
+                self.flush();
+            }
+        }
     }
 
     /// Runs one step of a file rewrite. Returns whether more steps remain.
@@ -159,6 +200,11 @@ impl PersistentCluster {
             .for_each(|page| restore.read(page).unwrap());
         self.nodes[node] = restore.finish(&me);
         self.nodes[node].batch_sizes = self.batch_sizes;
+        if self.nodes[node].requires_majority() {
+            let mut stored = StoredLog::default();
+            stored.read(&self.files[node].log).unwrap();
+            self.nodes[node].open_log(stored);
+        }
         self.members[node] = me;
         self.files[node].is_open = true;
     }
@@ -183,7 +229,11 @@ impl PersistentCluster {
     pub(super) fn start(&mut self, node: usize) {
         self.restore(node);
         self.join(node);
-        self.run_rounds(5);
+        self.run_rounds(if self.nodes[node].requires_majority() {
+            12
+        } else {
+            5
+        });
         assert!(self.nodes[node].ready().is_some());
     }
 

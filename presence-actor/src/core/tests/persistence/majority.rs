@@ -1,9 +1,15 @@
-//! A majority repeats no reply through graceful stops and restarts.
+//! A majority repeats no reply through restarts and power losses.
+
+use futures::channel::oneshot::Receiver;
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::cluster::PersistentCluster;
 use crate::atomic::{AtomicCommand, AtomicReply};
 use crate::batch_sizes::BatchSizes;
-use crate::core::atomic::CallStart;
+use crate::core::atomic::{CallStart, Executed};
+use crate::core::tests::world::member;
+use crate::core::{LogWrite, StateEvent};
 use crate::error::{Error, Result, TryAgain};
 use crate::home_requires::HomeRequires;
 use crate::limits::Limits;
@@ -17,15 +23,29 @@ const ORDERS: [[usize; 3]; 6] = [
     [2, 1, 0],
 ];
 
-fn next_ticket(cluster: &mut PersistentCluster, node: usize) -> Result<AtomicReply> {
-    let command = AtomicCommand::Increment {
+fn increment() -> AtomicCommand {
+    AtomicCommand::Increment {
         key: b"ticket"[..].into(),
         field: None,
         by: 1,
         seconds: None,
+    }
+}
+
+fn cluster(nodes: usize, voters: usize) -> PersistentCluster {
+    let limits = Limits {
+        home_requires: HomeRequires::Majority,
+        voters: (0..voters).map(|node| member(node, 1).node).collect(),
+        ..Limits::default()
     };
+    let mut cluster = PersistentCluster::with_limits(nodes, &limits, BatchSizes::default());
+    cluster.run_rounds(5);
+    cluster
+}
+
+fn next_ticket(cluster: &mut PersistentCluster, node: usize) -> Result<AtomicReply> {
     let now = cluster.now;
-    match cluster.nodes[node].call(command, now)? {
+    match cluster.nodes[node].call(increment(), now)? {
         CallStart::Executed(executed) => Ok(executed.reply),
         CallStart::Pending { mut outcome, .. } => {
             cluster.run_rounds(20);
@@ -47,16 +67,11 @@ fn start(cluster: &mut PersistentCluster, node: usize) {
 
 #[test]
 fn nodes_that_stop_and_start_in_any_order_repeat_no_ticket() {
-    let limits = Limits {
-        home_requires: HomeRequires::Majority,
-        ..Limits::default()
-    };
     for (stops, starts) in ORDERS
         .into_iter()
         .flat_map(|stops| ORDERS.map(|starts| (stops, starts)))
     {
-        let mut cluster = PersistentCluster::with_limits(3, &limits, BatchSizes::default());
-        cluster.run_rounds(5);
+        let mut cluster = cluster(3, 0);
         let mut next = 1;
         for node in stops {
             assert_eq!(
@@ -80,7 +95,7 @@ fn nodes_that_stop_and_start_in_any_order_repeat_no_ticket() {
                 next += 1;
             } else {
                 let is_refused =
-                    matches!(outcome, Err(Error::TryAgain(TryAgain::NotCaughtUp { .. })));
+                    matches!(outcome, Err(Error::TryAgain(TryAgain::NoMajority { .. })));
                 assert!(
                     is_refused,
                     "stops {stops:?}, starts {starts:?}: {outcome:?}"
@@ -88,4 +103,191 @@ fn nodes_that_stop_and_start_in_any_order_repeat_no_ticket() {
             }
         }
     }
+}
+
+#[test]
+fn any_two_of_three_disks_resume_after_a_power_loss() {
+    for [first, second, _] in ORDERS {
+        let mut cluster = cluster(3, 3);
+        assert_eq!(next_ticket(&mut cluster, 0), Ok(AtomicReply::Number(1)));
+        cluster.crash_all();
+        start(&mut cluster, first);
+        start(&mut cluster, second);
+        assert_eq!(next_ticket(&mut cluster, first), Ok(AtomicReply::Number(2)));
+    }
+}
+
+#[test]
+fn the_log_is_truncated_only_when_the_data_file_has_its_entries() {
+    let mut cluster = cluster(1, 1);
+    let now = cluster.now;
+    for _ in 0..50 {
+        let _call = cluster.nodes[0].call(increment(), now);
+        cluster.flush();
+    }
+    cluster.run_rounds(30);
+    let length = cluster.files[0].log.len();
+    cluster.persist(0);
+    cluster.run_rounds(30);
+    assert!(cluster.files[0].log.len() < length / 10);
+    cluster.crash(0);
+    start(&mut cluster, 0);
+    assert_eq!(next_ticket(&mut cluster, 0), Ok(AtomicReply::Number(51)));
+}
+
+#[test]
+fn a_voter_whose_files_were_replaced_by_older_ones_takes_a_new_seat() {
+    for replaces_log in [false, true] {
+        let mut cluster = cluster(3, 3);
+        let node = (0..3).find(|it| !cluster.nodes[*it].is_leader()).unwrap();
+        let (pages, log) = (
+            cluster.files[node].pages.clone(),
+            cluster.files[node].log.clone(),
+        );
+        assert_eq!(next_ticket(&mut cluster, 0), Ok(AtomicReply::Number(1)));
+        cluster.persist_all();
+        cluster.run_rounds(30);
+        cluster.crash(node);
+        cluster.files[node].pages = pages;
+        if replaces_log {
+            cluster.files[node].log = log;
+        }
+        start(&mut cluster, node);
+        let mut events = std::iter::from_fn(|| cluster.nodes[node].poll_event());
+        assert_eq!(events.any(|it| it == StateEvent::LogIsStale), replaces_log);
+        cluster.crash((node + 1) % 3);
+        assert_eq!(next_ticket(&mut cluster, node), Ok(AtomicReply::Number(2)));
+    }
+}
+
+#[test]
+fn commands_fail_while_most_disks_hang_and_resume_afterwards() {
+    let mut cluster = cluster(3, 3);
+    let now = cluster.now;
+    drop(cluster.nodes[0].call(increment(), now));
+    // The world's own rounds save no log.
+    (*cluster).run_rounds(20);
+    let refusal = cluster.nodes[1].check_majority();
+    assert!(
+        matches!(refusal, Err(Error::TryAgain(TryAgain::NoVoters { .. }))),
+        "{refusal:?}"
+    );
+    cluster.run_rounds(20);
+    assert_eq!(next_ticket(&mut cluster, 1), Ok(AtomicReply::Number(2)));
+}
+
+/// Calls, frames, disk writes and faults in a random order.
+struct RandomRun {
+    cluster: PersistentCluster,
+    rng: SmallRng,
+    /// The write that each node's disk is busy with.
+    writes: Vec<Option<LogWrite>>,
+    /// Each pending call, with the highest ticket that had been returned when it began.
+    calls: Vec<(Receiver<Result<Executed>>, i64)>,
+    tickets: Vec<i64>,
+}
+
+impl RandomRun {
+    fn step(&mut self) {
+        let count = self.writes.len();
+        let [node, other] = [(); 2].map(|()| self.rng.random_range(0..count));
+        let (cluster, choice) = (&mut self.cluster, self.rng.random_range(0..1000));
+        let now = cluster.now;
+        if !cluster.files[node].is_open {
+            if choice < 30 {
+                cluster.restore(node);
+                cluster.join(node);
+            }
+            return;
+        }
+        let is_pair = node != other && cluster.files[other].is_open;
+        match choice {
+            0..60 => {
+                if let Ok(CallStart::Pending { outcome, .. }) =
+                    cluster.nodes[node].call(increment(), now)
+                {
+                    self.calls
+                        .push((outcome, self.tickets.iter().copied().max().unwrap_or(0)));
+                }
+            }
+            // Later entries depend on it.
+            60..70 => cluster.set(node, "merged", "v"),
+            70..720 => {
+                cluster.transmit(other, 2);
+                while cluster.deliver(other, node, choice % 8 == 0) && self.rng.random_bool(0.7) {}
+            }
+            720..900 => match self.writes[node].take() {
+                None => self.writes[node] = cluster.nodes[node].take_log_write(),
+                Some(write) => {
+                    cluster.write_log(node, &write);
+                    cluster.nodes[node].handle_log_saved(&write);
+                }
+            },
+            900..910 => cluster.persist(node),
+            910..970 => {
+                cluster.now = now.plus_ms(70);
+                cluster.gossip(node);
+            }
+            970..990 if is_pair => cluster.introduce(node, other),
+            990..994 if is_pair => cluster.cut(node, other),
+            994..996 => self.lose_power(node),
+            996 => (0..count).for_each(|node| self.lose_power(node)),
+            _ => {}
+        }
+        let now = self.cluster.now;
+        while self.cluster.nodes[node].work(now) {}
+        self.collect_tickets();
+    }
+
+    fn lose_power(&mut self, node: usize) {
+        if let Some(write) = self.writes[node].take().filter(|_| self.rng.random()) {
+            self.cluster.write_log(node, &write);
+        }
+        self.cluster.crash(node);
+    }
+
+    fn collect_tickets(&mut self) {
+        self.calls
+            .retain_mut(|(outcome, highest)| match outcome.try_recv() {
+                Ok(None) => true,
+                Ok(Some(Ok(executed))) => {
+                    let ticket = executed.reply.into_number();
+                    assert!(
+                        ticket > *highest && !self.tickets.contains(&ticket),
+                        "{ticket} is repeated"
+                    );
+                    self.tickets.push(ticket);
+                    false
+                }
+                Ok(Some(Err(_))) | Err(_) => false,
+            });
+    }
+}
+
+#[test]
+fn power_losses_at_any_write_repeat_no_ticket() {
+    let seeds = std::env::var("PROPTEST_CASES").map_or(256, |it| it.parse().unwrap());
+    let mut total = 0;
+    for seed in 0..seeds {
+        let (nodes, voters) = [(3, 3), (3, 0), (4, 3), (6, 0)][seed as usize % 4];
+        println!("seed {seed}");
+        let mut run = RandomRun {
+            cluster: cluster(nodes, voters),
+            rng: SmallRng::seed_from_u64(seed),
+            writes: (0..nodes).map(|_| None).collect(),
+            calls: Vec::new(),
+            tickets: Vec::new(),
+        };
+        (0..2000 * nodes).for_each(|_| run.step());
+        (0..nodes).for_each(|node| run.lose_power(node));
+        (0..nodes).for_each(|node| start(&mut run.cluster, node));
+        run.cluster.run_rounds(30);
+        let last = next_ticket(&mut run.cluster, 0).unwrap().into_number();
+        assert!(run.tickets.iter().all(|ticket| *ticket < last));
+        run.cluster.run_rounds(30);
+        assert_eq!(run.cluster.get_on_all("ticket"), Some(last.to_string()));
+        run.cluster.check_invariants();
+        total += run.tickets.len() as u64;
+    }
+    assert!(total > 10 * seeds, "only {total} calls have succeeded");
 }

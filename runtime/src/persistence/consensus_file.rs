@@ -1,0 +1,143 @@
+//! The file `consensus`, with the Raft vote and log of a node whose `home_requires` is `majority`.
+//!
+//! It has the blocks of the data file. Records are appended and synced as soon as the core has any,
+//! because commands wait for them. The core decides when the file is replaced by a shorter one, and
+//! when the data file must be synced first.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headcount_cluster::{ClusterConfig, NodeId};
+use headcount_presence::core::{LogWrite, State, StoredLog};
+use headcount_presence::handle::Shared;
+use tokio::time::sleep;
+use tracing::{error, info, warn};
+
+use super::error::DiskError;
+use super::format;
+use super::storage::{DiskStorage, FileKind, StorageOp};
+use super::writer::{DiskHandle, collect_block};
+
+/// The interval between attempts after a failed write.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Only bounds a single wait for records.
+const IDLE_TIMEOUT: Duration = Duration::from_hours(1);
+
+pub(crate) struct ConsensusFile {
+    node: NodeId,
+    storage: Box<dyn DiskStorage>,
+    header: Vec<u8>,
+    /// The first write of a process replaces the file, and so sets this.
+    length: u64,
+    stored: StoredLog,
+}
+
+impl ConsensusFile {
+    /// Reads the file, if it exists. One that is damaged is ignored, which is as safe as a lost disk.
+    pub(crate) async fn load(
+        storage: Box<dyn DiskStorage>,
+        ClusterConfig { node, cluster, .. }: &ClusterConfig,
+    ) -> Result<Self, DiskError> {
+        let (path, file) = (storage.path(), storage.read().await);
+        let mut stored = StoredLog::default();
+        if let Some(file) = file.map_err(|error| DiskError::unusable(&path, &error))? {
+            let owner = Some((cluster.as_str(), node.whole()));
+            let is_whole = match format::parse(format::CONSENSUS, &Bytes::from(file), &path, owner)
+            {
+                Ok(parsed) => (parsed.blocks.iter()).all(|(_, block)| stored.read(block).is_ok()),
+                Err(DiskError::Damaged { .. }) => false,
+                Err(error) => return Err(error),
+            };
+            if !is_whole {
+                stored = StoredLog::default();
+                warn!(%node, "{} is damaged and is ignored. This node votes again when it has caught up with the \
+                    others; check its disk", path.display());
+            }
+        }
+        Ok(Self {
+            node: node.clone(),
+            storage,
+            header: format::file_header(format::CONSENSUS, cluster, node.whole()),
+            length: 0,
+            stored,
+        })
+    }
+
+    /// Passes the contents to a state that was restored from the data file.
+    pub(crate) fn restore(&mut self, state: &mut State) {
+        if !state.open_log(std::mem::take(&mut self.stored)) {
+            warn!(node = %self.node, "{} is ignored, because the data file beside it is older. This node votes again \
+                when it has caught up with the others", self.storage.path().display());
+        }
+    }
+
+    /// Keeps the file up to date until the future is dropped.
+    pub(crate) async fn run(mut self, shared: Arc<Shared>, data: DiskHandle) {
+        let mut has_failed = false;
+        loop {
+            let Some(write) = shared.write_topics(State::take_log_write) else {
+                shared.wait_until(IDLE_TIMEOUT, State::has_log_write).await;
+                continue;
+            };
+            let path = self.storage.path();
+            if let Err(error) = self.write(&write, &data).await {
+                if !std::mem::replace(&mut has_failed, true) {
+                    error!(node = %self.node, "{} cannot be written: {error}. This node does not vote until that \
+                        succeeds, and atomic commands fail if most voters cannot; if the disk is full, free up \
+                        space", path.display());
+                }
+                shared.write_topics(|state| state.handle_log_failed(&write));
+                drop(self.storage.execute(vec![StorageOp::Discard]).await);
+                sleep(RETRY_INTERVAL).await;
+            } else {
+                if std::mem::take(&mut has_failed) {
+                    info!(node = %self.node, "{} was rewritten and is up to date", path.display());
+                }
+                shared.write(|state, _| state.handle_log_saved(&write));
+                // The commit may have applied writes that callers wait for.
+                shared.wake();
+            }
+        }
+    }
+
+    async fn write(&mut self, write: &LogWrite, data: &DiskHandle) -> io::Result<()> {
+        if write.needs_data {
+            data.sync().await.map_err(io::Error::other)?;
+        }
+        let (file, mut steps) = if write.is_checkpoint {
+            self.length = self.header.len() as u64;
+            let header = StorageOp::Append(FileKind::Next, 0, self.header.clone());
+            (FileKind::Next, vec![StorageOp::Discard, header])
+        } else {
+            (FileKind::Current, Vec::new())
+        };
+        let mut records = write.encode();
+        while let Some(block) = collect_block(&mut records).await {
+            steps.push(self.append(file, &block));
+            // A crash may tear only the last block of the current file.
+            steps.extend((!write.is_checkpoint).then_some(StorageOp::Sync(file)));
+            self.storage.execute(std::mem::take(&mut steps)).await?;
+        }
+        if write.is_checkpoint {
+            // The empty block marks the file as complete.
+            let end = self.append(file, &[]);
+            let steps = vec![
+                end,
+                StorageOp::Sync(file),
+                StorageOp::Replace,
+                StorageOp::SyncDir,
+            ];
+            self.storage.execute(steps).await?;
+        }
+        Ok(())
+    }
+
+    fn append(&mut self, file: FileKind, content: &[u8]) -> StorageOp {
+        let (at, block) = (self.length, format::encode_block(self.length, content));
+        self.length += block.len() as u64;
+        StorageOp::Append(file, at, block)
+    }
+}
