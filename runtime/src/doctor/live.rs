@@ -83,6 +83,7 @@ fn describe(node: &Node, condition: Condition) -> Finding {
     };
     let detail = node.shared.read(|state, _| match condition {
         Condition::Joining => state.quorum_shortfall().map(|it| format!("it {it}")),
+        Condition::NoMajority => state.check_majority().err().map(|it| it.to_string()),
         Condition::MixedModes => Some(list(state.nodes_bypassing_primary())),
         Condition::NodesMissing if state.missing_nodes().is_empty() => Some(format!(
             "fewer than `cluster_size` ({}) are up",
@@ -90,7 +91,6 @@ fn describe(node: &Node, condition: Condition) -> Finding {
         )),
         Condition::NodesMissing => Some(list(state.missing_nodes().iter().collect())),
         Condition::Leaving
-        | Condition::NoMajority
         | Condition::NoPrimary
         | Condition::MemoryFull
         | Condition::DiskFailing => None,

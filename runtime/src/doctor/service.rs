@@ -150,11 +150,14 @@ pub(crate) async fn diagnose(node: &Node) -> Bytes {
         .filter(|it| it.1.is_ok())
         .map(|it| it.0.whole())
         .collect();
-    let primary = node
-        .primary()
-        .map(|it| format!(" (primary: {it})"))
-        .unwrap_or_default();
-    diagnosis.subject = format!("checked {}{primary}", checked.join(", "));
+    let primary = node.primary().map(|it| format!("primary: {it}"));
+    let roles: Vec<String> = (primary.into_iter())
+        .chain(node.voters().map(|it| it.to_string()))
+        .collect();
+    diagnosis.subject = format!("checked {}", checked.join(", "));
+    if !roles.is_empty() {
+        diagnosis.subject = format!("{} ({})", diagnosis.subject, roles.join("; "));
+    }
     to_json(&diagnosis)
 }
 

@@ -18,6 +18,8 @@ pub(super) struct MemberSummary {
     clock_ahead_seconds: Option<f64>,
     state_for_seconds: Option<u64>,
     version: Option<String>,
+    /// `leader`, `voter` or `not-voting`, if a majority is required.
+    role: Option<&'static str>,
 }
 
 impl MemberSummary {
@@ -32,6 +34,7 @@ impl MemberSummary {
             clock_ahead_seconds: None,
             state_for_seconds: None,
             version: None,
+            role: None,
         }
     }
 }
@@ -44,9 +47,12 @@ pub(super) fn link_problem(peer: &MemberDetails) -> Option<(String, &'static str
 
 /// This node first, then the others by name.
 pub(super) fn list(node: &Node) -> Vec<MemberSummary> {
+    let (me, voters) = (node.me(), node.voters());
+    let role_of = |member: &Member| voters.as_ref()?.role_of(&member.node);
     let this = MemberSummary {
+        role: role_of(&me),
         version: Some(VERSION.to_owned()),
-        ..MemberSummary::new(&node.me(), MemberState::Up, "this node")
+        ..MemberSummary::new(&me, MemberState::Up, "this node")
     };
     let others = node
         .member_details()
@@ -58,6 +64,7 @@ pub(super) fn list(node: &Node) -> Vec<MemberSummary> {
                 .map(|ahead_ms| ahead_ms as f64 / 1000.0),
             state_for_seconds: Some(other.state_for.as_secs()),
             version: other.version.clone(),
+            role: role_of(&other.member),
             ..MemberSummary::new(&other.member, other.state, link_state(&other))
         });
     std::iter::once(this).chain(others).collect()

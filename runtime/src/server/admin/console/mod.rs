@@ -98,6 +98,7 @@ impl ConsoleNode for Node {
             &self.member_details(),
             &self.timed_out(),
             &self.absent_disks(),
+            self.voters().as_ref(),
         );
         Ok(match self.quorum_shortfall() {
             Some(shortfall) => lines.replacen('\n', &format!("  {shortfall}\n"), 1),

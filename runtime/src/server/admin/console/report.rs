@@ -3,8 +3,11 @@
 //! They are human-readable, and stable enough for scripts: a member's line begins with its name,
 //! address and state, and statistics are `name:value` lines as in Redis's `INFO`.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
+
+use headcount_presence::internal::Voters;
 
 use crate::{Member, MemberDetails, MemberState, NodeId, NodeStats, VERSION};
 #[cfg(feature = "redis")]
@@ -51,11 +54,20 @@ pub fn members(
     others: &[MemberDetails],
     timed_out: &[NodeId],
     absent_disks: &[NodeId],
+    voters: Option<&Voters>,
 ) -> String {
+    let role = |member: &Member| {
+        let role = voters.and_then(|voters| voters.role_of(&member.node));
+        role.map_or_else(String::new, |role| format!("  {role}"))
+    };
     let all = || std::iter::once(me).chain(others.iter().map(|other| &other.member));
+    let absent_voters = (voters.iter().flat_map(|it| &it.names))
+        .filter(|name| all().all(|member| member.node != **name));
+    let gone: BTreeSet<&NodeId> = absent_voters.chain(timed_out).chain(absent_disks).collect();
     let names = all()
-        .map(|member| member.node.whole())
-        .chain(timed_out.iter().chain(absent_disks).map(NodeId::whole));
+        .map(|member| &member.node)
+        .chain(gone.clone())
+        .map(NodeId::whole);
     let name_width = names.map(str::len).max().unwrap_or(0);
     let addr_width = all()
         .map(|member| member.addr.to_string().len())
@@ -75,32 +87,32 @@ pub fn members(
         "(this node)"
     };
     let mut text = format!(
-        "{}  {mark}  version {VERSION}\n",
-        columns(me, MemberState::Up)
+        "{}  {mark}  version {VERSION}{}\n",
+        columns(me, MemberState::Up),
+        role(me)
     );
     for other in others {
         // Writing to a `String` cannot fail.
         let _ = writeln!(
             text,
-            "{}  {}",
+            "{}  {}{}",
             columns(&other.member, other.state),
-            link_details(other)
+            link_details(other),
+            role(&other.member)
         );
     }
-    let counted = timed_out.iter().map(|node| {
-        (
-            node,
-            "counts towards the majority until it returns, or for a day",
-        )
-    });
-    let awaited = absent_disks.iter().filter(|node| !timed_out.contains(node));
-    for (node, reason) in
-        counted.chain(awaited.map(|node| (node, "its data file may have newer writes")))
-    {
+    for node in gone {
+        let reason = if timed_out.contains(node) {
+            "voter, counts towards the majority; FORGET removes it"
+        } else if voters.is_some_and(|it| it.names.contains(node)) {
+            "voter; start a node with this name"
+        } else {
+            "its data file may have newer writes; FORGET removes it"
+        };
         let (node, no_addr) = (node.whole(), "-");
         let _ = writeln!(
             text,
-            "{node:name_width$}  {no_addr:addr_width$}  gone  {reason}; FORGET removes it"
+            "{node:name_width$}  {no_addr:addr_width$}  gone  {reason}"
         );
     }
     text
@@ -205,12 +217,19 @@ mod tests {
             addr: ([127, 0, 0, 1], port).into(),
         };
         let timed_out = [NodeId::new("pod-1").unwrap()];
+        let me = (member("a", 7946), false);
+        let voters = Voters {
+            leader: Some(me.0.node.clone()),
+            behind: Vec::new(),
+            term: 2,
+            names: vec![me.0.node.clone(), timed_out[0].clone()],
+        };
         assert_eq!(
-            members(&(member("a", 7946), false), &[], &timed_out, &timed_out),
+            members(&me, &[], &timed_out, &timed_out, Some(&voters)),
             format!(
-                "a      127.0.0.1:7946  up    incarnation 1f  (this node)  version \
-                 {VERSION}\npod-1  -               gone  counts towards the majority until it \
-                 returns, or for a day; FORGET removes it\n"
+                "a      127.0.0.1:7946  up    incarnation 1f  (this node)  version {VERSION}  \
+                 leader\npod-1  -               gone  voter, counts towards the majority; \
+                 FORGET removes it\n"
             )
         );
     }

@@ -15,9 +15,10 @@ function linksCell({ answer, error } = {}, isUp) {
 
 function memberRow(member, response, isUp) {
   const [state = "up"] = member.states;
+  const roles = [member.role, response?.answer?.primary === member.name && "primary"].filter(Boolean);
   return row(
     element("td", member.name, state === "up" ? "" : "bad"),
-    element("td", response?.answer?.primary === member.name ? `${state}, primary` : state, state === "up" ? "good" : "bad"),
+    element("td", [state, ...roles].join(", "), state === "up" ? "good" : "bad"),
     linksCell(response, isUp),
     element("td", member.address),
     element("td", member.version ?? "unknown", member.version ? "" : "muted"),
