@@ -87,13 +87,13 @@ impl NodeServices {
     ) -> Self {
         Self {
             topology: Mutex::new(Arc::new(Topology::new(me, zone.as_deref(), &[]))),
+            leases: LeaseState::new(timing, dispatcher.limits().home_requires),
             copies,
             zone,
             me: me.node.clone(),
             presence,
             dispatcher,
             threads,
-            leases: LeaseState::new(timing),
             leaving: CancellationToken::new(),
             hosts: TaskTracker::new(),
             forwarders: TaskTracker::new(),

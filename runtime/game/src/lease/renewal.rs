@@ -1,5 +1,4 @@
-//! Node leases. A lease is a string key that its holder renews twice a second with an atomic
-//! command.
+//! Node leases. A lease is a string key that its holder keeps renewing with an atomic command.
 //!
 //! The holder treats its lease as valid for a fixed duration, measured from when it *sent* the
 //! renewal. Another node revokes the lease only after it has *observed* the key's value stay
@@ -38,12 +37,18 @@ const TERMS_KEY: &str = "headcount:leases:1";
 /// Followed by a term, the key of its lease.
 pub(crate) const LEASE_PREFIX: &str = "headcount:lease:1:";
 
-const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How much longer than `detection_time` a lease lasts. When any node fails silently, renewals may
-/// stall for `detection_time` plus two seconds.
-const LEASE_MARGIN: Duration = Duration::from_secs(3);
+/// How often a lease is renewed, and how much longer than `detection_time` it lasts.
+///
+/// When any node fails silently, renewals may stall for `detection_time`. With `any` they then wait
+/// up to two seconds for the lease of the failed home node, and with `majority` only for an election.
+const fn interval_and_margin(home_requires: HomeRequires) -> (Duration, Duration) {
+    match home_requires {
+        HomeRequires::Any => (Duration::from_millis(500), Duration::from_secs(3)),
+        HomeRequires::Majority => (Duration::from_millis(250), Duration::from_secs(1)),
+    }
+}
 
 /// The length of the origin at the start of a term's name, in hexadecimal digits.
 const ORIGIN_DIGITS: usize = 16;
@@ -56,6 +61,7 @@ pub struct LeaseTiming {
 }
 
 pub struct LeaseState {
+    renew_interval: Duration,
     duration: Duration,
     clock: Arc<dyn WallClock>,
     current: Mutex<Option<Arc<LeaseTerm>>>,
@@ -118,9 +124,11 @@ impl LeaseTerm {
 }
 
 impl LeaseState {
-    pub(super) fn new(timing: LeaseTiming) -> Self {
+    pub(super) fn new(timing: LeaseTiming, home_requires: HomeRequires) -> Self {
+        let (renew_interval, margin) = interval_and_margin(home_requires);
         Self {
-            duration: timing.detection_time + LEASE_MARGIN,
+            renew_interval,
+            duration: timing.detection_time + margin,
             clock: timing.clock,
             current: Mutex::new(None),
             members_changed: Notify::new(),
@@ -219,7 +227,7 @@ impl NodeServices {
     async fn maintain_lease(&self) {
         loop {
             let Some((term, deadline)) = self.acquire_lease().await else {
-                sleep(RENEW_INTERVAL).await;
+                sleep(self.leases.renew_interval).await;
                 continue;
             };
             *self.leases.current.lock() = Some(Arc::clone(&term));
@@ -255,7 +263,7 @@ impl NodeServices {
     async fn renew(&self, term: &LeaseTerm, mut deadline: Deadline) {
         let mut count = 0;
         loop {
-            let due = deadline.monotonic + RENEW_INTERVAL - self.leases.duration;
+            let due = deadline.monotonic + self.leases.renew_interval - self.leases.duration;
             let until_due = due.saturating_duration_since(Instant::now());
             sleep(until_due.min(POLL_INTERVAL)).await;
             let Some(old) = self

@@ -43,7 +43,7 @@ fn home_of_lease(world: &World, node: &str) -> String {
 #[test]
 fn a_crashed_hosts_actors_resume_within_a_second_except_with_majority() {
     for seed in seeds(0..3) {
-        for (requires, expected) in [(Any, secs(0)..secs(1)), (Majority, secs(5)..secs(8))] {
+        for (requires, expected) in [(Any, secs(0)..secs(1)), (Majority, secs(3)..secs(9) / 2)] {
             run_scenario(cluster(seed, requires), |world| {
                 let [host, other, _] = create(world, "a");
                 ask(world, other, "a", TallyCommand::Add(7)).unwrap();
@@ -54,6 +54,28 @@ fn a_crashed_hosts_actors_resume_within_a_second_except_with_majority() {
                 assert_single_instance();
             });
         }
+    }
+}
+
+#[test]
+fn with_majority_healthy_nodes_keep_their_leases_when_the_leader_fails_silently() {
+    for seed in seeds(0..2) {
+        run_scenario(cluster(seed, Majority), |world| {
+            let locks = ["n0", "n1", "n2"].map(|name| {
+                let task = spawn(world, name, async move |node| {
+                    node.lock(name).await.unwrap()
+                });
+                (name, wait_for_task(world, task))
+            });
+            world.run_for(secs(2) + Duration::from_millis(seed * 37 % 250));
+            let leader = world.node("n0").leader().unwrap().to_string();
+            world.pause(&leader);
+            world.run_for(secs(6));
+            for (name, held) in locks.into_iter().filter(|(name, _)| *name != leader) {
+                assert!(world.on(name, async move |_| held.is_held()), "{name}");
+            }
+            world.resume(&leader);
+        });
     }
 }
 
