@@ -1,14 +1,10 @@
-//! Real packet filters that make a live node look crashed. Each node runs in a network namespace of
-//! its own, and the namespaces are connected to a bridge in a further one.
-//!
-//! The tests need user namespaces, `ip` and `nft`. `./test` runs them where it can.
-
-use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+//! Real packet filters that make a live node look crashed. `./test` runs these tests where it can
+//! create [namespaces](crate::namespaces).
 
 use rustix::process::Signal;
 
 use crate::faults::CRASH_DETECTED;
+use crate::namespaces::{Namespace, ip, machines};
 use crate::process::{Node, Plan, state_of};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -21,77 +17,16 @@ const REJECT_UDP: &str = "meta l4proto udp reject";
 /// A connection is established, and then reset at its first data.
 const ACCEPT_THEN_RESET: &str = "tcp flags psh reject with tcp reset";
 
-/// A network namespace, which lasts as long as a process that waits for its standard input.
-struct Namespace(Child);
-
-impl Namespace {
-    fn new(mut unshare: Command) -> Self {
-        unshare.args(["--net", "sh", "-c", "echo; read _"]);
-        unshare.stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = unshare.spawn().unwrap();
-        let mut output = BufReader::new(child.stdout.take().unwrap());
-        let read = output.read_line(&mut String::new()).unwrap();
-        let namespace = Self(child);
-        assert_eq!(read, 1, "no namespace was created");
-        namespace
-    }
-
-    fn command(&self, program: &str) -> Command {
-        let mut command = Command::new("nsenter");
-        command.args(["--target", &self.0.id().to_string(), "--user", "--net"]);
-        command.args(["--preserve-credentials", program]);
-        command
-    }
-
-    fn run(&self, script: &str) {
-        let status = self.command("sh").args(["-ec", script]).status().unwrap();
-        assert!(status.success(), "{script}");
-    }
-
-    /// Adds a rule for incoming packets.
-    fn filter(&self, rule: &str) {
-        self.run(&format!(
-            "nft 'table ip filter {{ chain input {{ type filter hook input priority 0; {rule}; }}; }}'"
-        ));
-    }
-}
-
-impl Drop for Namespace {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 struct Network {
     nodes: [Node; 3],
     hosts: [Namespace; 3],
     _bridge: Namespace,
 }
 
-fn ip(index: usize) -> String {
-    format!("192.0.2.{}", index + 1)
-}
-
 impl Network {
     /// Starts three linked nodes. `setup` is a script that prepares the third machine.
     fn start(setup: &str) -> Self {
-        let mut unshare = Command::new("unshare");
-        unshare.arg("--map-root-user");
-        let bridge = Namespace::new(unshare);
-        bridge.run("ip link add name switch up type bridge");
-        let hosts = [0, 1, 2].map(|index| {
-            let host = Namespace::new(bridge.command("unshare"));
-            bridge.run(&format!(
-                "ip link add name port{index} master switch up type veth peer name eth0 netns {}",
-                host.0.id()
-            ));
-            let address = ip(index);
-            host.run(&format!(
-                "ip link set lo up; ip address add {address}/24 dev eth0; ip link set eth0 up"
-            ));
-            host
-        });
+        let (hosts, bridge) = machines();
         hosts[2].run(setup);
         let seeds = [0, 1, 2].map(|index| format!("{}:7946", ip(index)));
         let mut nodes = [0, 1, 2].map(|index| {

@@ -18,6 +18,7 @@
 //! - `emit`: `headcount emit`
 //! - `keys`: cluster keys
 //! - `large_data`: memory use, and commands on very large keys
+//! - `linearizable`: the histories of Redis clients under kills, pauses and partitions
 //! - `log`: logging of dead nodes
 //! - `restarts`: rolling restarts under load
 //! - `full_shutdown`: full cluster shutdown and recovery from disk
@@ -64,8 +65,12 @@ mod joining;
 mod keys;
 #[cfg(all(feature = "resp", target_os = "linux"))]
 mod large_data;
+#[cfg(all(feature = "resp", target_os = "linux"))]
+mod linearizable;
 mod log;
 mod mixed_hosts;
+#[cfg(target_os = "linux")]
+mod namespaces;
 mod port_ranges;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;
