@@ -504,17 +504,15 @@ async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
     let b = server.presence("b").await;
     let mut received = b.subscribe("news").await.unwrap();
     let (stop, stopped) = tokio::sync::watch::channel(false);
+    let failures = tokio::sync::watch::Sender::new(0);
     let writers: Vec<_> = (0..WRITERS)
         .map(|writer| {
-            let (owned, stopped) = (a.owned(), stopped.clone());
+            let (owned, stopped, failures) = (a.owned(), stopped.clone(), failures.clone());
             tokio::spawn(async move {
-                let (mut state, mut failed) = (
-                    WriterState {
-                        acknowledged: 0,
-                        attempted: 0,
-                    },
-                    0,
-                );
+                let mut state = WriterState {
+                    acknowledged: 0,
+                    attempted: 0,
+                };
                 while !*stopped.borrow() || state.acknowledged == 0 {
                     state.attempted += 1;
                     match owned
@@ -522,10 +520,10 @@ async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
                         .await
                     {
                         Ok(_) => state.acknowledged = state.attempted,
-                        Err(_) => failed += 1,
+                        Err(_) => failures.send_modify(|count| *count += 1),
                     }
                 }
-                (state, failed)
+                state
             })
         })
         .collect();
@@ -553,7 +551,12 @@ async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
             b.hlen("scores").await == Ok(WRITERS)
         })
         .await;
+        let before = *failures.borrow();
         server.kill();
+        until("a write meets the outage", || async {
+            *failures.borrow() > before
+        })
+        .await;
         server.restart().await;
     }
     until("all entries are restored", || async {
@@ -561,15 +564,11 @@ async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
     })
     .await;
     stop.send(true).unwrap();
-    let mut failures = 0;
     let mut states = Vec::new();
     for writer in writers {
-        let (state, failed) = writer.await.unwrap();
-        failures += failed;
-        states.push(state);
+        states.push(writer.await.unwrap());
     }
     publishing.await.unwrap();
-    assert!(failures > 0, "some of the load met an outage");
     for (
         writer,
         WriterState {
