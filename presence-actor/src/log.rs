@@ -33,7 +33,7 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
         }
         StateEvent::Recovered { voters } => warn!(
             %node,
-            "more than half of the voters have lost their state or were given up, so this node has started a new Raft \
+            "more than half of the voters have lost their state or were removed, so this node has started a new Raft \
              log with the voters {}. Results that only the lost voters had may be returned again",
             join_names(voters)
         ),

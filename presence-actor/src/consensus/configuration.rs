@@ -13,15 +13,15 @@ use xxhash_rust::xxh3::xxh3_64;
 pub(crate) struct VoterId(pub(crate) u64);
 
 /// Members of a configuration, with the names of their nodes.
-pub(crate) type Seats = BTreeMap<VoterId, NodeId>;
+pub(crate) type Members = BTreeMap<VoterId, NodeId>;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Configuration {
-    pub(crate) voters: Seats,
+    pub(crate) voters: Members,
     /// The voters after a change by joint consensus. Empty unless one is in progress.
-    pub(crate) new_voters: Seats,
+    pub(crate) new_voters: Members,
     /// Nodes that receive the log before they become voters.
-    pub(crate) learners: Seats,
+    pub(crate) learners: Members,
 }
 
 impl Configuration {
@@ -33,7 +33,7 @@ impl Configuration {
     }
 
     /// The voters once any change in progress has finished.
-    pub(crate) fn final_voters(&self) -> &Seats {
+    pub(crate) fn final_voters(&self) -> &Members {
         if self.is_joint() {
             &self.new_voters
         } else {
@@ -57,9 +57,9 @@ impl Configuration {
     pub(crate) fn is_quorum(&self, is_selected: impl Fn(VoterId, &NodeId) -> bool) -> bool {
         [&self.voters, self.final_voters()]
             .into_iter()
-            .all(|seats| {
-                let selected = seats.iter().filter(|(id, name)| is_selected(**id, name));
-                2 * selected.count() > seats.len()
+            .all(|members| {
+                let selected = members.iter().filter(|(id, name)| is_selected(**id, name));
+                2 * selected.count() > members.len()
             })
     }
 

@@ -6,6 +6,6 @@ mod configuration;
 mod log;
 mod messages;
 
-pub(crate) use self::configuration::{Configuration, Generation, KnownVoters, Seats, VoterId};
+pub(crate) use self::configuration::{Configuration, Generation, KnownVoters, Members, VoterId};
 pub(crate) use self::log::{Chunk, Entry, LogRecord, Position, RoundEnd, Snapshot};
 pub(crate) use self::messages::{Append, Availability, RaftMessage, Role, Status};

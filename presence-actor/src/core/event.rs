@@ -50,7 +50,7 @@ pub enum StateEvent {
     },
     /// This node had a leader, and has met a node of another generation, which it now follows.
     GenerationsMet,
-    /// This node's log lacks entries that it has acknowledged. It takes a new seat among the voters.
+    /// This node's log lacks entries that it has acknowledged. It rejoins the voters with a new id.
     LogIsStale,
     /// A peer's configuration names other voters.
     VotersMismatch {

@@ -1,7 +1,7 @@
 //! Generations: how Raft starts, and how it recovers when most voters have lost their state.
 //!
 //! Raft itself can do neither. So a node proposes a new *generation* when the voters that still have
-//! their state are no quorum, although every voter's name has a process or was given up by an
+//! their state are no quorum, although every voter's name has a process or was removed by an
 //! operator. No absent node can then hold results, or elect a leader.
 //!
 //! 1. The proposer is the node with the most up-to-date log.
@@ -22,7 +22,7 @@ use super::raft::Raft;
 use super::voters::MAX_AUTOMATIC_VOTERS;
 use crate::atomic::Dot;
 use crate::consensus::{
-    Availability, Configuration, Generation, KnownVoters, Position, Role, Seats, Snapshot,
+    Availability, Configuration, Generation, KnownVoters, Members, Position, Role, Snapshot,
 };
 use crate::core::peer::Peer;
 use crate::core::{State, StateEvent};
@@ -35,7 +35,7 @@ enum Step {
     Wait,
     Promise(Generation),
     Propose(Generation),
-    Start(Seats),
+    Start(Members),
     Abandon,
 }
 
@@ -128,8 +128,8 @@ impl State {
 
     /// The nodes without which no generation starts.
     pub(super) fn required_names(&self, may_proceed: bool) -> BTreeSet<&NodeId> {
-        let seats = self.configurations().flat_map(Configuration::all_voters);
-        let names = seats.map(|(_, name)| name);
+        let members = self.configurations().flat_map(Configuration::all_voters);
+        let names = members.map(|(_, name)| name);
         names
             .filter(|name| !may_proceed && !self.consensus.forgotten.contains(*name))
             .chain(&self.limits.voters)
@@ -166,7 +166,7 @@ impl State {
         })
     }
 
-    fn first_voters(&self, participants: &[Participant<'_>]) -> Seats {
+    fn first_voters(&self, participants: &[Participant<'_>]) -> Members {
         let mut chosen: Vec<&Participant<'_>> = participants.iter().collect();
         if self.limits.voters.is_empty() {
             chosen = self.eligible(participants).collect();
@@ -176,8 +176,8 @@ impl State {
         } else {
             chosen.retain(|it| self.limits.voters.contains(it.name));
         }
-        let seats = chosen.iter().map(|it| (it.status.id, it.name.clone()));
-        seats.collect()
+        let members = chosen.iter().map(|it| (it.status.id, it.name.clone()));
+        members.collect()
     }
 
     fn promise(&mut self, generation: Generation, is_proposing: bool) {
@@ -187,7 +187,7 @@ impl State {
         self.consensus.storage.request_checkpoint();
     }
 
-    fn start_generation(&mut self, voters: Seats, now: WallMs) {
+    fn start_generation(&mut self, voters: Members, now: WallMs) {
         // Any of its entries may have been committed.
         self.apply_log(u64::MAX, now);
         if self.consensus.known.exists() {
@@ -215,7 +215,7 @@ impl State {
         };
     }
 
-    /// Completes or gives up a change of the generation, now that there is a leader.
+    /// Completes or aborts a change of the generation, now that there is a leader.
     pub(super) fn end_generation_change(&mut self) {
         if self.consensus.promised > self.consensus.known.generation {
             // The earlier generation has survived, and this id has promised not to vote in it.

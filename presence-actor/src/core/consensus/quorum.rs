@@ -91,13 +91,13 @@ impl State {
     /// The leader and the voters. `None` unless a majority is required.
     pub fn voters(&self) -> Option<Voters> {
         let known = &self.consensus.known;
-        let seats = || known.configuration.all_voters();
-        let mut names: BTreeSet<NodeId> = seats().map(|(_, name)| name.clone()).collect();
+        let members = || known.configuration.all_voters();
+        let mut names: BTreeSet<NodeId> = members().map(|(_, name)| name.clone()).collect();
         if names.is_empty() {
             names.clone_from(&self.limits.voters);
         }
         let is_behind = |name: &&NodeId| {
-            self.is_up(name) && !seats().any(|(id, it)| it == *name && self.is_voting(*id, it))
+            self.is_up(name) && !members().any(|(id, it)| it == *name && self.is_voting(*id, it))
         };
         self.requires_majority().then(|| Voters {
             leader: self.leader().and_then(|leader| self.author(leader).node),
@@ -174,12 +174,14 @@ impl State {
         if !required.iter().any(is_awaited) && !participants.iter().any(is_stalled) {
             return None; // a new generation is about to start
         }
-        let seats = self.consensus.known.configuration.final_voters();
-        let behind = seats.iter();
+        let members = self.consensus.known.configuration.final_voters();
+        let behind = members.iter();
         let behind = behind.filter(|(id, name)| self.is_up(name) && !self.is_voting(**id, name));
         let behind: Vec<NodeId> = behind.map(|(_, name)| name.clone()).collect();
-        let voting = seats.iter().filter(|(id, name)| self.is_voting(**id, name));
-        let (up, known) = (voting.count(), seats.len());
+        let voting = members
+            .iter()
+            .filter(|(id, name)| self.is_voting(**id, name));
+        let (up, known) = (voting.count(), members.len());
         let reason = if !self.limits.voters.is_empty() {
             TryAgain::NoVoters { up, voters: known }
         } else if 2 * (up + behind.len()) > known && !behind.is_empty() {
@@ -247,7 +249,7 @@ impl State {
         names.filter(|name| !self.is_up(name)).cloned().collect()
     }
 
-    /// The voters that are no longer members, and keep their seats until `FORGET` removes them or a
+    /// The voters that are no longer members, and count until `FORGET` removes them or a
     /// spare replaces them.
     pub fn timed_out_nodes(&self) -> Vec<NodeId> {
         let mut absent = self.absent_voters();

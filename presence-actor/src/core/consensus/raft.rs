@@ -15,7 +15,7 @@ use noraft::{Action, ClusterConfig, LogEntries, LogEntry, LogIndex, LogPosition,
 
 use crate::atomic::Dot;
 use crate::consensus::{
-    Append, Chunk, Configuration, Entry, LogRecord, Position, RaftMessage, RoundEnd, Seats,
+    Append, Chunk, Configuration, Entry, LogRecord, Members, Position, RaftMessage, RoundEnd,
     Snapshot, VoterId,
 };
 
@@ -35,7 +35,7 @@ pub(super) struct Raft {
     chunks: BTreeMap<u64, Chunk>,
     chunk_bytes: usize,
     /// The names of the members of all configurations in the log.
-    names: Seats,
+    names: Members,
     /// The latest configuration, and an index that is not before its entry.
     configuration: Configuration,
     configuration_index: u64,
@@ -94,7 +94,7 @@ impl Raft {
 
     /// A node whose log has no entries after the snapshot.
     pub(super) fn from_snapshot(id: VoterId, snapshot: &Snapshot) -> Self {
-        let mut names = Seats::new();
+        let mut names = Members::new();
         let config = to_config(&snapshot.configuration, &mut names);
         let log = noraft::Log::new(config, LogEntries::new(snapshot.position.into()));
         Self {
@@ -451,8 +451,8 @@ impl Raft {
     /// Converts the library's actions to outputs.
     fn collect_actions(&mut self) {
         let config = self.node.config();
-        let is_same = |ids: &BTreeSet<noraft::NodeId>, seats: &Seats| {
-            (ids.iter().map(|id| VoterId(id.get()))).eq(seats.keys().copied())
+        let is_same = |ids: &BTreeSet<noraft::NodeId>, members: &Members| {
+            (ids.iter().map(|id| VoterId(id.get()))).eq(members.keys().copied())
         };
         if !(is_same(&config.voters, &self.configuration.voters)
             && is_same(&config.new_voters, &self.configuration.new_voters)
@@ -614,24 +614,24 @@ impl Raft {
     }
 
     fn to_configuration(&self, config: &ClusterConfig) -> Configuration {
-        let to_seats = |ids: &BTreeSet<noraft::NodeId>| {
+        let to_members = |ids: &BTreeSet<noraft::NodeId>| {
             let ids = ids.iter().map(|id| VoterId(id.get()));
             let name_of = |id| self.names.get(&id).expect("`to_config` stores every name");
             ids.map(|id| (id, name_of(id).clone())).collect()
         };
         Configuration {
-            voters: to_seats(&config.voters),
-            new_voters: to_seats(&config.new_voters),
-            learners: to_seats(&config.non_voters),
+            voters: to_members(&config.voters),
+            new_voters: to_members(&config.new_voters),
+            learners: to_members(&config.non_voters),
         }
     }
 }
 
 /// Converts a configuration for the library, and stores the names of its members.
-fn to_config(configuration: &Configuration, names: &mut Seats) -> ClusterConfig {
-    let mut to_ids = |seats: &Seats| {
-        names.extend(seats.clone());
-        seats.keys().map(|id| id.0.into()).collect()
+fn to_config(configuration: &Configuration, names: &mut Members) -> ClusterConfig {
+    let mut to_ids = |members: &Members| {
+        names.extend(members.clone());
+        members.keys().map(|id| id.0.into()).collect()
     };
     ClusterConfig {
         voters: to_ids(&configuration.voters),

@@ -69,7 +69,7 @@ impl State {
                     held.commit = held.commit.max(append.commit);
                 }
             }
-            // A leader numbers another only if it has given up waiting for the reply.
+            // A leader numbers another only if the reply has timed out.
             held => *held = Some((from, sender, append)),
         }
         self.accept_held_append();

@@ -96,7 +96,7 @@ struct Round {
 enum Stage {
     #[default]
     Executing,
-    /// The leader has to apply the dependencies first, and gives up in this gossip round.
+    /// The leader has to apply the dependencies first, and resigns in this gossip round.
     Unproposed(Bytes, RoundEnd, u64),
     Proposed,
     /// It wrote nothing, and waits for this read to be confirmed.
@@ -216,11 +216,11 @@ impl State {
             self.wake_atomic();
             resume_unwind(panic)
         });
-        let give_up_in = self.uptime.round() + DEPENDENCY_TIMEOUT_ROUNDS;
+        let deadline = self.uptime.round() + DEPENDENCY_TIMEOUT_ROUNDS;
         if let Some(round) = &mut self.consensus.rounds.current {
             round.messages = messages;
             round.stage = match written {
-                Some((ops, end)) => Stage::Unproposed(ops, end, give_up_in),
+                Some((ops, end)) => Stage::Unproposed(ops, end, deadline),
                 None => Stage::Reading(self.consensus.raft.begin_read()),
             };
         }
@@ -382,8 +382,8 @@ impl State {
         if matches!(rounds.turn, Turn::Granted) {
             rounds.turn = Turn::Free;
         }
-        if let Some(Stage::Unproposed(.., give_up_in)) = rounds.current.as_ref().map(|it| &it.stage)
-            && self.replica.uptime.round() >= *give_up_in
+        if let Some(Stage::Unproposed(.., deadline)) = rounds.current.as_ref().map(|it| &it.stage)
+            && self.replica.uptime.round() >= *deadline
         {
             self.resign();
             self.defer_campaign();

@@ -166,7 +166,7 @@ impl LogStorage {
 impl State {
     /// Makes this node keep its vote and log in a file, which had these contents. Call it after the
     /// data file has been restored, and before any other input. Returns `false` if the contents do
-    /// not fit the data. The node then ignores them, and takes a new seat among the voters.
+    /// not fit the data. The node then ignores them, and rejoins the voters with a new id.
     pub fn open_log(&mut self, StoredLog(records): StoredLog) -> bool {
         self.consensus.storage.file = Some(LogFile::default());
         self.consensus.storage.request_checkpoint();

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use headcount_cluster::NodeId;
 
 use super::election::Participant;
-use crate::consensus::{Availability, Configuration, Seats, VoterId};
+use crate::consensus::{Availability, Configuration, Members, VoterId};
 use crate::core::State;
 
 /// The number of voters without the `voters` setting, if the cluster has so many nodes.
@@ -52,10 +52,10 @@ impl State {
     /// The voters that should replace the current ones. Only ids that `is_eligible` are added.
     fn wanted_voters(
         &self,
-        current: &Seats,
+        current: &Members,
         participants: &[Participant<'_>],
         is_eligible: impl Fn(VoterId) -> bool,
-    ) -> Seats {
+    ) -> Members {
         let mut spares: Vec<&Participant<'_>> = participants
             .iter()
             .filter(|it| it.suitability.is_available && it.status.can_vote())
@@ -64,7 +64,7 @@ impl State {
         spares.sort_by_key(|it| Reverse((it.status.has_disk, it.preference())));
         let mut wanted = current.clone();
         spares.retain(|spare| {
-            let predecessor = seat_of(&wanted, |_, name| name == spare.name);
+            let predecessor = find_member(&wanted, |_, name| name == spare.name);
             predecessor.is_none_or(|id| !replace(&mut wanted, id, spare))
         });
         if self.limits.voters.is_empty() {
@@ -83,20 +83,20 @@ impl State {
     }
 
     /// Changes the names to those of the setting, once all of them have a node.
-    fn apply_voters_setting(&self, seats: &mut Seats, spares: &[&Participant<'_>]) {
-        let mut named = seats.clone();
+    fn apply_voters_setting(&self, members: &mut Members, spares: &[&Participant<'_>]) {
+        let mut named = members.clone();
         named.extend(spares.iter().map(|it| (it.status.id, it.name.clone())));
         named.retain(|_, name| self.limits.voters.contains(name));
         if named.len() == self.limits.voters.len() {
-            *seats = named;
+            *members = named;
         }
     }
 
-    /// Without the setting, a voter that has failed keeps its seat until a spare takes it. Were it
+    /// Without the setting, a voter that has failed remains one until a spare replaces it. Were it
     /// merely removed, the cluster would silently come to depend on fewer nodes.
     fn choose_voters(
         &self,
-        seats: &mut Seats,
+        members: &mut Members,
         participants: &[Participant<'_>],
         spares: &[&Participant<'_>],
     ) {
@@ -104,7 +104,7 @@ impl State {
             let mut statuses = participants.iter().map(|it| it.status);
             statuses.find(|status| status.id == id)
         };
-        seats.retain(|id, name| {
+        members.retain(|id, name| {
             !self.consensus.forgotten.contains(name)
                 && status_of(*id).is_none_or(|it| it.availability != Availability::Leaving)
         });
@@ -115,14 +115,16 @@ impl State {
         for spare in spares {
             let is_in_memory =
                 |id| Some(id) != leader && status_of(id).is_some_and(|it| !it.has_disk);
-            if let Some(id) = seat_of(seats, |id, name| self.has_failed(participants, id, name)) {
-                replace(seats, id, spare);
-            } else if seats.len() < MAX_AUTOMATIC_VOTERS {
-                seats.insert(spare.status.id, spare.name.clone());
-            } else if let Some(id) =
-                seat_of(seats, |id, _| spare.status.has_disk && is_in_memory(id))
+            if let Some(id) =
+                find_member(members, |id, name| self.has_failed(participants, id, name))
             {
-                replace(seats, id, spare);
+                replace(members, id, spare);
+            } else if members.len() < MAX_AUTOMATIC_VOTERS {
+                members.insert(spare.status.id, spare.name.clone());
+            } else if let Some(id) =
+                find_member(members, |id, _| spare.status.has_disk && is_in_memory(id))
+            {
+                replace(members, id, spare);
             }
         }
     }
@@ -153,12 +155,12 @@ impl State {
         } else {
             self.limits.voters.contains(me)
         };
-        let is_seated = configuration.voters.contains_key(&id)
+        let is_voter = configuration.voters.contains_key(&id)
             && self.consensus.raft.configuration().is_voter(id);
-        is_wanted && !(is_seated && self.consensus.leader.is_some())
+        is_wanted && !(is_voter && self.consensus.leader.is_some())
     }
 
-    /// Whether a leaving node has yet to hand over its leadership or its seat.
+    /// Whether a leaving node has yet to hand over its leadership or its vote.
     pub(crate) fn is_needed_as_voter(&self) -> bool {
         if !self.requires_majority() || self.consensus.shortfall.is_some() {
             return false;
@@ -181,13 +183,16 @@ fn is_live(participants: &[Participant<'_>], id: VoterId) -> bool {
     (participants.iter()).any(|it| it.status.id == id && it.status.can_vote())
 }
 
-fn seat_of(seats: &Seats, is_selected: impl Fn(VoterId, &NodeId) -> bool) -> Option<VoterId> {
-    let mut selected = seats.iter().filter(|(id, name)| is_selected(**id, name));
+fn find_member(
+    members: &Members,
+    is_selected: impl Fn(VoterId, &NodeId) -> bool,
+) -> Option<VoterId> {
+    let mut selected = members.iter().filter(|(id, name)| is_selected(**id, name));
     selected.next().map(|(id, _)| *id)
 }
 
-/// Gives a seat to a spare. Returns whether the seat existed.
-fn replace(seats: &mut Seats, id: VoterId, spare: &Participant<'_>) -> bool {
-    seats.insert(spare.status.id, spare.name.clone());
-    seats.remove(&id).is_some()
+/// Replaces a voter with a spare. Returns whether it was a voter.
+fn replace(members: &mut Members, id: VoterId, spare: &Participant<'_>) -> bool {
+    members.insert(spare.status.id, spare.name.clone());
+    members.remove(&id).is_some()
 }

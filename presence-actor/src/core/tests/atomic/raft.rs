@@ -257,7 +257,7 @@ fn a_cluster_shrinks_to_one_node_without_a_timer() {
 }
 
 #[test]
-fn a_leaving_voter_keeps_its_seat_if_the_others_would_be_no_majority() {
+fn a_leaving_voter_remains_one_if_the_others_would_be_no_majority() {
     let mut world = cluster(3);
     world.mark_down(2);
     world.nodes[1].close();
@@ -365,7 +365,7 @@ fn deleted_counters_leave_no_tombstones_while_a_node_is_down() {
 }
 
 #[test]
-fn a_pop_that_is_committed_after_its_caller_has_given_up_is_requeued() {
+fn a_pop_that_is_committed_after_its_caller_has_cancelled_it_is_requeued() {
     let mut world = cluster(3);
     world.push(0, "jobs", &["a"]);
     world.flush();

@@ -136,7 +136,7 @@ fn the_log_is_truncated_only_when_the_data_file_has_its_entries() {
 }
 
 #[test]
-fn a_voter_whose_files_were_replaced_by_older_ones_takes_a_new_seat() {
+fn a_voter_whose_files_were_replaced_by_older_ones_rejoins_with_a_new_id() {
     for replaces_log in [false, true] {
         let mut cluster = cluster(3, 3);
         let node = (0..3).find(|it| !cluster.nodes[*it].is_leader()).unwrap();
