@@ -138,12 +138,11 @@ fn check_invisible_keys(history: &History, last: &Sample, verdict: &mut Verdict)
     let Some(before) = history.samples.iter().rfind(covers_all_keys) else {
         return;
     };
+    let has_no_leader = !history.has_majority(last) && is_refused_when_calm(history);
     // An absent node's data file or Raft log may hold a later deadline, so expired keys are kept
     // until it returns.
     for (node, observed) in last.running().filter(|(_, observed)| {
-        !has_down_member(last, observed)
-            && observed.stats.disks_absent == 0
-            && history.has_majority(last)
+        !has_down_member(last, observed) && observed.stats.disks_absent == 0 && !has_no_leader
     }) {
         let Some(previous) = before.nodes[node]
             .as_ref()
@@ -163,6 +162,22 @@ fn check_invisible_keys(history: &History, last: &Sample, verdict: &mut Verdict)
             )
         });
     }
+}
+
+/// Whether a command was refused for lack of a majority after the faults had ended.
+fn is_refused_when_calm(history: &History) -> bool {
+    use headcount::Error;
+    use headcount::TryAgain::{NoMajority, NoVoters, NotCaughtUp};
+    let mut answers = history.asked.iter().filter_map(|it| it.answer.as_ref());
+    answers.any(|(at, answer)| {
+        *at >= history.calm_at
+            && matches!(
+                answer,
+                Err(Error::TryAgain(
+                    NoMajority { .. } | NoVoters { .. } | NotCaughtUp { .. }
+                ))
+            )
+    })
 }
 
 /// Checks that dead origins without entries have been dropped from all vectors.
