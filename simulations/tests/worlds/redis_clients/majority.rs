@@ -167,3 +167,23 @@ fn a_majority_of_the_disks_resumes_without_an_operator() {
         );
     });
 }
+
+#[test]
+fn commands_fail_only_while_most_disks_are_full_and_repeat_no_result() {
+    simulation(&NODES, with_disks).run(|world| {
+        let [primary, second, third] = start(world);
+        assert_eq!(send(world, third, &["INCR n"]), Ok(vec![1]));
+        let mut results = Vec::new();
+        for (name, bytes) in [(primary, 1), (second, 1), (second, usize::MAX)] {
+            world.set_disk_size(name, bytes);
+            // A node notices only when it has something to write.
+            drop(send(world, third, &["INCR other"]));
+            world.run_for(secs(8));
+            results.push(send(world, third, &["INCR n"]).map_err(|it| it[..8].to_owned()));
+        }
+        assert_eq!(
+            results,
+            [Ok(vec![2]), Err("TRYAGAIN".to_owned()), Ok(vec![3])]
+        );
+    });
+}
