@@ -193,7 +193,7 @@ fn log_absent_persistent_nodes(node: &str, absent: &[NodeId]) {
         info!(%node, "no node with a `data_dir` is missing any more");
     } else {
         warn!(%node, "this node is serving without the data files of {}, which may contain newer writes and deadlines. Start these \
-            nodes, or use FORGET to remove one that will not return", join_names(absent));
+            nodes. If one will not return, FORGET it, or if it is listed in `voters`, start a new process under its name", join_names(absent));
     }
 }
 

@@ -21,7 +21,7 @@ fn a_node_below_cluster_size_reports_why_it_waits_and_continues_on_proceed() {
         .flags(&flags)
         .spawn();
     let reason =
-        "is waiting for more nodes: 1 of 3 nodes (fleet_size) have connected, and it needs 2";
+        "is waiting for more nodes: 1 of 3 nodes (cluster_size) have connected, and it needs 2";
     node.logs(reason);
     assert!(!node.log().contains("continues"), "{}", node.log());
     assert_eq!(get(&http_address, "/health", "").0, 200);
@@ -62,7 +62,7 @@ fn two_of_three_nodes_with_another_key_do_not_form_a_second_cluster() {
     let mut second = with_config(c, &new, &directory).spawn();
     for node in [&first, &second] {
         node.logs(
-            "2 of 3 nodes (fleet_size) have connected, and it needs 3, because a node with \
+            "2 of 3 nodes (cluster_size) have connected, and it needs 3, because a node with \
              different keys",
         );
     }

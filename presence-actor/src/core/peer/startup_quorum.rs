@@ -50,7 +50,7 @@ impl fmt::Display for QuorumShortfall {
         };
         write!(
             f,
-            "is waiting for more nodes: {connected} of {size} nodes (fleet_size) have connected, \
+            "is waiting for more nodes: {connected} of {size} nodes (cluster_size) have connected, \
              and it needs {needed}{reason}"
         )
     }
