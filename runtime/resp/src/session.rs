@@ -129,6 +129,8 @@ pub(super) struct Step {
     pub(super) database: Option<Database>,
     /// The first command of the batch, if the wait was for the primary's reply.
     pub(super) forwarded: Option<&'static CommandSpec>,
+    /// Why the primary executed nothing, if there is a more specific reason than a failover.
+    pub(super) refusal: Option<ErrorReply>,
 }
 
 /// Which replies the client wants, as set by `CLIENT REPLY`.

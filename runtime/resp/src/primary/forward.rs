@@ -137,7 +137,7 @@ impl Session {
     /// Updates the session after the primary has answered a batch that began with `first`.
     pub(crate) fn finish_forwarding(&mut self, first: &'static CommandSpec, step: &Step) {
         if step.consumed == 0 && step.blocked.is_none() {
-            return self.await_primary(first);
+            return self.await_primary(first, step.refusal.as_ref());
         }
         self.routing.outage = None;
         if first.is_exec() {
@@ -241,6 +241,16 @@ fn handle_failure(server: &ServerState, batch: &[&CommandSpec], error: &RequestE
             ..Step::default()
         };
     }
+    if let RequestError::NotServed { node, .. } = error {
+        let message = format!(
+            "TRYAGAIN the command was not executed, because the primary {node} does not serve Redis \
+             clients; unless it is starting or stopping, build it with the feature `resp`"
+        );
+        return Step {
+            refusal: Some(message.into()),
+            ..Step::default()
+        };
+    }
     let is_repeatable = matches!(error, RequestError::Lost { .. })
         && batch.iter().all(|command| command.is_read_only());
     if is_repeatable || !error.may_have_been_executed() {
@@ -296,5 +306,19 @@ mod tests {
         let step = handle_failure(&server, &batch, &timeout);
         let errors = encode_errors(&[OUTCOME_UNKNOWN, READ_INTERRUPTED]);
         assert_eq!((step.consumed, step.replies), (2, errors));
+    }
+
+    #[tokio::test]
+    async fn a_primary_that_was_built_without_the_server_is_named() {
+        let node = Node::builder("a").listen("127.0.0.1:0").start();
+        let server = server_state(&node.await.unwrap(), &Config::default());
+        let error = RequestError::NotServed {
+            node: NodeId::new("b").unwrap(),
+            name: REQUEST_NAME.into(),
+        };
+        let step = handle_failure(&server, &[commands::find(b"incr").unwrap()], &error);
+        assert_eq!(step.consumed, 0, "it is retried until `home_wait` is over");
+        let reply = encode_errors(&step.refusal);
+        assert!(String::from_utf8_lossy(&reply).contains("the primary b does not serve"));
     }
 }

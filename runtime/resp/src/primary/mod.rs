@@ -150,7 +150,7 @@ impl Session {
             // The client's own node knows best how to continue.
             _ if self.routing.forwarded_by.is_some() => self.is_closed = true,
             PrimaryStatus::Elsewhere(node) => self.forward(node, first, parser),
-            PrimaryStatus::Serving | PrimaryStatus::Pending => self.await_primary(first),
+            PrimaryStatus::Serving | PrimaryStatus::Pending => self.await_primary(first, None),
             PrimaryStatus::Unavailable(error) => self.fail_unavailable(first, &error.into()),
             PrimaryStatus::PreventedBy(node) if self.requires_primary(first) => {
                 let message = format!(
@@ -304,7 +304,11 @@ impl Session {
     }
 
     /// Delays the next attempt, or fails the next request if it has waited long enough.
-    pub(super) fn await_primary(&mut self, command: &'static CommandSpec) {
+    pub(super) fn await_primary(
+        &mut self,
+        command: &'static CommandSpec,
+        refusal: Option<&ErrorReply>,
+    ) {
         let now = Instant::now();
         let known = self.routing.outage.take();
         let outage = known
@@ -317,7 +321,7 @@ impl Session {
         let outage = self.routing.outage.insert(outage);
         outage.last_attempt = now;
         if now >= outage.deadline {
-            return self.fail_unavailable(command, &NO_PRIMARY);
+            return self.fail_unavailable(command, refusal.unwrap_or(&NO_PRIMARY));
         }
         let delay = outage.backoff.next_delay(&mut self.rng);
         self.start_step(async move {
