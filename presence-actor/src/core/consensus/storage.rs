@@ -263,6 +263,11 @@ impl State {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn log_bytes(&self) -> usize {
+        self.consensus.raft.bytes()
+    }
+
     /// Notes what the journal that the shell is taking completes.
     pub(crate) fn mark_taken_data(&mut self) {
         self.consensus.storage.taken = DataMark {

@@ -223,6 +223,26 @@ fn a_paused_follower_gets_a_bounded_backlog_and_catches_up_from_a_snapshot() {
 }
 
 #[test]
+fn a_leader_keeps_at_most_64_mib_for_a_follower_which_then_catches_up() {
+    let mut world = cluster(3);
+    let mut largest = 0;
+    for byte in 0..80 {
+        set_in_round(&mut world, 0, &vec![byte; 1_000_000]);
+        world.exchange(&[0, 1]);
+        world.gossip_undelivered(&[0, 1]);
+        largest = largest.max(world.nodes[0].log_bytes());
+    }
+    assert!((60 << 20..66 << 20).contains(&largest), "{largest}");
+    set_in_round(&mut world, 0, b"last");
+    world.settle();
+    assert_eq!(world.get_on_all("k").as_deref(), Some("last"));
+    world.mark_down(1);
+    let mut call = world.call(2, incr("n"));
+    world.flush();
+    assert_eq!(call.outcome(), number(1), "it votes again");
+}
+
+#[test]
 fn nodes_beyond_five_do_not_vote_until_a_voter_fails() {
     let mut world = cluster(7);
     assert_eq!(voters(&world, 6), ["n0", "n1", "n2", "n3", "n4"]);

@@ -10,6 +10,7 @@ use crate::batch_sizes::BatchSizes;
 use crate::core::atomic::{CallStart, Executed};
 use crate::core::tests::world::member;
 use crate::core::{LogWrite, StateEvent};
+use crate::dot::Owner;
 use crate::error::{Error, Result, TryAgain};
 use crate::home_requires::HomeRequires;
 use crate::limits::Limits;
@@ -133,6 +134,29 @@ fn the_log_is_truncated_only_when_the_data_file_has_its_entries() {
     cluster.crash(0);
     start(&mut cluster, 0);
     assert_eq!(next_ticket(&mut cluster, 0), Ok(AtomicReply::Number(51)));
+}
+
+#[test]
+fn beyond_256_mib_the_log_grows_only_while_the_data_file_is_written() {
+    let mut cluster = cluster(1, 1);
+    let (now, value) = (cluster.now, vec![b'x'; 1_000_000]);
+    let node = &mut cluster.nodes[0];
+    let waits_for_data = (0..300).any(|_| {
+        node.run_round(now, |state| {
+            (state.replica.set(Owner::SHARED, b"k", &value, None, now)).unwrap();
+        });
+        node.drive_atomic(now);
+        let mut needs_data = false;
+        while let Some(write) = node.take_log_write() {
+            needs_data |= write.needs_data;
+            node.handle_log_saved(&write);
+            node.drive_atomic(now);
+            while node.work(now) {}
+        }
+        needs_data
+    });
+    assert!(waits_for_data);
+    assert!((256 << 20..258 << 20).contains(&node.log_bytes()));
 }
 
 #[test]
