@@ -240,6 +240,39 @@ fn on_a_large_volume_the_file_is_rewritten_at_three_times_the_data() {
 }
 
 #[test]
+fn after_100_000_operations_the_file_is_rewritten_before_it_has_doubled() {
+    const DATA_BYTES: u64 = 1000 * 4000;
+    with_disks(0).nodes(1).run(|world| {
+        world.start_all();
+        let disk_bytes = |world: &mut World| world.node("n0").stats().presence.disk_bytes;
+        world.on("n0", async |it| {
+            for field in 0..1000 {
+                it.hset("k", field.to_string(), "x".repeat(4000))
+                    .await
+                    .unwrap();
+            }
+        });
+        save(world, "n0", 1).unwrap();
+        world.run_for(SECOND);
+        let (mut longest, mut writes) = (0, 0);
+        while disk_bytes(world) >= longest {
+            longest = disk_bytes(world);
+            world.on("n0", async |it| {
+                for _ in 0..5000 {
+                    it.set("n", "1").await.unwrap();
+                }
+            });
+            writes += 5000;
+            save(world, "n0", 1).unwrap();
+        }
+        assert!(
+            writes > 100_000 && longest < 2 * DATA_BYTES,
+            "{writes} {longest}"
+        );
+    });
+}
+
+#[test]
 fn a_volume_that_the_file_has_filled_recovers_once_the_data_takes_less_than_a_quarter() {
     with_disks(0).nodes(1).run(|world| {
         world.set_disk_size("n0", 400_000);

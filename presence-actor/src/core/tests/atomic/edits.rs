@@ -171,7 +171,8 @@ fn a_trim_converges_with_a_concurrent_push_and_pop() {
 
 #[test]
 fn an_lrem_that_is_concurrent_with_a_pop_of_its_element_is_reported() {
-    for (claimed, is_reported) in [(0, true), (1, false)] {
+    // Only the latest 1,024 removals are remembered.
+    for (claimed, later, is_reported) in [(0, 1023, true), (0, 1024, false), (1, 0, false)] {
         let mut world = World::new(3);
         let name = world.key_with_home(2);
         let mut lease_request = world.call(2, pop(&name));
@@ -184,6 +185,11 @@ fn an_lrem_that_is_concurrent_with_a_pop_of_its_element_is_reported() {
         let element = elements.map(|(it, _)| it).nth(claimed).unwrap();
         let mut call = world.call(2, pop(&name));
         world.nodes[0].claim_elements(key, &[element], now);
+        for _ in 0..later {
+            world.push(0, "other", &["x"]);
+            let (element, _) = (world.nodes[0].elements(b"other", now).unwrap().next()).unwrap();
+            world.nodes[0].claim_elements(b"other", &[element], now);
+        }
         world.settle();
         assert_eq!(call.outcome(), Some(Ok(value("a"))));
         let key = key.to_vec().into();
