@@ -70,6 +70,12 @@ pub(super) fn check(node: &Node) -> Vec<Finding> {
             "Check the keys that the log names.",
         ));
     }
+    if node.shared.read(|state, _| state.has_recovered()) {
+        findings.push(Finding::note(
+            "the cluster has resumed after most voters lost their state, so results may have repeated",
+            "Check the counters, locks and queues that changed just before. The log has the time.",
+        ));
+    }
     findings
 }
 

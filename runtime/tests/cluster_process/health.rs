@@ -38,6 +38,22 @@ fn a_node_without_a_majority_sends_its_clients_elsewhere_until_it_has_one() {
 }
 
 #[test]
+fn doctor_reports_a_recovery_from_the_loss_of_most_voters_state() {
+    let [a, mut b, mut c] = servers([MAJORITY; 3]);
+    let doctor = format!("doctor {}", a.node.address());
+    let is_reported = || a.try_tool(&doctor).1.contains("results may have repeated");
+    a.until_diagnosed("no problems");
+    assert!(!is_reported());
+    for server in [&mut b, &mut c] {
+        server.crash();
+        fs::remove_file(server.path(&format!("{}/consensus", server.node.plan.name))).unwrap();
+    }
+    b.restart();
+    c.restart();
+    blocking_until("it is reported", is_reported);
+}
+
+#[test]
 fn a_node_whose_voters_may_wait_for_it_is_ready() {
     let mut a = crate::redis_cluster::Server::spawn(
         crate::process::Plan::new("a"),

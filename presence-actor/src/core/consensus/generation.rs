@@ -193,6 +193,7 @@ impl State {
         if self.consensus.known.exists() {
             let voters = voters.values().cloned().collect();
             self.events.push_back(StateEvent::Recovered { voters });
+            self.consensus.recoveries += 1;
         }
         let snapshot = Snapshot {
             position: FIRST_POSITION,

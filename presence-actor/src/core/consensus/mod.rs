@@ -50,6 +50,8 @@ pub(crate) struct Consensus {
     /// This node votes in no earlier generation than this.
     promised: Generation,
     is_proposing: bool,
+    /// How many generations this process has started in place of an earlier one.
+    recoveries: u64,
     /// See [`Status::handed_over`].
     handed_over: WireVector,
     /// Voters that an operator has removed with `FORGET`.
@@ -85,6 +87,7 @@ impl Consensus {
             known: KnownVoters::default(),
             promised: Generation::default(),
             is_proposing: false,
+            recoveries: 0,
             handed_over: WireVector::new(),
             forgotten: BTreeSet::new(),
             leader: None,
@@ -110,6 +113,11 @@ impl State {
     #[inline]
     pub fn requires_majority(&self) -> bool {
         self.limits.home_requires == HomeRequires::Majority && self.node.is_some()
+    }
+
+    /// Whether this process has started a generation because most voters had lost their state.
+    pub fn has_recovered(&self) -> bool {
+        self.consensus.recoveries > 0
     }
 
     /// The node that leads, if this one can reach it.
