@@ -347,15 +347,13 @@ fn compare_primary_mode() -> Result<(), Unavailable> {
     Ok(())
 }
 
-/// Commands and scripts on one node of this build and of another.
-fn compare_builds(other: &str) -> Result<(), Unavailable> {
-    println!(
-        "\n{:<20}{:>8}{:>8}{:>8}",
-        "CPU us per command", "other", "this", "ratio"
-    );
+/// Commands and scripts on this build and on another, in primary mode.
+fn compare_builds(other: &str, nodes: usize) -> Result<(), Unavailable> {
+    println!("\nCPU us per command, in a cluster of {nodes}");
+    println!("{:<20}{:>8}{:>8}{:>8}", "", "other", "this", "ratio");
     let servers = [
-        Server::nodes_of(other, 1, "primary", &[]),
-        Server::nodes(1, "primary"),
+        Server::nodes_of(other, nodes, "primary", &[]),
+        Server::nodes(nodes, "primary"),
     ];
     let scripts =
         [("a rate limiter", RATE_LIMITER), ("a job in a queue", JOB)].map(|(name, script)| {
@@ -389,7 +387,10 @@ fn compare(args: &[String]) -> Result<(), Unavailable> {
         .filter(|arg| !arg.starts_with('-'));
     let filter = args.next();
     match filter {
-        Some("against") => return compare_builds(args.next().expect("the other binary's path")),
+        Some("against") => {
+            let other = args.next().expect("the other binary's path");
+            return compare_builds(other, 1).and_then(|()| compare_builds(other, 3));
+        }
         Some("leaderboard") => return compare_leaderboard(),
         Some("acl") => return operations::compare_users(),
         Some("majority") => return majority::compare(args.next().unwrap_or(PROGRAM)),
