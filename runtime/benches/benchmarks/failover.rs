@@ -67,10 +67,10 @@ impl Hosted for Match {
 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(args: &[String]) {
-    if let [flag, name, seed, case] = args
+    if let [flag, name, case, seeds @ ..] = args
         && flag == "--serve"
     {
-        return serve(name, seed, serde_json::from_str(case).expect("a case")).await;
+        return serve(name, seeds, serde_json::from_str(case).expect("a case")).await;
     }
     println!("seconds from the failure, median of {ROUNDS} runs (the longest in parentheses)");
     println!(
@@ -79,6 +79,7 @@ pub(crate) async fn run(args: &[String]) {
     for (nodes, is_silent, needs_majority, detection_ms) in [
         (3, false, false, 3_000),
         (3, false, true, 3_000),
+        (3, true, true, 3_000),
         (3, true, false, 3_000),
         (3, true, false, 1_000),
         (3, true, false, 400),
@@ -119,7 +120,7 @@ async fn report(case: Case) {
     );
 }
 
-async fn start(name: &str, seed: Option<&str>, case: Case) -> Node {
+async fn start(name: &str, seeds: &[String], case: Case) -> Node {
     let requires = if case.needs_majority {
         HomeRequires::Majority
     } else {
@@ -127,7 +128,7 @@ async fn start(name: &str, seed: Option<&str>, case: Case) -> Node {
     };
     let builder = Node::builder(name)
         .listen("127.0.0.1:0")
-        .seeds(seed)
+        .seeds(seeds)
         .home_requires(requires)
         .detection_time(Duration::from_millis(case.detection_ms));
     let node = builder.start().await.expect("a node");
@@ -140,12 +141,12 @@ fn matches(node: &Node) -> Actors<Match> {
 }
 
 /// Runs a host that reports when the victim's player is gone. It ends with its standard input.
-async fn serve(name: &str, seed: &str, case: Case) {
+async fn serve(name: &str, seeds: &[String], case: Case) {
     std::thread::spawn(|| {
         std::io::stdin().lines().for_each(drop);
         std::process::exit(0);
     });
-    let node = start(name, Some(seed), case).await;
+    let node = start(name, seeds, case).await;
     let _hosting = matches(&node).host().await.expect("a host");
     let presence = node.presence();
     let mut changes = presence.watch("online").await.expect("a watch");
@@ -156,7 +157,7 @@ async fn serve(name: &str, seed: &str, case: Case) {
             .await
             .expect("a write");
     }
-    writeln!(std::io::stdout(), "ready").expect("a parent");
+    writeln!(std::io::stdout(), "{}", node.me().addr).expect("a parent");
     while presence.scard("online").await != Ok(0) {
         changes.next().await;
     }
@@ -168,15 +169,16 @@ async fn serve(name: &str, seed: &str, case: Case) {
 struct Server(Child);
 
 impl Server {
-    fn start(name: &str, seed: &Node, case: Case) -> Self {
+    /// Also returns the node's address.
+    fn start(name: &str, seeds: &[String], case: Case) -> (Self, String) {
         let case = serde_json::to_string(&case).expect("JSON");
         let mut command = subprocess("failover");
-        command.args(["--serve", name, &seed.me().addr.to_string(), &case]);
+        command.args(["--serve", name, &case]).args(seeds);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut server = Self(command.spawn().expect("a process"));
         let output = BufReader::new(server.0.stdout.take().expect("a pipe"));
-        assert!(output.lines().next().is_some(), "{name} has exited");
-        server
+        let address = output.lines().next().expect("a running node");
+        (server, address.expect("an address"))
     }
 
     fn fail(&mut self, is_silent: bool) {
@@ -200,9 +202,10 @@ impl Drop for Server {
 /// Returns the time until the victim's entry is gone on all nodes, the longest atomic command, and
 /// the time until all of the victim's actors have answered.
 async fn measure_failover(case: Case) -> [Duration; 3] {
-    let node = start("observer", None, case).await;
-    // The victim is the only host at first, so that it gets all the actors.
-    let mut victim = Server::start(VICTIM, &node, case);
+    // The victim starts first, so that it leads. It is the only host at first, and gets all actors.
+    let (mut victim, address) = Server::start(VICTIM, &[], case);
+    let seeds = [address];
+    let node = start("observer", &seeds, case).await;
     let matches = matches(&node);
     let ids: Vec<String> = (0..ACTORS).map(|id| id.to_string()).collect();
     for created in join_all(ids.iter().map(|id| matches.create(id.clone()))).await {
@@ -210,12 +213,14 @@ async fn measure_failover(case: Case) -> [Duration; 3] {
     }
     let _hosting = matches.host().await.expect("a host");
     let _others: Vec<Server> = (2..case.nodes)
-        .map(|index| Server::start(&format!("n{index}"), &node, case))
+        .map(|index| Server::start(&format!("n{index}"), &seeds, case).0)
         .collect();
     sleep(Duration::from_secs(3)).await;
     let members = node.members().current();
     assert!(members.iter().all(|(_, state)| *state == MemberState::Up));
     assert_eq!(node.stats().presence.actors, 0, "the victim has them all");
+    let is_leader = node.leader().is_some_and(|it| it.whole() == VICTIM);
+    assert_eq!(is_leader, case.needs_majority, "the victim leads");
 
     let presence = node.presence();
     let is_over = Cell::new(false);
