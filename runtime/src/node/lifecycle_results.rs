@@ -98,7 +98,7 @@ impl fmt::Display for StopReason {
             Self::ObsoleteFile { path } => write!(
                 f,
                 "a backup was restored while this node was not running, so {} is out of date; move \
-                 that file away and start the node again. It then loads the data from its peers",
+                 its directory away and start the node again. It then loads the data from its peers",
                 path.display()
             ),
             Self::Failed => f.write_str("the node's thread exited; see its log for the reason"),

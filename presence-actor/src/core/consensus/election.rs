@@ -15,7 +15,7 @@ use super::Leader;
 use super::raft::Raft;
 use crate::consensus::{Availability, KnownVoters, Position, Role, Status, VoterId};
 use crate::core::atomic::CallQueue;
-use crate::core::peer::Peer;
+use crate::core::peer::{Handshake, Peer};
 use crate::core::{State, StateEvent};
 use crate::wire::{Frame, LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_VOTES};
 
@@ -177,11 +177,13 @@ impl State {
         }
     }
 
-    /// Sends the last announced status on a link.
+    /// Sends the last announced status on a link, once the peer's `Hello` has arrived. A node whose
+    /// files predate a restore never gets that far, so its generation replaces no running one.
     pub(crate) fn send_status(&mut self, to: Origin) {
         if let Some(status) = &self.consensus.announced
             && let Some(peer) = self.peers.get_mut(to)
             && peer.link.version >= LINK_PROTOCOL_WITH_RAFT
+            && peer.link.handshake == Handshake::Complete
         {
             peer.outbox.send(&Frame::Status(Box::new(status.clone())));
             self.has_output = true;

@@ -339,7 +339,6 @@ impl State {
         self.update_size_limits();
         self.send_abstention(member.origin());
         self.send_redis_role(member.origin());
-        self.send_status(member.origin());
         self.has_output = true;
         self.update_readiness();
     }

@@ -311,6 +311,7 @@ impl State {
             // yet.
             self.send_vector(from, false);
         }
+        self.send_status(from);
         self.atomic_link_changed(from, now);
     }
 

@@ -124,7 +124,7 @@ fn summarize(report: &RestoreReport) -> Result<ExitCode, CliError> {
     }
     if report.written + report.deleted > 0 {
         print(
-            "A node that is not running now will start only after you have moved its data file away.\n",
+            "A node that is not running now will start only after you have moved its directory away.\n",
         );
     }
     match report.occupied.len() {

@@ -4,7 +4,7 @@ use futures::channel::oneshot::Receiver;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::cluster::PersistentCluster;
+use super::cluster::{MockFile, PersistentCluster};
 use crate::atomic::{AtomicCommand, AtomicReply};
 use crate::batch_sizes::BatchSizes;
 use crate::core::atomic::{CallStart, Executed};
@@ -182,6 +182,26 @@ fn a_voter_whose_files_were_replaced_by_older_ones_rejoins_with_a_new_id() {
         cluster.crash((node + 1) % 3);
         assert_eq!(next_ticket(&mut cluster, node), Ok(AtomicReply::Number(2)));
     }
+}
+
+#[test]
+fn a_node_that_missed_a_restore_does_not_depose_the_leader_of_the_rebuilt_cluster() {
+    let mut cluster = cluster(3, 0);
+    cluster.crash_all();
+    for node in [0, 1] {
+        cluster.files[node] = MockFile::default();
+        start(&mut cluster, node);
+    }
+    let now = cluster.now;
+    cluster.nodes[0].replica.record_restore(now).unwrap();
+    assert_eq!(next_ticket(&mut cluster, 0), Ok(AtomicReply::Number(1)));
+    cluster.restore(2);
+    cluster.nodes[2].drive_atomic(now);
+    cluster.join(2);
+    cluster.run_rounds(2);
+    assert!(cluster.nodes[2].has_obsolete_file());
+    cluster.crash(2);
+    assert_eq!(next_ticket(&mut cluster, 0), Ok(AtomicReply::Number(2)));
 }
 
 #[test]
