@@ -408,3 +408,23 @@ fn an_invalid_expiry_is_rejected_on_the_calling_node() {
         }
     }
 }
+
+#[test]
+fn a_node_grants_no_lease_for_a_new_view_while_its_earlier_grant_is_valid() {
+    let mut world = World::new(3);
+    let [old, new] = [0, 1].map(|home| world.key_with_home(home));
+    let mut call = world.call(0, incr(&old));
+    world.flush();
+    assert!(call.outcome().is_some());
+    for node in [1, 2] {
+        world.set_status(node, 0, false);
+    }
+    // Only node 2 knows that node 0 may still be serving.
+    let holder = world.origin(0);
+    world.nodes[1].atomic.lease.release_grant(holder);
+    let mut call = world.call(1, incr(&new));
+    world.exchange(&[1, 2]);
+    assert_eq!(call.outcome(), None);
+    world.run_rounds_on(&[1, 2], 10);
+    assert_eq!(call.outcome(), Some(Ok(AtomicReply::Number(1))));
+}
