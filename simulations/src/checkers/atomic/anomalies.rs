@@ -152,9 +152,13 @@ impl<'a> Anomalies<'a> {
 
     /// Whether there was one home node at a time, each knowing its predecessor's results.
     fn has_single_home(&self, from: u64, by: u64) -> bool {
-        self.is_quiet(from, by)
-            || self.history.plan.settings.home_requires == HomeRequires::Majority
-                && !self.majority.is_lost(from, by)
+        self.is_quiet(from, by) || self.keeps_majority(from, by)
+    }
+
+    /// Whether the cluster requires a majority, and met none of its exceptions in this period.
+    pub(super) fn keeps_majority(&self, from: u64, by: u64) -> bool {
+        self.history.plan.settings.home_requires == HomeRequires::Majority
+            && !self.majority.is_lost(from, by)
     }
 
     /// Whether a request issued at `at` and executed by `by` had to reflect the result of

@@ -122,9 +122,9 @@ fn check_read(
 }
 
 /// Checks that two results differ by the increments between them, so that none was lost or applied
-/// twice. Duplicates are checked only if all nodes have stayed connected since they last converged,
-/// because an increment that a partitioned home node applied can surface later, after another node
-/// has applied it too.
+/// twice. With `any`, duplicates are checked only if all nodes have stayed connected since they last
+/// converged, because an increment that a partitioned home node applied can surface later, after
+/// another node has applied it too.
 fn check_growth(
     anomalies: &Anomalies,
     key: &KeyRequests,
@@ -159,8 +159,10 @@ fn check_growth(
             continue;
         };
         let (from, to) = (previous.at, span(later).1);
+        let converged = anomalies.converged_before(from);
         let Some(since) = anomalies
             .steady_since(from, to)
+            .or(converged.filter(|since| anomalies.keeps_majority(*since, to)))
             .filter(|_| anomalies.must_differ(previous, later))
         else {
             continue;
