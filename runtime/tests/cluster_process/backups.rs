@@ -155,11 +155,9 @@ fn a_flush_is_logged_disconnects_owners_and_can_be_undone() {
     owner.call("OWNED SADD online alice");
     culprit.call("CLIENT SETNAME tests");
     assert_eq!([(); 2].map(|()| culprit.call("FLUSHALL")), ["+OK"; 2]);
-    let logged = b.node.log_lines("FLUSHALL was sent by");
-    assert!(
-        logged.len() == 2 && logged[0].contains("name=tests"),
-        "{logged:?}"
-    );
+    let logged = || b.node.log_lines("FLUSHALL was sent by");
+    crate::wait::blocking_until("both are logged", || logged().len() == 2);
+    assert!(logged()[0].contains("name=tests"), "{:?}", logged());
     a.node.logs("1 are Redis clients, which are disconnected");
     assert_eq!(
         [owner.read_reply(), bystander.call("DBSIZE")],
