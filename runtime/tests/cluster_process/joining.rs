@@ -223,6 +223,7 @@ fn a_node_that_reaches_no_seed_warns_starts_alone_and_merges_later() {
         .flags(&["--join-timeout", "500ms"])
         .spawn();
     assert!(alone.ready().ends_with("members=1 by=alone"));
+    alone.logs(" WARN ");
     let logged = alone.log_lines(" WARN ");
     assert!(
         logged.len() == 1
@@ -259,6 +260,7 @@ fn a_joiner_that_waits_for_a_silent_node_logs_this_under_its_own_name() {
     let [a, _b, c] = cluster(["a", "b", "c"]);
     c.pause();
     let joiner = Plan::new("joiner").seeds([&a.plan]).start();
+    joiner.logs("joining: waiting for c");
     let logged = joiner.log_lines("joining: waiting for c");
     assert!(
         logged.len() == 1 && logged[0].contains("node=joiner"),
