@@ -72,7 +72,7 @@ pub(super) fn check(node: &Node) -> Vec<Finding> {
     }
     if node.shared.read(|state, _| state.has_recovered()) {
         findings.push(Finding::note(
-            "the cluster has resumed after most voters lost their state, so results may have repeated",
+            "the cluster has resumed after most voters lost their state or were removed, so results may have repeated",
             "Check the counters, locks and queues that changed just before. The log has the time.",
         ));
     }
