@@ -1,13 +1,15 @@
-//! Applies mutants for mutation testing. README.md explains their purpose, and the `run` script
-//! tests them.
+//! Adds the mutants to a copy of the sources, so that one build has them all. README.md explains
+//! their purpose, and the `run` script tests them.
 //!
 //!     mutate TREE             lists the mutants that no longer apply to the sources in this tree
-//!     mutate TREE MUTANT      applies one; each changed file is backed up with the suffix `.true`
+//!     mutate TREE --write     also adds the mutants to these sources
 //!
-//! A mutant lists fragments of the protocol's sources and their replacements. Each fragment must
+//! A mutant lists fragments of the protocol's functions and their replacements. Each fragment must
 //! occur exactly once, in any file. Whitespace is ignored, so a mutant still applies after code is
-//! moved or reformatted.
+//! moved or reformatted. A changed function starts with a mutated copy of its body, which runs if
+//! the environment variable `MUTANT` names the mutant.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -24,12 +26,20 @@ struct Source {
     offsets: Vec<usize>,
 }
 
+/// The inside of a function's braces: the index of its file, and its byte offsets.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Body {
+    file: usize,
+    start: usize,
+    end: usize,
+}
+
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let done = match &arguments[..] {
-        [tree] => check(Path::new(tree)),
-        [tree, mutant] => apply(Path::new(tree), mutant),
-        _ => Err("usage: mutate TREE [MUTANT]".to_owned()),
+        [tree] => mutate(Path::new(tree)).map(drop),
+        [tree, flag] if flag == "--write" => mutate(Path::new(tree)).and_then(|tree| write(&tree)),
+        _ => Err("usage: mutate TREE [--write]".to_owned()),
     };
     done.map_or_else(
         |error| {
@@ -40,7 +50,8 @@ fn main() -> ExitCode {
     )
 }
 
-fn check(tree: &Path) -> Result<(), String> {
+/// Returns the path and text of each source file, with all mutants added.
+fn mutate(tree: &Path) -> Result<Vec<(PathBuf, String)>, String> {
     let sources = sources(tree)?;
     let files =
         fs::read_dir(tree.join("simulations/mutants")).map_err(|error| error.to_string())?;
@@ -49,43 +60,50 @@ fn check(tree: &Path) -> Result<(), String> {
         .filter(|path| path.extension().is_some_and(|end| end == "txt"))
         .collect();
     mutants.sort();
-    let broken: Vec<String> = mutants
-        .iter()
-        .filter_map(|mutant| replacements(mutant, &sources).err())
-        .collect();
-    println!(
-        "{} mutants, {} of them cannot be made",
-        mutants.len(),
-        broken.len()
-    );
-    if broken.is_empty() {
-        Ok(())
-    } else {
-        Err(broken.join("\n"))
+
+    let (mut added, mut errors) = (Vec::new(), Vec::new());
+    for mutant in &mutants {
+        let name = mutant.file_stem().unwrap_or_default().to_string_lossy();
+        match mutated_bodies(mutant, &sources) {
+            Ok(bodies) => added.extend(bodies.map(|(body, text)| (body, branch(&name, &text)))),
+            Err(error) => errors.push(format!("{name}: {error}")),
+        }
     }
+    println!("{} mutants, {} do not apply", mutants.len(), errors.len());
+    if !errors.is_empty() {
+        return Err(errors.join("\n"));
+    }
+
+    let mut files: Vec<_> = sources
+        .into_iter()
+        .map(|source| (source.path, source.text))
+        .collect();
+    // Insert from the end, so that earlier offsets stay valid.
+    added.sort();
+    for (body, branch) in added.iter().rev() {
+        files[body.file].1.insert_str(body.start, branch);
+    }
+    Ok(files)
 }
 
-fn apply(tree: &Path, mutant: &str) -> Result<(), String> {
-    let mut sources = sources(tree)?;
-    let mut replacements = replacements(
-        &tree
-            .join("simulations/mutants")
-            .join(mutant)
-            .with_extension("txt"),
-        &sources,
-    )?;
-    // Replace from the end, so that earlier offsets stay valid.
-    replacements.sort_by_key(|(_, range, _)| std::cmp::Reverse(range.start));
-    for (index, range, new) in replacements {
-        let Source { path, text, .. } = &mut sources[index];
-        let backup = path.with_extension("rs.true");
-        if !backup.exists() {
-            fs::write(&backup, &*text).map_err(|error| error.to_string())?;
-        }
-        text.replace_range(range, &new);
-        fs::write(&*path, &*text).map_err(|error| error.to_string())?;
-    }
-    Ok(())
+fn write(files: &[(PathBuf, String)]) -> Result<(), String> {
+    files.iter().try_for_each(|(path, text)| {
+        fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))
+    })
+}
+
+/// A statement that executes `body` in place of the function, if the mutant is selected.
+fn branch(name: &str, body: &str) -> String {
+    format!(
+        r#"
+{{
+    static IS_SELECTED: std::sync::LazyLock<bool> =
+        std::sync::LazyLock::new(|| std::env::var("MUTANT").is_ok_and(|name| name == "{name}"));
+    if *IS_SELECTED {{
+        return {{ {body} }};
+    }}
+}}"#
+    )
 }
 
 /// The sources of the protocol, without tests.
@@ -129,29 +147,53 @@ impl Source {
             offsets,
         }
     }
+
+    /// Returns the body of the innermost function around a fragment. It relies on rustfmt, which
+    /// closes a function with a brace at the indentation of its signature.
+    fn body_around(&self, fragment: &Range<usize>) -> Option<Range<usize>> {
+        let text = &self.text;
+        let mut keywords = text[..fragment.start].rmatch_indices("fn ");
+        keywords.find_map(|(keyword, _)| {
+            let line = text[..keyword].rsplit('\n').next()?;
+            let modifiers = line.trim_start();
+            if modifiers.starts_with("//") {
+                return None;
+            }
+            let indentation = &line[..line.len() - modifiers.len()];
+            let start = keyword + text[keyword..].find("{\n")? + 1;
+            let end = start + text[start..].find(&format!("\n{indentation}}}\n"))?;
+            (start <= fragment.start && fragment.end <= end).then_some(start..end)
+        })
+    }
 }
 
-/// Parses a mutant's `replace` and `by` sections. Returns the file index, byte range and new text
-/// of each replacement.
-fn replacements(
+/// Applies a mutant's `replace` and `by` sections to copies of the functions that they change.
+fn mutated_bodies(
     mutant: &Path,
     sources: &[Source],
-) -> Result<Vec<(usize, Range<usize>, String)>, String> {
-    let name = mutant.file_stem().unwrap_or_default().display();
-    let text = fs::read_to_string(mutant).map_err(|error| format!("{name}: {error}"))?;
-    let mut replacements = Vec::new();
+) -> Result<impl Iterator<Item = (Body, String)>, String> {
+    let text = fs::read_to_string(mutant).map_err(|error| error.to_string())?;
+    let mut replacements: BTreeMap<Body, Vec<(Range<usize>, String)>> = BTreeMap::new();
     for part in text.split("\nreplace\n").skip(1) {
-        let (old, new) = part
-            .split_once("\nby\n")
-            .ok_or(format!("{name}: a `replace` has no `by`"))?;
-        let (index, range) = find(sources, old).map_err(|error| format!("{name}: {error}"))?;
-        replacements.push((index, range, new.to_owned()));
+        let (old, new) = part.split_once("\nby\n").ok_or("a `replace` has no `by`")?;
+        let (file, fragment) = find(sources, old)?;
+        let Range { start, end } = sources[file]
+            .body_around(&fragment)
+            .ok_or_else(|| format!("this has to be inside a function:\n{old}"))?;
+        let in_body = replacements.entry(Body { file, start, end }).or_default();
+        in_body.push((fragment.start - start..fragment.end - start, new.to_owned()));
     }
     if replacements.is_empty() {
-        Err(format!("{name} replaces nothing"))
-    } else {
-        Ok(replacements)
+        return Err("it replaces nothing".to_owned());
     }
+    Ok(replacements.into_iter().map(|(body, mut replacements)| {
+        let mut text = sources[body.file].text[body.start..body.end].to_owned();
+        replacements.sort_by_key(|(fragment, _)| fragment.start);
+        for (fragment, new) in replacements.into_iter().rev() {
+            text.replace_range(fragment, &new);
+        }
+        (body, text)
+    }))
 }
 
 /// Returns the file index and byte range of a fragment, which must occur exactly once.
