@@ -132,18 +132,11 @@ impl RedisLink {
     /// Sends a command on this specific connection.
     pub(super) async fn query_on(
         &self,
-        connection: LinkConnection,
+        mut link: LinkConnection,
         command: &Cmd,
     ) -> Result<Value, RedisFault> {
-        let LinkConnection {
-            generation,
-            mut connection,
-            deadline,
-        } = connection;
-        self.handle_result(
-            generation,
-            timeout_at(deadline, command.query_async(&mut connection)).await,
-        )
+        let reply = command.query_async(&mut link.connection);
+        self.handle_result(link.generation, timeout_at(link.deadline, reply).await)
     }
 
     /// Sends a pipeline and waits for its replies.
@@ -151,18 +144,11 @@ impl RedisLink {
         &self,
         commands: &Pipeline,
     ) -> Result<Vec<Value>, RedisFault> {
-        let connection = self
+        let mut link = self
             .connection(Instant::now() + self.command_timeout)
             .await?;
-        let LinkConnection {
-            generation,
-            mut connection,
-            deadline,
-        } = connection;
-        self.handle_result(
-            generation,
-            timeout_at(deadline, commands.query_async(&mut connection)).await,
-        )
+        let replies = commands.query_async(&mut link.connection);
+        self.handle_result(link.generation, timeout_at(link.deadline, replies).await)
     }
 
     /// Converts a command's result, and reports any connection problem that it reveals.

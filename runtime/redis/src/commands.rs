@@ -451,6 +451,10 @@ fn now() -> WallMs {
     SystemClock.now()
 }
 
+fn copy_arg(value: &impl Arg) -> Bytes {
+    Bytes::copy_from_slice(&value.arg_bytes())
+}
+
 fn copy_args(values: &[&[u8]]) -> Vec<Bytes> {
     values
         .iter()
@@ -464,12 +468,12 @@ fn slices(values: &[Bytes]) -> Vec<&[u8]> {
 
 impl Presence for RedisPresence {
     async fn subscribe(&self, topic: impl Arg) -> Result<Subscription> {
-        let topic = Bytes::copy_from_slice(&topic.arg_bytes());
+        let topic = copy_arg(&topic);
         self.subscribe_to(SubscriptionKind::Topic, &topic).await
     }
 
     async fn psubscribe(&self, pattern: impl Arg) -> Result<Subscription> {
-        let pattern = Bytes::copy_from_slice(&pattern.arg_bytes());
+        let pattern = copy_arg(&pattern);
         self.subscribe_to(SubscriptionKind::Pattern, &pattern).await
     }
 
@@ -549,10 +553,7 @@ impl Presence for RedisPresence {
         let backend = self.begin_write()?;
         backend.limits.check_key(&key.arg_bytes())?;
         backend.limits.check_value(&value.arg_bytes())?;
-        let (key, value) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            Bytes::copy_from_slice(&value.arg_bytes()),
-        );
+        let (key, value) = (copy_arg(&key), copy_arg(&value));
         self.set_string(&key, &value, None, false).await.map(drop)
     }
 
@@ -561,17 +562,14 @@ impl Presence for RedisPresence {
         backend.limits.check_key(&key.arg_bytes())?;
         backend.limits.check_value(&value.arg_bytes())?;
         positive_deadline("setex", seconds, now())?;
-        let (key, value) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            Bytes::copy_from_slice(&value.arg_bytes()),
-        );
+        let (key, value) = (copy_arg(&key), copy_arg(&value));
         self.set_string(&key, &value, Some(seconds), false)
             .await
             .map(drop)
     }
 
     async fn expire(&self, key: impl Arg, seconds: i64) -> Result<bool> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         let backend = self.begin_write()?;
         if expiry("expire", seconds, now())?.is_none() {
             return Ok(self.del(key).await? > 0);
@@ -584,7 +582,7 @@ impl Presence for RedisPresence {
     }
 
     async fn persist(&self, key: impl Arg) -> Result<bool> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         let backend = self.begin_write()?;
         self.update_expiry(
             &key,
@@ -609,7 +607,7 @@ impl Presence for RedisPresence {
     }
 
     async fn get(&self, key: impl Arg) -> Result<Option<Bytes>> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         self.map_fault(reply::bulk(
             self.read("GET", &key, &[], Type::String).await?,
         ))
@@ -635,10 +633,7 @@ impl Presence for RedisPresence {
     }
 
     async fn sadd(&self, key: impl Arg, members: impl Args) -> Result<usize> {
-        let (key, members) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            members.with(copy_args),
-        );
+        let (key, members) = (copy_arg(&key), members.with(copy_args));
         let (key, members) = (&key[..], slices(&members));
         let backend = self.begin_write()?;
         backend.limits.check_key(key)?;
@@ -656,26 +651,20 @@ impl Presence for RedisPresence {
     }
 
     async fn smembers(&self, key: impl Arg) -> Result<Values> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         let members = reply::bulks(self.read("SMEMBERS", &key, &[], Type::Set).await?);
         self.map_fault(members).map(Values::from)
     }
 
     async fn sismember(&self, key: impl Arg, member: impl Arg) -> Result<bool> {
-        let (key, member) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            Bytes::copy_from_slice(&member.arg_bytes()),
-        );
+        let (key, member) = (copy_arg(&key), copy_arg(&member));
         self.map_fault(reply::flag(
             self.read("SISMEMBER", &key, &[&member], Type::Set).await?,
         ))
     }
 
     async fn srem(&self, key: impl Arg, members: impl Args) -> Result<usize> {
-        let (key, members) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            members.with(copy_args),
-        );
+        let (key, members) = (copy_arg(&key), members.with(copy_args));
         self.begin_write()?
             .limits
             .check_values("srem", &slices(&members))?;
@@ -684,7 +673,7 @@ impl Presence for RedisPresence {
     }
 
     async fn scard(&self, key: impl Arg) -> Result<usize> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         self.map_fault(reply::count(
             self.read("SCARD", &key, &[], Type::Set).await?,
         ))
@@ -709,10 +698,7 @@ impl Presence for RedisPresence {
     }
 
     async fn hset(&self, key: impl Arg, field: impl Arg, value: impl Arg) -> Result<bool> {
-        let pairs = [(
-            Bytes::copy_from_slice(&field.arg_bytes()),
-            Bytes::copy_from_slice(&value.arg_bytes()),
-        )];
+        let pairs = [(copy_arg(&field), copy_arg(&value))];
         Ok(self.hset_multiple(key, &pairs).await? > 0)
     }
 
@@ -721,7 +707,7 @@ impl Presence for RedisPresence {
         key: impl Arg,
         pairs: &[(impl Arg + Sync, impl Arg + Sync)],
     ) -> Result<usize> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         let args = pairs
             .iter()
             .flat_map(|(field, value)| [field.arg_bytes(), value.arg_bytes()]);
@@ -757,10 +743,7 @@ impl Presence for RedisPresence {
     }
 
     async fn hincrby(&self, key: impl Arg, field: impl Arg, by: i64) -> Result<i64> {
-        let (key, field) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            Bytes::copy_from_slice(&field.arg_bytes()),
-        );
+        let (key, field) = (copy_arg(&key), copy_arg(&field));
         self.increment(&key, Some(&field), by, None).await
     }
 
@@ -771,45 +754,33 @@ impl Presence for RedisPresence {
         by: i64,
         seconds: i64,
     ) -> Result<i64> {
-        let (key, field) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            Bytes::copy_from_slice(&field.arg_bytes()),
-        );
+        let (key, field) = (copy_arg(&key), copy_arg(&field));
         self.increment(&key, Some(&field), by, Some(seconds)).await
     }
 
     async fn hget(&self, key: impl Arg, field: impl Arg) -> Result<Option<Bytes>> {
-        let (key, field) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            Bytes::copy_from_slice(&field.arg_bytes()),
-        );
+        let (key, field) = (copy_arg(&key), copy_arg(&field));
         self.map_fault(reply::bulk(
             self.read("HGET", &key, &[&field], Type::Hash).await?,
         ))
     }
 
     async fn hgetall(&self, key: impl Arg) -> Result<Vec<(Bytes, Bytes)>> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         self.map_fault(reply::pairs(
             self.read("HGETALL", &key, &[], Type::Hash).await?,
         ))
     }
 
     async fn hexists(&self, key: impl Arg, field: impl Arg) -> Result<bool> {
-        let (key, field) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            Bytes::copy_from_slice(&field.arg_bytes()),
-        );
+        let (key, field) = (copy_arg(&key), copy_arg(&field));
         self.map_fault(reply::flag(
             self.read("HEXISTS", &key, &[&field], Type::Hash).await?,
         ))
     }
 
     async fn hdel(&self, key: impl Arg, fields: impl Args) -> Result<usize> {
-        let (key, fields) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            fields.with(copy_args),
-        );
+        let (key, fields) = (copy_arg(&key), fields.with(copy_args));
         self.begin_write()?
             .limits
             .check_values("hdel", &slices(&fields))?;
@@ -818,40 +789,34 @@ impl Presence for RedisPresence {
     }
 
     async fn hlen(&self, key: impl Arg) -> Result<usize> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         self.map_fault(reply::count(
             self.read("HLEN", &key, &[], Type::Hash).await?,
         ))
     }
 
     async fn incrby(&self, key: impl Arg, by: i64) -> Result<i64> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         self.increment(&key, None, by, None).await
     }
 
     async fn rpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
-        let (key, values) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            values.with(copy_args),
-        );
+        let (key, values) = (copy_arg(&key), values.with(copy_args));
         self.push("rpush", &key, &slices(&values)).await
     }
 
     async fn lpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
-        let (key, values) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            values.with(copy_args),
-        );
+        let (key, values) = (copy_arg(&key), values.with(copy_args));
         self.push("lpush", &key, &slices(&values)).await
     }
 
     async fn rpop(&self, key: impl Arg) -> Result<Option<Bytes>> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         self.pop("RPOP", &key).await
     }
 
     async fn lpop(&self, key: impl Arg) -> Result<Option<Bytes>> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         self.pop("LPOP", &key).await
     }
 
@@ -868,14 +833,14 @@ impl Presence for RedisPresence {
     }
 
     async fn llen(&self, key: impl Arg) -> Result<usize> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         self.map_fault(reply::count(
             self.read("LLEN", &key, &[], Type::List).await?,
         ))
     }
 
     async fn lrange(&self, key: impl Arg, start: i64, stop: i64) -> Result<Vec<Bytes>> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         let (start, stop) = (start.to_string(), stop.to_string());
         let range = self
             .read(
@@ -889,10 +854,7 @@ impl Presence for RedisPresence {
     }
 
     async fn set_nx(&self, key: impl Arg, value: impl Arg) -> Result<bool> {
-        let (key, value) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            Bytes::copy_from_slice(&value.arg_bytes()),
-        );
+        let (key, value) = (copy_arg(&key), copy_arg(&value));
         let limits = &self.begin_shared_write()?.limits;
         limits.check_key(&key)?;
         limits.check_value(&value)?;
@@ -900,10 +862,7 @@ impl Presence for RedisPresence {
     }
 
     async fn set_nx_ex(&self, key: impl Arg, value: impl Arg, seconds: i64) -> Result<bool> {
-        let (key, value) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            Bytes::copy_from_slice(&value.arg_bytes()),
-        );
+        let (key, value) = (copy_arg(&key), copy_arg(&value));
         let limits = &self.begin_shared_write()?.limits;
         limits.check_key(&key)?;
         limits.check_value(&value)?;
@@ -912,10 +871,7 @@ impl Presence for RedisPresence {
     }
 
     async fn getset(&self, key: impl Arg, value: impl Arg) -> Result<Option<Bytes>> {
-        let (key, value) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            Bytes::copy_from_slice(&value.arg_bytes()),
-        );
+        let (key, value) = (copy_arg(&key), copy_arg(&value));
         let limits = &self.begin_shared_write()?.limits;
         limits.check_key(&key)?;
         limits.check_value(&value)?;
@@ -931,7 +887,7 @@ impl Presence for RedisPresence {
         expected: Option<&[u8]>,
         new: Option<&[u8]>,
     ) -> Result<bool> {
-        let key = Bytes::copy_from_slice(&key.arg_bytes());
+        let key = copy_arg(&key);
         let limits = &self.begin_shared_write()?.limits;
         limits.check_key(&key)?;
         new.map_or(Ok(()), |new| limits.check_value(new))?;
@@ -945,10 +901,7 @@ impl Presence for RedisPresence {
         new: impl Arg,
         seconds: i64,
     ) -> Result<bool> {
-        let (key, new) = (
-            Bytes::copy_from_slice(&key.arg_bytes()),
-            Bytes::copy_from_slice(&new.arg_bytes()),
-        );
+        let (key, new) = (copy_arg(&key), copy_arg(&new));
         let limits = &self.begin_shared_write()?.limits;
         limits.check_key(&key)?;
         limits.check_value(&new)?;
