@@ -177,8 +177,8 @@ impl State {
         }
     }
 
-    /// Sends the last announced status on a link, once the peer's `Hello` has arrived. A node whose
-    /// files predate a restore never gets that far, so its generation replaces no running one.
+    /// Sends the last announced status on a link, once the peer's `Hello` has arrived. A peer that
+    /// knows of a restore stops a node with older files before that, and so keeps its generation.
     pub(crate) fn send_status(&mut self, to: Origin) {
         if let Some(status) = &self.consensus.announced
             && let Some(peer) = self.peers.get_mut(to)
