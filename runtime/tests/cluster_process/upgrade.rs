@@ -260,8 +260,11 @@ fn a_crash_takes_the_detection_time_only_beside_a_node_before_0_1_3() {
         let next = nodes[0].ask("HOMED INCR ticket");
         assert_eq!(next, [format!("(integer) {ticket}")]);
     }
-    let is_undetected = nodes[0].log_lines(CRASH_DETECTED).is_empty();
-    assert_eq!(is_undetected, is_before_0_1_3());
+    if is_before_0_1_3() {
+        assert_eq!(nodes[0].log_lines(CRASH_DETECTED), [""; 0]);
+    } else {
+        nodes[0].logs(CRASH_DETECTED);
+    }
 }
 
 #[cfg(feature = "resp")]
