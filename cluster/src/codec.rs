@@ -65,18 +65,15 @@ pub fn append<T: Serialize + ?Sized>(value: &T, buffer: &mut Vec<u8>) {
 }
 
 /// Decodes a value written by [`append`] from the front of `input`, and advances `input`. The value
-/// may borrow from it.
+/// may borrow from it. The size limit applies to the value, and any number of others may follow.
 ///
 /// # Errors
-/// [`CodecError::Malformed`], or [`CodecError::TooLong`] if the input exceeds the size limit.
-/// `input` is then unchanged.
+/// [`CodecError::Malformed`], also for a value beyond the size limit. `input` is then unchanged.
 pub fn decode_next<'a, T: Deserialize<'a>>(input: &mut &'a [u8]) -> Result<T, CodecError> {
-    if input.len() > MAX_MESSAGE_BYTES {
-        return Err(CodecError::TooLong { bytes: input.len() });
-    }
+    let front = &input[..input.len().min(MAX_MESSAGE_BYTES)];
     let config = config_with_limit::<MAX_DECODED_BYTES>();
     let (value, read) =
-        bincode::serde::borrow_decode_from_slice(input, config).map_err(|error| {
+        bincode::serde::borrow_decode_from_slice(front, config).map_err(|error| {
             CodecError::Malformed {
                 reason: error.to_string(),
             }
@@ -293,6 +290,18 @@ mod tests {
             decode::<Vec<u8>>(&over),
             Err(CodecError::TooLong { .. })
         ));
+    }
+
+    #[test]
+    fn the_limit_applies_to_each_value_of_a_sequence() {
+        let [fits, over] = [5, 4].map(|less| "x".repeat(MAX_MESSAGE_BYTES - less));
+        let mut bytes = Vec::new();
+        append(&fits, &mut bytes);
+        append(&over, &mut bytes);
+        let mut input = &bytes[..];
+        assert!(decode_next::<&str>(&mut input).is_ok_and(|value| value == fits));
+        assert_eq!(input.len(), MAX_MESSAGE_BYTES + 1);
+        assert!(decode_next::<&str>(&mut input).is_err());
     }
 
     #[test]

@@ -39,23 +39,23 @@ impl OpBuffer {
         (!self.is_empty()).then(|| self.first + self.waiting.len() as u64 - 1)
     }
 
-    /// Keeps operation `seq`, which follows the last one. Returns whether there was room.
-    pub(crate) fn push(&mut self, seq: u64, op: &[u8]) -> bool {
+    pub(crate) fn has_room_for(&self, op: &[u8]) -> bool {
         let limit = if self.starts_transaction() {
             MAX_TRANSACTION_BUFFER_BYTES
         } else {
             Knob::OpBufferBytes.cap(MAX_OP_BUFFER_BYTES)
         };
-        if self.bytes + op.len() > limit && !self.is_empty() {
-            return false;
-        }
+        self.is_empty() || self.bytes + op.len() <= limit
+    }
+
+    /// Keeps operation `seq`, which follows the last one.
+    pub(crate) fn push(&mut self, seq: u64, op: &[u8]) {
         if self.is_empty() {
             self.first = seq;
         }
         self.bytes += op.len();
         self.commits += usize::from(Commit.matches(op));
         self.waiting.push_back(op.into());
-        true
     }
 
     /// Whether the waiting operations are the start of a transaction whose end is missing.
@@ -102,13 +102,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_operation_over_the_limit_is_rejected_and_earlier_ones_are_kept() {
+    fn only_an_empty_buffer_has_room_beyond_the_limit() {
         let mut buffer = OpBuffer::default();
-        assert!(buffer.push(1, &vec![0; MAX_OP_BUFFER_BYTES]));
-        assert!(!buffer.push(2, &[0]));
+        assert!(buffer.has_room_for(&vec![0; MAX_OP_BUFFER_BYTES + 1]));
+        buffer.push(1, &vec![0; MAX_OP_BUFFER_BYTES]);
+        assert!(!buffer.has_room_for(&[0]));
         assert_eq!(buffer.last(), Some(1));
         buffer.drop_through(1);
         assert!(buffer.is_empty());
-        assert!(buffer.push(2, &[0]));
+        assert!(buffer.has_room_for(&[0]));
     }
 }

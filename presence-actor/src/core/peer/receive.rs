@@ -70,6 +70,8 @@ struct UnappliedOps {
     /// The sequence number of the first remaining operation.
     next: u64,
     ops: Bytes,
+    /// Whether they are from the Raft log. No snapshot can replace those, so none may be dropped.
+    is_committed: bool,
 }
 
 impl State {
@@ -471,6 +473,7 @@ impl State {
             author,
             next,
             ops,
+            is_committed: false,
         });
         self.apply_slice(now)
     }
@@ -483,6 +486,7 @@ impl State {
             author,
             next: first,
             ops,
+            is_committed: true,
         });
         self.finish_backlog(now);
     }
@@ -541,19 +545,14 @@ impl State {
 
     fn apply_ops(
         &mut self,
-        ops: UnappliedOps,
+        mut run: UnappliedOps,
         budget: &mut usize,
         now: WallMs,
     ) -> Result<(), CodecError> {
-        let UnappliedOps {
-            from,
-            author,
-            mut next,
-            ops,
-        } = ops;
+        let (from, author, mut next) = (run.from, run.author, run.next);
         let ix = self.replica.intern(author);
         let mut stamp = Hlc::default();
-        let mut tail = &ops[..];
+        let mut tail = &run.ops[..];
         while !tail.is_empty() && *budget > 0 {
             let before = tail;
             let op = wire::decode_op(&mut tail)?;
@@ -572,14 +571,11 @@ impl State {
                 && self.has_dependencies_applied(&op)
             {
                 self.apply_remote(ix, next, &op, raw, now);
-            } else if self.replica.origins.get_mut(ix).buffer.push(next, raw) {
+            } else if run.is_committed || self.origins.get(ix).buffer.has_room_for(raw) {
                 let round = self.uptime.round();
-                self.replica
-                    .origins
-                    .get_mut(ix)
-                    .buffer
-                    .waiting_since
-                    .get_or_insert(round);
+                let buffer = &mut self.replica.origins.get_mut(ix).buffer;
+                buffer.push(next, raw);
+                buffer.waiting_since.get_or_insert(round);
                 self.track_dependencies(&op, from);
                 self.incoming.blocked.insert(ix);
             } else {
@@ -592,13 +588,8 @@ impl State {
             self.schedule_ack(from);
         }
         if !tail.is_empty() {
-            let ops = ops.slice(ops.len() - tail.len()..);
-            self.incoming.unapplied = Some(UnappliedOps {
-                from,
-                author,
-                next,
-                ops,
-            });
+            (run.next, run.ops) = (next, run.ops.slice_ref(tail));
+            self.incoming.unapplied = Some(run);
         }
         Ok(())
     }

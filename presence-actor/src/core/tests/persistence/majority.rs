@@ -1,6 +1,7 @@
 //! A majority repeats no reply through restarts and power losses.
 
 use futures::channel::oneshot::Receiver;
+use headcount_cluster::limits::MAX_MESSAGE_BYTES;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -13,7 +14,7 @@ use crate::core::{LogWrite, StateEvent};
 use crate::dot::Owner;
 use crate::error::{Error, Result, TryAgain};
 use crate::home_requires::HomeRequires;
-use crate::limits::Limits;
+use crate::limits::{Limits, MAX_TRANSACTION_BUFFER_BYTES};
 
 const ORDERS: [[usize; 3]; 6] = [
     [0, 1, 2],
@@ -157,6 +158,35 @@ fn beyond_256_mib_the_log_grows_only_while_the_data_file_is_written() {
     });
     assert!(waits_for_data);
     assert!((256 << 20..258 << 20).contains(&node.log_bytes()));
+}
+
+fn assert_applies_a_transaction_beyond(bytes: usize, nodes: usize) {
+    let mut cluster = cluster(nodes, nodes);
+    let (now, value) = (cluster.now, vec![b'x'; 10 << 20]);
+    let leader = cluster.nodes.iter_mut().find(|it| it.is_leader()).unwrap();
+    leader.run_round(now, |state| {
+        state.replica.begin_transaction();
+        for _ in 0..=bytes / value.len() {
+            (state.replica.set(Owner::SHARED, b"k", &value, None, now)).unwrap();
+        }
+        (state.replica.set(Owner::SHARED, b"k", b"end", None, now)).unwrap();
+    });
+    cluster.work();
+    cluster.flush();
+    assert_eq!(next_ticket(&mut cluster, 0), Ok(AtomicReply::Number(1)));
+    for node in 0..nodes {
+        assert_eq!(cluster.get(node, "k").as_deref(), Some("end"));
+    }
+}
+
+#[test]
+fn a_round_may_exceed_the_largest_message() {
+    assert_applies_a_transaction_beyond(MAX_MESSAGE_BYTES, 2);
+}
+
+#[test]
+fn a_round_may_exceed_the_buffer_for_transactions() {
+    assert_applies_a_transaction_beyond(MAX_TRANSACTION_BUFFER_BYTES, 1);
 }
 
 #[test]
