@@ -112,6 +112,8 @@ struct ServerState {
     watched: WatchedKeys,
     /// Whether the primary has executed commands that this node's stream is not ordered after yet.
     has_forwarded: AtomicBool,
+    /// Whether a large bitmap has been logged.
+    has_large_bitmap: AtomicBool,
     /// With `majority`, the queue to the node's thread, which executes all commands of the leader.
     leader_inbox: Option<LeaderInbox>,
     error_log: ErrorLog,
@@ -138,6 +140,7 @@ impl ServerState {
             waiters: Waiters::default(),
             watched: WatchedKeys::default(),
             has_forwarded: AtomicBool::new(false),
+            has_large_bitmap: AtomicBool::new(false),
             error_log: ErrorLog::new(node.me().node),
             command_stats: CommandStats::default(),
             slowlog: SlowLog::default(),

@@ -112,7 +112,7 @@ impl Session {
         if store.staged_bytes() > max_mib << 20 {
             self.rollback.record(&ErrorReply::limit(format!(
                 "ERR the writes and messages exceed the limit of {max_mib} MiB, where APPEND, \
-                 SETRANGE and SETBIT count with the whole value. Write less at a time"
+                 SETRANGE, SETBIT and BITFIELD count with the whole value. Write less at a time"
             )));
         }
         self.rollback.cause.is_some()

@@ -3,6 +3,7 @@
 //! A session does no I/O. Consecutive data commands run in a batch under one acquisition of the
 //! state lock, up to the first that has to wait for another node.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -39,6 +40,10 @@ use crate::store::{Database, LiveIndex, READS_PER_SAMPLE, Reader, Writer};
 
 /// The maximum number of commands in a batch.
 const MAX_BATCH: usize = 256;
+
+/// The size of the writes at which a batch takes no further command. A short command such as
+/// `SETBIT` can write a large value.
+const MAX_BATCH_BYTES: usize = 1 << 20;
 
 /// The time after which a client yields to the others on its thread.
 const TIME_SLICE: Duration = Duration::from_millis(1);
@@ -721,13 +726,39 @@ impl Session {
             if first.is_counter() && store.may_overlap_calls() {
                 return counters.begin(self, first, parser, store);
             }
-            self.run_batch(first, parser, is_eligible, |session, command, args| {
+            let run = |session: &mut Self, command, args: Args<'_>, store: &mut Writer<'_>| {
                 session.run(command, args, store);
                 // A blocked pop gets an element before the next command can take it.
                 store.drive_atomic();
-            })
+            };
+            self.run_write_batch(first, parser, store, is_eligible, run)
         });
         counters.finish(self);
+        done
+    }
+
+    /// Like [`run_batch`](Self::run_batch), but ends at [`MAX_BATCH_BYTES`].
+    #[inline]
+    pub(super) fn run_write_batch(
+        &mut self,
+        first: &'static CommandSpec,
+        parser: &mut RequestParser,
+        store: &mut Writer<'_>,
+        is_eligible: impl Fn(&Self, &CommandSpec, Args<'_>) -> bool,
+        run: impl Fn(&mut Self, &'static CommandSpec, Args<'_>, &mut Writer<'_>),
+    ) -> u64 {
+        let (start, is_full) = (store.logged_bytes(), Cell::new(false));
+        let done = self.run_batch(
+            first,
+            parser,
+            |session, next, args| !is_full.get() && is_eligible(session, next, args),
+            |session, command, args| {
+                run(session, command, args, store);
+                is_full.set(store.logged_bytes().wrapping_sub(start) >= MAX_BATCH_BYTES);
+            },
+        );
+        // The client's node sends the rest again, so that no request takes long.
+        self.is_closed |= is_full.get() && self.routing.forwarded_by.is_some();
         done
     }
 

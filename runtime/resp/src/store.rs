@@ -166,6 +166,7 @@ impl<S: Deref<Target = State>> Locked<S> {
         is_in_staged_transaction() -> bool;
         is_round_full() -> bool;
         staged_bytes() -> usize;
+        logged_bytes() -> usize;
         last_seq() -> u64;
         count_replicas(mark: &WriteMark) -> usize;
         is_incomplete() -> bool;

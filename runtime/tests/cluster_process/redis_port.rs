@@ -28,6 +28,25 @@ fn spawn(variables: &[(&str, &str)]) -> (Node, SocketAddr) {
 }
 
 #[test]
+fn a_large_bitmap_is_logged_once_and_one_beyond_the_limit_is_refused() {
+    let (mut node, port) = spawn(&[("HEADCOUNT_RESP_MODE", "primary")]);
+    node.ready();
+    let mut client = Client::connect(port);
+    for offset in [(1 << 20) - 1, 1 << 20, 1 << 21] {
+        assert_eq!(client.call(&format!("SETBIT active {offset} 1")), ":0");
+    }
+    let refusal = client.call("SETBIT active 167772160 1");
+    assert!(refusal.contains("offset is 167772159"), "{refusal}");
+    node.send("QUIT\n");
+    node.exit();
+    let lines = node.log_lines("replicates the whole bitmap");
+    assert!(
+        lines.len() == 1 && lines[0].contains("131073 bytes"),
+        "{lines:#?}"
+    );
+}
+
+#[test]
 fn each_kind_of_refusal_is_logged_once_with_the_clients_name_and_all_are_counted() {
     let (mut node, port) = spawn(&[]);
     node.ready();

@@ -73,6 +73,20 @@ fn a_forwarded_pipeline_keeps_its_order_around_local_commands() {
 }
 
 #[test]
+fn each_command_of_a_pipeline_of_large_writes_is_executed_once() {
+    for requires in [HomeRequires::Any, HomeRequires::Majority] {
+        let nodes = cluster_with(|config| config.home_requires = requires);
+        for (node, key) in nodes.iter().zip(["own", "forwarded"]) {
+            let mut client = connect(node);
+            client.send(format!("BITFIELD {key} INCRBY u8 3200000 1\r\n").repeat(10));
+            for count in 1..=10 {
+                assert_eq!(client.read_reply(), format!("*[:{count}]"));
+            }
+        }
+    }
+}
+
+#[test]
 fn forwarding_respects_the_protocol_the_reply_mode_and_readonly() {
     let nodes = cluster();
     let mut client = connect(&nodes[1]);

@@ -234,12 +234,23 @@ impl Replica {
         })
     }
 
+    /// A wrapping count of the bytes that local writes have produced for peers and the disk.
+    #[inline]
+    pub fn logged_bytes(&self) -> usize {
+        self.logged_bytes
+    }
+
     /// Assigns the next sequence number to a local operation, and appends the output of `encode` to
     /// the log and the journal.
     pub(super) fn append_op(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> u64 {
         let seq = self.last_seq() + 1;
         let me = self.origins.advance(self.me, seq);
         self.local_ops += 1;
+        let encode = |bytes: &mut Vec<u8>| {
+            let start = bytes.len();
+            encode(bytes);
+            self.logged_bytes = self.logged_bytes.wrapping_add(bytes.len() - start);
+        };
         if let Some(ops) = &mut self.round_ops {
             encode(ops);
             return seq;

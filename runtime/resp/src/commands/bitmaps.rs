@@ -3,6 +3,7 @@
 //! A write replaces the whole string, so concurrent ones could not be merged and need the primary.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use super::arguments::{Lowercase, Options};
 use super::prelude::*;
@@ -18,6 +19,9 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     primary_only("bitfield", -2, Keys::FIRST, &[BITMAP], bitfield),
     primary_only("bitop", -4, Keys::fixed(2, -1, 1), &[BITMAP], bitop).with(&[UNBATCHED]),
 ];
+
+/// The size beyond which the cost of replicating a bitmap is logged.
+const LARGE_BYTES: usize = 128 << 10;
 
 const BIT: FieldType = FieldType {
     is_signed: false,
@@ -107,7 +111,7 @@ fn execute(
         return Ok(get_all(&old, operations));
     };
     let len = old.len().max(end.div_ceil(8) as usize);
-    call.store.limits().check_value_bytes(len)?;
+    check_length(call, len)?;
     call.store.check_value_is_shared(key, None)?;
     let has_grown = len > old.len();
     let mut is_changed = false;
@@ -145,6 +149,22 @@ fn execute(
         call.notify(&[Event::new(Class::STRING, "setbit")], key);
     }
     Ok(replies)
+}
+
+/// Refuses a bitmap beyond the limit for values, and warns once of one that is slow to change.
+fn check_length(call: &WriteContext<'_>, len: usize) -> RespResult {
+    let limits = call.store.limits();
+    limits.check_value_bytes(len).map_err(|error| {
+        let highest = limits.max_value_bytes * 8 - 1;
+        ErrorReply::limit(format!(
+            "{error}; the highest bit offset is {highest}, so split the bitmap"
+        ))
+    })?;
+    if len > LARGE_BYTES && !call.server.has_large_bitmap.swap(true, Ordering::Relaxed) {
+        tracing::warn!(node = %call.server.node.me().node, "each SETBIT or BITFIELD replicates the whole bitmap, and one has \
+            {len} bytes; split it, for example into one key for every 65,536 ids");
+    }
+    Ok(())
 }
 
 fn bitcount(call: ReadContext<'_>, args: Args<'_>) -> RespResult {

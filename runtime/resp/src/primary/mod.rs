@@ -237,14 +237,15 @@ impl Session {
             (1, watch)
         } else {
             let is_in_round = self.server.leader_inbox.is_some();
-            let run = |session: &mut Self, command, args: Args<'_>| {
+            let run = |session: &mut Self, command, args: Args<'_>, store: &mut Writer<'_>| {
                 session.run_atomically(command, args, store);
                 // A blocked pop gets an element before the next command can take it.
                 if !is_in_round {
                     store.drive_atomic();
                 }
             };
-            let done = self.run_batch(first, parser, |_, next, _| next.takes_lock(), run);
+            let done =
+                self.run_write_batch(first, parser, store, |_, next, _| next.takes_lock(), run);
             (done, None)
         };
         self.is_primary = false;

@@ -1,6 +1,7 @@
 //! Tests that need the server's internals. Behaviour that is visible over a socket is tested in
 //! `runtime/tests/resp/`.
 
+mod batches;
 pub(crate) mod node;
 mod parser;
 mod partition;

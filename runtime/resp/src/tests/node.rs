@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, LocalBoxFuture};
-use headcount::{ClusterPresence, Config, Member, MemberDetails, Requests, RespMode};
+use headcount::{ClusterPresence, Config, Member, MemberDetails, NodeBuilder, Requests, RespMode};
 use serde_json::Value;
 
 use crate::store::{Health, Store};
@@ -16,6 +16,20 @@ pub(super) struct TestHost(pub(super) headcount::Node, pub(super) Arc<ServerHand
 pub(crate) fn server_state(node: &headcount::Node, config: &Config) -> Arc<ServerState> {
     let host = TestHost(node.clone(), Arc::default());
     Arc::new(ServerState::new(Box::new(host), settings(node, config)).unwrap())
+}
+
+pub(super) async fn start_in_primary_mode(
+    name: &str,
+    seed: Option<&ServerState>,
+) -> Arc<ServerState> {
+    let mut config = Config::default();
+    config.name = Some(name.to_owned());
+    "127.0.0.1:0".clone_into(&mut config.listen);
+    config.seeds = Vec::from_iter(seed.map(|it| it.node.me().addr.to_string()));
+    config.resp.mode = RespMode::Primary;
+    let node = NodeBuilder::from(config.clone()).start().await.unwrap();
+    node.ready().await.unwrap();
+    server_state(&node, &config)
 }
 
 pub(super) fn settings(node: &headcount::Node, config: &Config) -> Settings {

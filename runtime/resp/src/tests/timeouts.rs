@@ -1,34 +1,22 @@
 //! Timeouts that are too long to wait for. The nodes run in real time, and the part under test runs
 //! on the test's thread with a paused clock.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{advance, pause, timeout};
 
-use super::node::server_state;
+use super::node::start_in_primary_mode;
 use super::run;
 use super::wait::until;
 use crate::ownership::Ownership;
 use crate::session::Session;
-use crate::{ServerState, watch};
-use headcount::{Config, NodeBuilder, Presence as _, RespMode};
-
-async fn start(name: &str, seed: Option<&ServerState>) -> Arc<ServerState> {
-    let mut config = Config::default();
-    config.name = Some(name.to_owned());
-    "127.0.0.1:0".clone_into(&mut config.listen);
-    config.seeds = Vec::from_iter(seed.map(|it| it.node.me().addr.to_string()));
-    config.resp.mode = RespMode::Primary;
-    let node = NodeBuilder::from(config.clone()).start().await.unwrap();
-    node.ready().await.unwrap();
-    server_state(&node, &config)
-}
+use crate::watch;
+use headcount::Presence as _;
 
 #[test]
 fn a_pause_of_its_node_does_not_count_as_a_clients_silence() {
     run(async {
-        let server = start("a", None).await;
+        let server = start_in_primary_mode("a", None).await;
         let liveness_timeout = server.settings.liveness_timeout;
         pause();
         let mut ownership = Ownership::new(&server);
@@ -52,8 +40,8 @@ fn the_primary_releases_a_forwarded_watch_after_an_hour() {
         .unwrap();
     // Not with `run`, whose timeout would end with the paused clock.
     runtime.block_on(async {
-        let primary = start("a", None).await;
-        let other = start("b", Some(&primary)).await;
+        let primary = start_in_primary_mode("a", None).await;
+        let other = start_in_primary_mode("b", Some(&primary)).await;
         let peer = other.node.me().node;
         let shared = &primary.store;
         until("the primary is linked", async || {
