@@ -152,11 +152,11 @@ async fn execute(node: &headcount::Node, line: &str) -> Vec<String> {
     }
 }
 
-/// The keys on a host, except those of the awards, the list of hosts and their three leases.
+/// The keys on a host, except those of the leaderboards, the list of hosts and their three leases.
 fn leftover_keys(host: &mut Node) -> Vec<String> {
     let mut keys = host.ask("KEYS headcount:");
     let is_in = |key: &str, category: &str| key.split(':').nth(1) == Some(category);
-    let mut expected = vec!["awarded", "receipts", "hosts", "leases"];
+    let mut expected = vec!["awarded", "receipts", "sorted-sets", "hosts", "leases"];
     if keys.iter().filter(|key| is_in(key, "lease")).count() == 3 {
         expected.push("lease");
     }

@@ -389,7 +389,8 @@ fn two_failures_lose_no_awaited_save_and_at_most_two_seconds_and_no_copy_outlive
                 world.run_for(secs(8));
                 for (id, saves) in bounds {
                     let safe = saves.iter().filter(|(due, _)| *due <= failed_at);
-                    let least = safe.map(|(_, gold)| *gold).max().unwrap();
+                    let before = saves[0].1 - 1;
+                    let least = safe.map(|(_, gold)| *gold).max().unwrap_or(before);
                     let gold = order(world, &others[1], id, Order::Read).gold;
                     assert!(
                         (least..=saves.last().unwrap().1).contains(&gold),

@@ -387,6 +387,9 @@ fn a_graceful_leave_loses_no_tell() {
     for seed in seeds(0..2) {
         run_scenario(cluster(seed, Any), |world| {
             let [host, senders @ ..] = create(world, "a");
+            world.until("the senders know the actor", secs(1), |world| {
+                (senders.iter()).all(|node| tallies(&world.node(node)).get("a").node().is_some())
+            });
             let sending = senders.map(|node| {
                 spawn(world, node, async |node| {
                     for _ in 0..300 {
