@@ -490,23 +490,39 @@ mod tests {
     use crate::id::Incarnation;
     use crate::link::handshake::PROTOCOL_MAX;
 
+    fn dialing_a_member() -> (Core, Member) {
+        let (now, name) = (Duration::ZERO, |name| NodeId::new(name).unwrap());
+        let config = ClusterConfig::new(name("a"), ([127, 0, 0, 1], 1).into());
+        let mut core = Core::new(Rc::new(config), now, WallMs(1), 1);
+        core.start();
+        core.handle_gossip_started();
+        let member = Member {
+            node: name("b"),
+            incarnation: Incarnation(1),
+            addr: ([127, 0, 0, 1], 2).into(),
+        };
+        core.membership.handle_contact(now, &member);
+        core.process_membership_events();
+        (core, member)
+    }
+
+    #[test]
+    fn a_member_that_refuses_a_link_is_dialed_again() {
+        let (mut core, _) = dialing_a_member();
+        let refused = DialResult::Refused(Refusal::Unready);
+        core.handle_dial_result(Duration::ZERO, core.last_dial, refused);
+        assert!(core.dials.is_empty());
+        core.handle_time(Duration::from_secs(1));
+        let mut dials = core.dials.values();
+        assert!(dials.any(|dial| matches!(dial.purpose, DialPurpose::Link(_))));
+    }
+
     #[test]
     fn another_node_at_a_members_address_is_reported_only_if_the_member_is_alive() {
         for is_alive in [false, true] {
-            let (now, name) = (Duration::ZERO, |name| NodeId::new(name).unwrap());
-            let config = ClusterConfig::new(name("a"), ([127, 0, 0, 1], 1).into());
-            let mut core = Core::new(Rc::new(config), now, WallMs(1), 1);
-            core.start();
-            core.handle_gossip_started();
-            let member = Member {
-                node: name("b"),
-                incarnation: Incarnation(1),
-                addr: ([127, 0, 0, 1], 2).into(),
-            };
-            core.membership.handle_contact(now, &member);
-            core.process_membership_events();
+            let (now, (mut core, member)) = (Duration::ZERO, dialing_a_member());
             let refusal = Refusal::NotYou {
-                actual: name("successor"),
+                actual: NodeId::new("successor").unwrap(),
             };
             core.handle_dial_result(now, core.last_dial, DialResult::Refused(refusal.clone()));
             if is_alive {
