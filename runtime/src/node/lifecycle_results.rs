@@ -77,13 +77,13 @@ pub enum StopReason {
         /// The process that now has the name.
         by: Member,
     },
+    /// The node's thread exited for an unknown reason.
+    Failed,
     /// A backup was restored while this node was not running, and its data file would undo that.
     ObsoleteFile {
         /// The data file.
         path: std::path::PathBuf,
     },
-    /// The node's thread exited for an unknown reason.
-    Failed,
 }
 
 impl fmt::Display for StopReason {
