@@ -1,10 +1,10 @@
 //! Differential tests: the same random commands run on a real Redis and on `LocalPresence`, and
 //! every reply is compared.
 //!
-//! A failing sequence is shrunk to a minimal one and reported with its seed. `PROPTEST_CASES` sets
-//! the number of sequences (default 2,000). Advancing time is a step of a sequence, independent of
-//! real time: it sets headcount's clock and shifts all expiry times in Redis. Intentional
-//! differences are listed only in `differences`.
+//! A failing sequence is shrunk to a minimal one and reported with its seed. `PROPTEST_CASES` raises
+//! the number of sequences. Advancing time is a step of a sequence, independent of real time: it
+//! sets headcount's clock and shifts all expiry times in Redis. Intentional differences are listed
+//! only in `differences`.
 
 #![allow(clippy::unwrap_used)] // The helpers are test code too.
 
