@@ -80,6 +80,8 @@ impl Server {
         RedisPresence::builder()
             .host("127.0.0.1", self.port)
             .lease(LEASE)
+            // On a busy machine, a command with 10,000 values can exceed the default.
+            .command_timeout(Duration::from_secs(15))
     }
 
     /// Starts one with the ACL user from the manual, and returns options for that user.

@@ -164,7 +164,9 @@ async fn leave_completes_when_redis_replies_late() {
         .unwrap();
     let b = server.presence("b").await;
     let many: Vec<String> = (0..5_000).map(|n| n.to_string()).collect();
-    a.owned().sadd("lobby", &many).await.unwrap();
+    for few in many.chunks(100) {
+        a.owned().sadd("lobby", few).await.unwrap();
+    }
     server.other(&["CLIENT", "PAUSE", "1000", "ALL"]).await;
     a.leave().await.unwrap();
     assert_eq!(b.exists("lobby").await, Ok(0));
