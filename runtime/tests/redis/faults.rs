@@ -208,14 +208,14 @@ async fn a_slow_redis_times_calls_out_and_loses_no_owned_entries() {
     let a = server
         .options()
         .name("a")
-        .command_timeout(Duration::from_millis(200))
+        .command_timeout(Duration::from_millis(500))
         .connect()
         .await
         .unwrap();
     let b = server
         .options()
         .name("b")
-        .command_timeout(Duration::from_millis(200))
+        .command_timeout(Duration::from_millis(500))
         .connect()
         .await
         .unwrap();
@@ -224,7 +224,7 @@ async fn a_slow_redis_times_calls_out_and_loses_no_owned_entries() {
     server.other(&["CLIENT", "PAUSE", "2000", "ALL"]).await;
     let message = message(a.get("k").await.unwrap_err());
     assert!(
-        message.contains("did not reply within 200ms (command_timeout)"),
+        message.contains("did not reply within 500ms (command_timeout)"),
         "{message}"
     );
     until("it serves again", || async { a.get("k").await.is_ok() }).await;

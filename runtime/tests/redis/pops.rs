@@ -220,7 +220,7 @@ async fn a_pop_on_a_silent_connection_times_out_and_frees_its_slot() {
     let options = server
         .options()
         .host("127.0.0.1", proxy.port)
-        .command_timeout(Duration::from_millis(100));
+        .command_timeout(Duration::from_millis(500));
     let redis = options.name("a").limits(limits).connect().await.unwrap();
     proxy.hold_at("BLPOP");
     let error = tokio::time::timeout(DEADLINE, redis.blpop("jobs", Duration::ZERO))

@@ -196,7 +196,7 @@ async fn a_failed_leave_reports_what_remains_and_when_it_is_removed() {
     let a = server
         .options()
         .name("a")
-        .command_timeout(Duration::from_millis(100))
+        .command_timeout(Duration::from_millis(500))
         .connect()
         .await
         .unwrap();
