@@ -36,7 +36,7 @@ pub(super) struct Raft {
     chunk_bytes: usize,
     /// The names of the members of all configurations in the log.
     names: Members,
-    /// The latest configuration, and an index that is not before its entry.
+    /// The latest configuration, and an index that is not before the first entry with its members.
     configuration: Configuration,
     configuration_index: u64,
     /// The last operation before the first entry.
@@ -431,7 +431,9 @@ impl Raft {
             self.set_applied(index, snapshot.last_op);
         }
         self.collect_actions();
-        if self.configuration_index <= index {
+        // Later entries may have changed the configuration, and changed it back.
+        let mut entries = self.node.log().entries().iter();
+        if !entries.any(|entry| matches!(entry, LogEntry::ClusterConfig(_))) {
             self.names.retain(|id, _| self.configuration.contains(*id));
         }
     }
@@ -652,5 +654,51 @@ impl From<LogPosition> for Position {
             term: term.get(),
             index: index.get(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use headcount_cluster::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn compaction_keeps_the_name_of_a_learner_that_later_entries_add_and_remove() {
+        let member = |id, name| Members::from([(VoterId(id), NodeId::new(name).unwrap())]);
+        let before = Configuration {
+            voters: member(1, "a"),
+            ..Configuration::default()
+        };
+        let with_learner = Configuration {
+            learners: member(2, "b"),
+            ..before.clone()
+        };
+        let snapshot = Snapshot {
+            position: Position { term: 1, index: 1 },
+            configuration: before.clone(),
+            last_op: None,
+        };
+        let vote = LogRecord::Vote {
+            term: 2,
+            voted_for: None,
+        };
+        let entries = LogRecord::Entries {
+            previous: snapshot.position,
+            entries: vec![
+                Entry::Term(2),
+                Entry::Configuration(with_learner.clone()),
+                Entry::Configuration(before),
+            ],
+        };
+        let mut raft = Raft::restore(VoterId(1), &snapshot, [vote, entries].into_iter()).unwrap();
+        raft.set_applied(2, None);
+        raft.compact(raft.applied());
+        let (snapshot, records) = raft.checkpoint();
+        let expected = LogRecord::Entries {
+            previous: Position { term: 2, index: 2 },
+            entries: vec![Entry::Configuration(with_learner)],
+        };
+        assert_eq!((snapshot.position.index, &records[1]), (2, &expected));
     }
 }
