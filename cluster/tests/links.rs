@@ -71,12 +71,11 @@ fn the_largest_frame_arrives_whole_and_a_larger_one_is_rejected() {
         to_b.try_send(Class::Bulk, largest.clone()).unwrap();
         assert_eq!(b.next_frame(Class::Bulk).await, largest);
         let over = Bytes::from(vec![7; max]);
-        let error = to_b.try_send(Class::Bulk, over.clone()).unwrap_err();
+        let error = to_b.try_send(Class::Bulk, over).unwrap_err();
         assert!(matches!(error, LinkSendError::TooLong { .. }));
-        assert_eq!(error.into_payload(), over);
         assert!(matches!(
             to_b.try_send(Class::Control, Bytes::new()),
-            Err(LinkSendError::Reserved(_))
+            Err(LinkSendError::Reserved)
         ));
         assert_eq!(a.cluster.stats().links_lost, 0);
     });
@@ -94,8 +93,8 @@ fn a_stalled_peer_fills_the_outbox_and_writability_is_reported_later() {
             loop {
                 match to_b.try_send(Class::Stream, payload.clone()) {
                     Ok(()) => sent += 1,
-                    Err(LinkSendError::Full(_)) if sent > MAX_QUEUED_EVENTS => return,
-                    Err(LinkSendError::Full(_)) => {
+                    Err(LinkSendError::Full) if sent > MAX_QUEUED_EVENTS => return,
+                    Err(LinkSendError::Full) => {
                         tokio::time::sleep(Duration::from_millis(1)).await;
                     }
                     Err(other) => panic!("{other}"),
@@ -133,7 +132,7 @@ fn an_idle_link_stays_up_and_a_closed_one_rejects_frames() {
         assert!(to_b.is_closed());
         assert!(matches!(
             to_b.try_send(Class::Stream, "late".into()),
-            Err(LinkSendError::Closed(_))
+            Err(LinkSendError::Closed)
         ));
     });
 }

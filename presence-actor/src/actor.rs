@@ -189,7 +189,7 @@ impl PresenceActor {
     fn send(&self, link: &Link, class: Class, frame: Bytes) -> bool {
         match link.try_send(class, frame) {
             Ok(()) => true,
-            Err(LinkSendError::Closed(_)) => false,
+            Err(LinkSendError::Closed) => false,
             Err(refused) => {
                 // Capacity was checked and every command limit is below the frame limit, so this is
                 // a bug.

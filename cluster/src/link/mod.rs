@@ -27,7 +27,7 @@ use crate::knobs::Knob;
 use crate::member::Member;
 use direct_write::DirectWriter;
 pub use frame::Class;
-use outbox::{Outbox, PushError};
+use outbox::Outbox;
 
 /// A handle for sending to one peer. Clones refer to the same link.
 #[derive(Clone)]
@@ -82,27 +82,19 @@ impl Link {
     /// the payload.
     ///
     /// # Errors
-    /// [`LinkSendError`] returns the payload; nothing was queued. After [`LinkSendError::Full`], a
+    /// [`LinkSendError`], if nothing was queued. After [`LinkSendError::Full`], a
     /// [`ClusterEvent::LinkWritable`](crate::ClusterEvent::LinkWritable) signals when to retry.
     pub fn try_send(&self, class: Class, payload: Bytes) -> Result<(), LinkSendError> {
+        let (bytes, max_bytes) = (payload.len(), self.inner.max_payload_bytes);
         if class == Class::Control {
-            return Err(LinkSendError::Reserved(payload));
+            return Err(LinkSendError::Reserved);
         }
-        if payload.len() > self.inner.max_payload_bytes {
-            return Err(LinkSendError::TooLong {
-                max_bytes: self.inner.max_payload_bytes,
-                payload,
-            });
+        if bytes > max_bytes {
+            return Err(LinkSendError::TooLong { bytes, max_bytes });
         }
-        let pushed = self.inner.outbox.borrow_mut().push(class, payload);
-        match pushed {
-            Ok(()) => {
-                self.inner.direct_writer.changed.notify_one();
-                Ok(())
-            }
-            Err((PushError::Full, payload)) => Err(LinkSendError::Full(payload)),
-            Err((PushError::Closed, payload)) => Err(LinkSendError::Closed(payload)),
-        }
+        self.inner.outbox.borrow_mut().push(class, payload)?;
+        self.inner.direct_writer.changed.notify_one();
+        Ok(())
     }
 
     /// Returns the handle through which other threads write directly while the outbox is empty.
@@ -235,37 +227,27 @@ impl fmt::Debug for Link {
     }
 }
 
-/// Why a frame was not queued. Each variant returns the payload.
+/// Why a frame was not queued.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LinkSendError {
     /// The class's queue is full; a `LinkWritable` event follows.
     #[error("the outbox of the link is full")]
-    Full(Bytes),
+    Full,
     /// The link is closed or closing. A later `LinkUp` provides a new one.
     #[error("the link is closed")]
-    Closed(Bytes),
+    Closed,
     /// The payload exceeds the frame size limit, so retrying cannot help.
-    #[error("a payload of {} bytes does not fit into a frame; `max_frame_bytes` allows {max_bytes}", payload.len())]
+    #[error(
+        "a payload of {bytes} bytes does not fit into a frame; `max_frame_bytes` allows {max_bytes}"
+    )]
     TooLong {
         /// The longest payload that fits.
         max_bytes: usize,
-        /// The rejected payload.
-        payload: Bytes,
+        /// The length of the payload.
+        bytes: usize,
     },
     /// The control class is reserved for this crate.
     #[error("the control class is reserved for heartbeats and leave notices")]
-    Reserved(Bytes),
-}
-
-impl LinkSendError {
-    /// The payload that was not queued.
-    pub fn into_payload(self) -> Bytes {
-        match self {
-            Self::Full(payload)
-            | Self::Closed(payload)
-            | Self::Reserved(payload)
-            | Self::TooLong { payload, .. } => payload,
-        }
-    }
+    Reserved,
 }

@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
+use super::LinkSendError;
 use super::frame::{Class, ControlFrame, HEADER_BYTES};
 use crate::knobs::Knob;
 use crate::limits::LOW_WATERMARK_BYTES;
@@ -62,14 +63,12 @@ impl Outbox {
     /// Queues a frame.
     ///
     /// # Errors
-    /// [`PushError`] with the payload; nothing was queued.
-    pub fn push(&mut self, class: Class, payload: Bytes) -> Result<(), (PushError, Bytes)> {
+    /// [`LinkSendError::Full`] or [`LinkSendError::Closed`].
+    pub fn push(&mut self, class: Class, payload: Bytes) -> Result<(), LinkSendError> {
         if self.state != OutboxState::Open {
-            return Err((PushError::Closed, payload));
+            return Err(LinkSendError::Closed);
         }
-        self.queue_mut(class)
-            .push(payload)
-            .map_err(|payload| (PushError::Full, payload))
+        self.queue_mut(class).push(payload)
     }
 
     /// Queues a control frame. It is dropped if the queue is full or closed, because heartbeats
@@ -219,10 +218,10 @@ impl FrameQueue {
         }
     }
 
-    fn push(&mut self, payload: Bytes) -> Result<(), Bytes> {
+    fn push(&mut self, payload: Bytes) -> Result<(), LinkSendError> {
         if self.bytes >= self.capacity {
             self.refused = true;
-            return Err(payload);
+            return Err(LinkSendError::Full);
         }
         self.bytes += payload.len() + HEADER_BYTES;
         self.frames.push_back(payload);
@@ -254,15 +253,6 @@ impl std::fmt::Debug for FrameQueue {
             self.capacity
         )
     }
-}
-
-/// Why an outbox refused a frame.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PushError {
-    /// The class's queue is full.
-    Full,
-    /// The outbox no longer accepts frames.
-    Closed,
 }
 
 #[cfg(test)]
@@ -314,7 +304,7 @@ mod tests {
         assert!(!outbox.has_capacity(Class::Stream));
         assert!(matches!(
             outbox.push(Class::Stream, payload(1)),
-            Err((PushError::Full, _))
+            Err(LinkSendError::Full)
         ));
         assert!(outbox.has_capacity(Class::Bulk));
     }
@@ -355,7 +345,7 @@ mod tests {
         outbox.begin_leave();
         assert!(matches!(
             outbox.push(Class::Stream, payload(1)),
-            Err((PushError::Closed, _))
+            Err(LinkSendError::Closed)
         ));
         assert_eq!(outbox.pop().map(|(class, _)| class), Some(Class::Bulk));
         assert!(!outbox.is_finished());

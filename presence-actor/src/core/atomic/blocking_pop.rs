@@ -155,14 +155,7 @@ impl State {
 
     /// Ends all blocking pops and drops all waiters, because this node is leaving.
     pub(super) fn close_blocking_pops(&mut self) {
-        let numbers: Vec<u64> = self
-            .atomic
-            .blocking_pops
-            .by_number
-            .keys()
-            .copied()
-            .collect();
-        for number in numbers {
+        for number in self.blocking_pop_numbers() {
             self.finish_blocking_pop(number, Err(Error::Closed));
         }
         self.atomic.waiters = Waiters::default();
@@ -185,16 +178,14 @@ impl State {
     /// Registers blocking pops with their current home nodes, and withdraws them from previous
     /// ones.
     pub(super) fn register_blocking_pops(&mut self) {
-        let numbers: Vec<u64> = self
-            .atomic
-            .blocking_pops
-            .by_number
-            .keys()
-            .copied()
-            .collect();
-        for number in numbers {
+        for number in self.blocking_pop_numbers() {
             self.register_blocking_pop(number);
         }
+    }
+
+    fn blocking_pop_numbers(&self) -> Vec<u64> {
+        let numbers = self.atomic.blocking_pops.by_number.keys();
+        numbers.copied().collect()
     }
 
     fn register_blocking_pop(&mut self, number: u64) {
