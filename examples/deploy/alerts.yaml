@@ -30,6 +30,13 @@ groups:
         annotations:
           summary: "The node reaches no primary, so the commands of its Redis clients fail."
           description: "Open TCP between all nodes, in both directions."
+      - alert: HeadcountLogStalled
+        expr: headcount_condition{condition="log_stalled"} == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "The node cannot apply a committed Raft entry."
+          description: "Keep its log and data directory for a bug report. Replace it, and restore a backup if the next leader fails too."
       - alert: HeadcountMemoryFull
         expr: headcount_condition{condition="memory_full"} == 1
         for: 30s

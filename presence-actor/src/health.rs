@@ -22,6 +22,7 @@ pub enum Condition {
     Joining,
     NoMajority,
     NoPrimary,
+    LogStalled,
     MemoryFull,
     DiskFailing,
     MixedModes,
@@ -34,7 +35,7 @@ impl Health {
     pub fn outage(&self) -> Option<Condition> {
         self.conditions.iter().copied().find(|it| match it {
             Condition::Leaving | Condition::Joining | Condition::NoPrimary => true,
-            Condition::NoMajority => self.is_primary_mode,
+            Condition::NoMajority | Condition::LogStalled => self.is_primary_mode,
             Condition::MemoryFull
             | Condition::DiskFailing
             | Condition::MixedModes
@@ -51,11 +52,12 @@ impl Health {
 
 impl Condition {
     /// Worst first.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Leaving,
         Self::Joining,
         Self::NoMajority,
         Self::NoPrimary,
+        Self::LogStalled,
         Self::MemoryFull,
         Self::DiskFailing,
         Self::MixedModes,
@@ -69,6 +71,7 @@ impl Condition {
             Self::Joining => "joining",
             Self::NoMajority => "no_majority",
             Self::NoPrimary => "no_primary",
+            Self::LogStalled => "log_stalled",
             Self::MemoryFull => "memory_full",
             Self::DiskFailing => "disk_failing",
             Self::MixedModes => "mixed_modes",
@@ -85,6 +88,7 @@ impl Condition {
                 "there is no majority, so atomic commands fail, and in primary mode all commands"
             }
             Self::NoPrimary => "no primary can be reached, so the commands of Redis clients fail",
+            Self::LogStalled => "a committed Raft entry cannot be applied, so later ones wait",
             Self::MemoryFull => "the data exceeds limits.max_memory_bytes, so writes fail with OOM",
             Self::DiskFailing => {
                 "the data file is more than 5 s behind, because the disk is full, failing or slow"
@@ -108,6 +112,9 @@ impl Condition {
             }
             Self::NoPrimary => {
                 "Allow TCP between all nodes, in both directions. MEMBERS shows the broken links."
+            }
+            Self::LogStalled => {
+                "This is a bug, so keep the log and the data directory for a report. Replace the node, and restore a backup if the next leader fails too."
             }
             Self::MemoryFull => {
                 "Delete keys (`redis-cli --memkeys` finds the largest), or restart the nodes one at a time with a higher limit."

@@ -13,7 +13,7 @@ use crate::uptime::Uptime;
 const MAX_DISK_LAG_SECONDS: u64 = 5;
 
 /// Longer than an ordinary failover, during which commands only wait.
-const NO_PRIMARY_AFTER: Duration = Duration::from_secs(5);
+const OUTAGE_AFTER: Duration = Duration::from_secs(5);
 
 /// What the checks remember between gossip rounds.
 #[derive(Debug, Default)]
@@ -25,12 +25,13 @@ impl State {
     /// The node's health. `is_ready` and `is_leaving` come from the shell, which also waits for the
     /// disk and for actors.
     pub fn health(&self, is_ready: bool, is_leaving: bool) -> Health {
+        let has_lasted = |since: Uptime| self.uptime.uptime().since(since) >= OUTAGE_AFTER;
         let holds = |condition: &Condition| match condition {
             Condition::Leaving => is_leaving,
             Condition::Joining => !is_ready,
             Condition::NoMajority => self.lacks_majority(),
-            Condition::NoPrimary => (self.health.no_primary_since)
-                .is_some_and(|since| self.uptime.uptime().since(since) >= NO_PRIMARY_AFTER),
+            Condition::NoPrimary => self.health.no_primary_since.is_some_and(has_lasted),
+            Condition::LogStalled => self.log_stalled_since().is_some_and(has_lasted),
             Condition::MemoryFull => self.memory_bytes() > self.limits.max_memory_bytes,
             Condition::DiskFailing => self.is_disk_failing(),
             Condition::MixedModes => !self.nodes_bypassing_primary().is_empty(),

@@ -98,6 +98,7 @@ fn describe(node: &Node, condition: Condition) -> Finding {
         Condition::NodesMissing => Some(list(state.missing_nodes().iter().collect())),
         Condition::Leaving
         | Condition::NoPrimary
+        | Condition::LogStalled
         | Condition::MemoryFull
         | Condition::DiskFailing => None,
     });

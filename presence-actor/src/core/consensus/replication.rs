@@ -18,6 +18,7 @@ use super::raft::{LogIsStale, NextEntries, Output, Raft};
 use crate::atomic::Dot;
 use crate::consensus::{Append, Entry, Generation, LogRecord, RaftMessage, RoundEnd, VoterId};
 use crate::core::{State, StateEvent};
+use crate::uptime::Uptime;
 use crate::wire::Frame;
 
 /// Gossip rounds after which a follower that has not answered is asked again.
@@ -37,6 +38,8 @@ pub(super) struct Replication {
     checked_number: u64,
     /// The end of a round that could not be applied. It is tried again in the next gossip round.
     failed_round: Option<Dot>,
+    /// The applied index when a round last failed, and since when rounds fail at that index.
+    stalled: Option<(u64, Uptime)>,
 }
 
 impl Replication {
@@ -241,6 +244,12 @@ impl State {
         }
     }
 
+    /// Since when the next committed round fails to apply, although it lacks nothing.
+    pub(crate) fn log_stalled_since(&self) -> Option<Uptime> {
+        let (index, since) = self.consensus.replication.stalled?;
+        (index == self.consensus.raft.applied().index).then_some(since)
+    }
+
     /// Returns whether the replica has the operations now. It may have had them from a peer.
     fn apply_round(&mut self, origin: Origin, ops: Bytes, end: &RoundEnd, now: WallMs) -> bool {
         let applied = self.origins.applied(origin);
@@ -260,6 +269,8 @@ impl State {
         self.apply_all_ops(origin, end.first, ops, now);
         if self.origins.applied(origin) < end.last {
             self.consensus.replication.failed_round = Some(last);
+            let since = self.log_stalled_since().unwrap_or(self.uptime.uptime());
+            self.consensus.replication.stalled = Some((self.consensus.raft.applied().index, since));
             return false;
         }
         if self.consensus.raft.is_leader() {

@@ -62,6 +62,11 @@ impl Replica {
         self.round_ops.as_ref().map_or(0, Vec::len)
     }
 
+    #[cfg(test)]
+    pub(crate) fn corrupt_round(&mut self) {
+        self.round_ops.as_mut().unwrap().fill(u8::MAX);
+    }
+
     /// What a node must have applied before these operations. Every node has the operations of a
     /// forgotten origin.
     fn dependencies_of(&self, mut ops: &[u8]) -> WireVector {

@@ -13,6 +13,7 @@ use crate::core::tests::world::member;
 use crate::core::{LogWrite, StateEvent};
 use crate::dot::Owner;
 use crate::error::{Error, Result, TryAgain};
+use crate::health::Condition;
 use crate::home_requires::HomeRequires;
 use crate::limits::{Limits, MAX_TRANSACTION_BUFFER_BYTES};
 
@@ -187,6 +188,27 @@ fn a_round_may_exceed_the_largest_message() {
 #[test]
 fn a_round_may_exceed_the_buffer_for_transactions() {
     assert_applies_a_transaction_beyond(MAX_TRANSACTION_BUFFER_BYTES, 1);
+}
+
+#[test]
+fn a_round_that_cannot_be_applied_is_a_health_condition() {
+    let mut cluster = cluster(3, 3);
+    let is_stalled = |cluster: &PersistentCluster| {
+        let leader = cluster.nodes.iter().find(|it| it.is_leader()).unwrap();
+        (leader.health(true, false).conditions).contains(&Condition::LogStalled)
+    };
+    assert_eq!(next_ticket(&mut cluster, 0), Ok(AtomicReply::Number(1)));
+    let now = cluster.now;
+    let leader = cluster.nodes.iter_mut().find(|it| it.is_leader()).unwrap();
+    leader.run_round(now, |state| {
+        (state.replica.set(Owner::SHARED, b"k", b"v", None, now)).unwrap();
+        state.replica.corrupt_round();
+    });
+    cluster.work();
+    cluster.run_rounds(2);
+    assert!(!is_stalled(&cluster));
+    cluster.run_rounds(100);
+    assert!(is_stalled(&cluster));
 }
 
 #[test]
