@@ -12,7 +12,7 @@ use crate::commands::prelude::{Class, CommandSpec, Event};
 use crate::error::RespResult;
 use crate::notifications::Notifier;
 use crate::replies::{ReplyWriter, ToResp};
-use crate::store::{AtomicCommand, AtomicReply, Database, Edit, Error, Reader, Writer};
+use crate::store::{AtomicCommand, AtomicReply, Database, Error, Reader, Writer};
 
 /// The arguments after the command name. Their number has been checked against the command's arity.
 pub(super) type Args<'a> = &'a [&'a [u8]];
@@ -181,11 +181,5 @@ impl WriteContext<'_> {
             out.put(result)?;
             Ok(if is_changed { events } else { &[] })
         })
-    }
-
-    /// Like [`execute_atomic`](Self::execute_atomic), for an edit.
-    pub(super) fn edit(self, key: &[u8], edit: Edit, events: Events) -> RespResult {
-        let key = key.into();
-        self.execute_atomic(AtomicCommand::Edit { key, edit }, events)
     }
 }

@@ -59,6 +59,7 @@ impl CounterPipeline {
         session.run_batch(first, parser, is_eligible, |session, command, args| {
             let start = session.start_command();
             let call = command.with_stored_keys(session.database, args, |args| {
+                session.warn_of_reserved_keys(command, args);
                 Call::begin(&session.server, command, args, store)
             });
             session.finish_command(command, args, start, Ok(()));

@@ -112,8 +112,10 @@ struct ServerState {
     watched: WatchedKeys,
     /// Whether the primary has executed commands that this node's stream is not ordered after yet.
     has_forwarded: AtomicBool,
-    /// Whether a large bitmap has been logged.
-    has_large_bitmap: AtomicBool,
+    /// Whether a change to a part of a large string has been logged.
+    has_large_rewrite: AtomicBool,
+    /// Whether a write to a reserved key has been logged.
+    has_reserved_write: AtomicBool,
     /// With `majority`, the queue to the node's thread, which executes all commands of the leader.
     leader_inbox: Option<LeaderInbox>,
     error_log: ErrorLog,
@@ -140,7 +142,8 @@ impl ServerState {
             waiters: Waiters::default(),
             watched: WatchedKeys::default(),
             has_forwarded: AtomicBool::new(false),
-            has_large_bitmap: AtomicBool::new(false),
+            has_large_rewrite: AtomicBool::new(false),
+            has_reserved_write: AtomicBool::new(false),
             error_log: ErrorLog::new(node.me().node),
             command_stats: CommandStats::default(),
             slowlog: SlowLog::default(),

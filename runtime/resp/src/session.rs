@@ -835,6 +835,7 @@ impl Session {
                 read(self.command_context(command, store.reader(), ()), args)
             }),
             Handler::Write(write) => command.with_stored_keys(database, args, |args| {
+                self.warn_of_reserved_keys(command, args);
                 let mut notifier = Notifier::for_command(store.reader(), command, args);
                 write(
                     self.command_context(command, store.reborrow(), &mut notifier),
@@ -856,6 +857,17 @@ impl Session {
             }
         };
         self.finish_command(command, args, start, result);
+    }
+
+    /// Logs the first write to a key that belongs to no database. `args` has the stored names.
+    #[inline]
+    pub(super) fn warn_of_reserved_keys(&self, command: &CommandSpec, args: Args<'_>) {
+        if command.any_key(args, |key| Database::of(key).is_none())
+            && !self.server.has_reserved_write.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(node = %self.server.node.me().node, "{} from the Redis client {} names a reserved key, which \
+                KEYS, SCAN and FLUSHALL skip; do not begin keys with `headcount:`", command.name.to_uppercase(), self.client.describe());
+        }
     }
 
     #[inline]

@@ -39,11 +39,54 @@ fn a_large_bitmap_is_logged_once_and_one_beyond_the_limit_is_refused() {
     assert!(refusal.contains("offset is 167772159"), "{refusal}");
     node.send("QUIT\n");
     node.exit();
-    let lines = node.log_lines("replicates the whole bitmap");
+    let lines = node.log_lines("each SETBIT replicates the whole value");
     assert!(
         lines.len() == 1 && lines[0].contains("131073 bytes"),
         "{lines:#?}"
     );
+}
+
+#[test]
+fn appending_to_a_large_string_is_logged_once() {
+    let (mut node, port) = spawn(&[]);
+    node.ready();
+    let mut client = Client::connect(port);
+    assert_eq!(client.call("SETRANGE log 131071 x"), ":131072");
+    assert_eq!(client.call("APPEND log x"), ":131073");
+    assert_eq!(client.call("SETRANGE log 0 x"), ":131073");
+    node.send("QUIT\n");
+    node.exit();
+    let lines = node.log_lines("replicates the whole value");
+    assert!(
+        lines.len() == 1 && lines[0].contains("each APPEND"),
+        "{lines:#?}"
+    );
+}
+
+#[test]
+fn a_write_to_a_reserved_key_is_logged_once() {
+    for write in ["INCR headcount:online", "MSET a 1 headcount:online 1"] {
+        let (mut node, port) = spawn(&[]);
+        node.ready();
+        let mut client = Client::connect(port);
+        for line in [
+            "GET headcount:online",
+            "PUBLISH headcount:online 1",
+            "SET a headcount:online",
+            "SELECT 1",
+            "SET headcount:online 1",
+            "SELECT 0",
+            write,
+            "DEL headcount:online",
+        ] {
+            assert!(!client.call(line).starts_with('-'), "{line}");
+        }
+        node.send("QUIT\n");
+        node.exit();
+        let lines = node.log_lines("names a reserved key");
+        let start = format!("{} from", &write[..4]);
+        assert!(lines.len() == 1 && lines[0].contains(&start), "{lines:#?}");
+    }
 }
 
 #[test]

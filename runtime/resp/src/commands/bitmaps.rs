@@ -3,11 +3,11 @@
 //! A write replaces the whole string, so concurrent ones could not be merged and need the primary.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 
 use super::arguments::{Lowercase, Options};
 use super::prelude::*;
-use crate::store::{SetExpiry, parse_integer};
+use super::strings::warn_if_large;
+use crate::store::{Error, SetExpiry, parse_integer};
 
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandSpec] = &[
@@ -19,9 +19,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     primary_only("bitfield", -2, Keys::FIRST, &[BITMAP], bitfield),
     primary_only("bitop", -4, Keys::fixed(2, -1, 1), &[BITMAP], bitop).with(&[UNBATCHED]),
 ];
-
-/// The size beyond which the cost of replicating a bitmap is logged.
-const LARGE_BYTES: usize = 128 << 10;
 
 const BIT: FieldType = FieldType {
     is_signed: false,
@@ -111,7 +108,7 @@ fn execute(
         return Ok(get_all(&old, operations));
     };
     let len = old.len().max(end.div_ceil(8) as usize);
-    check_length(call, len)?;
+    (call.store.limits().check_value_bytes(len)).map_err(explain_limit)?;
     call.store.check_value_is_shared(key, None)?;
     let has_grown = len > old.len();
     let mut is_changed = false;
@@ -144,6 +141,7 @@ fn execute(
     if has_grown || is_changed {
         call.store.set_with_expiry(key, &value, SetExpiry::Keep)?;
         call.notifier.notify_if_new(&mut call.store, key);
+        warn_if_large(call.server, call.name(), len);
     }
     if is_changed {
         call.notify(&[Event::new(Class::STRING, "setbit")], key);
@@ -151,20 +149,15 @@ fn execute(
     Ok(replies)
 }
 
-/// Refuses a bitmap beyond the limit for values, and warns once of one that is slow to change.
-fn check_length(call: &WriteContext<'_>, len: usize) -> RespResult {
-    let limits = call.store.limits();
-    limits.check_value_bytes(len).map_err(|error| {
-        let highest = limits.max_value_bytes * 8 - 1;
-        ErrorReply::limit(format!(
-            "{error}; the highest bit offset is {highest}, so split the bitmap"
-        ))
-    })?;
-    if len > LARGE_BYTES && !call.server.has_large_bitmap.swap(true, Ordering::Relaxed) {
-        tracing::warn!(node = %call.server.node.me().node, "each SETBIT or BITFIELD replicates the whole bitmap, and one has \
-            {len} bytes; split it, for example into one key for every 65,536 ids");
-    }
-    Ok(())
+/// Adds the highest bit offset to the refusal of a value. Its limit is lower beside older releases.
+fn explain_limit(error: Error) -> ErrorReply {
+    let Error::TooLarge { limit, .. } = error else {
+        return error.into();
+    };
+    let highest = limit * 8 - 1;
+    ErrorReply::limit(format!(
+        "{error}; the highest bit offset is {highest}, so split the bitmap"
+    ))
 }
 
 fn bitcount(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
@@ -391,5 +384,19 @@ impl FieldType {
         } else {
             0
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::Limits;
+
+    #[test]
+    fn the_highest_offset_is_lower_beside_an_older_release() {
+        let mut limits = Limits::default();
+        limits.has_peer_before_0_1_4 = true;
+        let ErrorReply(text, _) = explain_limit(limits.check_value_bytes(5 << 20).unwrap_err());
+        assert!(text.contains("offset is 33554431"), "{text}");
     }
 }

@@ -96,6 +96,14 @@ impl CommandSpec {
         self.keys.fixed == Keys::FIRST.fixed && matches!(self.keys.movable, MovableKeys::None)
     }
 
+    #[inline]
+    pub(crate) fn any_key(&self, args: Args<'_>, matches: impl Fn(&[u8]) -> bool) -> bool {
+        if self.has_only_first_key() {
+            return matches(args[0]);
+        }
+        self.key_indexes(args).any(|index| matches(args[index]))
+    }
+
     /// The indexes of the keys in `args`.
     pub(crate) fn key_indexes(&self, args: Args<'_>) -> impl Iterator<Item = usize> + use<> {
         let [first, last, step] = self.keys.fixed;

@@ -1,9 +1,13 @@
 //! String commands. A plain `SET` is a local last-writer-wins write. A write that depends on the
 //! previous value runs on the key's home node.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use super::arguments::{Lowercase, Options, check_arg_count};
 use super::expiry::{PERSIST, TimeUnit};
 use super::prelude::*;
+use crate::ServerState;
 use crate::store::{
     AtomicCommand, AtomicReply, Blob, Edit, ReplacePolicy, SetExpiry, WriteCondition, parse_integer,
 };
@@ -22,11 +26,14 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     write("getex", -2, Keys::FIRST, &[STRING, FAST], getex),
     atomic("setnx", 3, Keys::FIRST, &[STRING, FAST], setnx).with(&[ONE_WRITE]),
     atomic("getset", 3, Keys::FIRST, &[STRING, FAST], getset),
-    atomic("getdel", 2, Keys::FIRST, &[STRING, FAST], |call, args| call.edit(args[0], Edit::GetDel, &[Event::DEL])),
+    atomic("getdel", 2, Keys::FIRST, &[STRING, FAST], |call, args| call.execute_atomic(AtomicCommand::Edit { key: args[0].into(), edit: Edit::GetDel }, &[Event::DEL])),
     atomic("delex", 4, Keys::FIRST, &[STRING, FAST], delex),
     atomic("append", 3, Keys::FIRST, &[STRING, FAST], append),
     atomic("setrange", 4, Keys::FIRST, &[STRING], setrange),
 ];
+
+/// The size beyond which the cost of replicating a whole string for each change is logged.
+const LARGE_BYTES: usize = 128 << 10;
 
 const SET_EVENT: Event = Event::new(Class::STRING, "set");
 
@@ -282,15 +289,40 @@ fn delex(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
 
 fn append(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     const APPEND: Events = &[Event::new(Class::STRING, "append")];
-    let (offset, bytes) = (None, args[1].into());
-    call.edit(args[0], Edit::Splice { offset, bytes }, APPEND)
+    splice(call, args[0], None, args[1], APPEND)
 }
 
 fn setrange(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     const SETRANGE: Events = &[Event::new(Class::STRING, "setrange")];
     let offset =
         u64::try_from(parse_integer(args[1])?).map_err(|_| "ERR offset is out of range")?;
-    let (offset, bytes) = (Some(offset), args[2].into());
     let events = if args[2].is_empty() { &[] } else { SETRANGE };
-    call.edit(args[0], Edit::Splice { offset, bytes }, events)
+    splice(call, args[0], Some(offset), args[2], events)
+}
+
+/// Writes at an offset, or at the end, and replies with the string's length.
+fn splice(
+    call: WriteContext<'_>,
+    key: &[u8],
+    offset: Option<u64>,
+    bytes: &[u8],
+    events: Events,
+) -> RespResult {
+    let (server, name) = (Arc::clone(call.server), call.name());
+    let (key, bytes) = (key.into(), bytes.into());
+    let edit = Edit::Splice { offset, bytes };
+    call.execute_atomic_with(AtomicCommand::Edit { key, edit }, move |out, reply| {
+        if let AtomicReply::Number(len) = reply {
+            warn_if_large(&server, name, len as usize);
+        }
+        out.put(reply).map(|()| events)
+    })
+}
+
+/// Warns once of a string that is slow to change in part.
+pub(super) fn warn_if_large(server: &ServerState, command: &str, len: usize) {
+    if len > LARGE_BYTES && !server.has_large_rewrite.swap(true, Ordering::Relaxed) {
+        tracing::warn!(node = %server.node.me().node, "each {} replicates the whole value, and one has {len} bytes; \
+            split a bitmap over several keys, and use a list or stream for a log", command.to_uppercase());
+    }
 }
