@@ -142,6 +142,10 @@ async fn execute(node: &headcount::Node, line: &str) -> Vec<String> {
                 .map(|(field, value)| format!("{} {}", text(field), text(value)))
                 .collect()
         }
+        ("SMEMBERS", key) => {
+            let members = node.presence().smembers(key).await.unwrap();
+            members.iter().map(|member| text(member)).collect()
+        }
         ("KEYS", prefix) => {
             let mut watch = node.presence().watch_prefix(prefix).await.unwrap();
             let entries = watch.current().unwrap();
@@ -246,6 +250,11 @@ fn violations(host: &mut Node, ids: &BTreeSet<String>) -> Vec<String> {
     let guilds = host.ask("HGETALL guilds");
     if guilds != [format!("all {MATCHES}")] {
         found.push(format!("the guild's points are wrong: {guilds:?}"));
+    }
+    let mut sorted_sets = host.ask("SMEMBERS headcount:sorted-sets:1");
+    sorted_sets.sort();
+    if sorted_sets != ["guilds", "winners"] {
+        found.push(format!("the sorted sets are wrong: {sorted_sets:?}"));
     }
     let keys = leftover_keys(host);
     if !keys.is_empty() {

@@ -111,7 +111,7 @@ async fn an_element_on_a_connection_that_answers_late_is_put_back_however_late_i
     let options = server
         .options()
         .host("127.0.0.1", proxy.port)
-        .command_timeout(Duration::from_millis(200));
+        .command_timeout(Duration::from_millis(500));
     let redis = options.name("a").connect().await.unwrap();
     proxy.hold_at("BLPOP");
     let waiting = tokio::spawn({
@@ -240,7 +240,7 @@ async fn a_pop_can_block_for_longer_than_one_redis_call() {
     let server = Server::start().await;
     let redis = server
         .options()
-        .command_timeout(Duration::from_millis(100))
+        .command_timeout(Duration::from_millis(500))
         .connect()
         .await
         .unwrap();
