@@ -57,6 +57,10 @@ impl Database {
         if !stored.starts_with(RESERVED_PREFIX) {
             return Some(Self(0));
         }
+        Self::of_reserved(stored)
+    }
+
+    fn of_reserved(stored: &[u8]) -> Option<Self> {
         Self::all()
             .skip(1)
             .find(|database| stored.starts_with(database.prefix()))

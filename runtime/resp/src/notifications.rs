@@ -66,9 +66,14 @@ impl Notifier {
     pub(crate) fn for_command(store: Reader<'_>, command: &CommandSpec, args: Args<'_>) -> Self {
         let mut notifier = Self::default();
         if store.notification_flags().contains(Class::NEW_KEY) {
-            (command.key_indexes(args)).for_each(|index| notifier.track(store, args[index]));
+            notifier.track_keys(store, command, args);
         }
         notifier
+    }
+
+    #[cold]
+    fn track_keys(&mut self, store: Reader<'_>, command: &CommandSpec, args: Args<'_>) {
+        (command.key_indexes(args)).for_each(|index| self.track(store, args[index]));
     }
 
     /// Must be called for each key that the command may create, before it does so.

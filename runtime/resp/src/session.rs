@@ -834,14 +834,19 @@ impl Session {
                 self.count_read(command, args, store.reader());
                 read(self.command_context(command, store.reader(), ()), args)
             }),
-            Handler::Write(write) => command.with_stored_keys(database, args, |args| {
-                self.warn_of_reserved_keys(command, args);
-                let mut notifier = Notifier::for_command(store.reader(), command, args);
-                write(
-                    self.command_context(command, store.reborrow(), &mut notifier),
-                    args,
-                )
-            }),
+            Handler::Write(write) => command.with_stored_keys(
+                database,
+                args,
+                #[inline(always)]
+                |args| {
+                    self.warn_of_reserved_keys(command, args);
+                    let mut notifier = Notifier::for_command(store.reader(), command, args);
+                    write(
+                        self.command_context(command, store.reborrow(), &mut notifier),
+                        args,
+                    )
+                },
+            ),
             // A script's keys are translated by each command that it calls.
             Handler::Script(run) => {
                 let could_block = std::mem::replace(&mut self.can_block, false);
@@ -862,7 +867,15 @@ impl Session {
     /// Logs the first write to a key that belongs to no database. `args` has the stored names.
     #[inline]
     pub(super) fn warn_of_reserved_keys(&self, command: &CommandSpec, args: Args<'_>) {
-        if command.any_key(args, |key| Database::of(key).is_none())
+        if !command.has_only_first_key() || Database::of(args[0]).is_none() {
+            self.warn_if_any_is_reserved(command, args);
+        }
+    }
+
+    #[inline(never)]
+    fn warn_if_any_is_reserved(&self, command: &CommandSpec, args: Args<'_>) {
+        let is_reserved = |index: usize| Database::of(args[index]).is_none();
+        if command.key_indexes(args).any(is_reserved)
             && !self.server.has_reserved_write.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(node = %self.server.node.me().node, "{} from the Redis client {} names a reserved key, which \
@@ -925,12 +938,17 @@ impl Session {
                 log.record(command, args, &self.client, elapsed, now);
             }
         }
-        if let Err(error) = &result {
-            self.record_error(command.name.as_bytes(), error);
-            self.meter.add(command, Counter::Failed, 1);
-            self.rollback.record(error);
+        if let Err(error) = result {
+            self.fail_command(command, mark, error);
         }
-        self.out.finish(mark, result);
+    }
+
+    #[cold]
+    fn fail_command(&mut self, command: &CommandSpec, mark: usize, error: ErrorReply) {
+        self.record_error(command.name.as_bytes(), &error);
+        self.meter.add(command, Counter::Failed, 1);
+        self.rollback.record(&error);
+        self.out.finish(mark, Err(error));
     }
 
     #[cold]

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use smallvec::SmallVec;
+
 use super::spec::CommandSpec;
 use crate::context::Args;
 use crate::parser::Argv;
@@ -64,21 +66,24 @@ impl CommandSpec {
         args: Args<'_>,
         run: impl FnOnce(Args<'_>) -> T,
     ) -> T {
-        if database.is_default() {
-            run(args)
+        // With a single call, `run` is inlined.
+        let (mut buffer, stored);
+        run(if database.is_default() {
+            args
         } else {
-            self.with_prefixed_keys(database.prefix(), args, run)
-        }
+            buffer = SmallVec::new();
+            stored = self.prefix_keys(database.prefix(), args, &mut buffer);
+            &stored
+        })
     }
 
     #[inline(never)]
-    fn with_prefixed_keys<T>(
+    fn prefix_keys<'a>(
         &self,
         prefix: &[u8],
-        args: Args<'_>,
-        run: impl FnOnce(Args<'_>) -> T,
-    ) -> T {
-        let mut buffer = smallvec::SmallVec::<[u8; 256]>::new();
+        args: Args<'a>,
+        buffer: &'a mut SmallVec<[u8; 256]>,
+    ) -> Argv<'a> {
         for index in self.key_indexes(args) {
             buffer.extend_from_slice(prefix);
             buffer.extend_from_slice(args[index]);
@@ -88,20 +93,12 @@ impl CommandSpec {
         for index in self.key_indexes(args) {
             (stored[index], rest) = rest.split_at(prefix.len() + args[index].len());
         }
-        run(&stored)
+        stored
     }
 
     #[inline]
     pub(crate) fn has_only_first_key(&self) -> bool {
         self.keys.fixed == Keys::FIRST.fixed && matches!(self.keys.movable, MovableKeys::None)
-    }
-
-    #[inline]
-    pub(crate) fn any_key(&self, args: Args<'_>, matches: impl Fn(&[u8]) -> bool) -> bool {
-        if self.has_only_first_key() {
-            return matches(args[0]);
-        }
-        self.key_indexes(args).any(|index| matches(args[index]))
     }
 
     /// The indexes of the keys in `args`.

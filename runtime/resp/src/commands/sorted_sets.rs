@@ -4,6 +4,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
+
 use super::arguments::Lowercase;
 use super::hashes::{hrandfield, remove_fields};
 use super::prelude::*;
@@ -113,9 +115,9 @@ fn zadd(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let scores = pairs
         .iter()
         .map(|[score, _]| parse_score_arg(score))
-        .collect::<RespResult<Vec<Score>>>()?;
-    let texts: Vec<String> = scores.iter().map(Score::to_string).collect();
-    let fields: Vec<&[u8]> = pairs
+        .collect::<RespResult<SmallVec<[Score; 1]>>>()?;
+    let texts: SmallVec<[String; 1]> = scores.iter().map(Score::to_string).collect();
+    let fields: SmallVec<[&[u8]; 2]> = pairs
         .iter()
         .zip(&texts)
         .flat_map(|([_, member], text)| [member, text.as_bytes()])
