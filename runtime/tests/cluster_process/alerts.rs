@@ -151,10 +151,13 @@ fn a_healthy_cluster_is_quiet_and_each_crash_is_reported() {
     a.node.logs("is waiting for more nodes");
     until_reported(&a, &["NotReady"], "is waiting for more nodes");
 
-    // Only a bug makes replicas differ, so this one counter is edited.
+    // Only a bug makes replicas differ or stalls the log, so these metrics are edited.
     let mut edited = healthy.clone();
     *edited.get_mut("headcount_differing_rows_total").unwrap() += 1.0;
     assert!(fires("ReplicasDiffered", &healthy, &edited));
+    let stalled = r#"headcount_condition{condition="log_stalled"}"#;
+    *edited.get_mut(stalled).unwrap() = 1.0;
+    assert!(fires("LogStalled", &healthy, &edited));
 }
 
 #[test]
