@@ -930,8 +930,9 @@ proptest! {
     /// With stable membership, the same holds without a majority.
     #[test]
     fn with_stable_membership_no_element_is_delivered_twice_and_none_is_lost(
-        steps in prop::collection::vec(step().prop_filter("stable", |step| !matches!(step, Step::SetStatus(..) | Step::Cut(..))), 1..200),
+        mut steps in prop::collection::vec(step(), 1..220),
     ) {
+        steps.retain(|step| !matches!(step, Step::SetStatus(..) | Step::Cut(..)));
         let mut world = World::new(3);
         let (mut calls, mut waits, pushed) = run(&mut world, &steps, |_| {});
         heal(&mut world);
