@@ -127,6 +127,11 @@ impl State {
                 origin: caller.origin,
                 seq: caller.after,
             });
+            // A round is not part of the leader's own stream, where a `DEL` may have released a
+            // lock. Fences do not count, or each round would depend on the one that follows the last.
+            let origin = self.origin();
+            let seq = self.last_change_seq.min(self.origins.applied(origin));
+            dots.push(Dot { origin, seq });
         }
         let Some(history) = &mut self.atomic.causality.history else {
             return;

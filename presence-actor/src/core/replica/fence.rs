@@ -48,7 +48,9 @@ impl Replica {
     /// Orders the rest of this node's stream behind operations that it has applied.
     pub(crate) fn write_fence(&mut self, dots: WireVector) {
         if !dots.is_empty() {
+            let last_change_seq = self.last_change_seq;
             self.append_op(|bytes| codec::append(&encoding::op::fence(dots), bytes));
+            self.last_change_seq = last_change_seq;
         }
     }
 }

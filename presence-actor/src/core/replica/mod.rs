@@ -107,6 +107,8 @@ pub struct Replica {
     /// Counts only local writes, so that the numbers of several nodes can be summed.
     pub(super) hot_keys: HotNames,
     pub(super) local_ops: u64,
+    /// No later operation of this node's own stream changes data. A rollback may leave it too high.
+    pub(super) last_change_seq: u64,
     pub(super) logged_bytes: usize,
     pub(super) changes_missed: u64,
     /// Output for replication: whether this node's log has grown.
@@ -163,6 +165,7 @@ impl Replica {
             closed: false,
             hot_keys: HotNames::default(),
             local_ops: 0,
+            last_change_seq: 0,
             logged_bytes: 0,
             changes_missed: 0,
             has_logged: false,

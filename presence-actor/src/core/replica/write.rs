@@ -255,6 +255,7 @@ impl Replica {
             encode(ops);
             return seq;
         }
+        self.last_change_seq = seq;
         let has_peers = !self.others.is_empty();
         if let Some(journal) = &mut self.journal {
             let op = journal.add_op(me.origin, seq, encode);

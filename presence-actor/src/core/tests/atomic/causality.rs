@@ -207,6 +207,29 @@ fn a_majority_that_confirms_a_release_has_the_holders_writes() {
     assert_eq!(world.get_number(OTHER_HOME, "gold"), 7);
 }
 
+/// The leader's ordinary writes are in another stream than its rounds, which may overtake them.
+#[test]
+fn a_plain_del_on_the_leader_releases_a_lock_with_its_data() {
+    let mut world = with_majority(3);
+    world.run_until_serving(HOME, &ALL[..3]);
+    let lock = world.key_with_home(HOME);
+    let mut call = world.call(HOME, acquire(&lock));
+    world.flush();
+    assert_eq!(call.outcome(), YES);
+    world.set(HOME, "gold", "7");
+    world.del(HOME, &lock);
+    let delayed = world.take_sent(HOME, FIRST);
+    let mut call = world.call(FIRST, acquire(&lock));
+    world.exchange(&[FIRST, HOME]);
+    assert_eq!(call.outcome(), None);
+    for frame in &delayed {
+        world.deliver_frame(frame);
+    }
+    world.exchange(&[FIRST, HOME]);
+    assert_eq!(call.outcome(), YES);
+    assert_eq!(world.get_number(FIRST, "gold"), 7);
+}
+
 #[test]
 fn a_caller_of_an_older_release_waits_for_the_data_too() {
     let mut world = World::new(4);
