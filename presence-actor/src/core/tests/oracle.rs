@@ -1,14 +1,13 @@
-//! Differential tests against `crdts::Orswot`, a `Map` of `MVReg`, and `PNCounter`, under the same
-//! deliveries.
+//! Differential tests against `crdts::Orswot` and `PNCounter`, under the same deliveries.
 //!
 //! Each node has a core and an oracle. An operation is applied to the oracle when the core applies
 //! it, and both must agree after each step. There are two deliberate differences: a field returns
-//! one of the concurrent values that the `MVReg` keeps, and counters are compared without removals,
+//! one of the concurrent values that the oracle keeps, and counters are compared without removals,
 //! which a `PNCounter` does not support.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crdts::{CmRDT, MVReg, Map, Orswot, PNCounter};
+use crdts::{CmRDT, Orswot, PNCounter};
 use proptest::prelude::*;
 
 use super::world::World;
@@ -22,7 +21,11 @@ const COUNTER: &[u8] = b"counter";
 const SHARED: Owner = Owner::SHARED;
 
 type Set = Orswot<u8, usize>;
-type Hash = Map<u8, MVReg<u8, usize>, usize>;
+/// A field, its value, and the author and number that make the write unique.
+type Write = (u8, u8, usize, u64);
+/// A `crdts::Map` cannot remove exactly the writes that a node sees.
+type Hash = Orswot<Write, usize>;
+type HashOp = crdts::orswot::Op<Write, usize>;
 type Counter = PNCounter<usize>;
 
 #[derive(Debug, Clone)]
@@ -58,7 +61,7 @@ fn step() -> impl Strategy<Value = Step> {
 #[derive(Debug, Clone)]
 enum Op {
     Set(crdts::orswot::Op<u8, usize>),
-    Hash(crdts::map::Op<u8, MVReg<u8, usize>, usize>),
+    Hash(Vec<HashOp>),
     Counter(crdts::pncounter::Op<usize>),
 }
 
@@ -75,10 +78,17 @@ impl Oracle {
     fn apply(&mut self, op: Op) {
         match op {
             Op::Set(op) => self.set.apply(op),
-            Op::Hash(op) => self.hash.apply(op),
+            Op::Hash(ops) => ops.into_iter().for_each(|op| self.hash.apply(op)),
             Op::Counter(op) => self.counter.apply(op),
         }
     }
+}
+
+fn remove_field(hash: &Hash, field: u8) -> Vec<HashOp> {
+    let writes = hash.iter().filter(|it| it.val.0 == field);
+    writes
+        .map(|it| hash.rm(*it.val, it.derive_rm_ctx()))
+        .collect()
 }
 
 struct Harness {
@@ -132,24 +142,20 @@ impl Harness {
                     .unwrap();
                 let hash = &self.oracles[*node].hash;
                 let context = hash.read_ctx().derive_add_ctx(*node);
-                let op = hash.update(*field, context, |register, context| {
-                    register.write(*value, context)
-                });
-                self.write(*node, Op::Hash(op));
+                let write = (*field, *value, *node, context.dot.counter);
+                let mut ops = remove_field(hash, *field);
+                ops.push(hash.add(write, context));
+                self.write(*node, Op::Hash(ops));
             }
             Step::Hdel(node, field) => {
                 let removed = self.world.nodes[*node]
                     .replica
                     .hdel(HASH, &[&[*field]], now)
                     .unwrap();
-                let current = self.oracles[*node].hash.get(field);
-                assert_eq!(removed == 1, current.val.is_some());
-                if current.val.is_some() {
-                    // Remove everything that the node has seen of the field, including overwritten
-                    // values, which a `Map` would otherwise keep.
-                    let hash = &self.oracles[*node].hash;
-                    let op = hash.rm(*field, hash.read_ctx().derive_rm_ctx());
-                    self.write(*node, Op::Hash(op));
+                let ops = remove_field(&self.oracles[*node].hash, *field);
+                assert_eq!(removed == 1, !ops.is_empty());
+                if !ops.is_empty() {
+                    self.write(*node, Op::Hash(ops));
                 }
             }
             Step::Incrby(node, by) => {
@@ -213,11 +219,10 @@ impl Harness {
                 .iter()
                 .map(|(f, v)| (f[0], v[0]))
                 .collect();
-            let expected: BTreeMap<u8, Vec<u8>> = oracle
-                .hash
-                .iter()
-                .map(|field| (*field.val.0, field.val.1.read().val))
-                .collect();
+            let mut expected = BTreeMap::<u8, Vec<u8>>::new();
+            for (field, value, ..) in oracle.hash.read().val {
+                expected.entry(field).or_default().push(value);
+            }
             assert!(
                 actual.keys().eq(expected.keys()),
                 "the fields: {actual:?} {expected:?}"
