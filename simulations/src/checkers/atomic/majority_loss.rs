@@ -104,12 +104,20 @@ impl<'a> Majority<'a> {
                     .keys()
                     .any(|member| cluster.contains(member))
             };
-            if !sample.nodes[node].as_ref().is_some_and(knows_one) {
+            let has_met = |index: usize| samples[index].nodes[node].as_ref().is_some_and(knows_one);
+            // It may start a cluster and meet the others between two samples.
+            if !has_met(index) || !has_met(index.saturating_sub(1)) && self.began_empty(origin) {
                 return sample.at.saturating_sub(SAMPLE_INTERVAL_MS);
             }
             cluster.extend(self.lineage(origin));
         }
         u64::MAX
+    }
+
+    /// Whether a process became ready without any operation of another.
+    fn began_empty(&self, origin: Origin) -> bool {
+        let mut records = self.history.readied.iter();
+        records.any(|it| it.origin == origin && it.knew.keys().all(|known| *known == origin))
     }
 
     /// All nodes that `one` has met until then, directly or indirectly, with their later origins.
