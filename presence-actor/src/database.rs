@@ -60,6 +60,7 @@ impl Database {
         Self::of_reserved(stored)
     }
 
+    /// The slower case of [`Database::of`], which is not inlined with it into each write.
     fn of_reserved(stored: &[u8]) -> Option<Self> {
         Self::all()
             .skip(1)

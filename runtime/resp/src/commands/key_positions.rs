@@ -66,7 +66,7 @@ impl CommandSpec {
         args: Args<'_>,
         run: impl FnOnce(Args<'_>) -> T,
     ) -> T {
-        // With a single call, `run` is inlined.
+        // One call for both cases, so that a `run` marked `#[inline(always)]` is compiled once.
         let (mut buffer, stored);
         run(if database.is_default() {
             args
