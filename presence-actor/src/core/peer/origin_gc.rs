@@ -80,13 +80,18 @@ impl State {
     /// Whether a node that this one has never contacted may return: the author of a known
     /// operation, or a node that was absent when this one joined.
     pub fn has_unknown_nodes(&self) -> bool {
+        !self.atomic.timed_out.is_empty() || self.has_unknown_authors()
+    }
+
+    /// Whether an origin is neither a member nor Gone. It times out after the grace period.
+    fn has_unknown_authors(&self) -> bool {
         let is_unknown = |(ix, state): (OriginIx, &OriginState)| {
             ix != self.me
                 && self.origins.status(ix) != OriginStatus::Gone
                 && !self.peers.contains_key(&state.origin)
                 && !term_origin::is_term(state.origin)
         };
-        !self.atomic.timed_out.is_empty() || self.origins.iter().any(is_unknown)
+        self.origins.iter().any(is_unknown)
     }
 
     /// Every Gone origin that is not forgotten, with the milliseconds during which its node may
@@ -143,6 +148,10 @@ impl State {
         });
         self.release_dormant();
         if self.is_gc_held() || self.closed || !self.absent_persistent_nodes().is_empty() {
+            return;
+        }
+        // Such a node may lack a removal, and takes no part in the agreement.
+        if self.has_unknown_authors() {
             return;
         }
         match self.origin_gc.batch.take() {

@@ -359,6 +359,28 @@ fn a_node_that_is_down_keeps_the_others_from_forgetting_until_it_is_back() {
     assert_same_digest(&world);
 }
 
+#[test]
+fn a_joiner_forgets_nothing_while_an_author_that_it_never_met_may_return() {
+    let mut world = World::new(2);
+    world.sadd(1, "lobby", "alice");
+    world.settle_and_prune();
+    world.mark_down(1);
+    assert_eq!(world.srem(0, "lobby", "alice"), 1);
+    let joiner = world.add_with_peers(member(2, 1), Limits::default(), &[0]);
+    world.run_rounds(5);
+    let (leaver, now) = (world.members[0].clone(), world.now);
+    world.isolate(0);
+    world.nodes[joiner].handle_member_gone(&leaver, GoneReason::Left, now);
+    world.nodes[1].handle_member_gone(&leaver, GoneReason::Left, now);
+    world.run_rounds(FORGET_ROUNDS);
+    assert!(!has_forgotten(&world, joiner, leaver.origin()));
+    world.introduce(1, joiner);
+    world.run_rounds(5);
+    assert!(world.smembers(1, "lobby").is_empty());
+    world.run_rounds(2 * FORGET_ROUNDS);
+    assert!(has_forgotten(&world, joiner, leaver.origin()));
+}
+
 /// Node 3 of four has timed out. It still holds an entry of the dead node 2, which the others have
 /// since removed.
 fn with_stale_timed_out_node() -> (World, Origin) {
