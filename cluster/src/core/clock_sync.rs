@@ -194,9 +194,7 @@ impl Core {
             (true, Some(_)) => (own.by_ms, false),
             (false, _) => cluster_time(own, &samples),
         };
-        if target_ms.abs_diff(own.by_ms) > TOLERANCE_MS {
-            self.clock_sync.correction.by_ms = target_ms;
-        }
+        self.clock_sync.correction.by_ms = next_correction(own.by_ms, target_ms);
         self.outputs
             .push_back(Output::CorrectClock(self.clock_sync.correction.by_ms));
         if own.status != ClockStatus::Compared {
@@ -257,6 +255,16 @@ impl Core {
             }
         }
         self.clock_sync.skewed = skewed;
+    }
+}
+
+/// Ignores a small change, unless it ends the correction. Otherwise the measurement error of a
+/// correction would remain after the clock has been set right.
+fn next_correction(current_ms: i64, target_ms: i64) -> i64 {
+    if target_ms == 0 || target_ms.abs_diff(current_ms) > TOLERANCE_MS {
+        target_ms
+    } else {
+        current_ms
     }
 }
 
@@ -357,6 +365,14 @@ mod tests {
                 "{peers:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_correction_is_stable_until_the_clock_is_right() {
+        assert_eq!(next_correction(HOUR_MS, HOUR_MS + 50), HOUR_MS);
+        assert_eq!(next_correction(0, 50), 0);
+        assert_eq!(next_correction(0, 51), 51);
+        assert_eq!(next_correction(-4, 0), 0);
     }
 
     #[test]
