@@ -244,12 +244,16 @@ impl State {
         self.atomic.calls.open.contains_key(&number)
     }
 
-    pub(super) fn begin_call(&mut self, command: AtomicCommand, reply_to: ReplyTo) -> u64 {
+    /// What a call that begins now must follow: see the fields `after` and `needs` of a call.
+    fn call_dependencies(&mut self) -> (u64, WireVector) {
         if self.unfenced.len() > Knob::CallDependencies.cap(MAX_DEPENDENCIES) {
             self.replica.fence();
         }
-        let after = self.last_seq();
-        let needs = self.unfenced.clone();
+        (self.last_seq(), self.unfenced.clone())
+    }
+
+    pub(super) fn begin_call(&mut self, command: AtomicCommand, reply_to: ReplyTo) -> u64 {
+        let (after, needs) = self.call_dependencies();
         let calls = &mut self.atomic.calls;
         calls.last_number += 1;
         let number = calls.last_number;
@@ -842,6 +846,15 @@ impl State {
         let numbers: Vec<u64> = sent.map(|(number, _)| *number).collect();
         for number in numbers {
             self.fail_call(number);
+        }
+        // The other calls are sent under the new origin, whose sequence numbers start again.
+        let seq = self.origins.applied(old);
+        if seq > 0 && !self.atomic.calls.open.is_empty() {
+            self.replica.depend_on(Dot { origin: old, seq });
+            let (after, needs) = self.call_dependencies();
+            for call in self.atomic.calls.open.values_mut() {
+                (call.after, call.needs) = (after, needs.clone());
+            }
         }
         self.atomic.calls.previous_origins.insert(old);
         self.atomic.calls.announced_through = self.atomic.calls.ended_through;

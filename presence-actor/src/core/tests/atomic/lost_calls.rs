@@ -285,6 +285,32 @@ fn a_pop_for_a_caller_that_timed_out_and_returned_is_requeued() {
     }
 }
 
+#[test]
+fn a_call_that_was_not_sent_before_a_new_incarnation_follows_the_earlier_writes() {
+    for home_requires in [HomeRequires::Any, HomeRequires::Majority] {
+        let limits = Limits {
+            home_requires,
+            ..Limits::default()
+        };
+        let mut world = World::with_limits(3, &limits);
+        let name = world.key_with_home(0);
+        world.run_until_serving(0, &[0, 1, 2]);
+        world.isolate(1);
+        (0..100).for_each(|_| world.set(1, "earlier", "write"));
+        world.push(1, &name, &["a"]);
+        let mut call = world.call(1, pop(&name));
+        world.remove_node(1, GoneReason::GraceOver, &[0, 2]);
+        world.reincarnate(1);
+        for node in [0, 2] {
+            world.introduce(1, node);
+        }
+        world.run_rounds(20);
+        let popped = Some(Ok(AtomicReply::Value(key("a"))));
+        assert_eq!(call.outcome(), popped, "{home_requires:?}");
+        world.assert_converged();
+    }
+}
+
 /// The home has confirmed that no other caller can receive the element. Waiting for nodes that lack
 /// the pop would lose the element if the caller dies.
 #[test]
