@@ -100,6 +100,8 @@ pub(crate) struct Watches {
     expired_until: WallMs,
     /// While a transaction is staged, the notifications that wait for its commit.
     held: Option<Vec<(Blob, Notification)>>,
+    /// The keys that have entered or left `expired` while notifications are held.
+    held_expiries: BTreeSet<Blob>,
 }
 
 impl Watches {
@@ -117,6 +119,7 @@ impl Watches {
             expired: BTreeSet::new(),
             expired_until: WallMs(0),
             held: None,
+            held_expiries: BTreeSet::new(),
         }
     }
 
@@ -273,13 +276,21 @@ impl Watches {
 
     /// Delivers the held notifications. Returns how many changes the watchers miss.
     pub(crate) fn release_changes(&mut self) -> usize {
+        self.held_expiries.clear();
         let held = self.held.take().into_iter().flatten();
         held.map(|(key, held)| self.deliver_to(|it| it == Isolation::Committed, &key, &held))
             .sum()
     }
 
-    pub(crate) fn discard_changes(&mut self) {
+    /// Drops the held notifications. A rollback does not undo the passing of time, so watchers that
+    /// would miss an expiry get a gap. Returns how many changes they miss.
+    pub(crate) fn discard_changes(&mut self) -> usize {
         self.held = None;
+        let keys = std::mem::take(&mut self.held_expiries).into_iter();
+        keys.map(|key| {
+            self.deliver_to(|it| it == Isolation::Committed, &key, &Notification::Gap(1))
+        })
+        .sum()
     }
 
     fn before_image(
@@ -427,17 +438,21 @@ impl Watches {
 
     /// Records whether watchers have been notified of a key's expiry.
     pub(crate) fn set_expired(&mut self, key: &Blob, expired: bool) {
-        if expired {
-            self.expired.insert(key.clone());
-        } else if !self.expired.is_empty() {
-            self.expired.remove(key);
+        let has_changed = if expired {
+            self.expired.insert(key.clone())
+        } else {
+            !self.expired.is_empty() && self.expired.remove(key)
+        };
+        if has_changed && self.held.is_some() && !self.held_expiries.remove(key) {
+            self.held_expiries.insert(key.clone());
         }
     }
 
-    /// Marks deadlines up to `now` as reported, and returns the previous mark.
+    /// Marks deadlines up to `now` as reported, and returns the previous mark. The mark follows a
+    /// clock that is set back, because new deadlines may lie before it.
     pub(crate) fn advance_expired(&mut self, now: WallMs) -> WallMs {
         let from = self.expired_until.plus_ms(1);
-        self.expired_until = self.expired_until.max(now);
+        self.expired_until = now;
         from
     }
 }

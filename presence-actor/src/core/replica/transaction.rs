@@ -101,7 +101,7 @@ impl Replica {
         self.keyspace.roll_back(savepoint.undo, &self.origins);
         self.notify_watchers(None, now);
         if !self.is_staging() {
-            self.keyspace.watches.discard_changes();
+            self.changes_missed += self.keyspace.watches.discard_changes() as u64;
         }
         self.origins.rewind(self.me, savepoint.last_seq);
         if let Some(ops) = &mut self.round_ops {

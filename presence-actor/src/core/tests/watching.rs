@@ -434,6 +434,38 @@ fn a_deadline_that_is_set_in_the_past_expires_the_whole_key() {
 }
 
 #[test]
+fn an_expiry_is_reported_after_the_clock_was_set_back() {
+    let mut world = World::new(1);
+    let watcher = TestWatcher::on_key(&mut world, 0, "k");
+    let (state, now) = (&mut world.nodes[0], world.now);
+    state.handle_time(now.plus_ms(60_000));
+    state.replica.set(SHARED, b"k", b"v", Some(1), now).unwrap();
+    watcher.take_changes();
+    state.replica.notify_expired(now.plus_ms(1_000));
+    assert_eq!(watcher.take_descriptions(), ["Expired v>-"]);
+}
+
+/// The leader undoes each round, and applies it again once it is committed.
+#[test]
+fn a_rollback_that_finds_a_key_expired_or_revived_gives_a_gap() {
+    for (before_ms, after_ms, is_gap) in [(0, 1_000, true), (1_000, 0, true), (1_000, 1_000, false)]
+    {
+        let mut world = World::new(1);
+        let (replica, now) = (&mut world.nodes[0].replica, world.now);
+        replica.set(SHARED, b"k", b"v", Some(1), now).unwrap();
+        let watcher = TestWatcher::on_key(&mut world, 0, "k");
+        let replica = &mut world.nodes[0].replica;
+        let savepoint = replica.begin_staging(now.plus_ms(before_ms));
+        watcher.take_changes();
+        let now = now.plus_ms(after_ms);
+        replica.set(SHARED, b"k", b"w", None, now).unwrap();
+        replica.roll_back(savepoint, now);
+        let gap = is_gap.then_some(WatchEvent::Gap { missed: 1 });
+        assert_eq!(watcher.take_events(), Vec::from_iter(gap), "{before_ms}");
+    }
+}
+
+#[test]
 fn a_new_watcher_is_not_notified_of_an_earlier_expiry() {
     let mut world = World::new(1);
     world.nodes[0]
