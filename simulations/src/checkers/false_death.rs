@@ -188,14 +188,26 @@ fn check_grace_period<'a>(history: &'a History, process: &Process, verdict: &mut
     let ended: Vec<(usize, &NodeSample)> = ended
         .filter(|(_, observed)| observed.members.contains_key(&process.origin))
         .collect();
+    // The decision of a node that never met it outlives that node in its data file.
+    let grace_ms = history.plan.settings.grace_ms;
+    let recorded = history.processes.iter().filter_map(|other| {
+        let (until, _) = other.until?;
+        if until > at || until < other.from + grace_ms || other.origin == process.origin {
+            return None;
+        }
+        let last = last_seen(other)?;
+        let has_entries = last.1.vector.contains_key(&process.origin);
+        (last.1.stats.disk_bytes > 0 && has_entries && never_met(&last)).then_some(other.from)
+    });
     let since = observers
         .iter()
         .chain(&ended)
         .map(silent_since)
         .chain(started)
+        .chain(recorded)
         .min()
         .unwrap_or(at);
-    verdict.check(at >= since + history.plan.settings.grace_ms, at, || {
+    verdict.check(at >= since + grace_ms, at, || {
         let nodes: Vec<usize> = observers.iter().map(|(node, _)| *node).collect();
         format!(
             "n{} ({}) is running, but nodes {nodes:?} declared it Gone, although they considered \

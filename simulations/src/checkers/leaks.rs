@@ -205,7 +205,9 @@ fn check_dead_origins(history: &History, last: &Sample, verdict: &mut Verdict) {
     {
         return;
     }
-    if let Some((node, observed)) = last.running().find(|(_, observed)| observed.held) {
+    // Forgetting begins only when the last hold has ended.
+    let mut while_idle = idle.iter().flat_map(|sample| sample.running());
+    if let Some((node, observed)) = while_idle.find(|(_, observed)| observed.held) {
         verdict.check(may_have_timed_out(history), last.at, || {
             format!(
                 "n{node} ({}) retains all dead origins for a node that timed out, but no node \

@@ -254,9 +254,10 @@ impl<'a> Anomalies<'a> {
     fn last_fully_replicated(&self, earlier: &RequestRecord, by: u64) -> Option<&'a Sample> {
         let (at, _) = earlier.answer.as_ref()?;
         let lineage = self.history.lineage(earlier.process?);
+        // A sample in the millisecond of the reply may precede the request.
         let after = self
             .converged
-            .partition_point(|settled| settled.sample.at < *at);
+            .partition_point(|settled| settled.sample.at <= *at);
         let until = self
             .converged
             .partition_point(|settled| settled.sample.at <= by);

@@ -17,7 +17,7 @@ pub(super) struct Majority<'a> {
     history: &'a History,
     /// For each origin, the origins that its process used from then on.
     lineages: BTreeMap<Origin, Vec<Origin>>,
-    /// When each node first knew each other node.
+    /// When each node first met each other node.
     first_contacts: Vec<(u64, Origin, Origin)>,
     /// Each ready process: its node, its origin, and the first and last sample in which it was
     /// ready.
@@ -98,12 +98,8 @@ impl<'a> Majority<'a> {
             if cluster.contains(&origin) {
                 continue;
             }
-            let knows_one = |observed: &NodeSample| {
-                observed
-                    .members
-                    .keys()
-                    .any(|member| cluster.contains(member))
-            };
+            let knows_one =
+                |observed: &NodeSample| met_members(observed).any(|it| cluster.contains(&it));
             let has_met = |index: usize| samples[index].nodes[node].as_ref().is_some_and(knows_one);
             // It may start a cluster and meet the others between two samples.
             if !has_met(index) || !has_met(index.saturating_sub(1)) && self.began_empty(origin) {
@@ -148,17 +144,22 @@ impl<'a> Majority<'a> {
     }
 }
 
-/// Which node knew which, in order of first observation.
+/// The members that a node is linked to or has operations of. Gossip carries neither data nor the
+/// Raft log, so a node that has only heard of a member has not reached its cluster.
+fn met_members(observed: &NodeSample) -> impl Iterator<Item = Origin> {
+    let is_met = |it: &Origin| observed.linked.contains(it) || observed.vector.contains_key(it);
+    observed.members.keys().copied().filter(is_met)
+}
+
+/// Which node had met which, in order of first observation.
 fn first_contacts(history: &History) -> Vec<(u64, Origin, Origin)> {
     let mut pairs = BTreeSet::new();
     let mut contacts = Vec::new();
     for sample in &history.samples {
         for (_, observed) in sample.running() {
-            let new_members = observed
-                .members
-                .keys()
-                .filter(|member| pairs.insert((observed.origin, **member)));
-            contacts.extend(new_members.map(|member| (sample.at, observed.origin, *member)));
+            let new_members =
+                met_members(observed).filter(|member| pairs.insert((observed.origin, *member)));
+            contacts.extend(new_members.map(|member| (sample.at, observed.origin, member)));
         }
     }
     contacts

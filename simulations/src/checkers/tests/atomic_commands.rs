@@ -178,6 +178,48 @@ fn a_result_may_repeat_only_if_all_its_replicas_may_have_ended() {
     }
 }
 
+#[test]
+fn a_result_may_repeat_only_if_a_new_node_reached_no_other() {
+    for (started, is_linked, had_data, passes) in [
+        // It had heard of the others by gossip.
+        (11_500, false, false, true),
+        (11_500, true, false, false),
+        // It started and became ready between two samples.
+        (12_500, true, false, true),
+        (12_500, true, true, false),
+    ] {
+        let mut history = real_history();
+        history.plan.settings.home_requires = HomeRequires::Majority;
+        set_reply(&mut history, "GETSET swap s3", Reply::Bulk("s0".into()));
+        let (origin, at) = (Origin(77), 12_500);
+        let mut knew = Vector::new();
+        for sample in &mut history.samples {
+            let mut new = NodeSample {
+                origin,
+                ready: sample.at > at,
+                ..node_mut(sample, 0).clone()
+            };
+            if had_data && !new.ready {
+                knew.clone_from(&new.vector);
+            }
+            if !is_linked {
+                new.linked.clear();
+                new.vector.clear();
+            }
+            // The nodes have not converged.
+            new.digest ^= 1;
+            let is_running = (started..14_500).contains(&sample.at);
+            sample.nodes.push(is_running.then_some(new));
+        }
+        history.readied.push(ReadyRecord { origin, at, knew });
+        assert_eq!(
+            atomic::check(&history).is_kept(),
+            passes,
+            "{started} {is_linked} {had_data}"
+        );
+    }
+}
+
 /// Whether the increment after a home node's death had to reflect the one before it.
 fn is_handed_over(history: &mut History) -> bool {
     let (one, other) = (

@@ -186,6 +186,39 @@ fn a_live_node_must_not_be_declared_gone_before_the_grace_period_ends() {
 }
 
 #[test]
+fn a_data_file_may_say_that_a_node_is_gone_which_its_writer_never_met() {
+    for (disk_bytes, until, passes) in [(1, 19_000, true), (0, 19_000, false), (1, 6_000, false)] {
+        let mut history = real_history();
+        let (alive, origin) = (history.processes[1].origin, Origin(77));
+        history.processes.push(crate::history::Process {
+            node: 3,
+            origin,
+            from: 3_000,
+            until: Some((until, ProcessEnd::Died)),
+        });
+        for sample in &mut history.samples {
+            let is_running = (3_000..until).contains(&sample.at);
+            let isolated = is_running.then(|| {
+                let mut isolated = node_mut(sample, 0).clone();
+                isolated.origin = origin;
+                isolated.members.clear();
+                isolated.vector.insert(alive, 1);
+                isolated.stats.disk_bytes = disk_bytes;
+                isolated
+            });
+            sample.nodes.push(isolated);
+            if sample.at > 22_000 {
+                node_mut(sample, 0).members.remove(&alive);
+            }
+        }
+        let verdict = false_death::check(&history);
+        let mut violations = verdict.broken.iter();
+        let is_reported = violations.any(|it| it.words.contains("declared it Gone"));
+        assert_eq!(!is_reported, passes, "{disk_bytes} {until}: {verdict:?}");
+    }
+}
+
+#[test]
 fn a_ready_node_must_have_the_data_of_a_peer_when_it_serves_a_read() {
     let read = |history: &mut History, ready: bool| {
         let joiner = history.processes.last().unwrap().clone();

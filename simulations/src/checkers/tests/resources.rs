@@ -138,8 +138,17 @@ fn an_idle_cluster_must_forget_dead_origins_without_entries() {
         .find(|process| process.until.is_some())
         .unwrap()
         .origin;
-    let release =
-        |history: &mut History| (0..3).for_each(|node| final_node_mut(history, node).held = false);
+    let release = |history: &mut History| {
+        let nodes = history.samples.iter_mut().flat_map(|it| &mut it.nodes);
+        nodes.flatten().for_each(|observed| observed.held = false);
+    };
+    let mut history = real_history();
+    for node in 0..3 {
+        let last = final_node_mut(&mut history, node);
+        last.held = false;
+        last.authors.clear();
+    }
+    assert!(check(&history).is_kept(), "the hold has only just ended");
     assert_rejects(check, "which is dead and has had no entries", |history| {
         release(history);
         (0..3).for_each(|node| final_node_mut(history, node).authors.clear());
