@@ -41,7 +41,11 @@ const SNAPSHOT_ROUNDS: u64 = 25;
 /// The number of gossip intervals allowed for the background comparison to find and repair the
 /// differences that evicted tombstones leave. A pass may wait 25 rounds for a peer that has merged
 /// a snapshot, and is then followed by a pause nine times as long, before the pass that repairs.
-const REPAIR_ROUNDS: u64 = 300;
+const REPAIR_ROUNDS: u64 = 25 + 9 * 25;
+
+/// The further gossip intervals for each node of the ring, along which the repair spreads. A node
+/// that has merged a snapshot answers no comparison for 25 rounds.
+const REPAIR_ROUNDS_PER_PEER: u64 = 26;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
@@ -101,7 +105,7 @@ pub(super) fn check(history: &History) -> Verdict {
     );
     // If the run ends before the allowed time has passed, nothing is reported.
     let rounds = if evicts_tombstones {
-        REPAIR_ROUNDS
+        REPAIR_ROUNDS + REPAIR_ROUNDS_PER_PEER * (history.plan.nodes as u64 - 1)
     } else {
         CONVERGENCE_ROUNDS
     };

@@ -4,8 +4,8 @@
 //! It checks leaves from a connected cluster with no other faults. The leaving node sends a leave
 //! message on each link after all of its writes, and its peers drop its ephemeral entries. (A node
 //! that is merely silent stays Down for the whole grace period instead.) A leave is not checked if
-//! the leaving node may have an unanswered pop at a home node that it considers Down, because the
-//! leave waits for that home node.
+//! the leaving node may have an unanswered pop at a home node that it considers Down, or while the
+//! majority is lost, because the leave waits for the pop's outcome.
 
 use headcount::MemberState;
 use headcount_cluster::Origin;
@@ -58,6 +58,7 @@ fn check_leave(stability: &Stability, history: &History, leaver: &Process, verdi
         || leaver.from + ISOLATION_MS > left_at
         || !before.is_connected()
         || awaits_down_home(history, leaver, before)
+        || awaits_majority(history, leaver, before)
         || !stability.is_undisturbed(left_at - ISOLATION_MS, after.at)
     {
         return;
@@ -133,6 +134,14 @@ fn awaits_down_home(history: &History, leaver: &Process, before: &Sample) -> boo
             down.last()
                 .is_some_and(|first| pops.iter().any(|pop| may_have_reached(pop, first.at)))
         })
+}
+
+/// Whether the leaving node has a pop in doubt, which only a leader can resolve.
+fn awaits_majority(history: &History, leaver: &Process, before: &Sample) -> bool {
+    let is_in_doubt = |request: &RequestRecord| {
+        is_pop_of(request, leaver.origin) && !matches!(request.answer, Some((_, Ok(_))))
+    };
+    history.asked.iter().any(is_in_doubt) && !history.has_majority(before)
 }
 
 fn is_pop_of(request: &RequestRecord, process: Origin) -> bool {

@@ -164,7 +164,9 @@ impl Locks<'_> {
         let are_both_alive = self.is_unexpired(one, to) && self.is_unexpired(other, to);
         let is_double = !is_same_holder && are_both_alive && !self.may_be_released(begin, to);
         verdict.check(
-            !is_double || !self.anomalies.must_differ(one.request, other.request),
+            !is_double
+                || !self.anomalies.must_differ(one.request, other.request)
+                || self.renews_second_grant(one, other),
             to,
             || {
                 format!(
@@ -175,6 +177,20 @@ impl Locks<'_> {
                 )
             },
         );
+    }
+
+    /// Whether `other` renews a lock that an allowed anomaly had granted beside that of `one`. One
+    /// of the two survives when a partition heals.
+    fn renews_second_grant(&self, one: &Holder, other: &Holder) -> bool {
+        let began = self.anomalies.clocks.at(one.request.at);
+        let is_second_grant = |grant: &Holder| {
+            grant.value == other.value
+                && grant.request.at < other.request.at
+                && has_succeeded(grant.request)
+                && grant.deadline.is_none_or(|it| !it.is_before(began))
+                && !self.anomalies.must_differ(one.request, grant.request)
+        };
+        !is_acquisition(other) && self.attempts.iter().any(is_second_grant)
     }
 
     /// Checks that a read on the holder's process sees the holder's value, unless the lock may have
