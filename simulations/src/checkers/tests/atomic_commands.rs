@@ -193,23 +193,29 @@ fn a_result_may_repeat_only_if_a_new_node_reached_no_other() {
         set_reply(&mut history, "GETSET swap s3", Reply::Bulk("s0".into()));
         let (origin, at) = (Origin(77), 12_500);
         let mut knew = Vector::new();
+        // The nodes have not converged since the first reply.
+        let between = history.samples.iter_mut();
+        between
+            .filter(|sample| (12_100..13_100).contains(&sample.at))
+            .for_each(|sample| node_mut(sample, 1).digest ^= 1);
         for sample in &mut history.samples {
+            if !(started..14_500).contains(&sample.at) {
+                sample.nodes.push(None);
+                continue;
+            }
             let mut new = NodeSample {
                 origin,
                 ready: sample.at > at,
                 ..node_mut(sample, 0).clone()
             };
-            if had_data && !new.ready {
+            if had_data {
                 knew.clone_from(&new.vector);
             }
             if !is_linked {
                 new.linked.clear();
                 new.vector.clear();
             }
-            // The nodes have not converged.
-            new.digest ^= 1;
-            let is_running = (started..14_500).contains(&sample.at);
-            sample.nodes.push(is_running.then_some(new));
+            sample.nodes.push(Some(new));
         }
         history.readied.push(ReadyRecord { origin, at, knew });
         assert_eq!(
