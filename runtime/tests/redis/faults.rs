@@ -2,6 +2,8 @@
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headcount::config::Layers;
@@ -118,10 +120,10 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
     }
     let mut received = b.subscribe("t").await.unwrap();
     let mut by_pattern = b.psubscribe("t*").await.unwrap();
+    let has_failed = Arc::new(AtomicBool::new(false));
     let load = tokio::spawn({
-        let a = a.clone();
+        let (a, has_failed) = (a.clone(), Arc::clone(&has_failed));
         async move {
-            let mut failed = 0;
             loop {
                 let started_at = Instant::now();
                 let result = match a.get("stop").await {
@@ -130,7 +132,7 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
                     Err(error) => Err(error),
                 };
                 if let Err(error) = result {
-                    failed += 1;
+                    has_failed.store(true, Ordering::Relaxed);
                     let (waited, message) = (started_at.elapsed(), message(error));
                     assert!(
                         message.contains("lost") || message.contains("no connection"),
@@ -139,7 +141,6 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
                     assert!(waited < DEADLINE, "long after its deadline: {waited:?}");
                 }
             }
-            failed
         }
     });
     until("there is load", || async {
@@ -149,6 +150,10 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
     server.kill();
     let gone = a.set("k", "v").await;
     assert!(matches!(gone, Err(Error::Backend { .. })), "{gone:?}");
+    until("the load meets the outage", || async {
+        has_failed.load(Ordering::Relaxed)
+    })
+    .await;
     server.restart().await;
     until("owned entries are restored", || async {
         let mut lobby = b
@@ -194,7 +199,7 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
     .await;
     let set = || async { a.set("stop", "now").await.is_ok() };
     until("it stops", set).await;
-    assert!(load.await.unwrap() > 0, "some of the load met the outage");
+    load.await.unwrap();
     drop(session);
     until("a session from before the outage can end", || async {
         a.exists("at").await == Ok(0)
