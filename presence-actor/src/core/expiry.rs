@@ -20,7 +20,7 @@ use headcount_cluster::{NodeId, Origin, WallMs};
 use super::State;
 use super::consensus::Chore;
 use super::event::StateEvent;
-use super::peer::Peer;
+use super::peers::Peer;
 use super::timers::ClockCheck;
 use crate::blob::Blob;
 use crate::store::erase::Erasure;
@@ -138,7 +138,7 @@ impl State {
 
     /// Whether no other node has to be asked.
     fn is_only_node(&self) -> bool {
-        self.node.is_none() || self.peers.is_empty() && self.is_half_of_cluster(|_, _| false)
+        self.node.is_none() || self.peers.is_empty() && self.is_half_of_cluster(|_| false)
     }
 
     /// Whether another origin's deadline cannot be trusted yet, because this node's clock is
@@ -172,14 +172,13 @@ impl State {
             return;
         };
         let number = self.expiry.last_number;
-        for peer in self.peers.values_mut().filter(|peer| {
+        let is_awaited = |peer: &Peer| {
             peer.is_established()
                 && peer.link.version >= LINK_PROTOCOL_WITH_EXPIRY_CHECKS
                 && !check.reports.contains_key(&peer.member.origin())
-        }) {
-            peer.outbox.send(&Frame::ExpiryCheck { number });
-            self.has_output = true;
-        }
+        };
+        self.peers
+            .broadcast(is_awaited, &Frame::ExpiryCheck { number });
     }
 
     pub(super) fn handle_expiry_check(&mut self, from: Origin, number: u64, now: WallMs) {
@@ -188,9 +187,8 @@ impl State {
             vector: self.wire_vector(),
             has_merged_all_files: self.disk.has_merged_all_files,
         };
-        if let Some(peer) = self.peers.get_mut(from) {
-            peer.outbox.send(&Frame::ExpiryReport { number, report });
-        }
+        self.peers
+            .send(from, &Frame::ExpiryReport { number, report });
     }
 
     pub(super) fn handle_expiry_report(&mut self, from: Origin, number: u64, report: ExpiryReport) {
@@ -223,7 +221,7 @@ impl State {
             let reports = check.reports.iter();
             reports.filter_map(move |(origin, report)| is_up(origin).then_some(report))
         };
-        if !self.is_half_of_cluster(|origin, peer| peer.up && has_answered(origin, peer))
+        if !self.is_half_of_cluster(|peer| peer.up && has_answered(peer.member.origin(), peer))
             || !reports().all(|report| self.has_applied(&report.vector))
         {
             return;
@@ -242,33 +240,18 @@ impl State {
 
     /// Whether this node and the selected peers are at least half of the cluster, so that they
     /// overlap with every majority.
-    fn is_half_of_cluster(&self, is_selected: impl Fn(Origin, &Peer) -> bool) -> bool {
+    fn is_half_of_cluster(&self, is_selected: impl Fn(&Peer) -> bool) -> bool {
         if self.requires_majority() {
             return !self.lacks_majority();
         }
-        let peers = self.peers.iter();
-        let selected = peers.filter(|(origin, peer)| is_selected(**origin, peer));
-        let others = self.peers.iter().filter(|(origin, peer)| {
-            !is_selected(**origin, peer) && !self.has_lost_its_data(**origin, peer)
-        });
-        1 + selected.count() >= others.count() + self.timed_out_in_minority().count()
-    }
-
-    fn has_lost_its_data(&self, origin: Origin, peer: &Peer) -> bool {
-        self.has_crashed(origin) && !self.is_registered_as_persistent(&peer.member.node)
-    }
-
-    /// The nodes that have timed out while this one was in a minority. They are probably running
-    /// together, unlike those that a majority has lost one by one.
-    fn timed_out_in_minority(&self) -> impl Iterator<Item = &NodeId> {
-        let since = self.expiry.minority_since;
-        let timed_out = self.atomic.timed_out.iter();
-        timed_out.filter_map(move |(node, at)| (since? <= *at).then_some(node))
+        let is_persistent = |node: &NodeId| self.is_registered_as_persistent(node);
+        self.peers
+            .overlaps_every_majority(is_selected, is_persistent, self.expiry.minority_since)
     }
 
     /// Periodic work of a gossip round.
     pub(super) fn expiry_round(&mut self, now: WallMs) {
-        let is_minority = !self.is_half_of_cluster(|_, peer| peer.up);
+        let is_minority = !self.is_half_of_cluster(|peer| peer.up);
         let uptime = self.uptime.uptime();
         let checks = &mut self.expiry;
         checks.minority_since = is_minority.then(|| checks.minority_since.unwrap_or(uptime));
@@ -277,7 +260,7 @@ impl State {
         let is_suspended = is_minority && age >= Some(SUSPENSION_WARNING_ROUNDS);
         if std::mem::replace(&mut checks.is_suspension_reported, is_suspended) != is_suspended {
             self.events.push_back(if is_suspended {
-                StateEvent::ExpirySuspended(self.absent_nodes())
+                StateEvent::ExpirySuspended(self.peers.absent_nodes())
             } else {
                 StateEvent::ExpiryResumed
             });

@@ -36,7 +36,7 @@ impl State {
             Condition::DiskFailing => self.is_disk_failing(),
             Condition::MixedModes => !self.nodes_bypassing_primary().is_empty(),
             Condition::NodesMissing => {
-                let up = 1 + self.peers.values().filter(|peer| peer.up).count();
+                let up = self.peers.up_count();
                 up < self.limits.fleet_size || !self.missing_nodes().is_empty()
             }
         };
@@ -57,7 +57,7 @@ impl State {
     /// not among them.
     pub fn missing_nodes(&self) -> BTreeSet<NodeId> {
         let mut missing = BTreeSet::from_iter(self.absent_persistent_nodes());
-        let absent = self.absent_nodes().into_iter();
+        let absent = self.peers.absent_nodes().into_iter();
         missing.extend(absent.filter(|node| self.is_registered_as_persistent(node)));
         missing.extend(self.absent_voters());
         missing

@@ -1,13 +1,11 @@
 //! Membership changes and their effect on ephemeral entries, which are hidden while their node is
 //! Down and dropped once it is Gone.
 
-use std::collections::BTreeSet;
-
 use headcount_cluster::{ClusterEvent, GoneReason, Member, NodeId, Origin, WallMs};
 
 use super::State;
 use super::event::StateEvent;
-use super::peer::FIRST_LINK_ROUNDS;
+use super::peers::Peer;
 use crate::limits::TOMBSTONE_RETENTION;
 use crate::store::authors::OriginStatus;
 use crate::wire::Frame;
@@ -32,7 +30,7 @@ impl State {
                 self.handle_link_down(peer.origin(), now);
             }
             ClusterEvent::Excluded(origins) => {
-                self.atomic.excluded.clone_from(origins);
+                self.peers.set_excluded(origins);
                 self.invalidate_view();
             }
             ClusterEvent::Reincarnated { new, .. } => self.handle_reincarnated(new, now),
@@ -60,14 +58,8 @@ impl State {
         }
         let ix = self.replica.add_peer(member);
         self.replica.origins.get_mut(ix).is_member = true;
-        self.atomic.timed_out.remove(&member.node);
-        self.atomic.crashed.remove(&member.origin());
         self.replica.change_status(ix, OriginStatus::Up, now);
-        let peer = self.peers.get_or_add(member);
-        if !peer.up {
-            peer.up = true;
-            peer.link.connect_deadline = self.replica.uptime.round() + FIRST_LINK_ROUNDS;
-        }
+        self.peers.record_up(member, self.uptime.round());
         self.atomic_member_changed();
         self.update_readiness();
     }
@@ -76,7 +68,7 @@ impl State {
     /// instead, because a partition can look like a crash.
     pub fn handle_member_crashed(&mut self, origin: Origin) {
         if !self.requires_majority() {
-            self.atomic.crashed.insert(origin, self.uptime.uptime());
+            self.peers.record_crash(origin, self.uptime.uptime());
             self.atomic.lease.release_grant(origin);
             self.wake_atomic();
         }
@@ -85,7 +77,7 @@ impl State {
     /// Whether an origin has crashed, so that its leases may be revoked before they
     /// expire. Always `false` with `majority`.
     pub fn has_crashed(&self, origin: Origin) -> bool {
-        self.atomic.crashed.contains_key(&origin)
+        self.peers.has_crashed(origin)
     }
 
     /// Marks a member Down and hides its ephemeral entries.
@@ -99,7 +91,7 @@ impl State {
         if let Some(ix) = self.origins.find(member.origin())
             && self.origins.status(ix) == OriginStatus::Up
         {
-            self.suspicions += 1;
+            self.peers.record_suspicion();
             self.replica.change_status(
                 ix,
                 OriginStatus::Hidden {
@@ -133,10 +125,7 @@ impl State {
         }
         let ix = self.replica.intern(origin);
         if reason == GoneReason::GraceOver {
-            let node = self.peers.get(&origin).map(|peer| peer.member.node.clone());
-            self.atomic
-                .timed_out
-                .extend(node.map(|node| (node, self.uptime.uptime())));
+            self.peers.record_timeout(origin, self.uptime.uptime());
             if !self.is_gc_held_for(origin) {
                 self.hold_gc(origin, TOMBSTONE_RETENTION);
             }
@@ -172,42 +161,22 @@ impl State {
         self.max_acked = 0;
     }
 
-    /// The nodes that are Down, or timed out and may be running on the other side of a partition.
-    pub(crate) fn absent_nodes(&self) -> Vec<NodeId> {
-        let down = self.peers.values().filter(|peer| !peer.up);
-        let down = down.map(|peer| &peer.member.node);
-        let absent: BTreeSet<&NodeId> = down.chain(self.atomic.timed_out.keys()).collect();
-        absent.into_iter().cloned().collect()
-    }
-
     /// Makes a joining node count absent nodes that it has never contacted, as its peers do.
-    pub(crate) fn add_absent_nodes(&mut self, absent: Vec<NodeId>) {
-        if self.readiness.is_ready() || absent.is_empty() {
-            return;
-        }
-        let peers = self.peers.values().map(|peer| &peer.member.node);
-        let known: BTreeSet<&NodeId> = self.replica.node.iter().chain(peers).collect();
-        let age = self.replica.uptime.uptime();
-        for node in absent {
-            if !known.contains(&node) {
-                self.atomic.timed_out.entry(node).or_insert(age);
-            }
+    pub(crate) fn add_absent_nodes(&mut self, mut absent: Vec<NodeId>) {
+        if !self.readiness.is_ready() && !absent.is_empty() {
+            absent.retain(|node| Some(node) != self.node.as_ref());
+            self.peers.record_absent(absent, self.uptime.uptime());
         }
     }
 
     /// Whether more than half of the members are Up, this node included.
     pub fn sees_majority(&self) -> bool {
-        2 * self.peers.values().filter(|peer| peer.up).count() >= self.peers.len()
+        self.peers.sees_majority()
     }
 
     /// Whether at least half of the members that have not crashed are Down.
     pub fn may_be_cut_off(&self) -> bool {
-        let peers = || {
-            self.peers
-                .iter()
-                .filter(|(origin, _)| !self.has_crashed(**origin))
-        };
-        2 * peers().filter(|(_, peer)| peer.up).count() < peers().count()
+        self.peers.may_be_cut_off()
     }
 
     /// Notifies peers that these origins are Gone.
@@ -227,10 +196,6 @@ impl State {
 
     /// Sends a frame to every linked peer.
     pub(crate) fn broadcast(&mut self, frame: &Frame) {
-        let bytes = crate::wire::encode(frame);
-        for peer in self.peers.values_mut().filter(|peer| peer.is_linked()) {
-            peer.outbox.send_encoded(bytes.clone());
-            self.has_output = true;
-        }
+        self.peers.broadcast(Peer::is_linked, frame);
     }
 }

@@ -6,6 +6,7 @@
 //! none.
 //!
 //! - `replica/`: the data and its commands. A [`Replica`] cannot access any other part
+//! - `peers/`: the other nodes, their queues, and the rules that count them
 //! - `topics/`: pub/sub, and direct messages to single nodes
 //! - `atomic/`: atomic commands, which run on a key's home node
 //! - `consensus/`: Raft, whose leader executes them if a majority is required
@@ -27,6 +28,7 @@ mod mark_sweep;
 mod membership;
 pub(crate) mod notices;
 pub(crate) mod peer;
+mod peers;
 pub(crate) mod replica;
 mod replication_progress;
 mod staging;
@@ -57,12 +59,12 @@ use self::notices::Notices;
 use self::peer::acks::DelayedAcks;
 use self::peer::comparison::Comparison;
 use self::peer::origin_gc::OriginGc;
-use self::peer::peer_table::PeerTable;
 use self::peer::pulls::Pulls;
 use self::peer::readiness::Readiness;
 use self::peer::receive::IncomingOps;
 use self::peer::snapshot_load::SnapshotLoader;
 pub use self::peer::startup_quorum::QuorumShortfall;
+use self::peers::Peers;
 use self::replica::inspect::{InspectLimits, KeyInfo};
 pub use self::replica::{PERSISTENT_NODES_KEY, Replica};
 use self::staging::HeldEffects;
@@ -87,14 +89,13 @@ pub struct State {
     /// The data, and the commands on it.
     pub replica: Replica,
     batch_sizes: BatchSizes,
-    suspicions: u64,
     topics: Topics,
     interest: PeerInterest,
     direct: DirectTopics,
     interest_version: u64,
     atomic: AtomicState,
     consensus: Consensus,
-    peers: PeerTable,
+    peers: Peers,
     /// The last local operation that any peer has acknowledged. That peer may be Gone by now.
     max_acked: u64,
     origin_gc: OriginGc,
@@ -111,10 +112,6 @@ pub struct State {
     gaps: Gaps,
     held: HeldEffects,
     events: VecDeque<StateEvent>,
-    /// Whether something may be waiting to be sent.
-    has_output: bool,
-    /// A peer with a queued call or message. A second such peer sets `has_output`.
-    sole_recipient: Option<Origin>,
     acks: DelayedAcks,
     rng: SmallRng,
     stats: Stats,
@@ -161,7 +158,6 @@ impl State {
     ) -> Self {
         Self {
             replica: Replica::new(origin, node, limits, now, seed),
-            suspicions: 0,
             batch_sizes: BatchSizes::default(),
             topics: Topics::new(seed),
             interest: PeerInterest::new(seed),
@@ -169,7 +165,7 @@ impl State {
             interest_version: 0,
             atomic: AtomicState::default(),
             consensus: Consensus::new(origin),
-            peers: PeerTable::default(),
+            peers: Peers::default(),
             max_acked: 0,
             origin_gc: OriginGc::default(),
             incoming: IncomingOps::default(),
@@ -184,8 +180,6 @@ impl State {
             gaps: Gaps::default(),
             held: HeldEffects::default(),
             events: VecDeque::new(),
-            has_output: false,
-            sole_recipient: None,
             acks: DelayedAcks::default(),
             rng: SmallRng::seed_from_u64(seed),
             stats: Stats::default(),
@@ -200,7 +194,7 @@ impl State {
     /// How many times a member has been marked Down. While this is unchanged, every node that was
     /// Up is still Up or is Gone.
     pub fn suspicions(&self) -> u64 {
-        self.suspicions
+        self.peers.suspicions()
     }
 
     /// Returns the next event for the shell.
@@ -213,27 +207,20 @@ impl State {
     pub fn take_output(&mut self) -> bool {
         self.notify_removed_expired();
         self.mark_peers_after_write();
-        std::mem::take(&mut self.has_output) | self.sole_recipient.take().is_some()
+        self.peers.take_output()
     }
 
     /// Takes the peer for which the last input queued a frame, if it is the only such peer and
     /// nothing else is queued for it. The caller must send the frame.
     #[inline]
     pub(crate) fn take_sole_recipient(&mut self) -> Option<Origin> {
-        self.sole_recipient.take_if(|to| {
-            !self.has_output
-                && self
-                    .peers
-                    .get(to)
-                    .is_some_and(|peer| peer.outbox.len() == 1)
-        })
+        self.peers.take_sole_recipient()
     }
 
     #[inline]
     fn mark_peers_after_write(&mut self) {
         if std::mem::take(&mut self.replica.has_logged) {
-            self.peers.mark_all_dirty();
-            self.has_output = true;
+            self.peers.handle_local_write();
         }
     }
 
@@ -367,7 +354,7 @@ impl State {
             queued_bytes: self
                 .peers
                 .values()
-                .map(|peer| peer.outbox.message_bytes())
+                .map(|peer| peer.outbox().message_bytes())
                 .max()
                 .unwrap_or(0),
             unconfirmed_ops: self.unacked_ops(),

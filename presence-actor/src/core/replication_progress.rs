@@ -1,7 +1,7 @@
 //! Replication progress: which peers have applied this node's writes.
 
 use super::State;
-use super::peer::Peer;
+use super::peers::Peer;
 use crate::ack::Ack;
 use crate::atomic::Dot;
 use crate::error::Result;
@@ -73,7 +73,7 @@ impl State {
     /// Whether every live peer has acknowledged all operations, all queued frames have been passed
     /// to the links, and the outcomes of this node's atomic commands are known.
     pub fn is_flushed(&self) -> bool {
-        let is_sent = |peer: &Peer| peer.outbox.is_empty() && !peer.has_unsent_fragments();
+        let is_sent = |peer: &Peer| peer.outbox().is_empty() && !peer.has_unsent_fragments();
         self.unacked_ops() == 0
             && self.is_atomic_drained()
             && self.peers.values().all(is_sent)

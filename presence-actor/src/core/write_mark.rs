@@ -8,7 +8,7 @@
 //! the fence then covers those too.
 
 use super::State;
-use super::peer::Peer;
+use super::peers::Peer;
 use crate::atomic::Dot;
 use crate::term_origin;
 

@@ -219,10 +219,8 @@ impl State {
         for (home, keys) in keys_of {
             // The home node must not report an empty list to the caller that has just filled it.
             let head = self.last_seq();
-            if let Some(peer) = self.peers.get_mut(home).filter(|peer| {
-                peer.is_established() && peer.link.cursor.is_some_and(|next| next <= head)
-            }) {
-                peer.outbox.wait_for_op(head);
+            if let Some(peer) = self.peers.get_mut(home) {
+                peer.push_first(head);
             }
             let sent = self.send_atomic(
                 home,

@@ -14,7 +14,7 @@ use headcount_cluster::{Origin, WallMs};
 use super::requeue::RequeueAt;
 use crate::atomic::{AtomicCommand, AtomicReply, CallReply, Dot, Rejection, ReplyRecord};
 use crate::core::State;
-use crate::core::peer::Peer;
+use crate::core::peers::Peer;
 use crate::core::replica::AtomicWrite;
 use crate::error::{Error, Result, TryAgain};
 use crate::op::Action;
@@ -223,7 +223,7 @@ impl State {
             });
         }
         let home = self.home_of(command.key());
-        if self.atomic.excluded.contains(&self.origin())
+        if self.peers.is_excluded(self.origin())
             && !self.is_leader()
             && !(home.and_then(|home| self.peers.get(&home))).is_some_and(Peer::is_established)
         {

@@ -9,7 +9,7 @@ use super::requeue::RequeueAt;
 use crate::atomic::{AtomicCommand, AtomicReply, Dot, Rejection};
 use crate::core::State;
 use crate::core::consensus::Chore;
-use crate::core::peer::Peer;
+use crate::core::peers::Peer;
 use crate::error::{Result, TryAgain};
 use crate::wire::{Frame, WireVector};
 

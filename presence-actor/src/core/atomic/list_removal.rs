@@ -50,7 +50,7 @@ impl State {
             let key = popped.key.to_bytes();
             self.events
                 .push_back(StateEvent::ElementRemovedTwice { key });
-            self.has_output = true;
+            self.peers.wake_shell();
         }
     }
 

@@ -31,12 +31,10 @@ mod requeue;
 mod timestamps;
 mod view;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::sync::OnceLock;
-use std::time::Duration;
 
-use headcount_cluster::knobs::Knob;
-use headcount_cluster::{NodeId, Origin, WallMs};
+use headcount_cluster::{Origin, WallMs};
 
 pub(crate) use self::blocking_pop::BlockingPopReply;
 use self::blocking_pop::{BlockingPops, Waiters};
@@ -53,12 +51,7 @@ use self::requeue::Requeue;
 use self::view::View;
 use crate::atomic::ReplyCache;
 use crate::core::State;
-use crate::limits::TOMBSTONE_RETENTION;
-use crate::uptime::Uptime;
 use crate::wire::Frame;
-
-/// How long a crash is remembered if the node is Gone. By then, its leases have expired anyway.
-const CRASH_RETENTION: Duration = Duration::from_mins(10);
 
 /// A node's state for atomic commands.
 #[derive(Debug, Default)]
@@ -73,12 +66,6 @@ pub(crate) struct AtomicState {
     fetches: Fetches,
     view: OnceLock<View>,
     leave_stage: LeaveStage,
-    /// Live nodes that some other nodes cannot reach. They are not home nodes for any key.
-    pub(crate) excluded: BTreeSet<Origin>,
-    /// Nodes that timed out, and when. They may be on the other side of a partition.
-    pub(crate) timed_out: BTreeMap<NodeId, Uptime>,
-    /// Origins that have crashed, and when. Empty with `majority`.
-    pub(crate) crashed: BTreeMap<Origin, Uptime>,
     blocking_pops: BlockingPops,
     waiters: Waiters,
     pub(crate) queue: CallQueue,
@@ -176,12 +163,7 @@ impl State {
             self.atomic.needs_poll = true;
             return true;
         }
-        let Some(peer) = self.peers.get_mut(to).filter(|peer| peer.is_established()) else {
-            return false;
-        };
-        peer.outbox.send(&frame);
-        self.has_output |= *self.sole_recipient.get_or_insert(to) != to;
-        true
+        self.peers.send_direct(to, &frame)
     }
 
     /// Handles a member going Up or Down. Waiters on nodes that are Up get offers, and the others
@@ -203,21 +185,11 @@ impl State {
         } else {
             self.renew_lease(now);
         }
-        self.forget_lost_nodes();
+        self.peers.forget_lost_nodes(self.uptime.uptime());
         self.route_all();
         self.announce_ended_calls(now);
         self.track_unknown_callers();
         self.wake_atomic();
-    }
-
-    fn forget_lost_nodes(&mut self) {
-        let age = self.uptime.uptime();
-        self.atomic.timed_out.retain(|_, since| {
-            age.since(*since) < Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION)
-        });
-        self.atomic.crashed.retain(|origin, since| {
-            self.peers.contains_key(origin) || age.since(*since) < CRASH_RETENTION
-        });
     }
 
     /// Handles a new or closed link. The peer's pending requests are discarded, and it resends

@@ -18,7 +18,7 @@ use headcount_cluster::{Incarnation, NodeId, Origin, WallMs};
 
 use crate::atomic::{AtomicCommand, AtomicReply, Dot};
 use crate::core::State;
-use crate::core::peer::Peer;
+use crate::core::peers::Peer;
 use crate::error::{Error, Result};
 use crate::wire::{Frame, LINK_PROTOCOL_WITH_PRIMARY, LINK_PROTOCOL_WITH_RESTORES, RedisRole};
 
@@ -229,17 +229,16 @@ impl State {
 
     pub(crate) fn send_redis_role(&mut self, to: Origin) {
         let role = self.redis_role();
-        if let Some(peer) = self.peers.get_mut(to)
+        if let Some(peer) = self.peers.get(&to)
             && peer.link.version >= LINK_PROTOCOL_WITH_PRIMARY
             && role != RedisRole::default()
         {
             if peer.link.version >= LINK_PROTOCOL_WITH_RESTORES
                 && let Some((host, port)) = self.atomic.primary.redis_host.clone()
             {
-                peer.outbox.send(&Frame::RedisHost { host, port });
+                self.peers.send(to, &Frame::RedisHost { host, port });
             }
-            peer.outbox.send(&Frame::RedisRole(role));
-            self.has_output = true;
+            self.peers.send(to, &Frame::RedisRole(role));
         }
     }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use headcount_cluster::{NodeId, Origin, rendezvous};
 
 use crate::core::State;
-use crate::core::peer::Peer;
+use crate::core::peers::Peer;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct View {
@@ -59,9 +59,7 @@ impl State {
 
     /// Whether this node is in its own view.
     pub(super) fn is_in_view(&self) -> bool {
-        self.node.is_some()
-            && self.is_advertised_ready()
-            && !self.atomic.excluded.contains(&self.origin())
+        self.node.is_some() && self.is_advertised_ready() && !self.peers.is_excluded(self.origin())
     }
 
     pub(super) fn peers_in_view(&self) -> impl Iterator<Item = (Origin, &Peer)> {
@@ -70,7 +68,7 @@ impl State {
     }
 
     pub(super) fn is_peer_in_view(&self, origin: Origin, peer: &Peer) -> bool {
-        peer.up && peer.ready && !self.atomic.excluded.contains(&origin)
+        peer.up && peer.ready && !self.peers.is_excluded(origin)
     }
 
     /// Whether an origin, which may be this node's, is in the view.

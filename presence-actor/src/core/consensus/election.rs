@@ -15,7 +15,7 @@ use super::Leader;
 use super::raft::Raft;
 use crate::consensus::{Availability, KnownVoters, Position, Role, Status, VoterId};
 use crate::core::atomic::CallQueue;
-use crate::core::peer::{Handshake, Peer};
+use crate::core::peers::{Handshake, Peer};
 use crate::core::{State, StateEvent};
 use crate::wire::{Frame, LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_VOTES};
 
@@ -119,7 +119,7 @@ impl State {
     fn suitability(&self, origin: Origin, status: &Status, is_candidate: bool) -> Suitability {
         Suitability {
             is_available: status.availability == Availability::Available,
-            is_reachable_by_all: !self.atomic.excluded.contains(&origin),
+            is_reachable_by_all: !self.peers.is_excluded(origin),
             is_in_primary_mode: is_candidate,
         }
     }
@@ -181,12 +181,12 @@ impl State {
     /// knows of a restore stops a node with older files before that, and so keeps its generation.
     pub(crate) fn send_status(&mut self, to: Origin) {
         if let Some(status) = &self.consensus.announced
-            && let Some(peer) = self.peers.get_mut(to)
+            && let Some(peer) = self.peers.get(&to)
             && peer.link.version >= LINK_PROTOCOL_WITH_RAFT
             && peer.link.handshake == Handshake::Complete
         {
-            peer.outbox.send(&Frame::Status(Box::new(status.clone())));
-            self.has_output = true;
+            self.peers
+                .send(to, &Frame::Status(Box::new(status.clone())));
         }
     }
 
@@ -194,13 +194,16 @@ impl State {
     pub(crate) fn send_abstention(&mut self, to: Origin) {
         let voters = self.voters_setting();
         if self.requires_majority()
-            && let Some(peer) = self.peers.get_mut(to)
+            && let Some(peer) = self.peers.get(&to)
             && (LINK_PROTOCOL_WITH_VOTES..LINK_PROTOCOL_WITH_RAFT).contains(&peer.link.version)
         {
-            peer.outbox.send(&Frame::Vote {
-                voters,
-                votes: false,
-            });
+            self.peers.send(
+                to,
+                &Frame::Vote {
+                    voters,
+                    votes: false,
+                },
+            );
         }
     }
 

@@ -24,7 +24,7 @@ use crate::atomic::Dot;
 use crate::consensus::{
     Availability, Configuration, Generation, KnownVoters, Members, Position, Role, Snapshot,
 };
-use crate::core::peer::Peer;
+use crate::core::peers::Peer;
 use crate::core::{State, StateEvent};
 
 /// Where the log of a new generation starts. Empty logs end before it, and so get a snapshot.
@@ -141,7 +141,7 @@ impl State {
         !self.consensus.known.exists()
             && self.limits.voters.is_empty()
             && (present < self.limits.fleet_size
-                || 2 * present <= self.peers.len() + 1 + self.atomic.timed_out.len()
+                || !self.peers.is_majority_of_known(present)
                 || !self.absent_persistent_nodes().is_empty())
     }
 

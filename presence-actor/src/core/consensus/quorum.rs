@@ -9,7 +9,7 @@ use headcount_cluster::{GoneReason, NodeId, Origin};
 
 use super::generation::may_proceed;
 use crate::consensus::{Availability, Configuration, VoterId};
-use crate::core::peer::Peer;
+use crate::core::peers::Peer;
 use crate::core::{State, StateEvent};
 use crate::error::{Error, TryAgain};
 use crate::wire::{Frame, LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_VOTES};
@@ -200,12 +200,12 @@ impl State {
 
     fn find_missing_first_nodes(&self) -> Option<Shortfall> {
         let status = self.status();
-        let up = 1 + self.peers.values().filter(|peer| peer.up).count();
+        let up = self.peers.up_count();
         let (mut absent, voters) = (self.absent_voters(), self.limits.voters.len());
         let reason = if !absent.is_empty() {
             TryAgain::NoVoters { up: 0, voters }
         } else if self.lacks_first_nodes(up) && !may_proceed(&self.participants(&status)) {
-            let mut missing = BTreeSet::from_iter(self.absent_nodes());
+            let mut missing = BTreeSet::from_iter(self.peers.absent_nodes());
             missing.extend(self.absent_persistent_nodes());
             absent.extend(missing);
             let known = self.limits.fleet_size.max(up + absent.len());
@@ -285,7 +285,7 @@ impl State {
         let down: Vec<Origin> = named.map(|(origin, _)| *origin).collect();
         let was_voter = self.required_names(false).contains(node)
             && self.consensus.forgotten.insert(node.clone());
-        let was_missing = self.atomic.timed_out.remove(node).is_some();
+        let was_missing = self.peers.forget_timeout(node);
         let was_persistent = self
             .replica
             .forget_persistent(node, self.replica.uptime.last_round_at());
@@ -295,12 +295,9 @@ impl State {
         let declare_gone = |origin| StateEvent::DeclareGone(origin, GoneReason::WrittenOff);
         self.events.extend(down.into_iter().map(declare_gone));
         // Nodes of version 0.1.0 would not understand the frame.
-        for peer in self.peers.values_mut() {
-            if peer.link.version >= LINK_PROTOCOL_WITH_VOTES {
-                peer.outbox.send(&Frame::Forget { node: node.clone() });
-                self.has_output = true;
-            }
-        }
+        let understands = |peer: &Peer| peer.link.version >= LINK_PROTOCOL_WITH_VOTES;
+        self.peers
+            .broadcast(understands, &Frame::Forget { node: node.clone() });
         self.consensus.needs_review = true;
         self.wake_atomic();
         Ok(())

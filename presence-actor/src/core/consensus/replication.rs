@@ -201,7 +201,9 @@ impl State {
                 self.send_atomic(peer, frame);
             }
         }
-        self.has_output |= self.consensus.storage.take_wake();
+        if self.consensus.storage.take_wake() {
+            self.peers.wake_shell();
+        }
     }
 
     pub(super) fn resume_stalled_replication(&mut self) {

@@ -135,7 +135,7 @@ impl State {
             peer.member.node == *name
                 && peer.up
                 && !peer.link.has_status
-                && !self.atomic.excluded.contains(&peer.member.origin())
+                && !self.peers.is_excluded(peer.member.origin())
         });
         !is_live(participants, id) && !is_linking
     }

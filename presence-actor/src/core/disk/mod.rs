@@ -21,7 +21,7 @@ use headcount_cluster::{NodeId, Origin, WallMs};
 pub use self::checkpoint::Checkpoint;
 pub use self::restore::Restore;
 use super::State;
-use super::peer::Peer;
+use super::peers::Peer;
 use super::replica::Freshness;
 use crate::journal::Journal;
 use crate::limits::{DISK_STALL_TIMEOUT, MAX_UNSAVED_BYTES, TOMBSTONE_RETENTION};

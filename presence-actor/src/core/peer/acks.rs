@@ -38,7 +38,7 @@ impl LinkAcks {
         }
     }
 
-    pub(super) fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         self.to_request.is_some()
             || self.pending.is_some() && self.urgent_through.is_none_or(|urgent| self.sent < urgent)
     }
@@ -61,13 +61,17 @@ impl State {
         if self.acks.requested.replace(head) == Some(head) {
             return;
         }
+        let mut is_requested = false;
         for peer in self
             .peers
             .values_mut()
             .filter(|peer| peer.applied < head.1 && peer.link.acks.urgent_through.is_some())
         {
             peer.link.acks.to_request = Some(head.1);
-            self.has_output = true;
+            is_requested = true;
+        }
+        if is_requested {
+            self.peers.wake_shell();
         }
     }
 
@@ -91,7 +95,9 @@ impl State {
 
     /// Releases the delayed acknowledgements that have not been sent with another frame.
     pub fn flush_acks(&mut self) {
-        self.has_output |= std::mem::take(&mut self.acks.has_delayed);
+        if std::mem::take(&mut self.acks.has_delayed) {
+            self.peers.wake_shell();
+        }
         for acks in self.peers.values_mut().map(|peer| &mut peer.link.acks) {
             acks.expedite(acks.pending.unwrap_or(0));
         }

@@ -15,9 +15,9 @@ use headcount_cluster::Origin;
 use headcount_cluster::knobs::Knob;
 use rand::seq::IteratorRandom;
 
-use super::{Peer, SendTurn};
 use crate::atomic::Dot;
 use crate::core::State;
+use crate::core::peers::{Peer, SendTurn};
 use crate::dot::OriginIx;
 use crate::limits::STALL_TIMEOUT_ROUNDS;
 use crate::origin::OriginState;
@@ -92,10 +92,7 @@ impl State {
             ready: self.is_advertised_ready(),
             resync,
         };
-        if let Some(peer) = self.peers.get_mut(to) {
-            peer.outbox.send(&frame);
-            self.has_output = true;
-        }
+        self.peers.send(to, &frame);
     }
 
     fn pull_missing(&mut self) {
@@ -119,8 +116,7 @@ impl State {
         };
         if let Some(peer) = self.peers.get_mut(from).filter(|peer| peer.is_linked()) {
             peer.link.last_pull = Some(number);
-            peer.outbox.send(&frame);
-            self.has_output = true;
+            self.peers.send(from, &frame);
         }
     }
 
@@ -128,9 +124,7 @@ impl State {
     pub(crate) fn handle_pull(&mut self, from: Origin, number: u64, vector: WireVector) {
         let known: BTreeMap<Origin, u64> = vector.into_iter().collect();
         if self.is_missing_gone_history(&known) {
-            if let Some(peer) = self.peers.get_mut(from) {
-                peer.outbox.send(&Frame::LogTruncated { number });
-            }
+            self.peers.send(from, &Frame::LogTruncated { number });
             return;
         }
         let mut repairs = Vec::new();
@@ -179,7 +173,7 @@ impl State {
         }
         peer.link.repairs = repairs.into();
         if beyond {
-            peer.outbox.send(&Frame::LogTruncated { number });
+            self.peers.send(from, &Frame::LogTruncated { number });
         }
     }
 

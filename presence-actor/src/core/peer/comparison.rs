@@ -22,8 +22,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use headcount_cluster::Origin;
 use headcount_cluster::knobs::Knob;
 
-use super::Peer;
 use crate::blob::Blob;
+use crate::core::peers::Peer;
 use crate::core::{State, StateEvent};
 use crate::limits::STALL_TIMEOUT_ROUNDS;
 use crate::store::scan::ScanCursor;
@@ -188,7 +188,7 @@ impl State {
             end,
             reply: None,
         });
-        self.send_to(
+        self.peers.send(
             peer,
             &Frame::CompareRequest {
                 id,
@@ -225,7 +225,7 @@ impl State {
         let missing = enumerate_entries(&request.keys)
             .filter(|(_, key, entry)| self.has_entry(key, entry) == Some(false));
         let missing = missing.map(|(number, ..)| number).collect();
-        self.send_to(
+        self.peers.send(
             to,
             &Frame::CompareReply {
                 id: request.id,
@@ -307,7 +307,7 @@ impl State {
                 key: key.to_bytes(),
             });
             self.request_snapshot(peer);
-            self.has_output = true;
+            self.peers.wake_shell();
         }
     }
 
@@ -330,13 +330,6 @@ impl State {
             round + pause.max(Knob::ComparisonPauseRounds.cap_rounds(PAUSE_ROUNDS));
         if !pass.has_differences && std::mem::take(&mut comparison.has_differed) {
             self.events.push_back(StateEvent::ReplicasAgree);
-        }
-    }
-
-    fn send_to(&mut self, to: Origin, frame: &Frame) {
-        if let Some(peer) = self.peers.get_mut(to) {
-            peer.outbox.send(frame);
-            self.has_output = true;
         }
     }
 }

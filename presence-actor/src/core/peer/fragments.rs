@@ -7,9 +7,9 @@ use bytes::Bytes;
 use headcount_cluster::codec::CodecError;
 use headcount_cluster::{Class, Origin};
 
-use super::Peer;
 use crate::core::State;
 use crate::core::event::StateEvent;
+use crate::core::peers::Peer;
 use crate::limits::{MAX_REASSEMBLED_BYTES, MAX_UNCHUNKED_BYTES};
 use crate::wire::{self, Frame, LINK_PROTOCOL_WITH_FRAGMENTS};
 

@@ -80,7 +80,7 @@ impl State {
     /// Whether a node that this one has never contacted may return: the author of a known
     /// operation, or a node that was absent when this one joined.
     pub fn has_unknown_nodes(&self) -> bool {
-        !self.atomic.timed_out.is_empty() || self.has_unknown_authors()
+        self.peers.timed_out_count() > 0 || self.has_unknown_authors()
     }
 
     /// Whether an origin is neither a member nor Gone. It times out after the grace period.

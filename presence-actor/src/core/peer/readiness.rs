@@ -17,8 +17,8 @@ use std::fmt;
 use headcount_cluster::timing::DISCOVERY_ROUNDS;
 use headcount_cluster::{NodeId, Origin};
 
-use super::Peer;
 use super::startup_quorum::StartupQuorum;
+use crate::core::peers::Peer;
 use crate::core::{State, StateEvent};
 use crate::limits::ALONE_AFTER_ROUNDS;
 

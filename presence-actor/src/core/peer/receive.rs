@@ -11,10 +11,10 @@ use headcount_cluster::codec::{self, CodecError};
 use headcount_cluster::{GoneReason, Hlc, NodeId, Origin, WallMs};
 
 use super::comparison::CompareRequest;
-use super::{Handshake, Peer};
 use crate::atomic::Dot;
 use crate::borrowed_bytes::Raw;
 use crate::core::atomic::CallRequest;
+use crate::core::peers::{Handshake, Peer};
 use crate::core::{State, StateEvent};
 use crate::dot::OriginIx;
 use crate::encoding::op::{OpKind, TransactionMarker};
@@ -92,7 +92,7 @@ impl State {
         if self.has_obsolete_file() {
             return Ok(());
         }
-        self.has_output = true;
+        self.peers.wake_shell();
         self.finish_backlog(now);
         let handled = self.decode_and_dispatch(from, payload, now);
         if handled.is_err() {
@@ -341,7 +341,7 @@ impl State {
             if reason == GoneReason::Left
                 && let Some(node) = self.expected_node_name(*origin).cloned()
             {
-                self.atomic.timed_out.remove(&node);
+                self.peers.forget_timeout(&node);
             }
             let linked = self.peers.get_mut(*origin).filter(|peer| peer.is_linked());
             if let (GoneReason::Left, Some(peer)) = (reason, linked) {
@@ -504,7 +504,7 @@ impl State {
         if !self.has_backlog() {
             return Ok(false);
         }
-        self.has_output = true;
+        self.peers.wake_shell();
         let applied = self.apply_slice(now);
         if applied.is_err() {
             self.stats.garbage_frames += 1;
@@ -731,7 +731,7 @@ impl State {
                 }
             }
         }
-        peer.outbox.send(&Frame::InterestApplied { version });
+        self.peers.send(from, &Frame::InterestApplied { version });
         Ok(())
     }
 

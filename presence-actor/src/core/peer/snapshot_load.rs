@@ -108,10 +108,10 @@ impl State {
         }
         self.snapshot_loader.last_id += 1;
         let id = self.snapshot_loader.last_id;
-        let Some(peer) = self.peers.get_mut(from) else {
+        if !self.peers.contains_key(&from) {
             return;
-        };
-        peer.outbox.send(&Frame::SnapshotRequest { id });
+        }
+        self.peers.send(from, &Frame::SnapshotRequest { id });
         let round = self.uptime.round();
         self.snapshot_loader.current = Some(SnapshotLoad {
             from,
@@ -192,7 +192,7 @@ impl State {
             if !std::mem::replace(&mut self.snapshot_loader.is_too_large, true) {
                 self.events
                     .push_back(StateEvent::SnapshotTooLarge { limit });
-                self.has_output = true;
+                self.peers.wake_shell();
             }
             return;
         }

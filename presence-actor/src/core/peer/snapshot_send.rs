@@ -111,7 +111,7 @@ impl State {
         };
         match scan {
             Some(scan) => peer.link.outgoing_snapshot = Some(OutgoingSnapshot { id, scan }),
-            None => peer.outbox.send(&Frame::SnapshotRefused { id }),
+            None => self.peers.send(to, &Frame::SnapshotRefused { id }),
         }
     }
 
@@ -154,10 +154,12 @@ impl State {
 
     /// Aborts all outgoing snapshots, because this node is starting to merge one itself.
     pub(crate) fn abort_outgoing_snapshots(&mut self) {
-        for peer in self.peers.values_mut() {
-            if let Some(outgoing) = peer.link.outgoing_snapshot.take() {
-                peer.outbox
-                    .send(&Frame::SnapshotRefused { id: outgoing.id });
+        for to in self.linked_peers() {
+            if let Some(peer) = self.peers.get_mut(to)
+                && let Some(outgoing) = peer.link.outgoing_snapshot.take()
+            {
+                self.peers
+                    .send(to, &Frame::SnapshotRefused { id: outgoing.id });
             }
         }
     }

@@ -63,11 +63,7 @@ impl State {
         if size == 0 || self.readiness.is_ready() || self.readiness.startup_quorum.is_waived {
             return None;
         }
-        let peers = || {
-            self.peers
-                .values()
-                .filter(|peer| peer.up && peer.is_established())
-        };
+        let peers = || self.peers.connected_nodes();
         let is_recent = |at| self.uptime.uptime().since(at) < REFUSAL_TTL;
         let is_refused = self
             .readiness

@@ -12,7 +12,7 @@ use crdts::VClock;
 use headcount_cluster::Origin;
 use headcount_cluster::knobs::Knob;
 
-use super::Peer;
+use crate::core::peers::Peer;
 use crate::core::{State, StateEvent};
 use crate::limits::TOMBSTONE_MEMORY_DIVISOR;
 use crate::wire::KnownVersions;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Class, Origin};
 
-use super::SendTurn;
 use crate::core::State;
+use crate::core::peers::SendTurn;
 use crate::outbox::Due;
 use crate::wire;
 use crate::wire::Frame;
@@ -21,7 +21,7 @@ impl State {
             Vec::new(),
             self.peers
                 .get(&to)
-                .map_or(0, |peer| peer.outbox.message_bytes()),
+                .map_or(0, |peer| peer.outbox().message_bytes()),
         );
         // With their headers, the frames must fit above the low watermark of the link's queue.
         let most_bytes = Knob::StreamQueueBytes.cap(16 * DIRECT_WRITE_BYTES) / 16;
@@ -42,14 +42,14 @@ impl State {
     fn next_stream_frame(&mut self, to: Origin) -> Option<Bytes> {
         let head = self.last_seq();
         let peer = self.peers.get_mut(to).filter(|peer| peer.is_linked())?;
-        if peer.outbox.is_part_due() {
-            return peer.outbox.take_part().map(Bytes::from);
+        if peer.outbox().is_part_due() {
+            return peer.take_part();
         }
         if let Some(frame) = peer.link.acks.next_frame() {
             return Some(wire::encode(&frame).into());
         }
-        let waiting = peer.outbox.len();
-        let frame = match peer.outbox.due() {
+        let waiting = peer.outbox().len();
+        let frame = match peer.outbox().due() {
             Some(Due::Now) => self.queued_frame(to),
             Some(Due::After(seq)) => self
                 .committed_ops_frame(to)
@@ -72,7 +72,7 @@ impl State {
         let is_shorter = self
             .peers
             .get(&to)
-            .is_some_and(|peer| peer.outbox.len() < waiting);
+            .is_some_and(|peer| peer.outbox().len() < waiting);
         if frame.is_none() && is_shorter {
             self.next_stream_frame(to)
         } else {
@@ -84,7 +84,7 @@ impl State {
     /// follows it, so poll for it only when little is queued there.
     pub fn poll_part(&mut self, to: Origin) -> Option<Bytes> {
         let peer = self.peers.get_mut(to).filter(|peer| peer.is_linked())?;
-        peer.outbox.take_part().map(Bytes::from)
+        peer.take_part()
     }
 
     /// This node's operations from the peer's cursor on, none after `until`.
@@ -101,24 +101,19 @@ impl State {
             peer.link.cursor = None;
             return None;
         };
-        peer.link.cursor = Some(cursor + run.count);
         let mut bytes = wire::encode(&Frame::Ops {
             origin: me.origin,
             first: run.first,
             count: run.count,
         });
         bytes.extend_from_slice(run.bytes);
-        peer.outbox.record_overtake(bytes.len());
+        peer.record_push(cursor + run.count, bytes.len());
         Some(bytes)
     }
 
-    /// The next frame from a peer's queue. Messages wait for the operations that precede them,
-    /// unless the peer receives those through anti-entropy.
     fn queued_frame(&mut self, to: Origin) -> Option<Vec<u8>> {
-        let peer = self.peers.get_mut(to)?;
-        peer.outbox.take(
-            peer.link.cursor.unwrap_or(u64::MAX),
-            self.batch_sizes.frame_bytes,
-        )
+        self.peers
+            .get_mut(to)?
+            .take_queued(self.batch_sizes.frame_bytes)
     }
 }

@@ -942,6 +942,6 @@ fn a_leave_that_is_learned_late_does_not_count_as_a_timeout() {
     leave_during_link_flap(&mut world);
     assert!(!world.nodes[1].peers.contains_key(&world.origin(2)));
     for node in &world.nodes[..2] {
-        assert_eq!(node.absent_nodes(), [world.members[3].node.clone()]);
+        assert_eq!(node.peers.absent_nodes(), [world.members[3].node.clone()]);
     }
 }

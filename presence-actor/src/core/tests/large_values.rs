@@ -77,8 +77,8 @@ fn a_link_that_breaks_between_fragments_loses_nothing() {
 fn a_node_is_not_flushed_before_it_has_sent_the_last_fragment() {
     let mut world = World::new(2);
     let (to, node) = (world.origin(1), &mut world.nodes[0]);
-    let outbox = &mut node.peers.get_mut(to).unwrap().outbox;
-    outbox.send_encoded(vec![7; 10 * PART_BYTES]);
+    node.peers
+        .queue(to, |outbox| outbox.send_encoded(vec![7; 10 * PART_BYTES]));
     for _ in 0..10 {
         assert!(!node.is_flushed());
         node.poll_stream(to).unwrap();

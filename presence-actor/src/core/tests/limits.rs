@@ -234,7 +234,7 @@ fn a_full_peer_queue_drops_and_counts_messages_but_no_operations() {
         .values()
         .next()
         .unwrap()
-        .outbox
+        .outbox()
         .message_bytes();
     world.nodes[0].replica.limits.peer_queue_bytes = 2 * one;
     assert_eq!(world.nodes[0].publish(b"t", &[0; 100]), Ok(1), "at the cap");
@@ -376,7 +376,7 @@ fn a_removal_of_too_many_contributions_is_split_into_several_operations() {
 fn a_peer_that_reads_nothing_is_overwhelmed_past_the_cap() {
     let mut world = World::new(2);
     let peer = world.origin(1);
-    let waiting = world.nodes[0].peers[&peer].outbox.len();
+    let waiting = world.nodes[0].peers[&peer].outbox().len();
     for _ in waiting..MAX_QUEUED_FRAMES {
         world.nodes[0].broadcast(&Frame::LogTruncated { number: 0 });
     }

@@ -7,7 +7,7 @@ use headcount_cluster::{ClusterEvent, Incarnation, Member, NodeId};
 
 use super::world::{World, drain};
 use crate::core::StateEvent;
-use crate::core::peer::FIRST_LINK_ROUNDS;
+use crate::core::peers::FIRST_LINK_ROUNDS;
 use crate::internal::{ListenerMessage, MessageListener};
 use crate::limits::Limits;
 use crate::pubsub::direct::{DIRECT_PREFIX, DirectEvent};

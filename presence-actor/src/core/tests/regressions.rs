@@ -642,7 +642,7 @@ fn unknown_gone_origins_are_neither_stored_nor_relayed() {
     let queued = world.nodes[0]
         .peers
         .values()
-        .map(|peer| peer.outbox.len())
+        .map(|peer| peer.outbox().len())
         .max()
         .unwrap();
     assert!(queued < 10, "{queued} frames go out for one that came in");

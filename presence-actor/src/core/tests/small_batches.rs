@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::convergence::{Step, assert_same_view, perform, step, test_config};
 use super::world::World;
 use crate::batch_sizes::BatchSizes;
-use crate::core::peer::Peer;
+use crate::core::peers::Peer;
 use crate::limits::Limits;
 
 /// Batch sizes of only a few entries.

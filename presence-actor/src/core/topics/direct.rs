@@ -4,7 +4,7 @@
 use headcount_cluster::{NodeId, Origin};
 
 use crate::core::State;
-use crate::core::peer::Peer;
+use crate::core::peers::Peer;
 use crate::error::Result;
 use crate::outbox::EnqueueOutcome;
 use crate::pubsub::direct::{DirectEvent, DirectMessage, SendOutcome};
@@ -71,7 +71,7 @@ impl State {
     pub fn is_congested(&self, node: &NodeId, bytes: usize) -> bool {
         let peers = self.peers.values().filter(|peer| peer.member.node == *node);
         peers
-            .map(|peer| peer.outbox.message_bytes())
+            .map(|peer| peer.outbox().message_bytes())
             .any(|queued| queued > 0 && queued + bytes > self.limits.peer_queue_bytes / 2)
     }
 
@@ -79,17 +79,17 @@ impl State {
     pub fn publish_to(&mut self, peer: Origin, message: &DirectMessage) -> SendOutcome {
         self.replica.fence();
         let (after, queue_bytes) = (self.last_seq(), self.limits.peer_queue_bytes);
-        let Some(to) = self.peers.get_mut(peer).filter(|peer| peer.is_linked()) else {
+        if !self.peers.get(&peer).is_some_and(Peer::is_linked) {
             return SendOutcome::NotLinked;
-        };
-        let sent = match to.enqueue(after, &message.0, queue_bytes) {
-            EnqueueOutcome::Queued => {
-                self.has_output |= *self.sole_recipient.get_or_insert(peer) != peer;
-                return self.direct.record_queued(peer);
-            }
+        }
+        let sent = match self
+            .peers
+            .send_message(peer, after, &message.0, queue_bytes)
+        {
+            EnqueueOutcome::Queued => return self.direct.record_queued(peer),
             EnqueueOutcome::Full => SendOutcome::Full,
             EnqueueOutcome::TooLong => SendOutcome::TooLong {
-                limit: to.outbox.max_message_bytes(),
+                limit: self.peers[&peer].outbox().max_message_bytes(),
             },
         };
         self.stats.messages_dropped += 1;

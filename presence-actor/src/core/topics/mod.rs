@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::core::peers::Peer;
 use crate::core::{State, StateEvent};
 use crate::dot::Owner;
 use crate::error::Result;
@@ -101,10 +102,9 @@ impl State {
     pub(crate) fn broadcast_interest(&mut self, kind: SubscriptionKind, name: &[u8], count: u32) {
         self.interest_version += 1;
         let version = self.interest_version;
-        for peer in self.peers.values_mut().filter(|peer| peer.is_linked()) {
-            peer.outbox.enqueue_interest(kind, name, count, version);
-            self.has_output = true;
-        }
+        self.peers.queue_for_each(Peer::is_linked, |outbox| {
+            outbox.enqueue_interest(kind, name, count, version);
+        });
     }
 
     /// `PUBLISH topic message`.
@@ -156,24 +156,28 @@ impl State {
         }
         let mut encoded = encoded.cloned();
         for (origin, subscribers) in self.interest.subscribed_peers(topic) {
-            let Some(peer) = self.peers.get_mut(origin) else {
-                continue;
-            };
             self.replica.fence();
             let after = self.replica.last_seq();
             let message = encoded.get_or_insert_with(|| message::encode(topic, &[payload]));
-            let outcome = peer.enqueue(after, message, self.replica.limits.peer_queue_bytes);
+            let outcome = self.peers.send_message(
+                origin,
+                after,
+                message,
+                self.replica.limits.peer_queue_bytes,
+            );
             if outcome == EnqueueOutcome::Queued {
-                self.has_output |= *self.sole_recipient.get_or_insert(origin) != origin;
                 recipients += subscribers as usize;
                 continue;
             }
+            let Some(peer) = self.peers.get_mut(origin) else {
+                continue;
+            };
             peer.report_missed(topic);
             self.stats.messages_dropped += 1;
             if outcome == EnqueueOutcome::TooLong
                 && !std::mem::replace(&mut peer.link.reported_too_long, true)
             {
-                let (peer, limit) = (peer.member.node.clone(), peer.outbox.max_message_bytes());
+                let (peer, limit) = (peer.member.node.clone(), peer.outbox().max_message_bytes());
                 self.events.push_back(StateEvent::MessageTooLong {
                     peer,
                     bytes: message.len(),

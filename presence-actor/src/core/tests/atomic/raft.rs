@@ -210,7 +210,7 @@ fn a_paused_follower_gets_a_bounded_backlog_and_catches_up_from_a_snapshot() {
         world.exchange(&[0, 1]);
         assert_eq!(call.outcome(), number(count));
     }
-    assert!(world.nodes[0].peers[&world.origin(2)].outbox.len() < 5);
+    assert!(world.nodes[0].peers[&world.origin(2)].outbox().len() < 5);
     world.mark_down(2);
     world.run_rounds_on(&[0, 1], 5);
     world.clear_logs(0);

@@ -341,7 +341,7 @@ fn a_joiner_does_not_count_those_that_left() {
         Some(Error::TryAgain(TryAgain::NoMajority { up: 2, known: 4 }))
     );
     world.run_rounds_on(&[2, joiner], 5);
-    assert_eq!(world.nodes[joiner].atomic.timed_out.len(), 0);
+    assert_eq!(world.nodes[joiner].peers.timed_out_count(), 0);
 }
 
 /// No other node has received the call, so it must not time out after ten seconds with an unknown

@@ -1,0 +1,168 @@
+//! Which nodes should be present, and the rules that count them.
+//!
+//! A node is Up, Down (possibly *crashed*), or has *timed out* after its grace period. A lone node
+//! cannot tell a partition from a loss, so each rule chooses which mistake it can afford:
+//!
+//! | rule | decides | counts as missing |
+//! |---|---|---|
+//! | [`connected_nodes`](Peers::connected_nodes) | the startup quorum | what `cluster_size` lacks |
+//! | [`up_count`](Peers::up_count) | health | the same |
+//! | [`sees_majority`](Peers::sees_majority) | whether a claim is doubtful | Down |
+//! | [`may_be_cut_off`](Peers::may_be_cut_off) | whether a save is confirmed | Down, unless crashed |
+//! | [`overlaps_every_majority`](Peers::overlaps_every_majority) | whether expired keys are removed | Down with data, or timed out while this node was in a minority |
+//! | [`is_majority_of_known`](Peers::is_majority_of_known) | whether Raft may start | Down or timed out |
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use headcount_cluster::knobs::Knob;
+use headcount_cluster::{Member, NodeId, Origin};
+
+use super::{FIRST_LINK_ROUNDS, Peer, Peers};
+use crate::limits::TOMBSTONE_RETENTION;
+use crate::uptime::Uptime;
+
+/// How long a crash is remembered if the node is Gone. By then, its leases have expired anyway.
+const CRASH_RETENTION: Duration = Duration::from_mins(10);
+
+/// The facts.
+impl Peers {
+    pub(crate) fn record_up(&mut self, member: &Member, round: u64) {
+        self.timed_out.remove(&member.node);
+        self.crashed.remove(&member.origin());
+        let peer = self.get_or_add(member);
+        if !peer.up {
+            peer.up = true;
+            peer.link.connect_deadline = round + FIRST_LINK_ROUNDS;
+        }
+    }
+
+    pub(crate) fn record_suspicion(&mut self) {
+        self.suspicions += 1;
+    }
+
+    pub(crate) fn record_crash(&mut self, origin: Origin, at: Uptime) {
+        self.crashed.insert(origin, at);
+    }
+
+    pub(crate) fn record_timeout(&mut self, origin: Origin, at: Uptime) {
+        if let Some(peer) = self.by_origin.get(&origin) {
+            self.timed_out.insert(peer.member.node.clone(), at);
+        }
+    }
+
+    /// Counts those of the nodes that are not peers as timed out.
+    pub(crate) fn record_absent(&mut self, nodes: Vec<NodeId>, at: Uptime) {
+        let peers = self.by_origin.values();
+        let known: BTreeSet<&NodeId> = peers.map(|peer| &peer.member.node).collect();
+        for node in nodes.into_iter().filter(|node| !known.contains(node)) {
+            self.timed_out.entry(node).or_insert(at);
+        }
+    }
+
+    pub(crate) fn set_excluded(&mut self, origins: &BTreeSet<Origin>) {
+        self.excluded.clone_from(origins);
+    }
+
+    /// Stops expecting a node that has timed out. Returns whether it was expected.
+    pub(crate) fn forget_timeout(&mut self, node: &NodeId) -> bool {
+        self.timed_out.remove(node).is_some()
+    }
+
+    /// Forgets the nodes that were lost long ago.
+    pub(crate) fn forget_lost_nodes(&mut self, now: Uptime) {
+        let retention = Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION);
+        self.timed_out.retain(|_, at| now.since(*at) < retention);
+        self.crashed.retain(|origin, at| {
+            self.by_origin.contains_key(origin) || now.since(*at) < CRASH_RETENTION
+        });
+    }
+
+    pub(crate) fn suspicions(&self) -> u64 {
+        self.suspicions
+    }
+
+    pub(crate) fn has_crashed(&self, origin: Origin) -> bool {
+        self.crashed.contains_key(&origin)
+    }
+
+    pub(crate) fn is_excluded(&self, origin: Origin) -> bool {
+        self.excluded.contains(&origin)
+    }
+
+    pub(crate) fn timed_out_count(&self) -> usize {
+        self.timed_out.len()
+    }
+
+    pub(crate) fn nodes_up(&self) -> Vec<(Origin, NodeId)> {
+        let up = self.iter().filter(|(_, peer)| peer.up);
+        up.map(|(origin, peer)| (*origin, peer.member.node.clone()))
+            .collect()
+    }
+
+    /// The nodes that are Down, or timed out and may be running on the other side of a partition.
+    pub(crate) fn absent_nodes(&self) -> Vec<NodeId> {
+        let down = self.counted().filter(|peer| !peer.up);
+        let down = down.map(|peer| &peer.member.node);
+        let absent: BTreeSet<&NodeId> = down.chain(self.timed_out.keys()).collect();
+        absent.into_iter().cloned().collect()
+    }
+
+    /// The peers that the rules count.
+    pub(crate) fn counted(&self) -> impl Iterator<Item = &Peer> {
+        self.values()
+    }
+}
+
+/// The rules.
+impl Peers {
+    /// The peers that count towards the startup quorum.
+    pub(crate) fn connected_nodes(&self) -> impl Iterator<Item = &Peer> {
+        self.counted()
+            .filter(|peer| peer.up && peer.is_established())
+    }
+
+    /// How many nodes are Up, this one included.
+    pub(crate) fn up_count(&self) -> usize {
+        1 + self.counted().filter(|peer| peer.up).count()
+    }
+
+    /// Whether more than half of the members are Up.
+    pub(crate) fn sees_majority(&self) -> bool {
+        2 * self.up_count() > 1 + self.counted().count()
+    }
+
+    /// Whether at least half of the members that have not crashed are Down.
+    pub(crate) fn may_be_cut_off(&self) -> bool {
+        let running = || {
+            self.counted()
+                .filter(|peer| !self.has_crashed(peer.member.origin()))
+        };
+        2 * running().filter(|peer| peer.up).count() < running().count()
+    }
+
+    /// Whether this node and the selected peers are at least half of the nodes that may have data.
+    ///
+    /// Nodes that have timed out since `minority_since` count, because they are probably running
+    /// together, unlike those that a majority has lost one by one.
+    pub(crate) fn overlaps_every_majority(
+        &self,
+        is_selected: impl Fn(&Peer) -> bool,
+        is_persistent: impl Fn(&NodeId) -> bool,
+        minority_since: Option<Uptime>,
+    ) -> bool {
+        let may_have_data = |it: &Member| !self.has_crashed(it.origin()) || is_persistent(&it.node);
+        let selected = self.counted().filter(|peer| is_selected(peer));
+        let others = self
+            .counted()
+            .filter(|peer| !is_selected(peer) && may_have_data(&peer.member));
+        let timed_out = self.timed_out.values();
+        let timed_out = timed_out.filter(|at| minority_since.is_some_and(|since| since <= **at));
+        1 + selected.count() >= others.count() + timed_out.count()
+    }
+
+    /// Whether so many nodes are more than half of all that this one knows of.
+    pub(crate) fn is_majority_of_known(&self, nodes: usize) -> bool {
+        2 * nodes > 1 + self.counted().count() + self.timed_out.len()
+    }
+}

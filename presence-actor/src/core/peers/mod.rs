@@ -1,0 +1,203 @@
+//! The peers: what this node knows about the other nodes, and what it has queued for them.
+//!
+//! - `peer`: one peer and its link
+//! - `expected_nodes`: which nodes should be present, and the rules that count them
+//!
+//! The shell asks for peers with pending output after every frame, and in a large cluster few have
+//! any. So [`Peers`] marks each peer that is modified and checks only those. Invariant: every peer
+//! with pending output is marked. This holds because peers can only be modified through that type,
+//! and a local write marks all peers.
+
+mod expected_nodes;
+mod peer;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+
+use bytes::Bytes;
+use headcount_cluster::{Member, NodeId, Origin};
+
+pub(crate) use self::peer::{FIRST_LINK_ROUNDS, Handshake, Peer, SendTurn};
+use crate::outbox::{EnqueueOutcome, PeerOutbox};
+use crate::uptime::Uptime;
+use crate::wire::{self, Frame};
+
+/// All peers by origin, and the nodes that are missing.
+#[derive(Debug, Default)]
+pub(crate) struct Peers {
+    by_origin: BTreeMap<Origin, Peer>,
+    /// Live nodes that some other nodes cannot reach. They are not home nodes for any key.
+    excluded: BTreeSet<Origin>,
+    /// Nodes that timed out, and when. They may be on the other side of a partition.
+    timed_out: BTreeMap<NodeId, Uptime>,
+    /// Origins that have crashed, and when. Empty with `majority`.
+    crashed: BTreeMap<Origin, Uptime>,
+    /// How many times a member has been marked Down.
+    suspicions: u64,
+    dirty: DirtyPeers,
+    /// Whether the shell may have something to do.
+    has_output: bool,
+    /// A peer with a queued call or message. A second such peer sets `has_output`.
+    sole_recipient: Option<Origin>,
+}
+
+/// The peers that may have pending output.
+#[derive(Debug)]
+enum DirtyPeers {
+    Some(BTreeSet<Origin>),
+    All,
+}
+
+impl Default for DirtyPeers {
+    fn default() -> Self {
+        Self::Some(BTreeSet::new())
+    }
+}
+
+impl Deref for Peers {
+    type Target = BTreeMap<Origin, Peer>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.by_origin
+    }
+}
+
+impl Peers {
+    pub(crate) fn get_mut(&mut self, origin: Origin) -> Option<&mut Peer> {
+        self.mark_dirty(origin);
+        self.by_origin.get_mut(&origin)
+    }
+
+    pub(crate) fn get_or_add(&mut self, member: &Member) -> &mut Peer {
+        let origin = member.origin();
+        self.mark_dirty(origin);
+        self.by_origin
+            .entry(origin)
+            .or_insert_with(|| Peer::new(member.clone()))
+    }
+
+    fn mark_dirty(&mut self, origin: Origin) {
+        if let DirtyPeers::Some(dirty) = &mut self.dirty {
+            dirty.insert(origin);
+        }
+    }
+
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
+        self.dirty = DirtyPeers::All;
+        self.by_origin.values_mut()
+    }
+
+    pub(crate) fn remove(&mut self, origin: Origin) {
+        self.by_origin.remove(&origin);
+    }
+
+    /// Adds to a peer's outbox.
+    pub(crate) fn queue(&mut self, to: Origin, add: impl FnOnce(&mut PeerOutbox)) {
+        if let Some(peer) = self.get_mut(to) {
+            add(&mut peer.outbox);
+            self.has_output = true;
+        }
+    }
+
+    /// Adds to the outboxes of the selected peers.
+    pub(crate) fn queue_for_each(
+        &mut self,
+        is_selected: impl Fn(&Peer) -> bool,
+        add: impl Fn(&mut PeerOutbox),
+    ) {
+        self.dirty = DirtyPeers::All;
+        for peer in self.by_origin.values_mut().filter(|peer| is_selected(peer)) {
+            add(&mut peer.outbox);
+            self.has_output = true;
+        }
+    }
+
+    pub(crate) fn send(&mut self, to: Origin, frame: &Frame) {
+        self.queue(to, |outbox| outbox.send(frame));
+    }
+
+    /// Sends a frame to the selected peers.
+    pub(crate) fn broadcast(&mut self, is_selected: impl Fn(&Peer) -> bool, frame: &Frame) {
+        let bytes = wire::encode(frame);
+        self.queue_for_each(is_selected, |outbox| outbox.send_encoded(bytes.clone()));
+    }
+
+    /// Queues a frame that the calling thread may write to the link itself. Returns `false` if the
+    /// link is not established.
+    pub(crate) fn send_direct(&mut self, to: Origin, frame: &Frame) -> bool {
+        let Some(peer) = self.get_mut(to).filter(|peer| peer.is_established()) else {
+            return false;
+        };
+        peer.outbox.send(frame);
+        self.add_recipient(to);
+        true
+    }
+
+    /// [Queues](Peer::enqueue) a message that the calling thread may write to the link itself.
+    pub(crate) fn send_message(
+        &mut self,
+        to: Origin,
+        after: u64,
+        message: &Bytes,
+        queue_bytes: usize,
+    ) -> EnqueueOutcome {
+        let Some(peer) = self.get_mut(to) else {
+            return EnqueueOutcome::Full;
+        };
+        let outcome = peer.enqueue(after, message, queue_bytes);
+        if outcome == EnqueueOutcome::Queued {
+            self.add_recipient(to);
+        }
+        outcome
+    }
+
+    fn add_recipient(&mut self, to: Origin) {
+        self.has_output |= *self.sole_recipient.get_or_insert(to) != to;
+    }
+
+    /// Records a local write, which all peers lack.
+    #[inline]
+    pub(crate) fn handle_local_write(&mut self) {
+        self.dirty = DirtyPeers::All;
+        self.has_output = true;
+    }
+
+    /// Makes the shell poll for output that is in no outbox, such as an event.
+    pub(crate) fn wake_shell(&mut self) {
+        self.has_output = true;
+    }
+
+    /// Returns whether there may be something to send, and clears that flag.
+    #[inline]
+    pub(crate) fn take_output(&mut self) -> bool {
+        std::mem::take(&mut self.has_output) | self.sole_recipient.take().is_some()
+    }
+
+    #[inline]
+    pub(crate) fn take_sole_recipient(&mut self) -> Option<Origin> {
+        let has_one_frame = |peer: &Peer| peer.outbox.len() == 1;
+        self.sole_recipient
+            .take_if(|to| !self.has_output && self.by_origin.get(to).is_some_and(has_one_frame))
+    }
+
+    /// The peers with pending output, in a deterministic order, given that `head` is the last local
+    /// operation. The others are not checked again until they are marked.
+    pub(crate) fn with_output(&mut self, head: u64) -> Vec<Origin> {
+        let has_output = |peer: &Peer| peer.has_output(head);
+        let pending: Vec<Origin> = match &self.dirty {
+            DirtyPeers::All => self
+                .by_origin
+                .iter()
+                .filter(|(_, peer)| has_output(peer))
+                .map(|(origin, _)| *origin)
+                .collect(),
+            DirtyPeers::Some(dirty) => dirty
+                .iter()
+                .filter(|origin| self.by_origin.get(origin).is_some_and(has_output))
+                .copied()
+                .collect(),
+        };
+        self.dirty = DirtyPeers::Some(pending.iter().copied().collect());
+        pending
+    }
+}

@@ -1,0 +1,297 @@
+//! The state of one peer and of its link.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use headcount_cluster::{Member, Origin};
+
+use crate::atomic::{AtomicCommand, Dot};
+use crate::consensus::Status;
+use crate::core::peer::acks::LinkAcks;
+use crate::core::peer::anti_entropy::Repair;
+use crate::core::peer::comparison::CompareRequest;
+use crate::core::peer::fragments::Fragments;
+use crate::core::peer::snapshot_send::OutgoingSnapshot;
+use crate::outbox::{EnqueueOutcome, PeerOutbox};
+use crate::wire::{
+    KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_VOTES, RedisRole, WireVector,
+};
+
+/// Gossip rounds to wait for the first link to a peer: three seconds by default.
+pub(crate) const FIRST_LINK_ROUNDS: u64 = 15;
+
+/// The handshake state of the link to a peer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Handshake {
+    /// There is no link.
+    #[default]
+    Disconnected,
+    /// There is a link, but the peer's `Hello` has not arrived yet.
+    Linked,
+    /// The peer's `Hello` has arrived.
+    Complete,
+}
+
+/// Which kind of frame is sent next when both are pending.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum SendTurn {
+    #[default]
+    Push,
+    Repair,
+}
+
+impl SendTurn {
+    /// Returns whose turn it is, and passes the turn on.
+    pub(crate) fn take(&mut self) -> Self {
+        let next = match self {
+            Self::Push => Self::Repair,
+            Self::Repair => Self::Push,
+        };
+        std::mem::replace(self, next)
+    }
+}
+
+/// The state of a peer that persists across its links.
+#[derive(Debug)]
+pub(crate) struct Peer {
+    pub(crate) member: Member,
+    /// Whether the peer is Up. Otherwise it is Down.
+    pub(crate) up: bool,
+    pub(crate) link: PeerLink,
+    /// The protocol version of its latest link, which is kept after that link has ended.
+    pub(crate) known_version: Option<u16>,
+    /// How many links to the peer have broken since it last acknowledged this node's subscriptions.
+    /// Its messages may be lost until it does so again.
+    pub(crate) broken_links: u32,
+    /// What it last reported about Raft.
+    pub(crate) status: Option<Status>,
+    pub(crate) redis_role: RedisRole,
+    pub(crate) redis_host: Option<(String, u16)>,
+    /// Whether the peer reports that it is ready.
+    pub(crate) ready: bool,
+    /// The peer's reported version vector, limited to origins that it or this node still tracks.
+    pub(crate) vector: BTreeMap<Origin, u64>,
+    /// The origins that the peer last reported as retired or forgotten, with their sequence
+    /// numbers.
+    pub(crate) retired: BTreeMap<Origin, u64>,
+    /// The last local operation that the peer has acknowledged.
+    pub(crate) applied: u64,
+    pub(super) outbox: PeerOutbox,
+}
+
+/// Per-link state of a peer. It is reset when the link closes.
+#[derive(Debug, Default)]
+pub(crate) struct PeerLink {
+    pub(crate) handshake: Handshake,
+    /// The gossip round until which this node waits for the first link.
+    pub(crate) connect_deadline: u64,
+    /// Whether the peer has reported its status on this link.
+    pub(crate) has_status: bool,
+    /// Whether a third node has reported that this peer left gracefully.
+    pub(crate) left_elsewhere: bool,
+    /// The peer's version vector when it first reported being ready. This node must catch up with
+    /// it to become ready.
+    pub(crate) sync_target: Option<WireVector>,
+    /// The next local operation to push. `None` until the peer reports its position, or
+    /// while that position is older than the log.
+    pub(crate) cursor: Option<u64>,
+    /// What to send next when both local operations and repairs are pending.
+    pub(crate) turn: SendTurn,
+    pub(crate) repairs: VecDeque<Repair>,
+    pub(crate) outgoing_snapshot: Option<OutgoingSnapshot>,
+    /// The number of the last pull sent to the peer.
+    pub(crate) last_pull: Option<u64>,
+    pub(crate) acks: LinkAcks,
+    /// The version of the link protocol; zero without a link.
+    pub(crate) version: u16,
+    pub(crate) compare_request: Option<CompareRequest>,
+    /// The interest version that the peer has acknowledged.
+    pub(crate) interest_acked: u64,
+    /// Whether it has been reported that messages are too long for the peer.
+    pub(crate) reported_too_long: bool,
+    /// The parts of a large message received so far.
+    pub(crate) partial_message: Vec<u8>,
+    /// For the ordered stream, and for the bulk queue.
+    pub(crate) fragments: [Fragments; 2],
+}
+
+impl PeerLink {
+    /// Whether the peer can execute a command as its home node.
+    pub(crate) fn supports(&self, command: &AtomicCommand) -> bool {
+        match command {
+            AtomicCommand::Edit { edit, .. } => self.version >= edit.protocol_version(),
+            AtomicCommand::Pop { .. }
+            | AtomicCommand::SetNx { .. }
+            | AtomicCommand::Getset { .. }
+            | AtomicCommand::CompareAndSet { .. }
+            | AtomicCommand::Increment { .. } => true,
+        }
+    }
+
+    /// Whether the peer understands calls and replies that name their dependencies, and serves
+    /// fetches.
+    pub(crate) fn supports_causality(&self) -> bool {
+        self.version >= LINK_PROTOCOL_WITH_CAUSALITY
+    }
+}
+
+impl Peer {
+    pub(crate) fn new(member: Member) -> Self {
+        Self {
+            member,
+            up: false,
+            link: PeerLink::default(),
+            known_version: None,
+            broken_links: 0,
+            status: None,
+            redis_role: RedisRole::default(),
+            redis_host: None,
+            ready: false,
+            vector: BTreeMap::new(),
+            retired: BTreeMap::new(),
+            applied: 0,
+            outbox: PeerOutbox::default(),
+        }
+    }
+
+    pub(crate) fn is_linked(&self) -> bool {
+        self.link.handshake >= Handshake::Linked
+    }
+
+    pub(crate) fn is_established(&self) -> bool {
+        self.link.handshake == Handshake::Complete
+    }
+
+    /// Whether the peer has pending output, given that `head` is the last local operation.
+    pub(crate) fn has_output(&self, head: u64) -> bool {
+        self.is_linked()
+            && (!self.outbox.is_empty()
+                || self.link.cursor.is_some_and(|cursor| cursor <= head)
+                || self.link.acks.is_due()
+                || self.has_unsent_fragments()
+                || !self.link.repairs.is_empty()
+                || self.link.outgoing_snapshot.is_some())
+    }
+
+    /// Whether the peer is known to have an operation. It always has its own.
+    pub(crate) fn has(&self, dot: Dot) -> bool {
+        self.member.origin() == dot.origin
+            || self
+                .vector
+                .get(&dot.origin)
+                .is_some_and(|known| *known >= dot.seq)
+    }
+
+    /// Whether the peer is known to have applied everything that a vector covers.
+    pub(crate) fn covers(&self, vector: &crdts::VClock<Origin>) -> bool {
+        vector
+            .dots
+            .iter()
+            .all(|(origin, seq)| self.vector.get(origin).is_some_and(|known| known >= seq))
+    }
+
+    /// Whether the peer has retired an origin at the same sequence number. An origin without
+    /// operations appears in no vector.
+    pub(crate) fn has_retired(&self, origin: Origin, seq: u64) -> bool {
+        let known = if seq == 0 {
+            &self.vector
+        } else {
+            &self.retired
+        };
+        known.get(&origin).copied().unwrap_or(0) == seq
+    }
+
+    /// Records the peer's reported vector, and drops origins that neither node tracks any more.
+    pub(crate) fn update_vector(
+        &mut self,
+        known: &KnownVersions,
+        is_tracked: impl Fn(Origin) -> bool,
+    ) {
+        let mut latest: BTreeMap<Origin, u64> =
+            known.vector.iter().chain(&known.retired).copied().collect();
+        // The peer reports a forgotten origin only because this node mentioned it. Drop it once
+        // this node stops tracking it, or the two would repeat it to each other forever.
+        latest.extend(
+            known
+                .forgotten
+                .iter()
+                .copied()
+                .filter(|(origin, _)| is_tracked(*origin)),
+        );
+        for (origin, seq) in &self.vector {
+            if latest.contains_key(origin) || is_tracked(*origin) {
+                let merged = latest.entry(*origin).or_default();
+                *merged = (*seq).max(*merged);
+            }
+        }
+        self.vector = latest;
+        self.retired = known
+            .retired
+            .iter()
+            .chain(&known.forgotten)
+            .copied()
+            .collect();
+    }
+
+    pub(crate) fn outbox(&self) -> &PeerOutbox {
+        &self.outbox
+    }
+
+    /// Takes the next frame from the queue. Messages wait for the operations that precede them,
+    /// unless the peer receives those through anti-entropy.
+    pub(crate) fn take_queued(&mut self, frame_bytes: usize) -> Option<Vec<u8>> {
+        let before = self.link.cursor.unwrap_or(u64::MAX);
+        self.outbox.take(before, frame_bytes)
+    }
+
+    /// Takes the next part of a large message.
+    pub(crate) fn take_part(&mut self) -> Option<Bytes> {
+        self.outbox.take_part().map(Bytes::from)
+    }
+
+    /// Records that a frame with the local operations before `next` is being sent.
+    pub(crate) fn record_push(&mut self, next: u64, bytes: usize) {
+        self.link.cursor = Some(next);
+        self.outbox.record_overtake(bytes);
+    }
+
+    /// Makes the next queued frame wait until the local operations up to `head` have been pushed.
+    pub(crate) fn push_first(&mut self, head: u64) {
+        if self.is_established() && self.link.cursor.is_some_and(|next| next <= head) {
+            self.outbox.wait_for_op(head);
+        }
+    }
+
+    /// Discards the state of the link. Returns how many queued messages are dropped.
+    pub(crate) fn reset_link(&mut self) -> u64 {
+        self.link = PeerLink::default();
+        self.outbox.clear()
+    }
+
+    /// Queues a message behind the local operation `after`. A message that cannot be queued is
+    /// dropped and counted. Without a link, the queue counts as full.
+    pub(super) fn enqueue(
+        &mut self,
+        after: u64,
+        message: &Bytes,
+        queue_bytes: usize,
+    ) -> EnqueueOutcome {
+        let outcome = if self.is_linked() {
+            self.outbox.enqueue_message(after, message, queue_bytes)
+        } else {
+            EnqueueOutcome::Full
+        };
+        if outcome != EnqueueOutcome::Queued {
+            self.outbox.count_dropped();
+        }
+        outcome
+    }
+
+    /// Notifies the peer that a message on a topic was dropped, if it is linked and supports the
+    /// notification.
+    pub(crate) fn report_missed(&mut self, topic: &[u8]) {
+        if self.link.version >= LINK_PROTOCOL_WITH_VOTES {
+            self.outbox.enqueue_missed(topic);
+        }
+    }
+}
