@@ -59,8 +59,10 @@ function stageSources() {
   const parent = path.dirname(staging);
   remove(parent, fs.readdirSync(parent).filter((name) => name.endsWith(".tgz")));
   copy(source, sources, staging);
-  // The frozen programs of release 0.1.3 run with the package's own tests.
-  fs.cpSync(path.join(root, "runtime/tests/released/fourth/npm"), path.join(staging, "test/released-fourth"), { recursive: true });
+  // The frozen programs of earlier releases run with the package's own tests.
+  for (const release of ["fourth", "fifth"]) {
+    fs.cpSync(path.join(root, "runtime/tests/released", release, "npm"), path.join(staging, `test/released-${release}`), { recursive: true });
+  }
   copy(root, ["LICENSE-APACHE", "LICENSE-MIT"], staging);
   const { scripts, devDependencies, overrides } = JSON.parse(fs.readFileSync(path.join(source, "package.json"), "utf8"));
   fs.writeFileSync(path.join(staging, "package.json"), JSON.stringify({ ...manifest, scripts, devDependencies, overrides }, null, 2));

@@ -287,8 +287,12 @@ fn beside_a_released_node_keys_expire_and_large_values_are_refused() {
         });
     }
     let large = format!("SET large {}", "x".repeat(5_000_000));
-    let refusal = client.call(&large);
-    assert!(refusal.contains("until all nodes run 0.1.4"), "{refusal}");
+    let reply = client.call(&large);
+    if is_before_0_1_3() || released_output(&["--version"]).contains("0.1.3") {
+        assert!(reply.contains("until all nodes run 0.1.4"), "{reply}");
+    } else {
+        assert_eq!(reply, "+OK");
+    }
     old.signal(Signal::TERM);
     assert!(old.exit().success());
     new.eventually("MEMBERS", "old has left", |lines| {

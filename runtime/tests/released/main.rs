@@ -12,6 +12,7 @@
 //! - `second`: users of the release `8e51a8f`
 //! - `third`: users of the release `813fd2a`, and a data file that it wrote
 //! - `fourth`: users of the release `28a0c01b`, and data files that it wrote
+//! - `fifth`: users of the release `c76576fe`, and data directories and a backup that it wrote
 
 #![cfg(unix)]
 // What is frozen changes neither for a new lint nor because a later release deprecates what it uses.
@@ -21,6 +22,7 @@
 extern crate self as headcount_examples;
 
 mod console;
+mod fifth;
 mod fourth;
 mod library;
 #[path = "../../../cluster/tests/ports/mod.rs"]
