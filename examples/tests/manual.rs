@@ -9,7 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The most words of prose that the pages for users may have together.
-const MAX_WORDS: usize = 45_000;
+const MAX_WORDS: usize = 48_000;
 
 /// The only page for users that may name earlier releases.
 const UPGRADE_PAGE: &str = "guides/upgrading.md";

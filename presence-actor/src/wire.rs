@@ -57,6 +57,9 @@ pub(crate) const LINK_PROTOCOL_WITH_RESTORES: u16 = 7;
 /// The first link protocol version in which `majority` uses Raft.
 pub(crate) const LINK_PROTOCOL_WITH_RAFT: u16 = 7;
 
+/// The first link protocol version with `LeaveAck`.
+pub(crate) const LINK_PROTOCOL_WITH_LEAVE_ACKS: u16 = 8;
+
 /// A version vector on the wire.
 pub(crate) type WireVector = Vec<(Origin, u64)>;
 
@@ -315,6 +318,8 @@ pub(crate) enum Frame {
         to: VoterId,
         message: Box<RaftMessage>,
     },
+    /// The reply to a `Status` in which a node reports that it is leaving.
+    LeaveAck,
 }
 
 /// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
@@ -519,6 +524,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::PopsReply
         | Frame::Status(_)
         | Frame::Raft { .. }
+        | Frame::LeaveAck
         | Frame::Forget { .. }
         | Frame::RedisRole(_)
         | Frame::Restored { .. }

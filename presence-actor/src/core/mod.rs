@@ -49,7 +49,9 @@ use rand::rngs::SmallRng;
 
 use self::atomic::AtomicState;
 use self::consensus::Consensus;
-pub use self::consensus::{Confirmation, LogWrite, RoundStart, Shortfall, StoredLog, Voters};
+pub use self::consensus::{
+    Confirmation, LogWrite, Remedy, RoundStart, Shortfall, StoredLog, Voters,
+};
 use self::disk::DiskState;
 pub use self::disk::{Checkpoint, Restore};
 pub use self::event::StateEvent;

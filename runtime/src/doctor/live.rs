@@ -103,9 +103,10 @@ fn describe(node: &Node, condition: Condition) -> Finding {
         | Condition::DiskFailing => None,
     });
     let detail = detail.map(|it| format!(": {it}")).unwrap_or_default();
+    let remedy = super::majority::remedy(node).filter(|_| condition == Condition::NoMajority);
     Finding::problem(
         [condition.description(), &detail].concat(),
-        condition.remedy(),
+        remedy.as_deref().unwrap_or(condition.remedy()),
     )
 }
 

@@ -7,6 +7,7 @@
 //! - `service`: the exchange and comparison of reports
 
 mod live;
+mod majority;
 pub(crate) mod service;
 mod settings;
 

@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use futures::future::OptionFuture;
 use headcount_cluster::{Cluster, ClusterConfig, ClusterEvent, World};
 use headcount_presence::Limits;
 use headcount_presence::core::{Restore, State};
@@ -87,13 +86,11 @@ impl JoinConfig {
         let (copies, consensus) = (storage.copies(), storage.consensus());
         let file = persistence::read(storage, &bound.config, &mut restore).await?;
         let copies = CopiesFile::load(copies, &bound.config).await?;
-        let consensus = uses_raft.then(|| ConsensusFile::load(consensus, &bound.config));
-        let mut consensus = OptionFuture::from(consensus).await.transpose()?;
+        let mut consensus = ConsensusFile::load(consensus, &bound.config).await?;
         let (cluster, events) = Cluster::join(bound).await?;
         let mut state = restore.finish(&cluster.me());
-        if let Some(file) = &mut consensus {
-            file.restore(&mut state);
-        }
+        consensus.restore(&mut state);
+        let consensus = (uses_raft || state.retire_log(now)).then_some(consensus);
         Ok(Joined {
             state,
             consensus,

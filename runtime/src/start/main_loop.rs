@@ -178,12 +178,19 @@ impl Runner {
         dispatcher.close();
         shared.write(|state, _| state.close());
         wait_until(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
-        let outcome = self.cluster.leave(LEAVE_DEADLINE / 2).await;
+        let left_by = flushed_by + LEAVE_DEADLINE / 2;
+        let is_needed = || shared.read(|state, _| state.is_needed_as_voter());
+        wait_until(left_by - FINISH_DEADLINE, || !is_needed()).await;
+        if is_needed() {
+            tracing::warn!(node = %self.node.me().node, "this node is leaving before it could hand over its vote. If the \
+                others report that they have no majority, start it again or run `headcount doctor`");
+        }
+        let time_left = (left_by - Instant::now()).clamp(FINISH_DEADLINE, LEAVE_DEADLINE / 2);
+        let outcome = self.cluster.leave(time_left).await;
         let has_data =
             shared.read(|state, _| state.limits().fleet_size > 1 && state.stats().rows > 0);
         if let Some(disk) = &self.node.disk {
-            let timeout =
-                (flushed_by + LEAVE_DEADLINE / 2 - Instant::now()).max(FINAL_SYNC_TIMEOUT);
+            let timeout = (left_by - Instant::now()).max(FINAL_SYNC_TIMEOUT);
             if let Err(error) = self.node.save(1, timeout).await {
                 tracing::error!(node = %self.node.me().node, "this node is leaving with a data file that lacks its \
                     last writes: {error}");

@@ -13,11 +13,14 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::Leader;
 use super::raft::Raft;
+use super::voters::{have_same_setting, is_live};
 use crate::consensus::{Availability, KnownVoters, Position, Role, Status, VoterId};
 use crate::core::atomic::CallQueue;
 use crate::core::peers::{Handshake, Peer};
 use crate::core::{State, StateEvent};
-use crate::wire::{Frame, LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_VOTES};
+use crate::wire::{
+    Frame, LINK_PROTOCOL_WITH_LEAVE_ACKS, LINK_PROTOCOL_WITH_RAFT, LINK_PROTOCOL_WITH_VOTES,
+};
 
 /// Gossip rounds that each candidate leaves to the one before it.
 const ROUNDS_PER_RANK: u64 = 2;
@@ -30,6 +33,10 @@ const MAX_DOUBLINGS: u32 = 3;
 /// Gossip rounds between two resignations of a leader that could continue.
 const HANDOVER_INTERVAL_ROUNDS: u64 = 50;
 
+/// Gossip rounds without a campaign after which no voter is taken to be electable. It exceeds the
+/// longest pause between two campaigns.
+const DEADLOCK_ROUNDS: u64 = (RETRY_ROUNDS[1] << MAX_DOUBLINGS) + 8;
+
 #[derive(Debug, Default)]
 pub(super) struct Election {
     /// The gossip round since which a quorum would vote for this node.
@@ -40,6 +47,8 @@ pub(super) struct Election {
     /// The voters that should lead instead of this node.
     successors: Vec<VoterId>,
     next_handover: u64,
+    /// Gossip rounds without a campaign, although a quorum of voters is present.
+    idle_rounds: u64,
 }
 
 /// A node that this one can reach, or is, as it has reported itself.
@@ -54,8 +63,11 @@ pub(super) struct Participant<'a> {
 
 /// How well a node is suited to lead. Greater is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(clippy::struct_excessive_bools)] // they are independent
 pub(super) struct Suitability {
     pub(super) is_available: bool,
+    /// Whether the `voters` setting of all nodes names it.
+    is_named: bool,
     is_reachable_by_all: bool,
     is_in_primary_mode: bool,
 }
@@ -64,6 +76,14 @@ impl Participant<'_> {
     /// Orders nodes with equal logs. Greater is better.
     pub(super) fn preference(&self) -> (Suitability, Reverse<(Incarnation, Origin)>) {
         (self.suitability, Reverse((self.incarnation, self.origin)))
+    }
+
+    /// A leaving voter may, because only a leader can promote the nodes that remain.
+    pub(super) fn may_campaign(&self) -> bool {
+        matches!(
+            self.status.availability,
+            Availability::Available | Availability::Leaving
+        )
     }
 
     /// The end of its log, if it has no leader.
@@ -113,12 +133,19 @@ impl State {
             incarnation: self.atomic.primary.incarnation.unwrap_or(Incarnation(0)),
             suitability: self.suitability(self.origin(), status, self.limits.is_primary_candidate),
         });
-        me.chain(self.live_peers()).collect()
+        let mut all: Vec<Participant<'a>> = me.chain(self.live_peers()).collect();
+        if have_same_setting(&all) {
+            for it in &mut all {
+                it.suitability.is_named = self.limits.voters.contains(it.name);
+            }
+        }
+        all
     }
 
     fn suitability(&self, origin: Origin, status: &Status, is_candidate: bool) -> Suitability {
         Suitability {
             is_available: status.availability == Availability::Available,
+            is_named: false,
             is_reachable_by_all: !self.peers.is_excluded(origin),
             is_in_primary_mode: is_candidate,
         }
@@ -214,6 +241,7 @@ impl State {
         if status.known.is_later_than(&self.consensus.known) {
             self.adopt(status.known.clone());
         }
+        self.record_availability(&status);
         let setting = self.voters_setting();
         let Some(peer) = self.peers.get_mut(from) else {
             return;
@@ -229,7 +257,12 @@ impl State {
             // What was sent on an earlier link may be lost.
             self.consensus.raft.send_heartbeat(status.id);
         }
+        let needs_ack = status.availability == Availability::Leaving
+            && peer.link.version >= LINK_PROTOCOL_WITH_LEAVE_ACKS;
         peer.status = Some(status);
+        if needs_ack {
+            self.peers.send(from, &Frame::LeaveAck);
+        }
         self.consensus.needs_review = true;
     }
 
@@ -312,12 +345,22 @@ impl State {
     pub(super) fn update_leader(&mut self) {
         let consensus = &mut self.consensus;
         if consensus.raft.is_leader() {
-            let known = KnownVoters {
+            let mut known = KnownVoters {
                 generation: consensus.known.generation,
                 term: consensus.raft.term(),
                 index: consensus.raft.configuration_index(),
                 configuration: consensus.raft.configuration().clone(),
             };
+            // Removed voters stop when they learn of their removal, so it must be committed first.
+            if consensus.known.configuration.new_voters == known.configuration.voters
+                && !known.configuration.is_joint()
+                && consensus.raft.applied().index < known.index
+            {
+                known.index -= 1;
+                known
+                    .configuration
+                    .clone_from(&consensus.known.configuration);
+            }
             if known.term < consensus.known.term {
                 self.resign();
             } else {
@@ -389,6 +432,27 @@ impl State {
         let [min, max] = RETRY_ROUNDS.map(|it| it << election.attempts.min(MAX_DOUBLINGS));
         election.not_before = self.replica.uptime.round() + self.rng.random_range(min..=max);
         election.attempts += 1;
+        election.idle_rounds = 0;
+    }
+
+    pub(super) fn count_idle_round(&mut self) {
+        let is_idle = self.consensus.leader.is_none() && {
+            let (status, configuration) = (self.status(), &self.consensus.known.configuration);
+            let participants = self.participants(&status);
+            let mut voters = participants
+                .iter()
+                .filter(|it| configuration.is_voter(it.status.id));
+            voters.all(|it| it.suitability.is_available && it.last().is_some())
+                && configuration.is_quorum(|id, _| is_live(&participants, id))
+        };
+        let rounds = &mut self.consensus.election.idle_rounds;
+        *rounds = if is_idle { *rounds + 1 } else { 0 };
+    }
+
+    /// Whether a quorum is present, but none of its voters can win an election. Release 0.1.4 could
+    /// leave such logs, and so can a leader that is lost while it changes the voters.
+    pub(super) fn is_deadlocked(&self) -> bool {
+        self.consensus.election.idle_rounds >= DEADLOCK_ROUNDS
     }
 
     /// How many voters should campaign before this one, if it could win.
@@ -408,10 +472,11 @@ impl State {
         };
         // A voter that still has a leader is about to report its log.
         let is_better = |it: &&Participant<'_>| {
-            it.suitability.is_available
+            it.may_campaign()
                 && (it.last().unwrap_or(last), it.preference()) > (last, me.preference())
         };
-        (me.suitability.is_available
+        (me.may_campaign()
+            && participants.iter().any(|it| it.suitability.is_available)
             && voters().any(|it| it.origin == me.origin)
             && configuration.is_quorum(would_vote))
         .then(|| voters().filter(is_better).count() as u64)

@@ -4,6 +4,8 @@
 //! their state are no quorum, although every voter's name has a process or was removed by an
 //! operator. No absent node can then hold results, or elect a leader.
 //!
+//! The same ends a [deadlock](State::is_deadlocked).
+//!
 //! 1. The proposer is the node with the most up-to-date log.
 //! 2. Every node that it can reach *promises*, on its disk, to vote in no earlier generation, and
 //!    reports its version vector.
@@ -17,6 +19,7 @@ use std::collections::BTreeSet;
 
 use headcount_cluster::{NodeId, Origin, WallMs};
 
+use super::Consensus;
 use super::election::Participant;
 use super::raft::Raft;
 use super::voters::MAX_AUTOMATIC_VOTERS;
@@ -100,7 +103,7 @@ impl State {
         };
         let is_quorum =
             |it: &Configuration| it.is_quorum(|id, _| holders().any(|it| it.status.id == id));
-        !holders().any(has_log) || !self.configurations().all(is_quorum)
+        self.is_deadlocked() || !holders().any(has_log) || !self.configurations().all(is_quorum)
     }
 
     /// The configurations that may be in effect. This node's log may lack the last one.
@@ -190,7 +193,7 @@ impl State {
     fn start_generation(&mut self, voters: Members, now: WallMs) {
         // Any of its entries may have been committed.
         self.apply_log(u64::MAX, now);
-        if self.consensus.known.exists() {
+        if self.consensus.known.exists() && !self.has_logs_of_quorum() {
             let voters = voters.values().cloned().collect();
             self.events.push_back(StateEvent::Recovered { voters });
             self.consensus.recoveries += 1;
@@ -214,6 +217,31 @@ impl State {
             index: FIRST_POSITION.index,
             configuration: snapshot.configuration,
         };
+    }
+
+    /// Whether most voters are present with their state, so that a new generation loses no result.
+    fn has_logs_of_quorum(&self) -> bool {
+        let status = self.status();
+        let participants = self.participants(&status);
+        let is_present = |id, _: &NodeId| participants.iter().any(|it| it.status.id == id);
+        self.configurations().all(|it| it.is_quorum(is_present))
+    }
+
+    /// Ends Raft on a node that starts with `any` and has [opened](Self::open_log) a log. The log
+    /// would lack the results of this period, so a later start with `majority` must not resume from
+    /// it. Returns whether the file has to be written.
+    pub fn retire_log(&mut self, now: WallMs) -> bool {
+        let had_log = self.consensus.known.exists();
+        // Any of its entries may have been committed.
+        self.apply_log(u64::MAX, now);
+        let storage =
+            std::mem::replace(&mut self.consensus, Consensus::new(self.replica.origin())).storage;
+        if had_log {
+            self.consensus.storage = storage;
+            let vector = self.wire_vector();
+            self.consensus.storage.require(&vector);
+        }
+        had_log
     }
 
     /// Completes or aborts a change of the generation, now that there is a leader.

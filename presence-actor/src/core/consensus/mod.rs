@@ -12,8 +12,10 @@
 //! - `election`: the status that nodes exchange, and which voter leads
 //! - `round`: the execution of commands
 //! - `voters`: changes of the configuration; `generation`: the start of Raft, and its recovery
+//! - `departures`: graceful leaves of voters
 //! - `quorum`: what is missing when there can be no leader
 
+mod departures;
 mod election;
 mod generation;
 mod quorum;
@@ -27,8 +29,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use headcount_cluster::{NodeId, Origin, WallMs};
 
+use self::departures::Departures;
 use self::election::Election;
-pub use self::quorum::{ForgetError, Shortfall, Voters};
+pub use self::quorum::{ForgetError, Remedy, Shortfall, Voters};
 use self::raft::Raft;
 use self::replication::Replication;
 pub(super) use self::round::Chore;
@@ -56,6 +59,7 @@ pub(crate) struct Consensus {
     handed_over: WireVector,
     /// Voters that an operator has removed with `FORGET`.
     forgotten: BTreeSet<NodeId>,
+    departures: Departures,
     leader: Option<Leader>,
     pub(super) has_had_leader: bool,
     /// The status that the peers were last sent.
@@ -90,6 +94,7 @@ impl Consensus {
             recoveries: 0,
             handed_over: WireVector::new(),
             forgotten: BTreeSet::new(),
+            departures: Departures::new(),
             leader: None,
             has_had_leader: false,
             announced: None,
@@ -160,6 +165,7 @@ impl State {
     /// and never runs for a command.
     fn review_consensus(&mut self, now: WallMs) {
         self.update_routes();
+        self.update_departures();
         self.check_quorum();
         self.update_leader();
         if self.consensus.leader.is_none() {
@@ -176,11 +182,23 @@ impl State {
         }
     }
 
+    /// Does what a leaving leader of release 0.1.4 did.
+    #[cfg(test)]
+    pub(crate) fn propose_own_removal(&mut self) {
+        let raft = &mut self.consensus.raft;
+        let mut next = raft.configuration().clone();
+        next.new_voters.clone_from(&next.voters);
+        next.new_voters.remove(&raft.id());
+        raft.propose_configuration(&next);
+        self.invalidate_view();
+    }
+
     /// Periodic work of a gossip round.
     pub(crate) fn consensus_round(&mut self) {
         self.compact_log();
         self.resume_stalled_replication();
         self.time_out_round();
+        self.count_idle_round();
         self.consensus.needs_review = true;
     }
 

@@ -26,6 +26,21 @@ pub struct Shortfall {
     pub(crate) is_new: bool,
 }
 
+/// A step by which an operator ends a [`Shortfall`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Remedy {
+    /// Restart a node with the current release.
+    Upgrade(NodeId),
+    /// Start a node with a name from the `voters` setting, if necessary without data.
+    Start(NodeId),
+    /// Start a node, or `FORGET` it.
+    StartOrForget(NodeId),
+    /// Make the disk of a voter work.
+    RepairDisk(NodeId),
+    /// Start the rest of `cluster_size`, or `PROCEED`.
+    Proceed,
+}
+
 /// The Raft configuration, as one node knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voters {
@@ -116,6 +131,31 @@ impl State {
         self.consensus.shortfall.as_ref()
     }
 
+    /// What would allow an election. It is empty unless the majority is lost.
+    pub fn remedies(&self) -> Vec<Remedy> {
+        let Some(shortfall) = self.shortfall() else {
+            return Vec::new();
+        };
+        let for_absent = |name: NodeId| {
+            if matches!(shortfall.reason, TryAgain::Upgrading { .. }) {
+                Remedy::Upgrade(name)
+            } else if self.limits.voters.contains(&name) {
+                Remedy::Start(name)
+            } else {
+                Remedy::StartOrForget(name)
+            }
+        };
+        let mut remedies: Vec<Remedy> = shortfall.absent.iter().cloned().map(for_absent).collect();
+        let status = self.status();
+        let participants = self.participants(&status).into_iter();
+        let stalled = participants.filter(|it| it.status.availability == Availability::Stalled);
+        remedies.extend(stalled.map(|it| Remedy::RepairDisk(it.name.clone())));
+        if remedies.is_empty() {
+            remedies.push(Remedy::Proceed);
+        }
+        remedies
+    }
+
     /// Checks that there can be a leader.
     ///
     /// # Errors
@@ -160,7 +200,7 @@ impl State {
 
     fn find_lost_quorum(&self) -> Option<Shortfall> {
         let is_quorum = |it: &Configuration| it.is_quorum(|id, name| self.is_voting(id, name));
-        if self.configurations().all(is_quorum) {
+        if self.configurations().all(is_quorum) && !self.is_deadlocked() {
             return None;
         }
         let (status, absent) = (self.status(), self.absent_voters());
@@ -184,7 +224,7 @@ impl State {
         let (up, known) = (voting.count(), members.len());
         let reason = if !self.limits.voters.is_empty() {
             TryAgain::NoVoters { up, voters: known }
-        } else if 2 * (up + behind.len()) > known && !behind.is_empty() {
+        } else if 2 * (up + behind.len()) > known {
             let caught_up = up;
             TryAgain::NotCaughtUp { caught_up, known }
         } else {
@@ -243,10 +283,13 @@ impl State {
             || (self.peers.values()).any(|peer| peer.up && peer.member.node == *name)
     }
 
-    /// The voters whose names have no node that is Up.
+    /// The voters that are expected, and whose names have no node that is Up.
     pub(crate) fn absent_voters(&self) -> Vec<NodeId> {
         let names = self.required_names(false).into_iter();
-        names.filter(|name| !self.is_up(name)).cloned().collect()
+        names
+            .filter(|name| !self.is_up(name) && !self.is_dispensable(name))
+            .cloned()
+            .collect()
     }
 
     /// The voters that are no longer members, and count until `FORGET` removes them or a

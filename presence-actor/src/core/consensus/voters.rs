@@ -2,13 +2,16 @@
 //!
 //! A node becomes a learner first, and a voter by joint consensus once it has the log. A node that
 //! has lost its state has a new id, and replaces its predecessor in this way.
+//!
+//! A leader never removes itself, but hands over first. If it stopped during its own removal, it
+//! could have the longest log and no right to campaign, while the others still needed its vote.
 
 use std::cmp::Reverse;
 
 use headcount_cluster::NodeId;
 
 use super::election::Participant;
-use crate::consensus::{Availability, Configuration, Members, VoterId};
+use crate::consensus::{Configuration, Members, VoterId};
 use crate::core::State;
 
 /// The number of voters without the `voters` setting, if the cluster has so many nodes.
@@ -23,6 +26,7 @@ impl State {
             || current.is_joint()
             || raft.applied().index < raft.configuration_index()
             || !raft.has_committed_in_term()
+            || self.is_leaving() && self.has_successor()
         {
             return;
         }
@@ -32,7 +36,10 @@ impl State {
         let mut learners = self.wanted_voters(&current.voters, &participants, |_| true);
         learners.retain(|id, _| !current.voters.contains_key(id));
         let mut new_voters = self.wanted_voters(&current.voters, &participants, has_log);
-        if new_voters == current.voters {
+        new_voters.extend(self.node.clone().map(|name| (raft.id(), name)));
+        let awaits_learners =
+            !learners.keys().all(|id| has_log(*id)) && self.may_await_replacements();
+        if new_voters == current.voters || awaits_learners {
             new_voters.clear();
         } else {
             learners.clone_from(&current.learners);
@@ -50,7 +57,7 @@ impl State {
     }
 
     /// The voters that should replace the current ones. Only ids that `is_eligible` are added.
-    fn wanted_voters(
+    pub(super) fn wanted_voters(
         &self,
         current: &Members,
         participants: &[Participant<'_>],
@@ -68,14 +75,15 @@ impl State {
             predecessor.is_none_or(|id| !replace(&mut wanted, id, spare))
         });
         if self.limits.voters.is_empty() {
+            let departing = wanted
+                .extract_if(.., |id, _| self.is_departing(*id))
+                .collect();
             self.choose_voters(&mut wanted, participants, &spares);
-        } else if (participants.iter())
-            .all(|it| it.status.voters_setting == participants[0].status.voters_setting)
-        {
+            self.keep_electable(&mut wanted, departing, participants);
+        } else if have_same_setting(participants) {
             self.apply_voters_setting(&mut wanted, &spares);
         }
-        let live = wanted.keys().filter(|id| is_live(participants, **id));
-        if 2 * live.count() > wanted.len() {
+        if has_live_majority(&wanted, participants) {
             wanted
         } else {
             current.clone()
@@ -104,10 +112,7 @@ impl State {
             let mut statuses = participants.iter().map(|it| it.status);
             statuses.find(|status| status.id == id)
         };
-        members.retain(|id, name| {
-            !self.consensus.forgotten.contains(name)
-                && status_of(*id).is_none_or(|it| it.availability != Availability::Leaving)
-        });
+        members.retain(|_, name| !self.consensus.forgotten.contains(name));
         let leader = self.leader().and_then(|leader| {
             let mut all = participants.iter();
             all.find(|it| it.origin == leader).map(|it| it.status.id)
@@ -126,6 +131,28 @@ impl State {
             {
                 replace(members, id, spare);
             }
+        }
+    }
+
+    /// Adjusts the voters that remain when others leave gracefully.
+    fn keep_electable(
+        &self,
+        members: &mut Members,
+        departing: Members,
+        participants: &[Participant<'_>],
+    ) {
+        // Failed voters must not turn a graceful leave into an outage.
+        while !departing.is_empty()
+            && !has_live_majority(members, participants)
+            && let Some(id) = find_member(members, |id, _| !is_live(participants, id))
+        {
+            members.remove(&id);
+        }
+        // Two voters need each other anyway. A third that returns can take the place of either.
+        if members.len() == 2 {
+            members.extend(departing.into_iter().find(|(id, name)| {
+                self.may_return(*id) && !self.consensus.forgotten.contains(name)
+            }));
         }
     }
 
@@ -159,27 +186,22 @@ impl State {
             && self.consensus.raft.configuration().is_voter(id);
         is_wanted && !(is_voter && self.consensus.leader.is_some())
     }
-
-    /// Whether a leaving node has yet to hand over its leadership or its vote.
-    pub(crate) fn is_needed_as_voter(&self) -> bool {
-        if !self.requires_majority() || self.consensus.shortfall.is_some() {
-            return false;
-        }
-        let (status, configuration) = (self.status(), &self.consensus.known.configuration);
-        let participants = self.participants(&status);
-        if !participants.iter().any(|it| it.suitability.is_available) {
-            return false;
-        }
-        if !configuration.is_voter(status.id) {
-            return self.is_leader();
-        }
-        let wanted = self.wanted_voters(configuration.final_voters(), &participants, |_| true);
-        // Its vote may be needed to elect its successor.
-        self.has_successor() || self.consensus.leader.is_none() || !wanted.contains_key(&status.id)
-    }
 }
 
-fn is_live(participants: &[Participant<'_>], id: VoterId) -> bool {
+pub(super) fn have_same_setting(participants: &[Participant<'_>]) -> bool {
+    (participants.iter())
+        .all(|it| it.status.voters_setting == participants[0].status.voters_setting)
+}
+
+fn has_live_majority(members: &Members, participants: &[Participant<'_>]) -> bool {
+    2 * members
+        .keys()
+        .filter(|id| is_live(participants, **id))
+        .count()
+        > members.len()
+}
+
+pub(super) fn is_live(participants: &[Participant<'_>], id: VoterId) -> bool {
     (participants.iter()).any(|it| it.status.id == id && it.status.can_vote())
 }
 

@@ -253,6 +253,7 @@ impl State {
                 used,
             } => self.handle_lease_response(from, number, vector, used, now),
             Frame::Status(status) => self.handle_status(from, *status),
+            Frame::LeaveAck => self.handle_leave_ack(from),
             Frame::Raft {
                 generation,
                 to,

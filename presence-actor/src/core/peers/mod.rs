@@ -91,6 +91,12 @@ impl Peers {
         self.by_origin.remove(&origin);
     }
 
+    /// Whether no peer is known to have an older link protocol.
+    pub(crate) fn all_support(&self, version: u16) -> bool {
+        self.values()
+            .all(|peer| peer.known_version.is_none_or(|it| it >= version))
+    }
+
     /// Adds to a peer's outbox.
     pub(crate) fn queue(&mut self, to: Origin, add: impl FnOnce(&mut PeerOutbox)) {
         if let Some(peer) = self.get_mut(to) {

@@ -81,12 +81,15 @@ pub(crate) struct Peer {
 
 /// Per-link state of a peer. It is reset when the link closes.
 #[derive(Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // they are independent
 pub(crate) struct PeerLink {
     pub(crate) handshake: Handshake,
     /// The gossip round until which this node waits for the first link.
     pub(crate) connect_deadline: u64,
     /// Whether the peer has reported its status on this link.
     pub(crate) has_status: bool,
+    /// Whether the peer has acknowledged that this node is leaving.
+    pub(crate) has_acked_leave: bool,
     /// Whether a third node has reported that this peer left gracefully.
     pub(crate) left_elsewhere: bool,
     /// The peer's version vector when it first reported being ready. This node must catch up with

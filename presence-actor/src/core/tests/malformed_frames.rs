@@ -178,6 +178,7 @@ fn rare_frames() -> Vec<Frame> {
             is_last: true,
         },
         Frame::AckRequest { seq: 2 },
+        Frame::LeaveAck,
         Frame::Restored { at: WallMs(1) },
         Frame::RedisHost {
             host: "a".into(),
@@ -249,6 +250,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::Fragment { .. } => 38,
         Frame::Status(_) => 41,
         Frame::Raft { .. } => 42,
+        Frame::LeaveAck => 43,
     }
 }
 
@@ -260,7 +262,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=42).collect());
+    assert_eq!(kinds, (0..=43).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.

@@ -277,13 +277,15 @@ fn a_cluster_shrinks_to_one_node_without_a_timer() {
 }
 
 #[test]
-fn a_leaving_voter_remains_one_if_the_others_would_be_no_majority() {
+fn a_failed_voter_is_removed_if_a_graceful_leave_would_end_the_majority() {
     let mut world = cluster(3);
     world.mark_down(2);
     world.nodes[1].close();
     world.flush();
     assert!(world.nodes[1].is_flushed());
-    assert_eq!(voters(&world, 0), ["n0", "n1", "n2"]);
+    assert_eq!(voters(&world, 0), ["n0"]);
+    world.remove_node(1, GoneReason::Left, &[0]);
+    assert_eq!(world.call(0, incr("n")).outcome(), number(1));
 }
 
 #[test]

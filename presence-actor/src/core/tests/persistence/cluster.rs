@@ -200,10 +200,11 @@ impl PersistentCluster {
             .for_each(|page| restore.read(page).unwrap());
         self.nodes[node] = restore.finish(&me);
         self.nodes[node].batch_sizes = self.batch_sizes;
-        if self.nodes[node].requires_majority() {
-            let mut stored = StoredLog::default();
-            stored.read(&self.files[node].log).unwrap();
-            self.nodes[node].open_log(stored);
+        let mut stored = StoredLog::default();
+        stored.read(&self.files[node].log).unwrap();
+        self.nodes[node].open_log(stored);
+        if !self.nodes[node].requires_majority() {
+            self.world.nodes[node].retire_log(self.world.now);
         }
         self.members[node] = me;
         self.files[node].is_open = true;

@@ -17,7 +17,7 @@ use crate::health::Condition;
 use crate::home_requires::HomeRequires;
 use crate::limits::{Limits, MAX_TRANSACTION_BUFFER_BYTES};
 
-const ORDERS: [[usize; 3]; 6] = [
+pub(super) const ORDERS: [[usize; 3]; 6] = [
     [0, 1, 2],
     [0, 2, 1],
     [1, 0, 2],
@@ -35,7 +35,7 @@ fn increment() -> AtomicCommand {
     }
 }
 
-fn cluster(nodes: usize, voters: usize) -> PersistentCluster {
+pub(super) fn cluster(nodes: usize, voters: usize) -> PersistentCluster {
     let limits = Limits {
         home_requires: HomeRequires::Majority,
         voters: (0..voters).map(|node| member(node, 1).node).collect(),
@@ -46,7 +46,7 @@ fn cluster(nodes: usize, voters: usize) -> PersistentCluster {
     cluster
 }
 
-fn next_ticket(cluster: &mut PersistentCluster, node: usize) -> Result<AtomicReply> {
+pub(super) fn next_ticket(cluster: &mut PersistentCluster, node: usize) -> Result<AtomicReply> {
     let now = cluster.now;
     match cluster.nodes[node].call(increment(), now)? {
         CallStart::Executed(executed) => Ok(executed.reply),
@@ -61,7 +61,7 @@ fn next_ticket(cluster: &mut PersistentCluster, node: usize) -> Result<AtomicRep
     }
 }
 
-fn start(cluster: &mut PersistentCluster, node: usize) {
+pub(super) fn start(cluster: &mut PersistentCluster, node: usize) {
     cluster.restore(node);
     cluster.join(node);
     cluster.run_rounds(20);

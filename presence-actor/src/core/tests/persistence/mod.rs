@@ -1,6 +1,7 @@
 //! Tests of nodes that persist their data to a file.
 
 mod cluster;
+mod leaving_voters;
 mod majority;
 mod random;
 mod rejoin;
