@@ -10,16 +10,19 @@ use headcount_examples::until;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    // Every node has the same seeds, so that each rejoins after a restart.
+    let seeds = ["127.0.0.1:7815", "127.0.0.1:7816"];
     let first = Node::builder("game-1")
-        .listen("127.0.0.1:0")
+        .listen(seeds[0])
+        .seeds(seeds)
         .start()
         .await?;
-    let seed = first.me().addr.to_string();
     let second = Node::builder("game-2")
-        .listen("127.0.0.1:0")
-        .seeds([seed])
+        .listen(seeds[1])
+        .seeds(seeds)
         .start()
         .await?;
+    first.ready().await?;
     second.ready().await?;
     println!("game-1 and game-2 have found each other");
 

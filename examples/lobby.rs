@@ -65,21 +65,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Starts nodes, each with the ones before it as its seeds.
+/// Starts nodes that all have the same seeds, so that each would rejoin after a restart.
 async fn start_cluster(names: [&str; 3]) -> Result<Vec<Node>, Box<dyn Error>> {
-    let mut nodes: Vec<Node> = Vec::new();
-    for name in names {
-        let seeds: Vec<String> = nodes
-            .iter()
-            .map(|node| node.me().addr.to_string())
-            .collect();
-        let node = Node::builder(name)
-            .listen("127.0.0.1:0")
-            .seeds(seeds)
-            .start()
-            .await?;
+    let seeds = ["127.0.0.1:7821", "127.0.0.1:7822", "127.0.0.1:7823"];
+    let mut nodes = Vec::new();
+    for (name, address) in names.into_iter().zip(seeds) {
+        let builder = Node::builder(name).listen(address).seeds(seeds);
+        nodes.push(builder.start().await?);
+    }
+    for node in &nodes {
         node.ready().await?;
-        nodes.push(node);
     }
     Ok(nodes)
 }

@@ -20,6 +20,7 @@ import redis
 from lobby import find_match
 
 HOST = "127.0.0.1"
+SEEDS = [f"{HOST}:{port}" for port in (7827, 7828, 7829)]
 TIMEOUT_SECONDS = 60
 
 
@@ -38,22 +39,21 @@ def check(what: str, actual: object, expected: object) -> None:
 
 
 class Node:
-    """A `headcount node` process. The system chooses its ports, unless its Redis port is given."""
+    """A `headcount node` process at one of the seeds' addresses. The system chooses its Redis port by default."""
 
-    def __init__(self, stack: ExitStack, name: str, seed: "Node | None" = None, port: int = 0) -> None:
+    def __init__(self, stack: ExitStack, name: str, address: str, port: int = 0) -> None:
         command = [sys.argv[1], "node", "--no-console", "--name", name]
-        command += ["--listen", f"{HOST}:0", "--resp-listen", f"{HOST}:{port}"]
-        command += ["--seeds", seed.address, "--require-join"] if seed else []
+        command += ["--listen", address, "--resp-listen", f"{HOST}:{port}"]
+        command += ["--seeds", ",".join(SEEDS), "--join-timeout", "3s"]
         log = stack.enter_context(tempfile.NamedTemporaryFile())  # noqa: SIM115
         self.process = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
         stack.callback(self.process.kill)
         read_log = Path(log.name).read_text
         until(f"node {name} is ready", lambda: self.process.poll() is not None or " by=" in read_log())
-        ready = re.search(r"^ready \S+ (\S+) .* resp=[\d.]+:(\d+)", read_log(), re.MULTILINE)
+        ready = re.search(r"^ready .* resp=[\d.]+:(\d+)", read_log(), re.MULTILINE)
         if ready is None:
             sys.exit(f"node {name} did not start:\n{read_log()}")
-        self.address: str = ready[1]
-        self.port = int(ready[2])
+        self.port = int(ready[1])
         self.client = redis.Redis(HOST, self.port, decode_responses=True)
 
 
@@ -100,9 +100,7 @@ class Subscriber:
 
 
 def run(stack: ExitStack) -> None:
-    a = Node(stack, "a")
-    b = Node(stack, "b", a)
-    c = Node(stack, "c", a)
+    a, b, c = (Node(stack, name, address) for name, address in zip("abc", SEEDS, strict=True))
     orders = {"s1": [a, b, c], "s2": [a, c, b], "s3": [b, c, a], "s4": [c, a, b]}
     servers = {name: Server(stack, name, nodes) for name, nodes in orders.items()}
     with ThreadPool(8) as threads:

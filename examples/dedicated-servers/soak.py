@@ -10,7 +10,7 @@ from collections import Counter
 from contextlib import ExitStack
 from multiprocessing.pool import ThreadPool
 
-from demo import TIMEOUT_SECONDS, Node, Server, check
+from demo import SEEDS, TIMEOUT_SECONDS, Node, Server, check
 from lobby import find_match
 
 SERVERS = 8
@@ -19,8 +19,7 @@ PLAYERS_PER_KILL = 40
 
 
 def run(stack: ExitStack, matches: int) -> None:
-    nodes = [Node(stack, "n0")]
-    nodes += [Node(stack, name, nodes[0]) for name in ("n1", "n2")]
+    nodes = [Node(stack, f"n{at}", address) for at, address in enumerate(SEEDS)]
     ports = [node.port for node in nodes]
 
     def start_server(number: int) -> Server:
@@ -42,7 +41,7 @@ def run(stack: ExitStack, matches: int) -> None:
             at = kills % 3
             nodes[at].process.kill()
             nodes[at].process.wait()
-            nodes[at] = Node(stack, f"n{at}", nodes[at - 1], ports[at])
+            nodes[at] = Node(stack, f"n{at}", SEEDS[at], ports[at])
             kills += 1
     sizes = Counter(Counter(found.values()).values())
     check(f"{matches} matches are filled through {kills} kills of a server and a node", sizes, {2: matches})

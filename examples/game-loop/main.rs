@@ -12,22 +12,17 @@ use std::time::Duration;
 
 use headcount::{Event, Node, Presence, block_on, call};
 
-use self::processes::PLAYERS;
+use self::processes::{PLAYERS, PORTS};
 
 const TICK: Duration = Duration::from_millis(16);
 const MAX_TICKS: u32 = 60 * 60;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (player, seed) = processes::arguments();
+    let others = processes::start_others()?;
+    let player = processes::player();
     let server = format!("server-{player}");
-    let node = block_on(
-        Node::builder(&server)
-            .listen("127.0.0.1:0")
-            .seeds(seed)
-            .start(),
-    )?;
+    let node = block_on(Node::builder(&server).listen(PORTS).seeds([PORTS]).start())?;
     block_on(node.ready())?;
-    let others = processes::start_others(node.me().addr)?;
 
     let presence = node.immediate();
     let mut chat = presence.subscribe("chat")?;

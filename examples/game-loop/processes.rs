@@ -1,31 +1,24 @@
 //! Runs an example as three processes, each with one player.
 
 use std::io;
-use std::net::SocketAddr;
 use std::process::{Child, Command};
 
 pub(crate) const PLAYERS: [&str; 3] = ["alice", "bob", "carol"];
 
-/// This process' player, and its seed. The first process has no arguments and no seed.
-pub(crate) fn arguments() -> (String, Option<String>) {
-    let mut arguments = std::env::args().skip(1);
-    let player = arguments.next().unwrap_or_else(|| PLAYERS[0].to_owned());
-    (player, arguments.next())
+/// Each process listens on the first free port, and has all of them as its seeds.
+pub(crate) const PORTS: &str = "127.0.0.1:7824-7826";
+
+/// This process' player. The first process has no argument.
+pub(crate) fn player() -> String {
+    let argument = std::env::args().nth(1);
+    argument.unwrap_or_else(|| PLAYERS[0].to_owned())
 }
 
 /// Starts the other processes, if this is the first.
-pub(crate) fn start_others(seed: SocketAddr) -> io::Result<Vec<Child>> {
-    let others = if arguments().1.is_none() {
-        &PLAYERS[1..]
-    } else {
-        &[]
-    };
-    let start = |player| {
-        Command::new(std::env::current_exe()?)
-            .arg(player)
-            .arg(seed.to_string())
-            .spawn()
-    };
+pub(crate) fn start_others() -> io::Result<Vec<Child>> {
+    let is_first = player() == PLAYERS[0];
+    let others = if is_first { &PLAYERS[1..] } else { &[] };
+    let start = |player| Command::new(std::env::current_exe()?).arg(player).spawn();
     others.iter().map(start).collect()
 }
 

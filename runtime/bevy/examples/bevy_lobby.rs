@@ -16,7 +16,7 @@ use bevy_ecs::prelude::*;
 use headcount::{Node, Presence, call};
 use headcount_bevy::{Headcount, HeadcountPlugin, Output, Pending, PlayerJoined, TopicMessage};
 
-use self::processes::PLAYERS;
+use self::processes::{PLAYERS, PORTS};
 
 const TICK: Duration = Duration::from_millis(16);
 const MAX_TICKS: u32 = 60 * 60;
@@ -25,21 +25,21 @@ const MAX_TICKS: u32 = 60 * 60;
 struct Player(String);
 
 fn main() -> Result<AppExit> {
-    let (player, seed) = processes::arguments();
-    let builder = Node::builder(format!("server-{player}")).listen("127.0.0.1:0");
+    let others = processes::start_others()?;
+    let player = processes::player();
+    let builder = Node::builder(format!("server-{player}")).listen(PORTS);
     let mut app = App::new();
     app.add_plugins(ScheduleRunnerPlugin::run_loop(TICK))
-        .add_plugins(HeadcountPlugin::start(builder.seeds(seed))?)
+        .add_plugins(HeadcountPlugin::start(builder.seeds([PORTS]))?)
         .add_systems(Startup, enter)
         .add_systems(Update, (draw_seat, announce_seat, chat, time_out));
-    let others = processes::start_others(app.world().resource::<Headcount>().node().me().addr)?;
     let exit = app.run();
     processes::wait_for(others)?;
     Ok(exit)
 }
 
 fn enter(mut commands: Commands, headcount: Res<Headcount>) -> Result {
-    let (name, _) = processes::arguments();
+    let name = processes::player();
     commands.spawn((
         headcount.subscribe("chat")?,
         headcount.watch_presences("lobby")?,

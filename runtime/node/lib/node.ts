@@ -62,7 +62,7 @@ export interface NodeEvents {
  * A cluster node. It keeps the process running until it leaves or is killed.
  *
  * ```js
- * const node = await Node.start({ name: "game-1", seeds: ["127.0.0.1:7947"] });
+ * const node = await Node.start({ name: "game-1", seeds: ["127.0.0.1:7946", "127.0.0.1:7947"] });
  * await node.ready();
  * await node.presence.sadd("lobby", "alice");
  * ```
@@ -94,7 +94,7 @@ export class Node extends EventEmitter<NodeEvents> {
    * for the cluster's data.
    */
   static async start(options: NodeOptions = {}): Promise<Node> {
-    if (typeof options !== "object" || (options as unknown) === null) throw createError("BADOPTION", "options must be an object, such as { seeds: [\"127.0.0.1:7947\"] }");
+    if (typeof options !== "object" || (options as unknown) === null) throw createError("BADOPTION", "options must be an object, such as { seeds: [\"127.0.0.1:7946\", \"127.0.0.1:7947\"] }");
     const dispatcher = new Dispatcher();
     const call = nextCallId();
     let id: number | undefined;

@@ -61,8 +61,9 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// # #[tokio::main]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let first = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
-/// let second = Node::builder("game-2").listen("127.0.0.1:0").seeds([first.me().addr.to_string()]).start().await?;
+/// let seeds = ["127.0.0.1:7807", "127.0.0.1:7808"]; // the same on every node
+/// let first = Node::builder("game-1").listen(seeds[0]).seeds(seeds).start().await?;
+/// let second = Node::builder("game-2").listen(seeds[1]).seeds(seeds).start().await?;
 /// second.ready().await?;
 ///
 /// // On each node that has matches: until `_serving` is dropped.

@@ -70,14 +70,17 @@ pub(crate) const SAVE_REQUEST: &str = "headcount:save";
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let first = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
-/// first.ready().await?;
-/// first.presence().sadd("lobby", "alice").await?;
+/// let seeds = ["127.0.0.1:7811", "127.0.0.1:7812"]; // the same on every node
+/// let start = |name, address| Node::builder(name).listen(address).seeds(seeds).start();
+/// let first = start("game-1", seeds[0]).await?;
+/// let second = start("game-2", seeds[1]).await?;
+/// second.ready().await?;
+/// second.presence().sadd("lobby", "alice").await?;
 ///
-/// let seeds = [first.me().addr.to_string()];
-/// let second = Node::builder("game-2").listen("127.0.0.1:0").seeds(seeds).start().await?;
-/// second.ready().await?; // it has loaded the cluster's data
-/// assert_eq!(second.presence().smembers("lobby").await?, ["alice"]);
+/// first.leave().await;
+/// let first = start("game-1", seeds[0]).await?;
+/// first.ready().await?; // it has loaded the cluster's data
+/// assert_eq!(first.presence().smembers("lobby").await?, ["alice"]);
 ///
 /// second.leave().await;
 /// first.leave().await;

@@ -39,7 +39,7 @@ const toField = (field: string | undefined): string => (isLegacyColyseus ? (fiel
  * A Colyseus presence backed by an embedded node in each process.
  *
  * ```js
- * const presence = new HeadcountPresence({ listen: "127.0.0.1:7946", seeds: ["127.0.0.1:7947"] });
+ * const presence = new HeadcountPresence({ listen: "127.0.0.1:7946", seeds: ["127.0.0.1:7946", "127.0.0.1:7947"] });
  * new Server({ presence, driver: new HeadcountDriver(presence) });
  * ```
  *

@@ -80,7 +80,7 @@ function acknowledgementTimeout(received: number, missing: number): Error {
  * Creates a Socket.IO adapter that connects the servers of several processes through an embedded node in each.
  *
  * ```js
- * io.adapter(createAdapter({ listen: "127.0.0.1:7946", seeds: ["127.0.0.1:7947"] }));
+ * io.adapter(createAdapter({ listen: "127.0.0.1:7946", seeds: ["127.0.0.1:7946", "127.0.0.1:7947"] }));
  * ```
  *
  * It starts a node with the given options, or uses an existing node, which the caller must then shut down.

@@ -68,7 +68,8 @@ impl SocketIoState {
 /// use socketioxide::SocketIo;
 ///
 /// # async fn serve() -> Result<(), Box<dyn std::error::Error>> {
-/// let node = Node::builder("chat-1").seeds(["127.0.0.1:7946"]).start().await?;
+/// let seeds = ["127.0.0.1:7946", "127.0.0.1:7947"];
+/// let node = Node::builder("chat-1").seeds(seeds).start().await?;
 /// let (layer, io) = SocketIo::builder().with_adapter::<HeadcountAdapter<_>>(node.socketio()).build_layer();
 /// io.ns("/", async || ());
 /// # drop(layer);

@@ -51,7 +51,11 @@ fn next<M: Message>(app: &mut App) -> M {
         if let Some(last) = drain(app).pop() {
             return last;
         }
-        assert!(Instant::now() < deadline, "timed out waiting for {}", std::any::type_name::<M>());
+        assert!(
+            Instant::now() < deadline,
+            "timed out waiting for {}",
+            std::any::type_name::<M>()
+        );
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -130,16 +134,21 @@ fn a_lock_is_held_while_its_entity_exists() {
 
 /// The manual's program, word for word.
 mod manual {
-    use std::time::Duration;
-    use bevy_app::{App, AppExit, ScheduleRunnerPlugin, Startup, TerminalCtrlCHandlerPlugin, Update};
+    use bevy_app::{
+        App, AppExit, ScheduleRunnerPlugin, Startup, TerminalCtrlCHandlerPlugin, Update,
+    };
     use bevy_ecs::prelude::*;
     use headcount::{Lock, Node, call};
     use headcount_bevy::{Headcount, HeadcountPlugin, Output, Pending, PlayerJoined, TopicMessage};
+    use std::time::Duration;
 
     fn main() -> Result<AppExit> {
         let node = Node::builder("game-1").listen("127.0.0.1:0"); // add .seeds([..]) to join others
         Ok(App::new()
-            .add_plugins((ScheduleRunnerPlugin::run_loop(Duration::from_millis(16)), TerminalCtrlCHandlerPlugin))
+            .add_plugins((
+                ScheduleRunnerPlugin::run_loop(Duration::from_millis(16)),
+                TerminalCtrlCHandlerPlugin,
+            ))
             .add_plugins(HeadcountPlugin::start(node)?) // blocks until the node is ready
             .add_systems(Startup, enter)
             .add_systems(Update, (greet, spawn_boss, chat))
@@ -147,7 +156,10 @@ mod manual {
     }
 
     fn enter(mut commands: Commands, headcount: Res<Headcount>) -> Result {
-        commands.spawn((headcount.subscribe("chat")?, headcount.watch_presences("lobby")?));
+        commands.spawn((
+            headcount.subscribe("chat")?,
+            headcount.watch_presences("lobby")?,
+        ));
         commands.spawn(headcount.track("lobby", "alice", "level 7")?);
         commands.spawn(Pending::new(call!(headcount.node().lock("boss"))));
         Ok(())

@@ -36,9 +36,7 @@ impl Demo {
     pub(super) async fn new(args: &DemoArgs) -> Result<Self, DemoError> {
         let nodes = usize::from(args.nodes);
         let view = View::new(nodes, Duration::from_secs(u64::from(args.seconds)));
-        view.print_line(&format!(
-            "starting {nodes} nodes on loopback, each with the earlier ones as its seeds"
-        ));
+        view.print_line(&format!("starting {nodes} nodes on loopback"));
         let cluster = DemoCluster::start(nodes).await?;
         let mut demo = Self {
             players: Players::new(nodes),
