@@ -19,12 +19,12 @@ use headcount_rooms::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use headcount_rpc::Requests;
 
 use crate::config::Config;
-use crate::node::{NodeBuilder, NodeError};
+use crate::node::{NodeBuilder, NodeError, warn_of_lost_settings};
 
 impl NodeBuilder {
     /// Uses Redis instead of a cluster. Accepts a URL such as `redis://127.0.0.1:6379/0`, or a
     /// [`RedisBuilder`]. Of this builder's settings, only the name and the limits listed at
-    /// [`RedisBuilder::limits`] apply.
+    /// [`RedisBuilder::limits`] apply. A warning lists any settings of a cluster node.
     ///
     /// ```no_run
     /// use headcount::{Node, Presence};
@@ -37,6 +37,14 @@ impl NodeBuilder {
     /// # }
     /// ```
     pub fn redis(self, redis: impl Into<RedisBuilder>) -> RedisNodeBuilder {
+        let unused = self.config.idle_over_redis();
+        if !unused.is_empty() {
+            warn_of_lost_settings(&format!(
+                "nodes on the Redis backend discover each other through Redis, so these settings \
+                 have no effect: {}",
+                unused.join(", ")
+            ));
+        }
         RedisNodeBuilder {
             config: self.config,
             options: redis.into(),

@@ -34,6 +34,7 @@ pub use error::{Advice, ConfigError, Source};
 pub use layers::Layers;
 pub use redis::{DESCRIBED, RedisConfig};
 pub use resp::{RespConfig, RespMode};
+pub(crate) use setting::discarded_settings;
 
 /// The default listen address, which is reachable only from this machine.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:7946";

@@ -570,6 +570,25 @@ impl Setting {
         }
     }
 
+    fn differs(&self, a: &mut Config, b: &mut Config) -> bool {
+        match self.field {
+            Field::Text(field) => field(a) != field(b),
+            Field::OptionalText(field) | Field::Secret(field) | Field::Backend(field) => {
+                field(a) != field(b)
+            }
+            Field::Path(field) => field(a) != field(b),
+            Field::Keys(field) => field(a) != field(b),
+            Field::KeyMode(field) => field(a) != field(b),
+            Field::Secrets(field) | Field::Texts(field) => field(a) != field(b),
+            Field::Bool(field) => field(a) != field(b),
+            Field::Duration(field, _) => field(a) != field(b),
+            Field::HomeRequires(field) => field(a) != field(b),
+            Field::RespMode(field) => field(a) != field(b),
+            Field::U16(field) => field(a) != field(b),
+            Field::Count(field, _) | Field::Bytes(field, _) => field(a) != field(b),
+        }
+    }
+
     fn ensure(&self, fits: bool, given: String, allowed: String) -> Result<(), ConfigError> {
         if fits {
             Ok(())
@@ -577,6 +596,20 @@ impl Setting {
             Err(ConfigError::bad_value(self.key, given, allowed))
         }
     }
+}
+
+/// The keys of the settings that `earlier` has changed from their defaults, and that have another
+/// value in `later`.
+pub(crate) fn discarded_settings(earlier: &Config, later: &Config) -> Vec<&'static str> {
+    let (mut earlier, mut later) = (earlier.clone(), later.clone());
+    let mut defaults = Config::default();
+    SETTINGS
+        .iter()
+        .filter(|it| {
+            it.differs(&mut earlier, &mut defaults) && it.differs(&mut earlier, &mut later)
+        })
+        .map(|setting| setting.key)
+        .collect()
 }
 
 /// The environment variable that corresponds to a key.

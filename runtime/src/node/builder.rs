@@ -1,13 +1,16 @@
 //! The node builder, with one method per setting. The [`start`](crate::start) module starts the
 //! node from it.
 
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use headcount_cluster::ClusterKey;
 use headcount_presence::HomeRequires;
+use tracing::subscriber::NoSubscriber;
+use tracing::{Dispatch, dispatcher, warn};
 
-use crate::config::{Config, RespMode};
+use crate::config::{Config, RespMode, discarded_settings};
 
 /// Configures and starts a node.
 ///
@@ -172,12 +175,33 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets the whole configuration, including settings that have no builder method. This replaces
-    /// all earlier settings, except that the name is kept if `config` has none.
+    /// Sets the whole configuration, including settings that have no builder method.
+    ///
+    /// **Call it first.** It replaces all earlier settings, except that the name is kept if
+    /// `config` has none. A warning lists those that are lost.
     pub fn config(mut self, config: Config) -> Self {
         let name = config.name.clone().or(self.config.name.take());
+        // To keep them would change the key or the cluster of a program that is already deployed,
+        // whose nodes could then not join each other during an upgrade.
+        let discarded = discarded_settings(&self.config, &config);
+        if !discarded.is_empty() {
+            warn_of_lost_settings(&format!(
+                "`NodeBuilder::config` has discarded these earlier settings: {}. Call it before \
+                 the builder's other methods",
+                discarded.join(", ")
+            ));
+        }
         self.config = Config { name, ..config };
         self
+    }
+}
+
+/// Logs a warning, or prints it if the program has no log, because the cluster key may be lost.
+pub(crate) fn warn_of_lost_settings(message: &str) {
+    if dispatcher::get_default(Dispatch::is::<NoSubscriber>) {
+        let _ = writeln!(io::stderr(), "headcount: warning: {message}");
+    } else {
+        warn!("{message}");
     }
 }
 

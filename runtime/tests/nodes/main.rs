@@ -5,6 +5,7 @@
 
 mod acknowledgement;
 mod atomic;
+mod builders;
 mod busy;
 mod early_drop;
 mod files;

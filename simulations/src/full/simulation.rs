@@ -147,6 +147,12 @@ impl Simulation {
 
     #[track_caller]
     fn named(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        if self.config.seeds != self.default_seeds() {
+            eprintln!(
+                "headcount: warning: `Simulation::nodes` has discarded these earlier settings: \
+                 seeds. Call it before `configure`"
+            );
+        }
         self.names = names.into_iter().map(Into::into).collect();
         assert!(!self.names.is_empty(), "a world needs at least one machine");
         let duplicate =
@@ -154,11 +160,15 @@ impl Simulation {
         if let Some(index) = duplicate {
             panic!("duplicate machine name {:?}", self.names[index]);
         }
-        let seed_node = |index| format!("{}:{}", super::machine::ip(index), super::machine::PORT);
-        self.config.seeds = (0..self.names.len().min(SEED_NODES))
-            .map(seed_node)
-            .collect();
+        self.config.seeds = self.default_seeds();
         self
+    }
+
+    fn default_seeds(&self) -> Vec<String> {
+        let seed_node = |index| format!("{}:{}", super::machine::ip(index), super::machine::PORT);
+        (0..self.names.len().min(SEED_NODES))
+            .map(seed_node)
+            .collect()
     }
 
     /// Changes the configuration of all nodes. Names and addresses come from the machines, so

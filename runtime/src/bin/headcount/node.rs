@@ -92,14 +92,6 @@ async fn over_redis(
     signals: &mut Signals,
     reloads: ReloadSignal,
 ) -> Result<ExitCode, CliError> {
-    let unused = config.idle_over_redis();
-    if !unused.is_empty() {
-        warn!(
-            "nodes on the Redis backend discover each other through Redis, so these settings have \
-             no effect: {}",
-            unused.join(", ")
-        );
-    }
     let Some(options) = config.redis_options().map_err(failure)? else {
         unreachable!("this function is only called when a Redis address is configured");
     };
