@@ -65,3 +65,16 @@ async fn the_backup_of_the_release_is_exported_to_redis() {
     let mut client = super::client::Client::at(([127, 0, 0, 1], server.port).into()).await;
     client.expect("KEYS * => [player:ann]\nHGET player:ann level => 7").await;
 }
+
+#[test]
+fn the_cargo_features_exist_and_the_default_ones_are_still_on() {
+    let crates: [(&str, &[&str], &[&str]); 2] = [
+        (include_str!("../../../Cargo.toml"), &["cli", "http", "metrics", "redis", "resp"], &["lua", "socketioxide"]),
+        (include_str!("../../../../simulations/Cargo.toml"), &["cli", "resp"], &[]),
+    ];
+    for (manifest, defaults, others) in crates {
+        let features = &manifest.parse::<toml::Table>().unwrap()["features"];
+        assert!(defaults.iter().all(|name| features["default"].as_array().unwrap().contains(&(*name).into())));
+        assert!(others.iter().all(|name| features.get(name).is_some()));
+    }
+}
