@@ -11,6 +11,7 @@
 //!   write acknowledgement levels; `score`: scores of sorted sets
 //! - `home_requires`, [`limits`], `batch_sizes`: settings, limits and batch sizes; [`stats`]:
 //!   metrics; `uptime`: the node's running time; `session_numbers`: allocation of session numbers
+//! - `work`: a count of visited entries, for tests
 //! - `borrowed_bytes`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and
 //!   collections
 //! - `hot_names`: the most frequently used names; `health`: the conditions that affect a node
@@ -89,6 +90,7 @@ mod uptime;
 pub mod values;
 pub mod watch;
 mod wire;
+mod work;
 
 /// Internals for servers that execute batches of commands directly on the [`State`](core::State),
 /// under one lock.
@@ -124,6 +126,8 @@ pub mod internal {
     pub use crate::session_numbers::SessionNumbers;
     pub use crate::sorted_index::{LiveIndex, SortedScores};
     pub use crate::store::watches::Isolation;
+    #[cfg(debug_assertions)]
+    pub use crate::work::visited_entries;
 }
 
 pub use crate::core::consensus::ForgetError;

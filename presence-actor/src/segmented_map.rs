@@ -20,6 +20,7 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blob::Blob;
+use crate::work;
 
 /// Entries in a segment at most: what one insertion may have to move.
 const MAX_SEGMENT_ENTRIES: usize = 32;
@@ -191,6 +192,7 @@ impl<V> SegmentedMap<V> {
 
     /// Keeps the entries for which `keep` holds.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&Blob, &mut V) -> bool) {
+        work::visit(self.len());
         let seed = self.seed;
         let mut len = 0;
         for segment in self.segments_mut() {
@@ -212,8 +214,7 @@ impl<V> SegmentedMap<V> {
 
     /// All entries, in an order determined by the seed and the history of changes.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Blob, &V)> + Clone {
-        self.segments()
-            .flat_map(|segment| &segment.entries)
+        work::counted(self.segments().flat_map(|segment| &segment.entries))
             .map(|(name, value)| (name, value))
     }
 
@@ -231,6 +232,7 @@ impl<V> SegmentedMap<V> {
         let seed = self.seed;
         self.segments_from(cursor_entry.as_ref().map_or(0, |(hash, _)| *hash))
             .flat_map(move |segment| {
+                work::visit(segment.entries.len());
                 let hashed = segment
                     .entries
                     .iter()
@@ -255,6 +257,7 @@ impl<V> SegmentedMap<V> {
             Layout::Single(segment) => segment,
             Layout::Split(directory) => directory.segment(u64::from(from) << u32::BITS),
         };
+        work::visit(segment.entries.len());
         (
             &segment.entries,
             (u64::from(segment.prefix) + (1 << (u32::BITS - segment.bits))) as u32,
@@ -263,6 +266,7 @@ impl<V> SegmentedMap<V> {
 
     /// Probes a random position, which may be empty. Every entry is equally likely.
     pub(crate) fn probe_random(&self, rng: &mut impl Rng) -> Option<(&Blob, &V)> {
+        work::visit(1);
         let (segment, capacity) = match &self.layout {
             Layout::Single(segment) => (segment, segment.entries.len().max(1)),
             Layout::Split(directory) => (
@@ -330,6 +334,7 @@ impl<V> SegmentedMap<V> {
 
     #[inline(never)] // so that finding an entry where the last one was costs no more than that
     fn search(&self, name: &[u8]) -> Option<Position> {
+        work::visit(1);
         let hash = self.hash(name);
         let (number, segment) = match &self.layout {
             Layout::Single(segment) => (0, segment),

@@ -9,6 +9,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::Range;
 use std::slice;
 
+use crate::work::{self, Counted};
+
 /// The most entries in the vector. Small in tests, so that all simulations exercise both
 /// representations.
 const MAX_SMALL: usize = if cfg!(test) { 4 } else { 64 };
@@ -21,7 +23,7 @@ pub(crate) struct SmallMap<K, V> {
 
 type Split<K, V> = fn(&(K, V)) -> (&K, &V);
 pub(crate) type Iter<'a, K, V> =
-    Chain<Map<slice::Iter<'a, (K, V)>, Split<K, V>>, btree_map::Iter<'a, K, V>>;
+    Counted<Chain<Map<slice::Iter<'a, (K, V)>, Split<K, V>>, btree_map::Iter<'a, K, V>>>;
 
 impl<K: Ord + Copy, V> SmallMap<K, V> {
     pub(crate) fn len(&self) -> usize {
@@ -52,19 +54,17 @@ impl<K: Ord + Copy, V> SmallMap<K, V> {
     }
 
     pub(crate) fn iter(&self) -> Iter<'_, K, V> {
-        self.small
-            .iter()
-            .map(split as Split<K, V>)
-            .chain(&self.large)
+        let small = self.small.iter().map(split as Split<K, V>);
+        work::counted(small.chain(&self.large))
     }
 
     /// The entries after `key`, or all entries for `None`.
     pub(crate) fn after(&self, key: Option<K>) -> impl Iterator<Item = (&K, &V)> {
         let start = self.small.partition_point(|(known, _)| Some(*known) <= key);
-        self.small[start..].iter().map(split).chain(
-            self.large
-                .range((key.map_or(Unbounded, Excluded), Unbounded)),
-        )
+        let large = self
+            .large
+            .range((key.map_or(Unbounded, Excluded), Unbounded));
+        work::counted(self.small[start..].iter().map(split).chain(large))
     }
 
     /// The entries in a range of keys, which may be inverted.
@@ -72,7 +72,7 @@ impl<K: Ord + Copy, V> SmallMap<K, V> {
         let keys = keys.start..keys.end.max(keys.start);
         let index = |key: K| self.small.partition_point(|(known, _)| *known < key);
         let small = &self.small[index(keys.start)..index(keys.end)];
-        small.iter().map(split).chain(self.large.range(keys))
+        work::counted(small.iter().map(split).chain(self.large.range(keys)))
     }
 
     /// Adds an entry unless its key exists. Returns whether it did.
@@ -107,12 +107,14 @@ impl<K: Ord + Copy, V> SmallMap<K, V> {
     }
 
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&K, &V) -> bool) {
+        work::visit(self.len());
         self.small.retain(|(key, value)| keep(key, value));
         self.large.retain(|key, value| keep(key, value));
         self.shrink();
     }
 
     fn search(&self, key: &K) -> Result<usize, usize> {
+        work::visit(1);
         self.small.binary_search_by(|(known, _)| known.cmp(key))
     }
 

@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use crate::blob::Blob;
 use crate::score::Score;
+use crate::work;
 
 pub(super) type ScoreEntry = (Score, Blob);
 
@@ -58,6 +59,7 @@ impl SortedScores {
 
     /// The entry with this rank.
     pub fn get(&self, rank: usize) -> Option<&ScoreEntry> {
+        work::visit(1);
         let chunk = self.chunk_at(rank)?;
         self.chunks[chunk].get(rank - self.starts[chunk])
     }
@@ -66,13 +68,13 @@ impl SortedScores {
     pub fn range(&self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = &ScoreEntry> {
         let first = self.chunk_at(ranks.start).unwrap_or(0);
         let end = self.starts.partition_point(|start| *start < ranks.end);
-        (first..end).flat_map(move |at| {
+        work::counted((first..end).flat_map(move |at| {
             let chunk = &self.chunks[at];
             let offset = |rank: usize| rank.saturating_sub(self.starts[at]).min(chunk.len());
             chunk
                 .get(offset(ranks.start)..offset(ranks.end))
                 .unwrap_or_default()
-        })
+        }))
     }
 
     /// Appends an entry that sorts after all others, unless it equals the last one.

@@ -156,7 +156,11 @@ impl Keyspace {
             } => saver.field(field.0),
             Action::Incr { field: None, .. } => saver.string(),
             Action::Expire { .. } => {
-                saver.string();
+                // It adds no string. Restoring an empty one would look to watchers like a change of
+                // type, for which they compare the whole key.
+                if saver.state.is_some_and(|state| !state.string().is_empty()) {
+                    saver.string();
+                }
                 saver.expiry();
             }
             Action::Push {

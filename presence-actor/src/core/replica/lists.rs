@@ -9,6 +9,7 @@ use headcount_cluster::{WallMs, codec};
 use super::observe::Observed;
 use super::{CallContext, Replica};
 use crate::atomic::AtomicReply;
+use crate::blob::Blob;
 use crate::borrowed_bytes::{Raw, RawList};
 use crate::dot::Owner;
 use crate::element::{ElementKey, End};
@@ -209,12 +210,21 @@ impl Replica {
         let Ok(count) = usize::try_from(stop.saturating_sub(start).saturating_add(1)) else {
             return Ok(Vec::new());
         };
-        let elements = list
-            .iter(&self.origins)
-            .skip(usize::try_from(start).unwrap_or(usize::MAX));
-        Ok(elements
-            .take(count)
-            .map(|(_, element)| element.value.to_bytes())
-            .collect())
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+        let (before, after) = (start as usize, (length - 1 - stop) as usize);
+        let values = list.iter(&self.origins).map(|(_, element)| &element.value);
+        if before <= after {
+            return Ok(values
+                .skip(before)
+                .take(count)
+                .map(Blob::to_bytes)
+                .collect());
+        }
+        let from_tail = values.rev().skip(after).take(count);
+        let mut found: Vec<Bytes> = from_tail.map(Blob::to_bytes).collect();
+        found.reverse();
+        Ok(found)
     }
 }

@@ -5,7 +5,7 @@
 //! correct only while no other node writes the same keys. The entries that they write are shared,
 //! even if the originals were ephemeral.
 
-use headcount_cluster::WallMs;
+use headcount_cluster::{Hlc, WallMs};
 
 use super::Replica;
 use super::write::split_into_ops;
@@ -16,6 +16,7 @@ use crate::element::ElementKey;
 use crate::error::Result;
 use crate::limits::{MAX_OP_BATCH_BYTES, MAX_POSITION};
 use crate::op::{Action, ObservedEntries};
+use crate::store::list::List;
 
 /// A change at an index of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -121,7 +122,8 @@ impl Replica {
     ///
     /// The elements of one push share a position, and a new element sorts last at its position. So
     /// the elements that must follow it there are written again. If the next positions are free,
-    /// each gets its own, and a later edit rewrites none of them.
+    /// each gets its own, and a later edit rewrites none of them. If fewer elements precede the
+    /// edit than follow it, those move to the end of the previous position instead.
     pub(crate) fn add_for_edit(
         &mut self,
         key: &[u8],
@@ -139,6 +141,19 @@ impl Replica {
         let Some(element) = list.elements.get(&at) else {
             return Ok(Vec::new());
         };
+        if should_move_preceding(list, at, self.clamp_primary_stamp(stamp)) {
+            let (mut removed, mut values): (Vec<ElementKey>, Vec<(i64, Blob)>) = list
+                .range(at.position..at.position + 1, &self.origins)
+                .take_while(|(name, _)| {
+                    **name < at || **name == at && edit == ListEdit::InsertAfter
+                })
+                .map(|(name, element)| (*name, (at.position - 1, element.value.clone())))
+                .unzip();
+            values.push((at.position - 1, value.into()));
+            removed.extend((edit == ListEdit::Replace).then_some(at));
+            self.push_at_positions(key, &values, now);
+            return Ok(removed);
+        }
         // A timestamp from a clock that is far ahead sorts after new ones, so such elements are
         // written again even if they precede the edit.
         let is_ahead = at.stamp >= stamp;
@@ -176,4 +191,20 @@ impl Replica {
         self.push_at_positions(key, &positions.zip(values).collect::<Vec<_>>(), now);
         Ok(removed)
     }
+}
+
+/// Whether fewer elements precede `at` at its position than follow it, and elements with this
+/// timestamp would sort last at the previous position. It counts only as far as the shorter side.
+fn should_move_preceding(list: &List, at: ElementKey, stamp: Hlc) -> bool {
+    if at.position <= -MAX_POSITION {
+        return false;
+    }
+    let [previous, first] = [at.position - 1, at.position].map(ElementKey::first_at);
+    let last_before = list.elements.range(previous..first).next_back();
+    let mut preceding = list.elements.range(first..at);
+    last_before.is_none_or(|(name, _)| name.stamp < stamp)
+        && list
+            .after(Some(at))
+            .take_while(|(name, _)| name.position == at.position)
+            .any(|_| preceding.next().is_none())
 }

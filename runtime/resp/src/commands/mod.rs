@@ -4,7 +4,8 @@
 //! - `arguments`: argument parsing; `unsupported`: alternatives to unsupported commands
 //!
 //! Tests fail until a new command is also in `docs/reference/redis-commands.md` and in the templates of
-//! `runtime/tests/differential/redis_port/`, which compare its replies and events with Redis'.
+//! `runtime/tests/differential/redis_port/`, which compare its replies and events with Redis'. Its cost
+//! belongs in `simulations/tests/worlds/redis_clients/cost/cases.rs`.
 
 // All handlers have one signature, and `()` is the reply OK.
 #![allow(

@@ -1,6 +1,10 @@
 //! Primary mode: the histories of Redis clients at all nodes are linearizable.
 
 mod client;
+mod connection;
+// Other builds do not count work.
+#[cfg(debug_assertions)]
+mod cost;
 mod linearizability;
 mod majority;
 

@@ -1,0 +1,61 @@
+//! A Redis connection to a simulated node, for scripted commands.
+
+use headcount_simulations::World;
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream,
+};
+
+/// The strings and numbers of a reply, or its first error.
+pub(super) type Reply = Result<Vec<String>, String>;
+
+pub(super) struct Connection(BufReader<DuplexStream>);
+
+/// Runs a command on a new connection.
+pub(super) fn call(world: &mut World, node: &str, command: &str) -> Reply {
+    let mut connection = Connection::open(world, node);
+    let command = command.to_owned();
+    world.on(node, async move |_| connection.call(&command).await)
+}
+
+impl Connection {
+    pub(super) fn open(world: &World, node: &str) -> Self {
+        let stream = world.node(node).connect_simulated_resp().unwrap();
+        Self(BufReader::new(stream))
+    }
+
+    pub(super) async fn call(&mut self, command: &str) -> Reply {
+        self.send(command).await;
+        self.receive().await
+    }
+
+    /// Sends a command whose arguments are separated by spaces.
+    pub(super) async fn send(&mut self, command: &str) {
+        let encode = |word: &str| format!("${}\r\n{word}\r\n", word.len());
+        let words: Vec<String> = command.split(' ').map(encode).collect();
+        let request = format!("*{}\r\n{}", words.len(), words.concat());
+        self.0.write_all(request.as_bytes()).await.unwrap();
+    }
+
+    async fn receive(&mut self) -> Reply {
+        let mut values = Vec::new();
+        let mut remaining = 1;
+        while remaining > 0 {
+            remaining -= 1;
+            let mut line = String::new();
+            self.0.read_line(&mut line).await.unwrap();
+            match line.trim_end().split_at_checked(1).ok_or("closed")? {
+                ("*" | "$", "-1") => {}
+                ("*", count) => remaining += count.parse::<usize>().unwrap(),
+                ("$", length) => {
+                    let length: usize = length.parse().unwrap();
+                    let mut bytes = vec![0; length + 2];
+                    self.0.read_exact(&mut bytes).await.unwrap();
+                    values.push(Ok(String::from_utf8_lossy(&bytes[..length]).into()));
+                }
+                ("-", error) => values.push(Err(error.to_owned())),
+                (_, value) => values.push(Ok(value.to_owned())),
+            }
+        }
+        values.into_iter().collect()
+    }
+}
