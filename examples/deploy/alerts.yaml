@@ -44,6 +44,20 @@ groups:
         annotations:
           summary: "Writes that may add data fail with OOM."
           description: "Remove keys, or restart with a higher max_memory_bytes."
+      - alert: HeadcountDiskFull
+        expr: headcount_condition{condition="disk_full"} == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "The volume is nearly full. Unless most voters have room, writes that may add data fail with OOM."
+          description: "Remove keys, or enlarge the volume."
+      - alert: HeadcountNotVoting
+        expr: headcount_condition{condition="not_voting"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A voter cannot vote, so stopping another may lose the majority."
+          description: "Check its disk. Stop no other voter meanwhile."
       - alert: HeadcountMixedModes
         expr: headcount_condition{condition="mixed_modes"} == 1
         for: 5m

@@ -206,6 +206,16 @@ pub enum Error {
     /// The node of this handle has left or stopped.
     #[error("ERR this node has left the cluster; start a new node to continue")]
     Closed,
+    /// `home_requires` is `majority`, and too few voters have room on their volumes. Commands that
+    /// add no data still work.
+    #[error(
+        "OOM command not allowed: the volume of the voter {node} is nearly full; delete keys, or \
+         enlarge the voters' volumes"
+    )]
+    DiskFull {
+        /// The name of one such voter.
+        node: String,
+    },
 }
 
 impl Error {

@@ -23,10 +23,24 @@ pub enum Condition {
     NoMajority,
     NoPrimary,
     LogStalled,
+    NotVoting,
     MemoryFull,
+    DiskFull,
     DiskFailing,
     MixedModes,
     NodesMissing,
+}
+
+/// How much room the files of a node with a Raft log have.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum DiskSpace {
+    /// Enough.
+    #[default]
+    Ample,
+    /// The log exceeds its share of the volume.
+    Scarce,
+    /// What is left is reserved for deletions and compaction.
+    Full,
 }
 
 impl Health {
@@ -36,29 +50,40 @@ impl Health {
         self.conditions.iter().copied().find(|it| match it {
             Condition::Leaving | Condition::Joining | Condition::NoPrimary => true,
             Condition::NoMajority | Condition::LogStalled => self.is_primary_mode,
-            Condition::MemoryFull
+            Condition::NotVoting
+            | Condition::MemoryFull
+            | Condition::DiskFull
             | Condition::DiskFailing
             | Condition::MixedModes
             | Condition::NodesMissing => false,
         })
     }
 
+    /// What a readiness probe reports. A voter that cannot vote still serves, but a rolling update
+    /// must not stop another voter meanwhile.
+    pub fn readiness_problem(&self) -> Option<Condition> {
+        let not_voting = Some(Condition::NotVoting).filter(|it| self.conditions.contains(it));
+        self.outage().or(not_voting)
+    }
+
     /// Whether a readiness probe succeeds.
     pub fn is_ready(&self) -> bool {
-        self.outage()
+        self.readiness_problem()
             .is_none_or(|it| it == Condition::NoMajority && self.may_block_startup)
     }
 }
 
 impl Condition {
     /// Worst first.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 11] = [
         Self::Leaving,
         Self::Joining,
         Self::NoMajority,
         Self::NoPrimary,
         Self::LogStalled,
+        Self::NotVoting,
         Self::MemoryFull,
+        Self::DiskFull,
         Self::DiskFailing,
         Self::MixedModes,
         Self::NodesMissing,
@@ -72,7 +97,9 @@ impl Condition {
             Self::NoMajority => "no_majority",
             Self::NoPrimary => "no_primary",
             Self::LogStalled => "log_stalled",
+            Self::NotVoting => "not_voting",
             Self::MemoryFull => "memory_full",
+            Self::DiskFull => "disk_full",
             Self::DiskFailing => "disk_failing",
             Self::MixedModes => "mixed_modes",
             Self::NodesMissing => "nodes_missing",
@@ -89,7 +116,11 @@ impl Condition {
             }
             Self::NoPrimary => "no primary can be reached, so the commands of Redis clients fail",
             Self::LogStalled => "a committed Raft entry cannot be applied, so later ones wait",
+            Self::NotVoting => "this voter cannot vote, so stopping another may lose the majority",
             Self::MemoryFull => "the data exceeds limits.max_memory_bytes, so writes fail with OOM",
+            Self::DiskFull => {
+                "the volume of `data_dir` is nearly full, so writes fail with OOM unless most voters have room"
+            }
             Self::DiskFailing => {
                 "the data file is more than 5 s behind, because the disk is full, failing or slow"
             }
@@ -116,8 +147,14 @@ impl Condition {
             Self::LogStalled => {
                 "This is a bug, so keep the log and the data directory for a report. Replace the node, and restore a backup if the next leader fails too."
             }
+            Self::NotVoting => {
+                "If its log says `cannot be written`, free space or replace the disk. Otherwise wait until it has caught up. Stop no other voter meanwhile."
+            }
             Self::MemoryFull => {
                 "Delete keys (`redis-cli --memkeys` finds the largest), or restart the nodes one at a time with a higher limit."
+            }
+            Self::DiskFull => {
+                "Delete keys, or enlarge the volume to four times the size of the data."
             }
             Self::DiskFailing => {
                 "Free space or replace the disk; the log has the error. Do not stop all nodes meanwhile."

@@ -151,6 +151,15 @@ impl Journal {
         self.has_gap
     }
 
+    /// The size of the peers' snapshots among the records.
+    pub fn snapshot_bytes(&self) -> usize {
+        let bytes = self.closed.iter().map(|page| match page {
+            Page::Records(_) => 0,
+            Page::Chunk(chunk) => chunk.len(),
+        });
+        bytes.sum()
+    }
+
     /// How many operations were added.
     pub fn ops(&self) -> u64 {
         self.ops

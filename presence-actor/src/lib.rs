@@ -114,7 +114,7 @@ pub mod internal {
     pub use crate::element::{ElementKey, End};
     pub use crate::encoding::award_record;
     pub use crate::encoding::stream::{StreamEntry, StreamTotals};
-    pub use crate::health::{Condition, Health};
+    pub use crate::health::{Condition, DiskSpace, Health};
     pub use crate::hot_names::READS_PER_SAMPLE;
     pub use crate::message_id::StreamId;
     pub use crate::notification_flags::NotificationFlags;

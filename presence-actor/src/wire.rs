@@ -60,6 +60,9 @@ pub(crate) const LINK_PROTOCOL_WITH_RAFT: u16 = 7;
 /// The first link protocol version with `LeaveAck`.
 pub(crate) const LINK_PROTOCOL_WITH_LEAVE_ACKS: u16 = 8;
 
+/// The first link protocol version with `DiskFull`, as a frame and as a rejection.
+pub(crate) const LINK_PROTOCOL_WITH_FULL_DISKS: u16 = 8;
+
 /// A version vector on the wire.
 pub(crate) type WireVector = Vec<(Origin, u64)>;
 
@@ -320,6 +323,8 @@ pub(crate) enum Frame {
     },
     /// The reply to a `Status` in which a node reports that it is leaving.
     LeaveAck,
+    /// Whether the sender's volume has room only for deletions and compaction.
+    DiskFull(bool),
 }
 
 /// States that `vector` covers all of the sender's renewals of deadlines up to `time`.
@@ -528,6 +533,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         | Frame::Forget { .. }
         | Frame::RedisRole(_)
         | Frame::Restored { .. }
+        | Frame::DiskFull(_)
         | Frame::RedisHost { .. }
         | Frame::ExpiryCheck { .. }
         | Frame::Fragment { .. }

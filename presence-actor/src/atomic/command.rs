@@ -156,6 +156,10 @@ pub(crate) enum Rejection {
     NotAStream {
         found: Type,
     },
+    /// Nodes before 0.1.5 get it as text.
+    DiskFull {
+        node: String,
+    },
 }
 
 impl From<Error> for Rejection {
@@ -173,6 +177,7 @@ impl From<Error> for Rejection {
             Error::Overflow => Self::Overflow,
             Error::TryAgain(why) => Self::TryAgain(why),
             Error::OutOfMemory { used, limit } => Self::OutOfMemory { used, limit },
+            Error::DiskFull { node } => Self::DiskFull { node },
             other => Self::Other(other.to_string()),
         }
     }
@@ -197,6 +202,7 @@ impl Rejection {
             Self::HashValueNotAnInteger => Error::HashValueNotAnInteger,
             Self::Overflow => Error::Overflow,
             Self::OutOfMemory { used, limit } => Error::OutOfMemory { used, limit },
+            Self::DiskFull { node } => Error::DiskFull { node },
             Self::Other(reason) => Error::RefusedByHome {
                 home: home.to_owned(),
                 reason,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use headcount_cluster::{NodeId, WallMs};
 
 use super::State;
-use crate::health::{Condition, Health};
+use crate::health::{Condition, DiskSpace, Health};
 use crate::uptime::Uptime;
 
 /// A disk that hangs reports no error, so it counts as failing when the file is further behind.
@@ -32,7 +32,9 @@ impl State {
             Condition::NoMajority => self.lacks_majority(),
             Condition::NoPrimary => self.health.no_primary_since.is_some_and(has_lasted),
             Condition::LogStalled => self.log_stalled_since().is_some_and(has_lasted),
+            Condition::NotVoting => is_ready && !is_leaving && self.is_left_out_of_votes(),
             Condition::MemoryFull => self.memory_bytes() > self.limits.max_memory_bytes,
+            Condition::DiskFull => self.disk_space() == DiskSpace::Full,
             Condition::DiskFailing => self.is_disk_failing(),
             Condition::MixedModes => !self.nodes_bypassing_primary().is_empty(),
             Condition::NodesMissing => {
@@ -46,6 +48,15 @@ impl State {
             // With a startup quorum, no deployment can be starting its nodes one by one.
             may_block_startup: !self.consensus.has_had_leader || self.limits.fleet_size <= 1,
         }
+    }
+
+    /// Whether this voter cannot vote, while the others have a leader without it. Without a leader,
+    /// a deployment must remain free to replace the nodes.
+    fn is_left_out_of_votes(&self) -> bool {
+        self.voters().is_some_and(|voters| {
+            voters.leader.is_some_and(|it| !self.is_own_name(&it))
+                && voters.behind.iter().any(|it| self.is_own_name(it))
+        })
     }
 
     /// Whether the data file is far behind.
@@ -64,6 +75,7 @@ impl State {
     }
 
     pub(super) fn health_round(&mut self, now: WallMs) {
+        self.volumes_round();
         let has_majority = self.readiness.is_ready() && !self.lacks_majority();
         let since = self.health.no_primary_since.unwrap_or(self.uptime.uptime());
         self.health.no_primary_since = (has_majority && self.lacks_primary(now)).then_some(since);

@@ -99,7 +99,9 @@ fn describe(node: &Node, condition: Condition) -> Finding {
         Condition::Leaving
         | Condition::NoPrimary
         | Condition::LogStalled
+        | Condition::NotVoting
         | Condition::MemoryFull
+        | Condition::DiskFull
         | Condition::DiskFailing => None,
     });
     let detail = detail.map(|it| format!(": {it}")).unwrap_or_default();

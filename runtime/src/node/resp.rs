@@ -121,7 +121,8 @@ impl headcount_resp::Node for Served {
             // After a failure, which the writer logs, an older file is still worth keeping.
             drop(disk.sync().await);
             let node = self.0.me().node;
-            match flush_copies::keep(disk.path.clone(), keys, self.0.shared.now()).await {
+            let reserved = disk.budget.lock().wanted_bytes();
+            match flush_copies::keep(disk.path.clone(), reserved, keys, self.0.shared.now()).await {
                 Ok(copy) => {
                     warn!(%node, "a FLUSHALL or FLUSHDB is deleting {keys} keys; `headcount restore {}`, with this node's --config, brings them back", copy.display());
                 }

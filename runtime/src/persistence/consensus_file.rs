@@ -17,6 +17,7 @@ use tracing::{error, info, warn};
 
 use super::error::DiskError;
 use super::format;
+use super::free_space::{NodeFile, SharedBudget};
 use super::storage::{DiskStorage, FileKind, StorageOp};
 use super::writer::{DiskHandle, collect_block};
 
@@ -32,6 +33,7 @@ pub(crate) struct ConsensusFile {
     header: Vec<u8>,
     /// The first write of a process replaces the file, and so sets this.
     length: u64,
+    budget: SharedBudget,
     stored: StoredLog,
 }
 
@@ -40,10 +42,14 @@ impl ConsensusFile {
     pub(crate) async fn load(
         storage: Box<dyn DiskStorage>,
         ClusterConfig { node, cluster, .. }: &ClusterConfig,
+        budget: &SharedBudget,
     ) -> Result<Self, DiskError> {
         let (path, file) = (storage.path(), storage.read().await);
         let mut stored = StoredLog::default();
         if let Some(file) = file.map_err(|error| DiskError::unusable(&path, &error))? {
+            budget
+                .lock()
+                .set_length(NodeFile::Consensus, file.len() as u64);
             let owner = Some((cluster.as_str(), node.whole()));
             let is_whole = match format::parse(format::CONSENSUS, &Bytes::from(file), &path, owner)
             {
@@ -62,6 +68,7 @@ impl ConsensusFile {
             storage,
             header: format::file_header(format::CONSENSUS, cluster, node.whole()),
             length: 0,
+            budget: Arc::clone(budget),
             stored,
         })
     }
@@ -91,12 +98,16 @@ impl ConsensusFile {
                 }
                 shared.write_topics(|state| state.handle_log_failed(&write));
                 drop(self.storage.execute(vec![StorageOp::Discard]).await);
+                self.budget.lock().discard_next(NodeFile::Consensus);
                 sleep(RETRY_INTERVAL).await;
             } else {
                 if std::mem::take(&mut has_failed) {
                     info!(node = %self.node, "{} was rewritten and is up to date", path.display());
                 }
-                shared.write(|state, _| state.handle_log_saved(&write));
+                shared.write(|state, _| {
+                    self.budget.lock().exchange_with(state);
+                    state.handle_log_saved(&write);
+                });
                 // The commit may have applied writes that callers wait for.
                 shared.wake();
             }
@@ -108,6 +119,12 @@ impl ConsensusFile {
             data.sync().await.map_err(io::Error::other)?;
         }
         let (file, mut steps) = if write.is_checkpoint {
+            // An attempt that is bound to fail must not take the space of the data file's rewrite.
+            (self.budget.lock()).check(
+                NodeFile::Consensus,
+                FileKind::Next,
+                write.bytes() as u64,
+            )?;
             self.length = self.header.len() as u64;
             let header = StorageOp::Append(FileKind::Next, 0, self.header.clone());
             (FileKind::Next, vec![StorageOp::Discard, header])
@@ -116,14 +133,14 @@ impl ConsensusFile {
         };
         let mut records = write.encode();
         while let Some(block) = collect_block(&mut records).await {
-            steps.push(self.append(file, &block));
+            steps.push(self.append(file, &block)?);
             // A crash may tear only the last block of the current file.
             steps.extend((!write.is_checkpoint).then_some(StorageOp::Sync(file)));
             self.storage.execute(std::mem::take(&mut steps)).await?;
         }
         if write.is_checkpoint {
             // The empty block marks the file as complete.
-            let end = self.append(file, &[]);
+            let end = self.append(file, &[])?;
             let steps = vec![
                 end,
                 StorageOp::Sync(file),
@@ -131,13 +148,15 @@ impl ConsensusFile {
                 StorageOp::SyncDir,
             ];
             self.storage.execute(steps).await?;
+            (self.budget.lock()).set_length(NodeFile::Consensus, self.length);
         }
         Ok(())
     }
 
-    fn append(&mut self, file: FileKind, content: &[u8]) -> StorageOp {
+    fn append(&mut self, file: FileKind, content: &[u8]) -> io::Result<StorageOp> {
         let (at, block) = (self.length, format::encode_block(self.length, content));
         self.length += block.len() as u64;
-        StorageOp::Append(file, at, block)
+        (self.budget.lock()).claim(NodeFile::Consensus, file, self.length)?;
+        Ok(StorageOp::Append(file, at, block))
     }
 }

@@ -15,10 +15,12 @@ use tracing::{error, info};
 
 use super::error::DiskError;
 use super::format;
+use super::free_space::{NodeFile, SharedBudget};
 use super::storage::{DiskStorage, FileKind, StorageOp};
 use super::writer::{APPEND_INTERVAL, BLOCK_BYTES, RETRY_INTERVAL};
 
 /// The file is rewritten when it has this many times the size of its copies, plus `SLACK_BYTES`.
+/// On a small volume, it is rewritten at half of that.
 const MAX_GROWTH: u64 = 3;
 const SLACK_BYTES: u64 = 1 << 20;
 
@@ -30,6 +32,7 @@ pub(crate) struct CopiesFile {
     /// Known only if this process has written the file, and no write has failed since.
     length: Option<u64>,
     has_records: bool,
+    budget: SharedBudget,
 }
 
 impl CopiesFile {
@@ -37,11 +40,15 @@ impl CopiesFile {
     pub(crate) async fn load(
         storage: Box<dyn DiskStorage>,
         ClusterConfig { node, cluster, .. }: &ClusterConfig,
+        budget: &SharedBudget,
     ) -> Result<Self, DiskError> {
         let path = storage.path();
         let store = CopyStore::persistent();
         let file = storage.read().await;
         if let Some(file) = file.map_err(|error| DiskError::unusable(&path, &error))? {
+            budget
+                .lock()
+                .set_length(NodeFile::Copies, file.len() as u64);
             let owner = Some((cluster.as_str(), node.whole()));
             let parsed = format::parse(format::COPIES, &Bytes::from(file), &path, owner)?;
             if let Some((at, _)) = parsed.blocks.iter().find(|(_, block)| !store.load(block)) {
@@ -59,6 +66,7 @@ impl CopiesFile {
             storage,
             header: format::file_header(format::COPIES, cluster, node.whole()),
             length: None,
+            budget: Arc::clone(budget),
         })
     }
 
@@ -68,12 +76,17 @@ impl CopiesFile {
         loop {
             let _ = timeout(APPEND_INTERVAL, self.store.sync_requested()).await;
             let (count, bytes) = self.store.size();
-            let is_obsolete = count == 0 && self.has_records;
+            (self.budget.lock()).set_live_bytes(NodeFile::Copies, bytes as u64);
+            let mut max_length = MAX_GROWTH * bytes as u64 + SLACK_BYTES;
+            if self.budget.lock().is_scarce() {
+                max_length /= 2;
+            }
+            let is_too_long = self.length.is_some_and(|it| it > max_length);
+            let is_obsolete = count == 0 && self.has_records || is_too_long;
             if !self.store.has_unsaved() && !is_obsolete && !has_failed {
                 continue;
             }
-            let max_length = MAX_GROWTH * bytes as u64 + SLACK_BYTES;
-            let append_at = (self.length.take()).filter(|it| *it <= max_length && !is_obsolete);
+            let append_at = (self.length.take()).filter(|_| !is_obsolete);
             let mut unsaved = self.store.take_unsaved(append_at.is_none());
             let written = match append_at {
                 Some(at) => self.write(FileKind::Current, at, &mut unsaved).await,
@@ -98,6 +111,7 @@ impl CopiesFile {
             has_failed = result.is_err();
             if has_failed {
                 drop(self.storage.execute(vec![StorageOp::Discard]).await);
+                self.budget.lock().discard_next(NodeFile::Copies);
                 sleep(RETRY_INTERVAL).await;
             }
         }
@@ -111,7 +125,9 @@ impl CopiesFile {
         // The empty block marks the file as complete.
         let length = self.write_block(FileKind::Next, length, &[]).await?;
         let replace = vec![StorageOp::Replace, StorageOp::SyncDir];
-        self.storage.execute(replace).await.map(|()| length)
+        self.storage.execute(replace).await?;
+        self.budget.lock().set_length(NodeFile::Copies, length);
+        Ok(length)
     }
 
     /// Returns the new length of the file.
@@ -130,6 +146,7 @@ impl CopiesFile {
     async fn write_block(&self, file: FileKind, at: u64, content: &[u8]) -> io::Result<u64> {
         let block = format::encode_block(at, content);
         let length = at + block.len() as u64;
+        self.budget.lock().claim(NodeFile::Copies, file, length)?;
         let ops = vec![StorageOp::Append(file, at, block), StorageOp::Sync(file)];
         self.storage.execute(ops).await.map(|()| length)
     }

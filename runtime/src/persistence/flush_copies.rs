@@ -14,14 +14,20 @@ use super::file_storage::{run_blocking, write_atomically};
 const PREFIX: &str = "before-flush-";
 const RETENTION_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
-/// Copies a data file before `keys` keys are deleted. Returns the path of the copy.
-pub(crate) async fn keep(data: PathBuf, keys: usize, now: WallMs) -> io::Result<PathBuf> {
+/// Copies a data file before `keys` keys are deleted, if that leaves `reserved_bytes` free. Returns
+/// the path of the copy.
+pub(crate) async fn keep(
+    data: PathBuf,
+    reserved_bytes: u64,
+    keys: usize,
+    now: WallMs,
+) -> io::Result<PathBuf> {
     run_blocking(move || {
         let source = File::open(&data)?;
         let length = source.metadata()?.len();
         let directory = data.parent().unwrap_or(&data);
         // The node must still be able to compact its file.
-        if fs4::available_space(directory)? < 2 * length {
+        if fs4::available_space(directory)? < length + length.max(reserved_bytes) {
             return Err(io::Error::other("the volume has too little free space"));
         }
         let mut earlier: Vec<_> = fs::read_dir(directory)?
@@ -69,7 +75,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path().join("data");
         fs::write(&data, "data").unwrap();
-        let flush = async |keys, at| keep(data.clone(), keys, WallMs(at)).await.unwrap();
+        let flush = async |keys, at| keep(data.clone(), 0, keys, WallMs(at)).await.unwrap();
         let copies = [
             flush(1000, 0).await,
             flush(5, 1).await,

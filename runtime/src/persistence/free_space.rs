@@ -1,56 +1,283 @@
-//! Free space reserve.
+//! The disk budget that all of a node's files share.
 //!
-//! The data file shrinks only through a rewrite, which needs space for a second file. A file that
-//! had filled its volume could therefore never shrink, however much data is deleted. To prevent
-//! this, appends stop while a quarter of the space available to the file is still free. Truncating
-//! the old file to make room would be simpler, but a crash would then lose saved writes.
+//! A file shrinks only through a rewrite, which needs space for a second file. Files that had filled
+//! their volume could therefore never shrink, however much data is deleted. To prevent this, they
+//! stop growing while a reserve is still free. Truncating the old file to make room would be
+//! simpler, but a crash would then lose saved writes.
+//!
+//! A node without a Raft log then serves from memory. One with a log needs its disk even to delete,
+//! so it reports the volume as full a *margin* earlier. If the cluster then refuses growing writes,
+//! the remaining ones may use all space. If not, the files stop at the end of the margin.
 
-/// The measured capacity of the data volume.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct DiskSpace {
-    /// The length of the file plus the free bytes, or `None` if the operating system does not
-    /// report free space.
-    total_bytes: Option<u64>,
-    /// Half of what was free when the file was opened or rewritten, so that a node on a tight
-    /// volume can append at all.
-    max_reserve_bytes: Option<u64>,
+use std::io;
+use std::sync::Arc;
+
+use headcount_presence::core::State;
+use headcount_presence::internal::DiskSpace;
+use parking_lot::Mutex;
+
+use super::storage::FileKind;
+
+/// The margin is the capacity divided by this. It takes the writes in flight, and then deletions.
+const MARGIN_DIVISOR: u64 = 8;
+
+/// The log is shortened without delay once it exceeds the capacity divided by this.
+const LOG_SHARE_DIVISOR: u64 = 32;
+
+/// A rewrite of another file leaves the free space divided by this to the log.
+const LOG_HEADROOM_DIVISOR: u64 = 16;
+
+pub(crate) type SharedBudget = Arc<Mutex<Budget>>;
+
+/// The space of a node's files, and what they may still take.
+#[derive(Debug, Default)]
+pub(crate) struct Budget {
+    /// The files plus the free space, or `None` if the operating system does not report that.
+    capacity: Option<u64>,
+    /// By [`NodeFile`].
+    files: [Usage; 3],
+    /// The free space when the reserve was set: at the start and after each rewrite of the data file,
+    /// but with a log only while the volume is full.
+    baseline: Option<u64>,
+    policy: Policy,
 }
 
-impl DiskSpace {
-    /// Takes a measurement, made while no next file exists.
-    pub(super) fn update(&mut self, file_bytes: u64, free_bytes: Option<u64>) {
-        self.total_bytes = free_bytes.map(|free| free.saturating_add(file_bytes));
-        self.max_reserve_bytes = self.max_reserve_bytes.or(free_bytes.map(|free| free / 2));
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NodeFile {
+    Data,
+    Copies,
+    Consensus,
+}
+
+/// The sizes of a file, in bytes.
+#[derive(Debug, Clone, Copy, Default)]
+struct Usage {
+    current: u64,
+    /// Its replacement, while that is being written.
+    next: u64,
+    /// What was appended since then, which the replacement needs too.
+    backlog: u64,
+    /// Its contents in memory.
+    live: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Policy {
+    #[default]
+    WithoutLog,
+    WithLog,
+    /// With a log, while the cluster refuses growing writes.
+    Draining,
+}
+
+impl Budget {
+    /// Reports the space to the core, and takes from it what the limits depend on.
+    pub(super) fn exchange_with(&mut self, state: &mut State) {
+        if state.requires_majority() {
+            self.policy = Policy::WithLog;
+            self.set_live_bytes(NodeFile::Data, state.data_bytes() as u64);
+            state.handle_disk_space(self.space());
+            if state.is_out_of_disk_space() {
+                self.policy = Policy::Draining;
+            }
+        }
     }
 
-    /// Whether a file of this length should be kept short, at the cost of more frequent rewrites.
-    pub(super) fn is_scarce(&self, file_bytes: u64) -> bool {
-        self.total_bytes.is_none_or(|total| file_bytes > total / 3)
+    /// Takes a measurement that began when the files had [`used_bytes`](Self::used_bytes).
+    pub(super) fn set_measured(&mut self, used_bytes: u64, free_bytes: Option<u64>) {
+        self.capacity = free_bytes.map(|free| free.saturating_add(used_bytes));
+        self.update_baseline();
     }
 
-    /// Whether the file may grow to this length.
-    pub(super) fn can_grow_to(&self, file_bytes: u64) -> bool {
-        let reserve = (file_bytes / 3).min(self.max_reserve_bytes.unwrap_or(0));
-        self.total_bytes
-            .is_none_or(|total| file_bytes + reserve <= total)
+    pub(super) fn set_live_bytes(&mut self, file: NodeFile, bytes: u64) {
+        self.files[file as usize].live = bytes;
+        self.update_baseline();
     }
+
+    /// Records that a file was loaded or replaced.
+    pub(super) fn set_length(&mut self, file: NodeFile, bytes: u64) {
+        self.discard_next(file);
+        self.files[file as usize].current = bytes;
+        self.baseline.take_if(|_| file == NodeFile::Data);
+        self.update_baseline();
+    }
+
+    pub(super) fn discard_next(&mut self, file: NodeFile) {
+        let usage = &mut self.files[file as usize];
+        (usage.next, usage.backlog) = (0, 0);
+    }
+
+    /// Takes the space for a file to grow to `length`.
+    pub(super) fn claim(&mut self, file: NodeFile, kind: FileKind, length: u64) -> io::Result<()> {
+        self.check(file, kind, length)?;
+        let usage = &mut self.files[file as usize];
+        match kind {
+            FileKind::Next => usage.next = length,
+            FileKind::Current => {
+                if usage.next > 0 {
+                    usage.backlog += length.saturating_sub(usage.current);
+                }
+                usage.current = length;
+            }
+        }
+        self.update_baseline();
+        Ok(())
+    }
+
+    /// Fails unless a file may grow to `length`.
+    pub(super) fn check(&self, file: NodeFile, kind: FileKind, length: u64) -> io::Result<()> {
+        let Some(free) = self.free_bytes() else {
+            return Ok(());
+        };
+        let is_rewrite = kind == FileKind::Next;
+        if is_rewrite
+            && self.policy != Policy::WithoutLog
+            && file != NodeFile::Consensus
+            && length > free - free / LOG_HEADROOM_DIVISOR
+        {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        let growth = length.saturating_sub(self.files[file as usize].current);
+        let reserve = self.reserve(file, growth);
+        let is_exempt = growth == 0 || reserve == 0 || is_rewrite && file == NodeFile::Data;
+        if is_exempt || growth + reserve <= free {
+            Ok(())
+        } else {
+            Err(reserved_error())
+        }
+    }
+
+    /// Fails if the data file could not be rewritten after a peer's snapshot is appended to it. A
+    /// rewrite in its place needs half the space.
+    pub(super) fn check_snapshot(&self, bytes: u64) -> io::Result<()> {
+        let needed = 2 * bytes + bytes / 4;
+        if self.policy != Policy::WithoutLog && self.free_bytes().is_some_and(|it| it < needed) {
+            return Err(reserved_error());
+        }
+        Ok(())
+    }
+
+    /// The size of all files, including unfinished replacements.
+    pub(super) fn used_bytes(&self) -> u64 {
+        self.files.iter().map(|it| it.current + it.next).sum()
+    }
+
+    /// Whether the files should be kept short, at the cost of more frequent rewrites.
+    pub(super) fn is_scarce(&self) -> bool {
+        (self.capacity).is_none_or(|capacity| self.current_bytes() > capacity / 3)
+    }
+
+    /// Whether a node with a log has reached its margin.
+    pub(super) fn is_full(&self) -> bool {
+        self.free_bytes().is_some_and(|it| it < self.wanted_bytes())
+    }
+
+    /// The free space below which the volume is full: enough to rewrite every file, and the margin.
+    pub(crate) fn wanted_bytes(&self) -> u64 {
+        if self.policy == Policy::WithoutLog {
+            return 0;
+        }
+        let rewritten = |it: Usage| it.current.min(it.live + it.backlog);
+        let [data, copies, log] = self.files;
+        rewritten(data) + rewritten(copies) + log.current + self.margin()
+    }
+
+    fn space(&self) -> DiskSpace {
+        let log = self.files[NodeFile::Consensus as usize].current;
+        if self.is_full() {
+            DiskSpace::Full
+        } else if self.capacity.is_some_and(|it| log > it / LOG_SHARE_DIVISOR) {
+            DiskSpace::Scarce
+        } else {
+            DiskSpace::Ample
+        }
+    }
+
+    /// What must remain free after a file has grown. It depends on the baseline, so that a node can
+    /// append at all on a volume that is already tight.
+    fn reserve(&self, file: NodeFile, growth: u64) -> u64 {
+        let baseline = self.baseline.unwrap_or(0);
+        match self.policy {
+            Policy::WithoutLog => ((self.current_bytes() + growth) / 3).min(baseline / 2),
+            // Hosts can send their snapshots to other nodes.
+            Policy::WithLog | Policy::Draining if file == NodeFile::Copies => self.wanted_bytes(),
+            Policy::WithLog => baseline - self.margin().min(baseline / 2),
+            Policy::Draining => 0,
+        }
+    }
+
+    fn update_baseline(&mut self) {
+        let has_reserve = self.policy == Policy::WithoutLog || self.is_full();
+        self.baseline = self.baseline.or(self.free_bytes()).filter(|_| has_reserve);
+    }
+
+    fn margin(&self) -> u64 {
+        self.capacity.unwrap_or(0) / MARGIN_DIVISOR
+    }
+
+    /// Replacements count as free, because the reserve is meant for them.
+    fn free_bytes(&self) -> Option<u64> {
+        Some(self.capacity?.saturating_sub(self.current_bytes()))
+    }
+
+    fn current_bytes(&self) -> u64 {
+        self.files.iter().map(|it| it.current).sum()
+    }
+}
+
+fn reserved_error() -> io::Error {
+    io::Error::other(
+        "the volume is nearly full, and the remaining space is reserved for compaction",
+    )
 }
 
 #[cfg(test)]
 mod tests {
+    use super::FileKind::{Current, Next};
+    use super::NodeFile::{Consensus, Copies, Data};
     use super::*;
 
+    fn budget(policy: Policy, data: u64, free: u64) -> Budget {
+        let mut budget = Budget {
+            policy,
+            ..Budget::default()
+        };
+        budget.set_length(Data, data);
+        budget.set_live_bytes(Data, data);
+        budget.set_measured(data, Some(free));
+        budget
+    }
+
+    fn longest(budget: &Budget, file: NodeFile, kind: FileKind) -> Option<u64> {
+        (0..10_000).find(|length| budget.check(file, kind, length + 1).is_err())
+    }
+
     #[test]
-    fn a_file_leaves_a_quarter_of_the_space_or_half_of_what_was_free() {
-        for (file, free, longest) in [(100, 3900, 3000), (3600, 400, 3800), (4000, 0, 4000)] {
-            let mut space = DiskSpace::default();
-            space.update(file, Some(free));
-            space.update(longest, Some(file + free - longest));
-            assert!(
-                space.can_grow_to(longest) && !space.can_grow_to(longest + 1),
-                "{file}"
-            );
+    fn the_files_together_leave_a_quarter_of_the_space_or_half_of_what_was_free() {
+        for (data, free, limit) in [(100, 3900, 3000), (3600, 400, 3800)] {
+            let mut budget = budget(Policy::WithoutLog, data, free);
+            assert_eq!(longest(&budget, Data, Current), Some(limit));
+            budget.claim(Copies, Current, 50).unwrap();
+            assert_eq!(longest(&budget, Data, Current), Some(limit - 50));
+            assert_eq!(longest(&budget, Copies, Next), Some(limit - data));
         }
-        assert!(DiskSpace::default().can_grow_to(u64::MAX / 2));
+        assert_eq!(longest(&Budget::default(), Data, Current), None);
+    }
+
+    #[test]
+    fn a_log_fills_the_volume_a_margin_before_it_stops_and_never_stops_a_drain() {
+        let mut budget = budget(Policy::WithLog, 3000, 5000);
+        let spaces = [250, 251, 500, 501].map(|length| {
+            budget.claim(Consensus, Current, length).unwrap();
+            budget.space()
+        });
+        let [ample, scarce] = [DiskSpace::Ample, DiskSpace::Scarce];
+        assert_eq!(spaces, [ample, scarce, scarce, DiskSpace::Full]);
+        assert_eq!(longest(&budget, Consensus, Current), Some(1501));
+        assert_eq!(longest(&budget, Consensus, Next), Some(1501));
+        budget.policy = Policy::Draining;
+        assert_eq!(longest(&budget, Consensus, Current), None);
+        assert_eq!(longest(&budget, Copies, Current), Some(0));
+        assert_eq!(longest(&budget, Data, Next), Some(4499 - 4499 / 16));
     }
 }

@@ -9,6 +9,7 @@ use tracing::{info, warn};
 
 use super::error::DiskError;
 use super::format;
+use super::free_space::SharedBudget;
 use super::storage::{DiskStorage, FileKind, StorageOp};
 use super::writer::DataFile;
 
@@ -39,6 +40,7 @@ pub(crate) async fn read(
             header,
             length,
             checkpoint_bytes: 0,
+            budget: SharedBudget::default(),
         });
     };
     let format::ParsedFile {
@@ -73,5 +75,6 @@ pub(crate) async fn read(
         header,
         length: length as u64,
         checkpoint_bytes: complete_from as u64,
+        budget: SharedBudget::default(),
     })
 }

@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{error, info, warn};
 
 use super::format;
-use super::free_space::DiskSpace;
+use super::free_space::{NodeFile, SharedBudget};
 use super::storage::{DiskStorage, FileKind, StorageOp};
 
 /// The interval between appends. The rest of the one-second durability window is left for the disk.
@@ -52,6 +52,13 @@ const MAX_REPLAYED_OPS: u64 = 100_000;
 /// Growth below this size does not justify a rewrite.
 const SLACK_BYTES: u64 = 16 << 10;
 
+/// On a full volume, the file is rewritten once it has grown, or the data has shrunk, by its size
+/// divided by this.
+const FULL_SLACK_DIVISOR: u64 = 32;
+
+/// The minimum time between two warnings of a full volume.
+const FULL_WARNING_INTERVAL: Duration = Duration::from_mins(1);
+
 /// The maximum number of callers that share one sync.
 const MAX_WAITERS: usize = 16_384;
 
@@ -61,6 +68,7 @@ pub(crate) struct DataFile {
     pub(super) header: Vec<u8>,
     pub(super) length: u64,
     pub(super) checkpoint_bytes: u64,
+    pub(crate) budget: SharedBudget,
 }
 
 type Waiter = oneshot::Sender<Result<(), String>>;
@@ -72,6 +80,7 @@ pub(crate) struct DiskHandle {
     /// Set when the node has left with all data in its file.
     pub(crate) is_finalized: Arc<AtomicBool>,
     pub(crate) path: PathBuf,
+    pub(crate) budget: SharedBudget,
     pub(crate) status: Arc<Mutex<DiskStatus>>,
 }
 
@@ -104,7 +113,8 @@ pub(crate) struct DiskWriter {
     memory_bytes: u64,
     /// The operations that this process has appended since then.
     appended_ops: u64,
-    space: DiskSpace,
+    /// When a full volume may be logged again.
+    warn_at: Instant,
     measure_at: Instant,
     status: Arc<Mutex<DiskStatus>>,
 }
@@ -119,6 +129,9 @@ impl DiskWriter {
         let (sender, receiver) = mpsc::channel(MAX_WAITERS);
         let status = Arc::default();
         let path = file.storage.path();
+        let budget = Arc::clone(&file.budget);
+        budget.lock().set_length(NodeFile::Data, file.length);
+        let memory_bytes = shared.read(|state, _| state.data_bytes() as u64);
         let writer = Self {
             status: Arc::clone(&status),
             node,
@@ -128,9 +141,9 @@ impl DiskWriter {
             due_at: Instant::now(),
             failure: None,
             retry_at: None,
-            memory_bytes: file.checkpoint_bytes,
+            memory_bytes: memory_bytes.max(file.checkpoint_bytes),
             appended_ops: 0,
-            space: DiskSpace::default(),
+            warn_at: Instant::now(),
             measure_at: Instant::now(),
             file,
         };
@@ -141,6 +154,7 @@ impl DiskWriter {
                 requests: sender,
                 is_finalized: Arc::default(),
                 path,
+                budget,
                 status,
             },
             task,
@@ -166,9 +180,7 @@ impl DiskWriter {
     }
 
     async fn write_once(&mut self) {
-        if self.measure_at <= Instant::now() {
-            self.measure().await;
-        }
+        self.update_budget().await;
         let needs_rewrite = self.needs_rewrite();
         let (journal, checkpoint) = self.shared.write(|state, _| {
             (
@@ -182,11 +194,22 @@ impl DiskWriter {
         }
     }
 
-    async fn measure(&mut self) {
-        let free_bytes = self.file.storage.free_bytes().await;
-        self.space.update(self.file.length, free_bytes);
-        self.status.lock().free_bytes = free_bytes;
-        self.measure_at = Instant::now() + MEASURE_INTERVAL;
+    async fn update_budget(&mut self) {
+        let budget = &self.file.budget;
+        if self.measure_at <= Instant::now() {
+            let used_bytes = budget.lock().used_bytes();
+            let free_bytes = self.file.storage.free_bytes().await;
+            budget.lock().set_measured(used_bytes, free_bytes);
+            self.status.lock().free_bytes = free_bytes;
+            self.measure_at = Instant::now() + MEASURE_INTERVAL;
+        }
+        (self.shared).write_topics(|state| budget.lock().exchange_with(state));
+        if budget.lock().is_full() && self.warn_at <= Instant::now() {
+            self.warn_at = Instant::now() + FULL_WARNING_INTERVAL;
+            warn!(node = %self.node, "the volume of {} has room only for deletions and compaction. Writes that add \
+                data fail with OOM unless most voters have room; delete keys, or enlarge the \
+                volume", self.file.storage.path().display());
+        }
     }
 
     fn needs_rewrite(&self) -> bool {
@@ -201,13 +224,21 @@ impl DiskWriter {
         if is_leaving {
             return self.failure.is_some();
         }
-        let max_length = if self.appended_ops > MAX_REPLAYED_OPS || self.space.is_scarce(length) {
+        let budget = self.file.budget.lock();
+        let max_length = if budget.is_full() {
+            checkpoint_bytes + checkpoint_bytes / FULL_SLACK_DIVISOR
+        } else if self.appended_ops > MAX_REPLAYED_OPS || budget.is_scarce() {
             checkpoint_bytes + checkpoint_bytes / 2
         } else {
             checkpoint_bytes * MAX_GROWTH
         };
+        let min_memory_bytes = if budget.is_full() {
+            self.memory_bytes - self.memory_bytes / FULL_SLACK_DIVISOR
+        } else {
+            self.memory_bytes / 2
+        };
         let has_grown = length > max_length + SLACK_BYTES;
-        let has_shrunk = memory_bytes + SLACK_BYTES < self.memory_bytes / 2;
+        let has_shrunk = memory_bytes + SLACK_BYTES < min_memory_bytes;
         (self.failure.is_some() || has_grown || has_shrunk)
             && self.retry_at.is_none_or(|at| at <= Instant::now())
     }
@@ -218,6 +249,10 @@ impl DiskWriter {
         self.appended_ops += journal.ops();
         if journal.has_gap() {
             self.fail(&too_slow_error());
+        }
+        let fits = (self.file.budget.lock()).check_snapshot(journal.snapshot_bytes() as u64);
+        if let Err(error) = fits {
+            self.fail(&error);
         }
         let (mut records, before) = (journal.into_pages(), self.file.length);
         while let Some(block) = collect_block(&mut records).await {
@@ -253,8 +288,10 @@ impl DiskWriter {
 
     fn reply_to_waiters(&mut self) {
         if self.failure.is_none() {
-            self.shared
-                .write(|state, _| state.handle_saved(self.file.length));
+            self.shared.write(|state, _| {
+                state.handle_saved(self.file.length);
+                self.file.budget.lock().exchange_with(state);
+            });
         }
         let mut status = self.status.lock();
         status.has_write_failed = self.failure.is_some();
@@ -269,6 +306,7 @@ impl DiskWriter {
         let path = self.file.storage.path();
         if let Err(error) = self.write_next(checkpoint).await {
             drop(self.file.storage.execute(vec![StorageOp::Discard]).await);
+            self.file.budget.lock().discard_next(NodeFile::Data);
             if self
                 .retry_at
                 .replace(Instant::now() + RETRY_INTERVAL)
@@ -317,7 +355,7 @@ impl DiskWriter {
             self.memory_bytes,
         ) = (length, checkpoint_bytes, memory_bytes);
         self.appended_ops -= earlier_ops;
-        self.space = DiskSpace::default();
+        self.file.budget.lock().set_length(NodeFile::Data, length);
         self.measure_at = Instant::now();
         Ok(())
     }
@@ -325,6 +363,7 @@ impl DiskWriter {
     /// Appends to the current file during a rewrite, and collects the same blocks for the next
     /// file.
     async fn append_during_rewrite(&mut self, backlog: &mut Vec<Vec<u8>>) -> io::Result<()> {
+        self.update_budget().await;
         self.waiters
             .extend(std::iter::from_fn(|| self.requests.try_recv().ok()).take(MAX_WAITERS));
         let journal = self.shared.write(|state, _| state.take_journal());
@@ -341,11 +380,7 @@ impl DiskWriter {
     async fn write(&self, file: FileKind, at: u64, content: &[u8]) -> io::Result<u64> {
         let block = format::encode_block(at, content);
         let length = at + block.len() as u64;
-        if file == FileKind::Current && !self.space.can_grow_to(length) {
-            return Err(io::Error::other(
-                "the volume is nearly full, and the remaining space is reserved for compaction",
-            ));
-        }
+        (self.file.budget.lock()).claim(NodeFile::Data, file, length)?;
         self.execute(vec![
             StorageOp::Append(file, at, block),
             StorageOp::Sync(file),

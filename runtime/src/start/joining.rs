@@ -85,8 +85,8 @@ impl JoinConfig {
         let mut restore = Restore::new(bound.config.node.clone(), self.limits, now, seed);
         let (copies, consensus) = (storage.copies(), storage.consensus());
         let file = persistence::read(storage, &bound.config, &mut restore).await?;
-        let copies = CopiesFile::load(copies, &bound.config).await?;
-        let mut consensus = ConsensusFile::load(consensus, &bound.config).await?;
+        let copies = CopiesFile::load(copies, &bound.config, &file.budget).await?;
+        let mut consensus = ConsensusFile::load(consensus, &bound.config, &file.budget).await?;
         let (cluster, events) = Cluster::join(bound).await?;
         let mut state = restore.finish(&cluster.me());
         consensus.restore(&mut state);

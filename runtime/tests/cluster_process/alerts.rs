@@ -244,3 +244,22 @@ fn a_full_disk_is_reported() {
         shell(&format!("umount --lazy '{}'", volume.display()));
     });
 }
+
+#[test]
+#[ignore = "needs promtool and namespaces"]
+fn a_voter_with_a_full_disk_is_reported_and_not_ready() {
+    in_namespaces(|| {
+        let [mut a, b, _c] = servers([MAJORITY; 3]);
+        a.crash();
+        let volume = a.path("a").display().to_string();
+        shell(&format!("mount -t tmpfs -o size=1m none '{volume}'"));
+        a.restart();
+        a.until_diagnosed("no problems");
+        fs::write(a.path("a/other"), vec![0; 2 << 20]).unwrap_err();
+        until_reported(&a, &["DiskFull", "NotVoting"], "this voter cannot vote");
+        assert_eq!([&a, &b].map(|it| it.get("/ready").0), [503, 200]);
+        fs::remove_file(a.path("a/other")).unwrap();
+        blocking_until("it is ready", || a.get("/ready").0 == 200);
+        shell(&format!("umount --lazy '{volume}'"));
+    });
+}

@@ -22,8 +22,10 @@ const MAX_STEP_MS: u64 = 30;
 pub(super) struct Disk {
     /// The index in `FILE_NAMES` of the file that this handle accesses.
     selected: usize,
-    /// Each file has its own capacity and random numbers.
+    /// Each file has its own random numbers.
     files: [Arc<Mutex<Files>>; 3],
+    /// The bytes that all files together may take.
+    capacity: Arc<Mutex<usize>>,
 }
 
 const FILE_NAMES: [&str; 3] = ["data", "copies", "consensus"];
@@ -32,7 +34,6 @@ struct Files {
     current: Option<File>,
     next: Option<File>,
     replaced: Replacement,
-    capacity: usize,
     rng: Xoshiro256PlusPlus,
 }
 
@@ -55,15 +56,18 @@ impl Disk {
                 current: None,
                 next: None,
                 replaced: Replacement::Durable,
-                capacity: usize::MAX,
                 rng: Xoshiro256PlusPlus::seed_from_u64(seed),
             }))
         });
-        Self { selected: 0, files }
+        Self {
+            selected: 0,
+            files,
+            capacity: Arc::new(Mutex::new(usize::MAX)),
+        }
     }
 
     pub(super) fn set_capacity(&self, bytes: usize) {
-        (self.files.iter()).for_each(|files| files.lock().capacity = bytes);
+        *self.capacity.lock() = bytes;
     }
 
     pub(super) fn crash(&self) {
@@ -71,8 +75,15 @@ impl Disk {
     }
 
     fn select(&self, selected: usize) -> Box<dyn DiskStorage> {
-        let files = self.files.clone();
-        Box::new(Self { selected, files })
+        Box::new(Self {
+            selected,
+            ..self.clone()
+        })
+    }
+
+    fn unused_bytes(&self) -> usize {
+        let used = self.files.iter().map(|files| files.lock().used_bytes());
+        self.capacity.lock().saturating_sub(used.sum())
     }
 
     fn lock(&self) -> MutexGuard<'_, Files> {
@@ -98,7 +109,7 @@ impl DiskStorage for Disk {
     }
 
     fn free_bytes(&self) -> LocalBoxFuture<'_, Option<u64>> {
-        async { Some(self.lock().free_bytes() as u64) }.boxed_local()
+        async { Some(self.unused_bytes() as u64) }.boxed_local()
     }
 
     fn execute(&self, steps: Vec<StorageOp>) -> LocalBoxFuture<'_, io::Result<()>> {
@@ -106,7 +117,8 @@ impl DiskStorage for Disk {
             for step in steps {
                 let delay_ms = self.lock().rng.random_range(0..=MAX_STEP_MS);
                 tokio::time::sleep(Duration::from_millis(delay_ms)).await;
-                self.lock().apply(step)?;
+                let free = self.unused_bytes();
+                self.lock().apply(step, free)?;
             }
             Ok(())
         })
@@ -139,10 +151,9 @@ impl Files {
         }
     }
 
-    fn apply(&mut self, step: StorageOp) -> io::Result<()> {
+    fn apply(&mut self, step: StorageOp, free: usize) -> io::Result<()> {
         match step {
             StorageOp::Append(which, length, bytes) => {
-                let free = self.free_bytes();
                 let file = self.file(which);
                 assert_eq!(
                     file.bytes.len() as u64,
@@ -173,14 +184,9 @@ impl Files {
         Ok(())
     }
 
-    fn free_bytes(&self) -> usize {
-        self.capacity.saturating_sub(
-            self.current
-                .iter()
-                .chain(&self.next)
-                .map(|file| file.bytes.len())
-                .sum(),
-        )
+    fn used_bytes(&self) -> usize {
+        let files = self.current.iter().chain(&self.next);
+        files.map(|file| file.bytes.len()).sum()
     }
 
     fn file(&mut self, which: FileKind) -> &mut File {

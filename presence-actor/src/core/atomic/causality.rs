@@ -20,10 +20,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::atomic::{AtomicReply, Dot, Rejection};
 use crate::core::State;
+use crate::core::peers::Peer;
 use crate::core::replica::fence::advance_vector;
 use crate::encoding::op::OpKind;
+use crate::error::Error;
 use crate::op::{Action, Op};
-use crate::wire::{Frame, WireVector};
+use crate::wire::{Frame, LINK_PROTOCOL_WITH_FULL_DISKS, WireVector};
 
 /// Keys share this many records, by hash. A collision costs a needless fence, and never omits one.
 const BUCKETS: usize = 4096;
@@ -224,6 +226,13 @@ impl State {
         number: u64,
         outcome: Result<AtomicReply, Rejection>,
     ) {
+        let is_older = |peer: &Peer| peer.link.version < LINK_PROTOCOL_WITH_FULL_DISKS;
+        let outcome = match outcome {
+            Err(Rejection::DiskFull { node }) if self.peers.get(&caller).is_some_and(is_older) => {
+                Err(Rejection::Other(Error::DiskFull { node }.to_string()))
+            }
+            outcome => outcome,
+        };
         let after = self.last_seq();
         let may_lag = self
             .peers

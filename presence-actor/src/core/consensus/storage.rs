@@ -8,12 +8,13 @@
 use std::collections::VecDeque;
 
 use crdts::VClock;
-use headcount_cluster::Origin;
 use headcount_cluster::codec::{self, CodecError};
+use headcount_cluster::{NodeId, Origin};
 
 use super::raft::{Applied, Raft};
 use crate::consensus::{Entry, KnownVoters, LogRecord};
 use crate::core::State;
+use crate::health::DiskSpace;
 
 /// Gossip rounds without a saved record after which a node counts as stalled. Three seconds at the
 /// default interval.
@@ -81,6 +82,11 @@ pub struct LogWrite {
 pub struct StoredLog(Vec<LogRecord>);
 
 impl LogWrite {
+    /// The approximate size of the encoded records.
+    pub fn bytes(&self) -> usize {
+        self.records.iter().map(size_of_record).sum()
+    }
+
     /// The encoded records.
     pub fn encode(&self) -> impl Iterator<Item = Vec<u8>> {
         self.records.iter().map(|record| {
@@ -281,6 +287,26 @@ impl State {
         storage.in_data.clone_from(&storage.taken);
     }
 
+    /// One of these nodes that is a voter, if the other voters are no quorum.
+    pub(crate) fn needed_voter_among(&self, nodes: &[Origin]) -> Option<NodeId> {
+        if nodes.is_empty() {
+            return None;
+        }
+        let (status, configuration) = (self.status(), &self.consensus.known.configuration);
+        let (among, others): (Vec<_>, Vec<_>) = (self.participants(&status).into_iter())
+            .filter(|it| configuration.is_voter(it.status.id))
+            .partition(|it| nodes.contains(&it.origin));
+        let votes = |id| {
+            others
+                .iter()
+                .any(|it| it.status.id == id && it.status.can_vote())
+        };
+        let needed = among
+            .first()
+            .filter(|_| !configuration.is_quorum(|id, _| votes(id)));
+        needed.map(|it| it.name.clone())
+    }
+
     /// Drops the entries that are no longer needed, from memory and in time from the file.
     pub(super) fn compact_log(&mut self) {
         if !self.consensus.storage.has_file() {
@@ -288,11 +314,12 @@ impl State {
             self.consensus.storage.taken.applied = self.consensus.raft.applied();
         }
         let round = self.uptime.round();
+        let space = self.disk_space();
         let (raft, storage) = (&mut self.consensus.raft, &mut self.consensus.storage);
         let through = storage.in_data.applied;
         let mut followers = self.consensus.routes.keys();
         let is_needed = followers.any(|id| raft.matched(*id).is_some_and(|it| it < through.index));
-        if !is_needed || raft.bytes() > MAX_RETAINED_BYTES {
+        if !is_needed || raft.bytes() > MAX_RETAINED_BYTES || space != DiskSpace::Ample {
             raft.compact(through);
         }
         let is_saved = storage.is_saved();
@@ -303,10 +330,15 @@ impl State {
             file.waiting_since.get_or_insert(round);
         }
         let (first_index, rewritten_in) = file.checkpoint;
-        if raft.first_index() > first_index
-            && round >= rewritten_in + REWRITE_INTERVAL_ROUNDS
-            && file.appended_bytes >= 2 * raft.bytes()
-        {
+        let is_due = round >= rewritten_in + REWRITE_INTERVAL_ROUNDS;
+        let has_dropped_entries = raft.first_index() > first_index;
+        let should_rewrite = match space {
+            DiskSpace::Ample => has_dropped_entries && is_due,
+            DiskSpace::Scarce => has_dropped_entries,
+            // An idle voter must find out that it cannot write before its vote is needed.
+            DiskSpace::Full => has_dropped_entries || is_due,
+        };
+        if should_rewrite && file.appended_bytes >= 2 * raft.bytes() {
             storage.request_checkpoint();
         }
     }

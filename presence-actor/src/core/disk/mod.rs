@@ -6,9 +6,11 @@
 //! data file) is absent.
 //!
 //! `checkpoint` writes the start of a file, and `restore` reads a file. `obsolete_file` keeps an old
-//! file from undoing the restore of a backup.
+//! file from undoing the restore of a backup. `full_volumes` refuses writes before the voters run
+//! out of space.
 
 mod checkpoint;
+mod full_volumes;
 mod obsolete_file;
 mod restore;
 
@@ -19,6 +21,7 @@ use headcount_cluster::knobs::Knob;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 pub use self::checkpoint::Checkpoint;
+use self::full_volumes::Volumes;
 pub use self::restore::Restore;
 use super::State;
 use super::peers::Peer;
@@ -49,6 +52,7 @@ pub(super) struct DiskState {
     /// When this node loaded its file, unless that was empty.
     loaded_at: Option<WallMs>,
     is_obsolete: bool,
+    volumes: Volumes,
 }
 
 impl State {

@@ -267,6 +267,7 @@ impl State {
             | Frame::PopsReply => return,
             Frame::RedisRole(role) => self.handle_redis_role(from, role),
             Frame::RedisHost { host, port } => self.handle_redis_host(from, (host, port)),
+            Frame::DiskFull(is_full) => self.handle_disk_full(from, is_full),
             Frame::Restored { at } => self.handle_restored(at),
             // A node that is Up here is not removed, whatever another node believes about it.
             Frame::Forget { node } => drop(self.forget_node(&node)),

@@ -37,15 +37,20 @@ impl Replica {
         self.check_memory()
     }
 
-    /// Fails if writes that add data are refused.
+    /// Fails if writes that add data are refused, because memory or the voters' volumes are full.
     #[inline]
     pub fn check_memory(&self) -> Result<()> {
         let (used, limit) = (
             self.keyspace.ledger.bytes_with_indexes(),
             self.limits.max_memory_bytes,
         );
-        if used > limit && !self.ignores_memory_limit {
+        if self.ignores_memory_limit {
+            Ok(())
+        } else if used > limit {
             Err(Error::OutOfMemory { used, limit })
+        } else if let Some(node) = &self.disk_refusal {
+            let node = node.whole().to_owned();
+            Err(Error::DiskFull { node })
         } else {
             Ok(())
         }

@@ -125,6 +125,8 @@ pub struct Replica {
     round_ops: Option<Vec<u8>>,
     pub(super) staged_bytes: usize,
     ignores_memory_limit: bool,
+    /// Input for writes that add data: a voter whose full volume makes them fail.
+    pub(super) disk_refusal: Option<NodeId>,
     /// The lower bound of the last id that was generated for a history or a stream.
     id_floor: MessageId,
     /// What home nodes have written for this node since its last [`fence`].
@@ -176,6 +178,7 @@ impl Replica {
             round_ops: None,
             staged_bytes: 0,
             ignores_memory_limit: false,
+            disk_refusal: None,
             id_floor: MessageId::ZERO,
             unfenced: WireVector::new(),
             removed_expired: Vec::new(),

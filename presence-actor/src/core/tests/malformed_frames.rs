@@ -179,6 +179,7 @@ fn rare_frames() -> Vec<Frame> {
         },
         Frame::AckRequest { seq: 2 },
         Frame::LeaveAck,
+        Frame::DiskFull(true),
         Frame::Restored { at: WallMs(1) },
         Frame::RedisHost {
             host: "a".into(),
@@ -251,6 +252,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::Status(_) => 41,
         Frame::Raft { .. } => 42,
         Frame::LeaveAck => 43,
+        Frame::DiskFull(_) => 44,
     }
 }
 
@@ -262,7 +264,7 @@ fn every_frame_kind_has_a_valid_example() {
         .iter()
         .map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap()))
         .collect();
-    assert_eq!(kinds, (0..=43).collect());
+    assert_eq!(kinds, (0..=44).collect());
 }
 
 /// All frames exchanged while two nodes without logs write and a third joins.

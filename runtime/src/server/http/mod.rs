@@ -134,7 +134,7 @@ impl HttpHandler {
 
     fn readiness(&self) -> Response<Full<Bytes>> {
         let health = self.node.health();
-        let text = match (health.outage(), self.node.quorum_shortfall()) {
+        let text = match (health.readiness_problem(), self.node.quorum_shortfall()) {
             (None, _) => "ready\n".to_owned(),
             (Some(_), Some(shortfall)) => format!("joining: this node {shortfall}\n"),
             (Some(Condition::Joining), None) => "joining\n".to_owned(),

@@ -5,6 +5,7 @@ mod connection;
 // Other builds do not count work.
 #[cfg(debug_assertions)]
 mod cost;
+mod full_volumes;
 mod linearizability;
 mod majority;
 

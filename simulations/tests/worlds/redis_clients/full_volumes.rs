@@ -1,0 +1,211 @@
+//! With `majority`, full volumes refuse growing writes, and can be drained.
+
+use std::time::Duration;
+
+use headcount::{Error, HomeRequires, Presence as _};
+use headcount_presence::internal::{Condition, Health};
+use headcount_simulations::{Simulation, World, seeds};
+
+use super::connection::{Reply, call};
+use super::{NODES, leader, primary_mode};
+use crate::inspect::secs;
+
+const VOLUME_BYTES: usize = 1_000_000;
+const VALUE_BYTES: usize = VOLUME_BYTES / 100;
+
+/// Runs a scenario with the names of three voters, the leader first.
+fn run(seed: u64, scenario: impl FnOnce(&mut World, [&str; 3]) + Send) {
+    Simulation::new(seed)
+        .tick(Duration::from_millis(5))
+        .latency(Duration::from_millis(1)..Duration::from_millis(5))
+        .configure(primary_mode(HomeRequires::Majority))
+        .configure(|config| {
+            config.data_dir = Some("data".into());
+            config.voters = NODES.map(String::from).into();
+        })
+        .run(|world| {
+            world.start_all();
+            world.run_for(secs(2));
+            let (mut names, leader) = (NODES, leader(world));
+            names.sort_by_key(|name| Some(*name) != leader.as_deref());
+            scenario(world, names);
+        });
+}
+
+fn resize(world: &mut World, nodes: &[&str], bytes: usize) {
+    for node in nodes {
+        world.set_disk_size(node, bytes);
+    }
+    world.run_for(secs(2));
+}
+
+fn health(world: &World, node: &str) -> Health {
+    (world.presence(node).shared()).read(|state, _| state.health(true, false))
+}
+
+fn set(world: &mut World, node: &str, key: usize) -> Reply {
+    call(
+        world,
+        node,
+        &format!("SET {key} {}", "x".repeat(VALUE_BYTES)),
+    )
+}
+
+#[track_caller]
+fn is_refused(reply: Reply) -> bool {
+    reply.is_err_and(|error| {
+        assert!(
+            error.starts_with("OOM") && error.contains("volume"),
+            "{error}"
+        );
+        true
+    })
+}
+
+/// Adds keys until compaction no longer makes room. Returns their number.
+fn fill(world: &mut World, node: &str) -> usize {
+    let refused = (0..100).find(|key| {
+        is_refused(set(world, node, *key)) && {
+            world.run_for(secs(3));
+            is_refused(set(world, node, *key))
+        }
+    });
+    refused.expect("no write was refused")
+}
+
+/// Deletes keys, after which writes must work again.
+fn drain(world: &mut World, node: &str, keys: usize) {
+    for key in 0..keys {
+        assert_eq!(call(world, node, &format!("DEL {key}")).unwrap(), ["1"]);
+    }
+    world.until("all nodes are healthy", secs(20), |world| {
+        NODES
+            .iter()
+            .all(|it| health(world, it).conditions.is_empty())
+    });
+    world.run_for(secs(1));
+    set(world, node, 0).unwrap();
+}
+
+#[test]
+fn full_volumes_refuse_growth_but_stay_ready_restart_and_can_be_drained() {
+    for seed in seeds(0..1) {
+        run(seed, |world, [first, second, _]| {
+            resize(world, &NODES, VOLUME_BYTES);
+            let keys = fill(world, second);
+            assert!((40..50).contains(&keys), "{keys}");
+            for node in NODES {
+                let health = health(world, node);
+                assert_eq!(health.conditions, [Condition::DiskFull]);
+                assert!(health.is_ready());
+                let results = world.on(node, async |it| {
+                    [it.incr("merged").await, it.atomic().incr("atomic").await]
+                });
+                assert!(
+                    results
+                        .iter()
+                        .all(|it| matches!(it, Err(Error::DiskFull { .. })))
+                );
+            }
+            world.leave(first);
+            assert_eq!(call(world, second, "EXPIRE 0 900").unwrap(), ["1"]);
+            world.start(first);
+            NODES.iter().for_each(|node| world.power_off(node));
+            world.start_all();
+            world.run_for(secs(8));
+            assert!(is_refused(set(world, second, keys)));
+            assert_eq!(call(world, first, "DBSIZE").unwrap(), [keys.to_string()]);
+            drain(world, second, 10);
+        });
+    }
+}
+
+#[test]
+fn volumes_of_four_times_the_data_outlast_a_burst_of_overwrites() {
+    for seed in seeds(0..1) {
+        run(seed, |world, [first, ..]| {
+            resize(world, &NODES, VOLUME_BYTES);
+            let mut written = 0;
+            for _ in 0..400 {
+                if is_refused(set(world, first, written % 25)) {
+                    world.run_for(Duration::from_millis(50));
+                } else {
+                    written += 1;
+                }
+            }
+            assert!(written > 200, "{written}");
+            drain(world, first, 0);
+            assert_eq!(leader(world).unwrap(), first);
+        });
+    }
+}
+
+#[test]
+fn a_leader_with_room_refuses_what_its_followers_cannot_store() {
+    run(0, |world, [first, second, third]| {
+        resize(world, &[second, third], VOLUME_BYTES);
+        fill(world, first);
+        drain(world, first, 10);
+    });
+}
+
+#[test]
+fn volumes_that_another_program_has_nearly_filled_can_be_drained() {
+    run(0, |world, [first, ..]| {
+        for key in 0..30 {
+            set(world, first, key).unwrap();
+        }
+        world.run_for(secs(7));
+        resize(world, &NODES, 40 * VALUE_BYTES);
+        assert!(is_refused(set(world, first, 0)));
+        drain(world, first, 25);
+    });
+}
+
+#[test]
+fn a_voter_that_returns_to_full_volumes_catches_up() {
+    run(0, |world, [first, _, third]| {
+        resize(world, &NODES, VOLUME_BYTES);
+        for key in 0..30 {
+            set(world, first, key).unwrap();
+        }
+        world.leave(third);
+        fill(world, first);
+        // The others drop their operation logs, so it needs a snapshot.
+        world.run_for(secs(70));
+        world.start(third);
+        drain(world, first, 10);
+    });
+}
+
+#[test]
+fn one_small_volume_stops_no_write_and_recovers_after_deletions() {
+    run(0, |world, [first, _, third]| {
+        resize(world, &[third], VOLUME_BYTES);
+        for key in 0..120 {
+            set(world, first, key).unwrap();
+        }
+        world.until("it is not ready", secs(10), |it| {
+            !health(it, third).is_ready()
+        });
+        drain(world, first, 95);
+    });
+}
+
+#[test]
+fn an_idle_voter_that_cannot_vote_is_unready_only_while_the_others_have_a_leader() {
+    run(0, |world, [first, second, third]| {
+        resize(world, &[third], 1);
+        world.until("it is not ready", secs(15), |it| {
+            !health(it, third).is_ready()
+        });
+        assert_eq!(
+            health(world, third).readiness_problem(),
+            Some(Condition::NotVoting)
+        );
+        set(world, third, 0).unwrap();
+        assert!(health(world, first).is_ready() && health(world, second).is_ready());
+        world.crash(second);
+        world.until("it is ready", secs(15), |it| health(it, third).is_ready());
+    });
+}
