@@ -17,6 +17,9 @@ use serde::{Deserialize, Serialize};
 /// The longest node name, in bytes: a host or pod name.
 pub const MAX_NODE_ID_BYTES: usize = 63;
 
+/// The start of the names of the CLI's temporary nodes, which count towards no quorum.
+pub const TOOL_PREFIX: &str = "headcount-tool:";
+
 /// The longest wire form of a name, in bytes. It is short because every gossip datagram contains
 /// the names.
 const MAX_WIRE_BYTES: usize = 32;
@@ -89,6 +92,12 @@ impl NodeId {
     /// same as [`as_str`](Self::as_str).
     pub fn whole(&self) -> &str {
         &self.whole
+    }
+
+    /// Whether this is the temporary node of a command such as `headcount backup`. Its name begins
+    /// with `headcount-tool:`, and it counts towards no quorum.
+    pub fn is_tool(&self) -> bool {
+        self.wire.starts_with(TOOL_PREFIX)
     }
 }
 

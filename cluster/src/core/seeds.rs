@@ -214,7 +214,7 @@ impl Core {
     fn is_below_expected_size(&self) -> bool {
         1 + self
             .members()
-            .filter(|(_, state)| *state == MemberState::Up)
+            .filter(|(member, state)| *state == MemberState::Up && !member.node.is_tool())
             .count()
             < self.config.fleet_size
     }

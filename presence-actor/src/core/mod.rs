@@ -15,6 +15,7 @@
 //! - `staging`: transactions that can be rolled back
 //! - `disk/`: writing and restoring the data file
 //! - `health_checks`: the node's health; `mark_sweep`: garbage collection for sorted sets
+//! - `tools`: the temporary nodes of `backup`, `restore` and similar commands
 //! - [`State`]: the type that combines them
 
 pub(crate) mod atomic;
@@ -35,6 +36,7 @@ mod staging;
 #[cfg(test)]
 mod tests;
 mod timers;
+mod tools;
 mod topics;
 pub(crate) mod write_mark;
 
@@ -71,6 +73,7 @@ use self::replica::inspect::{InspectLimits, KeyInfo};
 pub use self::replica::{PERSISTENT_NODES_KEY, Replica};
 use self::staging::HeldEffects;
 use self::timers::ClockCheck;
+pub use self::tools::{Access, Outage};
 use self::topics::causal_buffer::CausalBuffer;
 use self::topics::gaps::Gaps;
 pub use self::write_mark::WriteMark;

@@ -72,11 +72,14 @@ impl State {
     /// Reports what has changed since the last round.
     pub(crate) fn report_changes(&mut self) {
         self.report_memory();
-        self.report_majority();
         self.report_joining();
         self.report_unlinked();
         self.report_shortfall();
-        self.report_persistent_nodes();
+        // A tool serves nobody, and its command reports an outage.
+        if !self.is_tool() {
+            self.report_majority();
+            self.report_persistent_nodes();
+        }
     }
 
     fn report_persistent_nodes(&mut self) {

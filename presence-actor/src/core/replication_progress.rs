@@ -10,10 +10,10 @@ impl State {
     /// How many peers an [`Ack`] currently requires.
     #[inline]
     pub(crate) fn peers_needed(&self, ack: Ack) -> Result<usize> {
-        ack.peers_needed(
-            || self.peers.values().filter(|peer| peer.up).count(),
-            self.peers.len(),
-        )
+        if ack == Ack::Local {
+            return Ok(0); // most writes, which must not visit the peers
+        }
+        ack.peers_needed(|| self.peers.up_count() - 1, self.peers.counted().count())
     }
 
     /// How many peers are known to have an operation.
@@ -21,15 +21,20 @@ impl State {
         self.peers.values().filter(|peer| peer.has(dot)).count()
     }
 
+    /// The same without tools, whose replicas are about to be discarded.
+    pub(crate) fn count_copies_of(&self, dot: Dot) -> usize {
+        self.peers.counted().filter(|peer| peer.has(dot)).count()
+    }
+
     /// Whether an applied operation is on a second node too, or no other node is in reach.
     pub(crate) fn has_second_copy(&self, dot: Dot) -> bool {
-        dot.origin != self.origin() || self.count_peers_with(dot) > 0 || self.is_replicated(dot.seq)
+        dot.origin != self.origin() || self.count_copies_of(dot) > 0 || self.is_replicated(dot.seq)
     }
 
     /// How many peers have applied this node's operations up to `seq`.
     pub(crate) fn count_peers_acked(&self, seq: u64) -> usize {
         self.peers
-            .values()
+            .counted()
             .filter(|peer| peer.applied >= seq)
             .count()
     }
@@ -73,7 +78,10 @@ impl State {
     /// Whether every live peer has acknowledged all operations, all queued frames have been passed
     /// to the links, and the outcomes of this node's atomic commands are known.
     pub fn is_flushed(&self) -> bool {
-        let is_sent = |peer: &Peer| peer.outbox().is_empty() && !peer.has_unsent_fragments();
+        let is_sent = |peer: &Peer| {
+            peer.outbox().is_empty() && !peer.has_unsent_fragments()
+                || self.withholds_frames_from(peer)
+        };
         self.unacked_ops() == 0
             && self.is_atomic_drained()
             && self.peers.values().all(is_sent)

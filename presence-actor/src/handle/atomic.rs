@@ -113,7 +113,7 @@ impl ClusterPresence {
         let awaited = dot.map(|dot| shared.write_topics(|state| state.request_acks_of(dot)));
         let element = pop_source.and_then(|(end, key)| Some((end, key, reply.value()?.clone())));
         let mut unconfirmed = UnconfirmedPopGuard { shared, element };
-        let confirmed = |state: &State| awaited.map_or(wanted, |dot| state.count_peers_with(dot));
+        let confirmed = |state: &State| awaited.map_or(wanted, |dot| state.count_copies_of(dot));
         match shared
             .wait_for_peers(self.ack_policy.timeout, wanted, confirmed)
             .await

@@ -3,16 +3,19 @@
 //! A backup has the format of a node's data file, so a copy of that file is a backup too.
 //!
 //! - `restore`: writing a backup into a running cluster
+//! - `actors`: the snapshots that only backup nodes have, and which actors a restore resumes
 
+mod actors;
 mod restore;
 
 use std::fmt;
 use std::fs;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::io::{self, BufWriter, Write as _};
+use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use headcount_cluster::{SystemClock, WallClock as _, WallMs};
 use headcount_presence::core::{Checkpoint, Restore};
 use headcount_presence::handle::Shared;
@@ -37,8 +40,16 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Makes a ready node leave, and keeps its replica.
+    /// Makes a ready node leave, and keeps its replica, with the latest snapshot of each actor.
     pub async fn of(node: Node) -> Self {
+        let copies = actors::fetch_copies(&node).await;
+        let backup = Self::of_keys(node).await;
+        backup.add_copies(&copies);
+        backup
+    }
+
+    /// The same without the snapshots that only backup nodes have.
+    pub async fn of_keys(node: Node) -> Self {
         node.clone().leave().await;
         node.stopped().await;
         Self {
@@ -49,14 +60,18 @@ impl Backup {
 
     /// Reads and verifies a file. `progress` gets the bytes that are done, and their total.
     pub fn read(path: &Path, progress: impl Fn(usize, usize)) -> io::Result<Self> {
-        let file = fs::read(path)?.into();
+        Self::decode(&fs::read(path)?.into(), path, progress)
+    }
+
+    /// Like [`read`](Self::read), with the file's contents. `path` is only for messages.
+    pub fn decode(file: &Bytes, path: &Path, progress: impl Fn(usize, usize)) -> io::Result<Self> {
         let corrupt = |at| {
             io::Error::other(match at {
                 0 => "it is neither a backup nor a data file".to_owned(),
                 _ => format!("it is incomplete or corrupt from byte {at} on; use another backup"),
             })
         };
-        let parsed = format::parse(format::DATA, &file, path, None).map_err(|error| {
+        let parsed = format::parse(format::DATA, file, path, None).map_err(|error| {
             if let DiskError::Damaged { at, .. } = error {
                 corrupt(at)
             } else {
@@ -91,25 +106,46 @@ impl Backup {
         cluster: &str,
         progress: impl Fn(&'static str, usize, usize),
     ) -> io::Result<usize> {
-        persistence::write_atomically(path, |file, temporary| {
-            let (expected, now) = (self.summary(), self.now);
+        let extension = format!("{}.partial", self.shared.read(|state, _| state.origin()));
+        persistence::write_atomically_via(path, &extension, |file, temporary| {
             self.encode(BufWriter::new(file), cluster, |bytes| {
                 progress("writing", bytes, 0);
             })?;
-            drop(self);
-            let read = Self::read(temporary, |done, total| progress("verifying", done, total))?;
-            if (Self { now, ..read }).summary() != expected {
-                return Err(io::Error::other(
-                    "the file differs from the cluster's data; check the disk, and try again",
-                ));
-            }
-            Ok(expected.0)
+            self.verify(|| Self::read(temporary, |done, total| progress("verifying", done, total)))
         })
+    }
+
+    /// Like [`write`](Self::write), for a stream. It gets nothing until all is verified in memory.
+    pub fn write_to(
+        self,
+        mut out: impl Write,
+        cluster: &str,
+        progress: impl Fn(&'static str, usize, usize),
+    ) -> io::Result<usize> {
+        let mut file = Vec::new();
+        self.encode(&mut file, cluster, |bytes| progress("writing", bytes, 0))?;
+        let file = Bytes::from(file);
+        let verifying = |done, total| progress("verifying", done, total);
+        let keys = self.verify(|| Self::decode(&file, Path::new("-"), verifying))?;
+        out.write_all(&file)?;
+        out.flush().map(|()| keys)
+    }
+
+    /// Frees this replica, and compares it with what was written. Returns the number of keys.
+    fn verify(self, read: impl FnOnce() -> io::Result<Self>) -> io::Result<usize> {
+        let (expected, now) = (self.summary(), self.now);
+        drop(self);
+        if (Self { now, ..read()? }).summary() != expected {
+            return Err(io::Error::other(
+                "the file differs from the cluster's data; check the disk, and try again",
+            ));
+        }
+        Ok(expected.0)
     }
 
     fn encode(
         &self,
-        mut out: BufWriter<&fs::File>,
+        mut out: impl Write,
         cluster: &str,
         progress: impl Fn(usize),
     ) -> io::Result<()> {
@@ -144,9 +180,16 @@ impl Backup {
         (count, checksum)
     }
 
+    /// Whether it has neither an actor nor a key in any database.
+    pub fn is_empty(&self) -> bool {
+        let mut keys = self.keys();
+        keys.retain(|key| Database::of(key).is_some());
+        self.batches(keys).next().is_none() && self.actor_count() == 0
+    }
+
     /// The stored names of all keys.
     pub fn keys(&self) -> Vec<Blob> {
-        stored_keys(&self.shared)
+        stored_keys(&self.shared, b"")
     }
 
     /// The dumps of those of the keys that have shared entries, in order.
@@ -178,11 +221,11 @@ impl fmt::Debug for Backup {
     }
 }
 
-fn stored_keys(shared: &Shared) -> Vec<Blob> {
+fn stored_keys(shared: &Shared, prefix: &[u8]) -> Vec<Blob> {
     let (mut keys, mut cursor) = (Vec::new(), 0);
     loop {
-        cursor =
-            shared.read(|state, _| state.scan_stored_keys(cursor, |key| keys.push(key.into())));
+        let visit = |key: &[u8]| keys.extend(key.starts_with(prefix).then(|| key.into()));
+        cursor = shared.read(|state, _| state.scan_stored_keys(cursor, visit));
         if cursor == 0 {
             return keys;
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use headcount_presence::internal::{Blob, Database, Loaded};
 
+use super::actors::ActorPlan;
 use super::{BATCH_KEYS, Backup, stored_keys};
 use crate::node::SAVE_REQUEST;
 use crate::{Ack, ClusterPresence, Error, Node, Presence as _};
@@ -35,8 +36,29 @@ pub struct RestoreReport {
     pub deleted: usize,
     /// The keys that have kept a different value.
     pub occupied: BTreeSet<Blob>,
-    /// The actors that were not restored, because the cluster has actors or locks of its own.
+    pub written_actors: usize,
+    /// The actors that were not restored, because they have ended or others have their ids.
     pub skipped_actors: usize,
+    /// Whether skipped actors are expected: the cluster has had them, and still has keys and hosts.
+    pub has_continued: bool,
+}
+
+impl RestoreReport {
+    fn count(&mut self, key: Blob, outcome: Loaded) {
+        let class = Class::of(&key);
+        if class == Class::User {
+            match outcome {
+                Loaded::Written => self.written += 1,
+                Loaded::Equal => self.equal += 1,
+                Loaded::Occupied => _ = self.occupied.insert(key),
+            }
+        } else if class == Class::Actor {
+            match outcome {
+                Loaded::Written | Loaded::Equal => self.written_actors += 1,
+                Loaded::Occupied => self.skipped_actors += 1,
+            }
+        }
+    }
 }
 
 /// The kinds of stored keys, in the order in which they are restored.
@@ -47,11 +69,12 @@ enum Class {
     Award,
     /// It is restored if it is missing.
     Auxiliary,
-    /// These three are restored only into a cluster that has no leases. As after a full cluster
-    /// shutdown, the old leases then expire, and hosts take their claims over.
+    /// A set or hash that lists many actors. It gets the entries that it lacks.
+    ActorIndex,
+    /// Results, failed actors' snapshots and the like. It is restored if it is missing.
     ActorState,
-    Claim,
-    Lease,
+    /// A claim, which is restored with its snapshots as the [`ActorPlan`] says.
+    Actor,
     /// It describes the nodes of the old cluster, or is rebuilt.
     Skipped,
 }
@@ -64,9 +87,13 @@ impl Class {
         match key.split(|byte| *byte == b':').nth(1).unwrap_or_default() {
             b"awarded" | b"receipts" => Self::Award,
             b"history" | b"scripts" | b"config" => Self::Auxiliary,
-            b"actor" => Self::Claim,
-            b"lease" | b"leases" => Self::Lease,
-            b"disks" | b"restored" | b"sorted-sets" | b"lock" => Self::Skipped,
+            b"epochs" | b"epoch_floor" | b"failed" | b"seats" | b"pool" | b"open" | b"backfill" => {
+                Self::ActorIndex
+            }
+            b"actor" => Self::Actor,
+            b"disks" | b"restored" | b"sorted-sets" | b"lock" | b"lease" | b"leases" => {
+                Self::Skipped
+            }
             _ => Self::ActorState,
         }
     }
@@ -94,12 +121,18 @@ impl Backup {
         for key in self.keys() {
             classes.entry(Class::of(&key)).or_default().push(key);
         }
-        let present = stored_keys(&node.shared);
-        let has_leases = present.iter().any(|key| Class::of(key) == Class::Lease);
+        let present = stored_keys(&node.shared, b"");
         let is_whole = options.prefix.is_empty();
-        if is_whole && has_leases {
-            report.skipped_actors = classes.get(&Class::Claim).map_or(0, Vec::len);
-        }
+        let plan = if is_whole {
+            self.plan_actors(&node.shared)
+        } else {
+            ActorPlan::default()
+        };
+        let has_actors = is_whole && !plan.has_continued;
+        classes.insert(Class::Actor, plan.keys);
+        report.skipped_actors = plan.skipped;
+        report.has_continued =
+            plan.has_continued && present.iter().any(|key| Class::of(key) == Class::User);
         let mut is_recorded = false;
         if options.delete {
             report.deleted = self.delete_others(&presence, present, options).await?;
@@ -110,7 +143,8 @@ impl Backup {
                 Class::Award => leaderboard_of(key)
                     .is_some_and(|it| options.selects(it) && !report.occupied.contains(it)),
                 Class::Auxiliary => is_whole,
-                Class::ActorState | Class::Claim | Class::Lease => is_whole && !has_leases,
+                Class::ActorIndex | Class::Actor => has_actors,
+                Class::ActorState => has_actors && !plan.snapshots.contains(key),
                 Class::Skipped => false,
             });
             let replace = options.replace && class <= Class::Award;
@@ -120,7 +154,11 @@ impl Backup {
                     batch
                         .iter()
                         .map(|(key, dump)| {
-                            let outcome = replica.load(key, dump, replace, now)?;
+                            let outcome = if class == Class::ActorIndex {
+                                replica.load_missing(key, dump, now)?
+                            } else {
+                                replica.load(key, dump, replace, now)?
+                            };
                             if matches!(outcome, Loaded::Written)
                                 && !std::mem::replace(&mut is_recorded, true)
                             {
@@ -133,18 +171,14 @@ impl Backup {
                 let outcomes: Vec<Loaded> = loading.await?;
                 done += batch.len();
                 progress(done, total);
-                for ((key, _), outcome) in batch
-                    .into_iter()
-                    .zip(outcomes)
-                    .filter(|_| class == Class::User)
-                {
-                    match outcome {
-                        Loaded::Written => report.written += 1,
-                        Loaded::Equal => report.equal += 1,
-                        Loaded::Occupied => _ = report.occupied.insert(key),
-                    }
+                for ((key, _), outcome) in batch.into_iter().zip(outcomes) {
+                    report.count(key, outcome);
                 }
             }
+        }
+        // After a conflict, the operator may end the other actor and repeat the restore.
+        if has_actors && !plan.snapshots.is_empty() && report.skipped_actors == 0 {
+            self.record_ancestry(&presence).await?;
         }
         node.save(node.requests().nodes(SAVE_REQUEST).len(), ACK_TIMEOUT)
             .await?;

@@ -18,9 +18,6 @@ use serde::{Deserialize, Serialize};
 pub use self::service::adopt_memory_limit;
 pub use self::settings::check_config;
 
-/// The node names of the CLI's commands that join a cluster for a moment.
-pub(crate) const TOOL_NAMES: [&str; 4] = ["import", "export", "backup", "restore"];
-
 /// The result of all checks.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Diagnosis {

@@ -10,7 +10,7 @@ use headcount_rpc::ReceiverEvent;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::{Diagnosis, Finding, TOOL_NAMES, live, settings};
+use super::{Diagnosis, Finding, live, settings};
 use crate::{Config, MemberState, Node, NodeId, RequestError, VERSION};
 
 const REPORT_REQUEST: &str = "headcount:doctor:1";
@@ -45,7 +45,7 @@ pub(crate) async fn run(node: Node, config: Config, is_exposed: bool) {
     };
     let mut compared = BTreeSet::new();
     let mut bypassing = BTreeSet::new();
-    while !TOOL_NAMES.contains(&node.me().node.whole()) {
+    while !node.me().node.is_tool() {
         tokio::time::sleep(COMPARISON_INTERVAL).await;
         let current: BTreeSet<NodeId> = node.shared.read(|state, _| {
             state
@@ -176,9 +176,11 @@ pub async fn adopt_memory_limit(node: &Node) {
 
 async fn collect(node: &Node, from: Vec<NodeId>) -> BTreeMap<NodeId, Result<Report, String>> {
     let requests = &node.requests().timeout(REPLY_TIMEOUT);
+    let tools: Vec<NodeId> =
+        (node.shared).read(|state, _| state.running_tools().cloned().collect());
     let reports = from
         .into_iter()
-        .filter(|it| !TOOL_NAMES.contains(&it.whole()))
+        .filter(|it| !it.is_tool() && !tools.contains(it))
         .map(|name| async move {
             let report = match requests
                 .ask_bytes(&name, REPORT_REQUEST, Bytes::new())

@@ -178,8 +178,17 @@ pub(crate) fn write_atomically<T>(
     path: &Path,
     write: impl FnOnce(&File, &Path) -> io::Result<T>,
 ) -> io::Result<T> {
+    write_atomically_via(path, "partial", write)
+}
+
+/// The same, with the extension of the temporary file. Simultaneous writers need different ones.
+pub(crate) fn write_atomically_via<T>(
+    path: &Path,
+    extension: &str,
+    write: impl FnOnce(&File, &Path) -> io::Result<T>,
+) -> io::Result<T> {
     let path = std::path::absolute(path)?;
-    let temporary = path.with_added_extension("partial");
+    let temporary = path.with_added_extension(extension);
     let file = owner_only()
         .create(true)
         .truncate(true)

@@ -26,7 +26,7 @@ mod writer;
 pub(crate) use self::consensus_file::ConsensusFile;
 pub(crate) use self::copies_file::CopiesFile;
 pub use self::error::DiskError;
-pub(crate) use self::file_storage::{FileStorage, write_atomically};
+pub(crate) use self::file_storage::{FileStorage, write_atomically_via};
 pub(crate) use self::load::read;
 pub use self::storage::{DiskStorage, FileKind, StorageOp};
 pub(crate) use self::writer::{DataFile, DiskHandle, DiskWriter};

@@ -30,7 +30,6 @@ use self::external_services::{ExternalListeners, ExternalServices, Host};
 use self::joining::{JoinConfig, Joined};
 use self::keepalive::Keepalive;
 use self::main_loop::Runner;
-use crate::doctor::TOOL_NAMES;
 use crate::node::{MembershipCache, Node, NodeBuilder, NodeError, StopReason};
 use crate::persistence::{
     ConsensusFile, CopiesFile, DataFile, DiskHandle, DiskStorage, DiskWriter,
@@ -145,9 +144,9 @@ fn start_services(
     copies: Option<CopiesFile>,
 ) -> JoinSet<()> {
     services.register();
-    headcount_game::leaderboard::sweeper::start(services);
     // A tool's node is about to leave. It must not make a small cluster use copies either.
-    if !TOOL_NAMES.contains(&me.node.whole()) {
+    if !me.node.is_tool() {
+        headcount_game::leaderboard::sweeper::start(services);
         headcount_game::actors::backups::start(services);
     }
     let mut writing = JoinSet::new();

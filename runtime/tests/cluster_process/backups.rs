@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use crate::process::program;
 use crate::redis_cluster::{MAJORITY, PRIMARY, Server, servers};
 use crate::wire::Client;
 
@@ -145,6 +146,129 @@ fn a_node_that_was_off_during_a_restore_cannot_undo_it() {
     b.restart();
     b.until_reply("DBSIZE", ":8");
     assert_eq!(contents(b.connect()), expected);
+}
+
+/// Shortens a tool's wait for the end of an outage.
+const IMPATIENT: &str = "--join-timeout 1s";
+
+#[test]
+fn tools_do_no_harm_through_a_waiting_node() {
+    let [mut a, mut b] = servers([PRIMARY; 2]);
+    fill(&a);
+    a.tool_succeeds("backup nightly", "8 keys");
+    let nightly = fs::read(a.path("nightly")).unwrap();
+    a.call("DEL text");
+    assert_eq!(a.call("SAVE"), "+OK");
+    b.crash();
+    a.crash();
+    a.node = a.node.plan.spawn();
+    a.node.logs("listening for Redis clients on");
+    let replace = format!("backup nightly --replace {IMPATIENT}");
+    a.tool_fails(&replace, "may be stale, because no reachable node is ready");
+    a.tool_fails(
+        &format!("restore nightly {IMPATIENT}"),
+        "nothing was changed",
+    );
+    a.tool_succeeds(&format!("backup rescue {IMPATIENT}"), "rescue: 7 keys");
+    assert_eq!(a.get("/ready").0, 503);
+
+    a.crash();
+    fs::remove_dir_all(a.path("a")).unwrap();
+    a.node = a.node.plan.spawn();
+    a.node.logs("listening for Redis clients on");
+    a.tool_fails(&format!("{replace} --force"), "none has any data");
+    assert_eq!(fs::read(a.path("nightly")).unwrap(), nightly);
+    assert_eq!(a.get("/ready").0, 503);
+}
+
+#[test]
+fn a_restore_through_one_node_of_three_needs_force() {
+    for (mode, reason) in [(MAJORITY, "have no leader"), (PRIMARY, "only 1 of 3")] {
+        let [a, mut b, mut c] = servers([mode; 3]);
+        a.call("SET motd hello");
+        a.tool_succeeds("backup copy", "1 keys");
+        a.call("DEL motd");
+        b.crash();
+        c.crash();
+        a.until_metric("headcount_links 0");
+        a.tool_fails(&format!("restore copy {IMPATIENT}"), reason);
+        a.tool_succeeds(
+            &format!("restore copy --force {IMPATIENT}"),
+            "restored 1 keys",
+        );
+    }
+}
+
+#[test]
+fn an_empty_backup_replaces_a_full_one_only_with_force() {
+    let [a] = servers([""]);
+    a.call("SET motd hello");
+    a.tool_succeeds("backup copy", "1 keys");
+    a.call("DEL motd");
+    a.tool_fails("backup copy --replace", "the cluster is empty");
+    a.tool_succeeds("backup copy --replace --force", "0 keys");
+    a.tool_succeeds("backup copy --replace", "0 keys");
+}
+
+#[test]
+fn simultaneous_backups_write_to_one_file_and_to_a_pipe() {
+    use std::process::Stdio;
+
+    let [a] = servers([""]);
+    fill(&a);
+    let start = |file: &str| {
+        let mut command = program();
+        command.args(["backup", file, "--replace", "--cluster", "test"]);
+        command
+            .args(["--seeds", a.node.address()])
+            .current_dir(a.path(""));
+        command
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap()
+    };
+    let mut backups = ["-", "copy", "copy", "copy"].map(start);
+    let mut reader = program();
+    reader.args(["restore", "-", "--dry-run"]);
+    let read = reader
+        .stdin(backups[0].stdout.take().unwrap())
+        .output()
+        .unwrap();
+    let summary = String::from_utf8_lossy(&read.stdout);
+    assert!(
+        summary.contains("intact: 8 keys") && read.stderr.is_empty(),
+        "{read:?}"
+    );
+    for backup in backups {
+        let output = backup.wait_with_output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    a.tool_succeeds("restore copy --dry-run", "intact: 8 keys");
+    assert!(!a.path("-").exists());
+}
+
+#[cfg(feature = "redis")]
+#[test]
+fn an_import_excludes_a_restore_but_no_backup() {
+    use crate::process::{Node, Plan};
+
+    let [a] = servers([""]);
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut import = program();
+    import.args([
+        "import",
+        &format!("redis://{}", silent.local_addr().unwrap()),
+    ]);
+    import.args(["--cluster", "test", "--seeds", a.node.address()]);
+    import.env("HEADCOUNT_REDIS_WAIT_FOR_REDIS", "10m");
+    let _import = Node::spawn(Plan::new("import"), import);
+    a.until_metric("headcount_links 1");
+    a.tool_succeeds("backup copy", "0 keys");
+    a.tool_fails(
+        &format!("restore copy {IMPATIENT}"),
+        "another restore or import",
+    );
 }
 
 #[test]

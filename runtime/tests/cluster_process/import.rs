@@ -91,11 +91,11 @@ async fn an_import_copies_the_redis_and_the_importer_leaves() {
         );
         node.eventually("MEMBERS", "the importer is gone", |lines| {
             assert_ne!(
-                state_of(lines, "import"),
+                state_of(lines, "headcount-tool:writer"),
                 Some("down"),
                 "it leaves gracefully"
             );
-            state_of(lines, "import").is_none()
+            state_of(lines, "headcount-tool:writer").is_none()
         });
     }
 }
@@ -270,11 +270,11 @@ async fn an_interrupted_importer_leaves_gracefully_and_explains_how_to_resume() 
     );
     a.eventually("MEMBERS", "the importer is gone", |lines| {
         assert_ne!(
-            state_of(lines, "import"),
+            state_of(lines, "headcount-tool:writer"),
             Some("down"),
             "it leaves gracefully"
         );
-        state_of(lines, "import").is_none()
+        state_of(lines, "headcount-tool:writer").is_none()
     });
 }
 

@@ -7,6 +7,7 @@
 //! - `process`: the harness for one `headcount node` process
 //! - `redis_cluster`: the harness for `alerts`, `backups` and `health`, which test operators' tasks
 //! - `actors`: actor failover when hosts are killed or paused
+//! - `backed_up_actors`: actors in backups and restores
 //! - `soak`: hundreds of matches and their awards under kills, pauses and restarts
 //! - `ask`: the remote console
 //! - `commands`: replication of console commands
@@ -40,6 +41,7 @@ mod actors;
 #[cfg(all(feature = "http", feature = "resp"))]
 mod alerts;
 mod ask;
+mod backed_up_actors;
 #[cfg(all(feature = "http", feature = "resp"))]
 mod backups;
 #[cfg(feature = "http")]

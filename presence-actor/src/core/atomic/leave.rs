@@ -110,6 +110,6 @@ impl State {
     /// Whether this node reports to its peers that it is ready, which makes it eligible as a home
     /// node.
     pub(crate) fn is_advertised_ready(&self) -> bool {
-        self.readiness.is_ready() && !self.has_stepped_down()
+        self.readiness.is_ready() && !self.has_stepped_down() && !self.is_tool()
     }
 }

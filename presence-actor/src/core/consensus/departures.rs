@@ -101,7 +101,7 @@ impl State {
 
     /// Whether a leaving node has yet to hand over its leadership or its vote.
     pub fn is_needed_as_voter(&self) -> bool {
-        if !self.requires_majority() {
+        if !self.requires_majority() || self.is_tool() {
             return false;
         }
         let (status, configuration) = (self.status(), &self.consensus.known.configuration);

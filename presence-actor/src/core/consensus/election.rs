@@ -110,10 +110,14 @@ impl Peer {
 }
 
 impl State {
-    /// The peers with a [live status](Peer::live_status).
+    /// The peers with a [live status](Peer::live_status). A tool is among them only if an
+    /// older release has made it a voter.
     pub(super) fn live_peers(&self) -> impl Iterator<Item = Participant<'_>> {
         self.peers.values().filter_map(|peer| {
             let (origin, status) = (peer.member.origin(), peer.live_status()?);
+            if peer.is_tool() && !self.consensus.known.configuration.is_voter(status.id) {
+                return None;
+            }
             Some(Participant {
                 origin,
                 name: &peer.member.node,
@@ -164,7 +168,8 @@ impl State {
         };
         let availability = if consensus.storage.is_stalled(self.uptime.round()) {
             Availability::Stalled
-        } else if self.is_leaving() {
+        } else if self.is_leaving() || self.is_tool() {
+            // No release makes a leaving node a voter.
             Availability::Leaving
         } else if self.readiness.has_loaded() {
             Availability::Available

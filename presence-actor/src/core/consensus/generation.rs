@@ -123,7 +123,10 @@ impl State {
         // A node of an older release reports no status, and so holds back the first generation.
         let is_heard =
             |it: &Peer| it.link.has_status || it.is_before_raft() && self.consensus.known.exists();
-        self.reachable_peers().all(is_heard)
+        !self.is_tool()
+            && self
+                .reachable_peers()
+                .all(|it| it.is_tool() || is_heard(it))
             && participants.iter().all(has_no_leader)
             && self.required_names(may_proceed).iter().all(is_present)
             && (may_proceed || !self.lacks_first_nodes(participants.len()))

@@ -176,11 +176,12 @@ impl State {
         }
         let older = self
             .peers
-            .values()
+            .counted()
             .filter(|it| it.up && it.is_before_raft());
         let older: Vec<NodeId> = older.map(|peer| peer.member.node.clone()).collect();
         // Without `voters`, so many could form a majority of their own.
-        let may_serve = self.limits.voters.is_empty() && 2 * older.len() > self.peers.len();
+        let may_serve =
+            self.limits.voters.is_empty() && 2 * older.len() > self.peers.counted().count();
         if !older.is_empty() && (may_serve || !self.consensus.known.exists()) {
             return Some(Shortfall {
                 reason: TryAgain::Upgrading { older: older.len() },

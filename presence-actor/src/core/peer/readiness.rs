@@ -182,7 +182,7 @@ impl State {
     /// Treats a node whose seeds answered, but left before it was ready, like one that never
     /// reached any.
     pub(crate) fn count_rounds_alone(&mut self) {
-        let any_peer_up = self.peers.values().any(|peer| peer.up);
+        let any_peer_up = self.peers.counted().any(|peer| peer.up);
         let readiness = &mut self.readiness;
         readiness.rounds_alone = if any_peer_up {
             0
@@ -230,7 +230,7 @@ impl State {
     /// rolling restart waits for `ready`. The wait is short, because voting may require voters that
     /// are not running.
     fn waits_to_vote(&mut self) -> bool {
-        if !self.is_pending_voter() {
+        if self.is_tool() || !self.is_pending_voter() {
             return false;
         }
         let deadline = self.uptime.round() + VOTE_TIMEOUT_ROUNDS;
@@ -248,7 +248,8 @@ impl State {
             .readiness
             .ready_peers
             .iter()
-            .filter_map(|origin| self.peers.get(origin));
+            .filter_map(|origin| self.peers.get(origin))
+            .filter(|peer| !peer.is_tool());
         let mut ready = ready.filter(|peer| peer.is_established()).peekable();
         if ready.peek().is_some() {
             let has_caught_up = |peer: &&Peer| {
@@ -264,7 +265,7 @@ impl State {
                 peer: source.member.node.clone(),
             });
         }
-        let established = || self.peers.values().filter(|peer| peer.is_established());
+        let established = || self.peers.counted().filter(|peer| peer.is_established());
         if let Some(tried) = &self.readiness.alone
             && established().next().is_none()
         {
@@ -272,7 +273,7 @@ impl State {
             let has_seeds = !tried.is_empty()
                 || self.readiness.has_reached_seed()
                 || self.readiness.startup_quorum.is_waived;
-            let is_alone = !self.peers.values().any(|peer| peer.up);
+            let is_alone = !self.peers.counted().any(|peer| peer.up);
             return is_alone.then(|| {
                 if has_seeds {
                     ReadyBy::Alone {
@@ -283,18 +284,26 @@ impl State {
                 }
             });
         }
-        // This runs after every frame, so check first the cheapest condition, which fails on all
-        // nodes but one.
-        if !established().all(|peer| Some(&peer.member.node) > self.node.as_ref()) {
-            return None;
-        }
-        let up = self.peers.values().filter(|peer| peer.up).count();
-        let all_contacted = up > 0 && established().filter(|peer| peer.up).count() == up;
         // Seeds that answered were already reported as Up by then.
         let was_found = self
             .readiness
             .seeds_tried
             .is_some_and(|tried| self.uptime.round() >= tried.discovery_deadline);
+        if self.is_tool() {
+            // It starts no cluster, and takes what the waiting nodes have.
+            let has_loaded = was_found && self.sources().all(|it| self.is_caught_up_with(it));
+            let source = established().next().filter(|_| has_loaded)?;
+            return Some(ReadyBy::Synchronised {
+                peer: source.member.node.clone(),
+            });
+        }
+        // This runs after every frame, so check first the cheapest condition, which fails on all
+        // nodes but one.
+        if !established().all(|peer| Some(&peer.member.node) > self.node.as_ref()) {
+            return None;
+        }
+        let up = self.peers.counted().filter(|peer| peer.up).count();
+        let all_contacted = up > 0 && established().filter(|peer| peer.up).count() == up;
         let is_caught_up = || established().all(|peer| self.is_caught_up_with(peer));
         let has_waited =
             self.readiness.alone.is_some() && (was_found || self.limits.fleet_size == 0);

@@ -60,7 +60,11 @@ impl State {
     /// How far this node is from its startup quorum, or `None` if it is not waiting for one.
     pub fn quorum_shortfall(&self) -> Option<QuorumShortfall> {
         let size = self.limits.fleet_size;
-        if size == 0 || self.readiness.is_ready() || self.readiness.startup_quorum.is_waived {
+        if size == 0
+            || self.is_tool()
+            || self.readiness.is_ready()
+            || self.readiness.startup_quorum.is_waived
+        {
             return None;
         }
         let peers = || self.peers.connected_nodes();

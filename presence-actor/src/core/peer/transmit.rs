@@ -36,6 +36,9 @@ impl State {
 
     /// The next frame of the ordered stream to a peer; `None` when nothing is due.
     pub fn poll_stream(&mut self, to: Origin) -> Option<Bytes> {
+        if self.withholds_frames_from(self.peers.get(&to)?) {
+            return None;
+        }
         self.poll_fragmented(to, Class::Stream, Self::next_stream_frame)
     }
 

@@ -46,7 +46,7 @@ impl Peers {
     }
 
     pub(crate) fn record_timeout(&mut self, origin: Origin, at: Uptime) {
-        if let Some(peer) = self.by_origin.get(&origin) {
+        if let Some(peer) = self.by_origin.get(&origin).filter(|it| !it.is_tool()) {
             self.timed_out.insert(peer.member.node.clone(), at);
         }
     }
@@ -55,7 +55,8 @@ impl Peers {
     pub(crate) fn record_absent(&mut self, nodes: Vec<NodeId>, at: Uptime) {
         let peers = self.by_origin.values();
         let known: BTreeSet<&NodeId> = peers.map(|peer| &peer.member.node).collect();
-        for node in nodes.into_iter().filter(|node| !known.contains(node)) {
+        let is_absent = |node: &NodeId| !known.contains(node) && !node.is_tool();
+        for node in nodes.into_iter().filter(is_absent) {
             self.timed_out.entry(node).or_insert(at);
         }
     }
@@ -95,7 +96,7 @@ impl Peers {
     }
 
     pub(crate) fn nodes_up(&self) -> Vec<(Origin, NodeId)> {
-        let up = self.iter().filter(|(_, peer)| peer.up);
+        let up = self.iter().filter(|(_, peer)| peer.up && !peer.is_tool());
         up.map(|(origin, peer)| (*origin, peer.member.node.clone()))
             .collect()
     }
@@ -108,9 +109,9 @@ impl Peers {
         absent.into_iter().cloned().collect()
     }
 
-    /// The peers that the rules count.
+    /// The peers that the rules count: all but tools.
     pub(crate) fn counted(&self) -> impl Iterator<Item = &Peer> {
-        self.values()
+        self.values().filter(|peer| !peer.is_tool())
     }
 }
 

@@ -3,7 +3,7 @@
 //! A dump is written as new shared entries. No earlier deletion has observed those, so a node that
 //! returns with one cannot remove them.
 
-use headcount_cluster::WallMs;
+use headcount_cluster::{Origin, WallMs};
 
 use super::Replica;
 use crate::blob::Blob;
@@ -13,6 +13,7 @@ use crate::error::Result;
 use crate::reply::Type;
 use crate::score::Score;
 use crate::store::register::Register;
+use crate::term_origin;
 
 impl Replica {
     /// The shared entries of a key, or `None` if it has none. It also works on a closed replica.
@@ -110,6 +111,46 @@ impl Replica {
         removed.map(|_| Loaded::Written)
     }
 
+    /// Like [`load`](Self::load), but an existing set or hash gets the members or fields that it
+    /// lacks.
+    pub fn load_missing(&mut self, key: &[u8], dump: &KeyDump, now: WallMs) -> Result<Loaded> {
+        let Some(present) = self.dump(key, now) else {
+            return self.load(key, dump, false, now);
+        };
+        let missing = match (&dump.contents, &present.contents) {
+            (Contents::Set(all), Contents::Set(present)) => {
+                let missing = all.iter().filter(|it| present.binary_search(it).is_err());
+                non_empty(missing.cloned()).map(Contents::Set)
+            }
+            (Contents::Hash(all), Contents::Hash(present)) => {
+                let lacks = |name| present.binary_search_by_key(&name, |it| &it.0).is_err();
+                non_empty(all.iter().filter(|it| lacks(&it.0)).cloned()).map(Contents::Hash)
+            }
+            _ => None,
+        };
+        let Some(contents) = missing else {
+            return Ok(Loaded::Occupied);
+        };
+        self.check_open()?;
+        self.check_memory()?;
+        let deadline = None;
+        self.write_dump(key, &KeyDump { contents, deadline }, now);
+        Ok(Loaded::Written)
+    }
+
+    /// Replaces a key in the replica of a stopped node, which becomes a backup. No limit applies.
+    pub fn amend(&mut self, key: &[u8], dump: &KeyDump, now: WallMs) {
+        self.remove_observed(key, now);
+        self.write_dump(key, dump, now);
+    }
+
+    /// The origins of the nodes that are known to have written. Unrelated clusters share none.
+    pub fn writing_nodes(&self) -> Vec<Origin> {
+        let origins = self.vector().dots.into_keys();
+        let origins = origins.chain(self.forgotten().dots.into_keys());
+        origins.filter(|it| !term_origin::is_term(*it)).collect()
+    }
+
     /// Deletes a key, except for the members and fields that are only ephemeral. Returns whether it
     /// had shared entries.
     pub fn remove_shared(&mut self, key: &[u8], now: WallMs) -> Result<bool> {
@@ -138,7 +179,7 @@ impl Replica {
         self.persist(key, now).map(|_| true)
     }
 
-    /// Adds a dump's entries to a key that has no shared ones.
+    /// Adds a dump's entries to a key that has none of them.
     pub(super) fn write_dump(&mut self, key: &[u8], dump: &KeyDump, now: WallMs) {
         match &dump.contents {
             Contents::String(value) => {

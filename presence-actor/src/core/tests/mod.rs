@@ -32,6 +32,7 @@ mod small_batches;
 mod stale_deadlines;
 mod stored_bytes;
 mod tombstones;
+mod tools;
 mod tracking;
 mod watching;
 mod world;

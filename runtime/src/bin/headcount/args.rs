@@ -169,7 +169,7 @@ pub(crate) struct ClusterFlags {
 }
 
 const IMPORT_NOTES: &str = "\
-The import joins the cluster as a node named `import`, copies the keys, waits until they are replicated to other \
+The import joins the cluster as a temporary node, copies the keys, waits until they are replicated to other \
 nodes, and leaves. It only reads from Redis. Keys keep their types and deadlines. Ephemeral entries that \
 headcount nodes own in that Redis become shared data, so stop those nodes first.
 
@@ -187,6 +187,7 @@ copied, 1 if a key could not be copied or an error occurred, and 130 if the impo
 // import.
 #[cfg_attr(not(feature = "redis"), allow(dead_code))]
 #[derive(Debug, Args)]
+#[allow(clippy::struct_excessive_bools)] // they are flags
 pub(crate) struct ImportArgs {
     /// The Redis server to copy from: redis://user:password@host:port/database, or rediss:// for
     /// TLS. Other users of the machine can see arguments, so put a URL with a password in
@@ -206,6 +207,10 @@ pub(crate) struct ImportArgs {
     /// Overwrite keys that have a different value in the cluster
     #[arg(long)]
     pub(crate) replace: bool,
+    /// Write even during an outage. Keys that only the missing nodes have may be overwritten or
+    /// doubled
+    #[arg(long)]
+    pub(crate) force: bool,
     /// Also copy sorted sets
     #[arg(long)]
     pub(crate) sorted_sets: bool,
@@ -227,18 +232,22 @@ A node's own configuration file or environment will do. See docs/guides/backups.
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {
-    /// The file to write
+    /// The file to write, or - for standard output
     pub(crate) file: PathBuf,
     /// Replace the file if it exists, once the new backup is verified
     #[arg(long)]
     pub(crate) replace: bool,
+    /// Replace it even with data that may be stale or incomplete. The last good backup may be lost
+    #[arg(long, requires = "replace")]
+    pub(crate) force: bool,
     #[command(flatten)]
     pub(crate) tool: ToolFlags,
 }
 
 #[derive(Debug, Args)]
+#[allow(clippy::struct_excessive_bools)] // they are flags
 pub(crate) struct RestoreArgs {
-    /// A backup, or a copy of a node's data file
+    /// A backup, or a copy of a node's data file; - reads standard input
     pub(crate) file: PathBuf,
     /// Restore only the keys that begin with this text, in any database
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -249,7 +258,10 @@ pub(crate) struct RestoreArgs {
     /// Delete keys that the backup lacks; with --prefix, only those that begin with it
     #[arg(long, requires = "replace")]
     pub(crate) delete: bool,
-    /// Only verify the file and count its keys; it is not compared with a cluster
+    /// Write even during an outage. All writes that only the missing nodes have are lost
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Only verify the file and count its keys and actors; it is not compared with a cluster
     #[arg(long, conflicts_with_all = ["replace", "delete"])]
     pub(crate) dry_run: bool,
     #[command(flatten)]
@@ -273,6 +285,9 @@ pub(crate) struct ExportArgs {
     /// Overwrite keys that exist in Redis
     #[arg(long)]
     pub(crate) replace: bool,
+    /// Overwrite them even with data that may be stale. Newer values in Redis are lost
+    #[arg(long, requires = "replace")]
+    pub(crate) force: bool,
     /// The cluster's database to copy, from 0 to 15, whichever database the URL names
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     pub(crate) source_database: u8,

@@ -1,68 +1,157 @@
 //! `headcount backup` and `headcount restore`.
 
+use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 
 use headcount::backup::{Backup, RestoreOptions, RestoreReport};
 use headcount::{Config, Node};
+use headcount_presence::core::{Access, Outage};
 use headcount_presence::internal::Database;
 use indicatif::HumanCount;
+use tracing::warn;
 
 use crate::args::{BackupArgs, RestoreArgs};
 use crate::node::{CliError, failure};
 use crate::progress::{Progress, examples, print};
 use crate::signals::Signals;
-use crate::tool_node::{
-    CONVERGENCE_ROUNDS, interrupted, listen_for_signals, load_config, with_node,
-};
+use crate::tool_node::{interrupted, listen_for_signals, load_config, with_node, with_writer};
 
 const RESUME: &str = "run the same command again to finish the restore";
 
+const RISK: &str = "the missing nodes can then return only with empty directories, so every \
+                    write that only they have is lost, even an acknowledged one";
+
+/// The file name for standard input or output.
+const STANDARD_STREAM: &str = "-";
+
 pub(crate) async fn backup(args: &BackupArgs) -> Result<ExitCode, CliError> {
-    let file = args.file.display();
-    if args.file.exists() && !args.replace {
-        return Err(failure(format!(
-            "{file} exists; choose another name, or pass --replace"
-        )));
+    let is_stream = args.file.as_os_str() == STANDARD_STREAM;
+    if is_stream && io::stdout().is_terminal() {
+        return Err(failure(
+            "a backup is binary; redirect standard output, or name a file",
+        ));
     }
-    let config = load_config("backup", &args.tool)?;
+    let name = if is_stream {
+        "standard output".to_owned()
+    } else {
+        args.file.display().to_string()
+    };
+    let find_replaced = || match !is_stream && args.file.exists() {
+        true if !args.replace => Err(failure(format!(
+            "{name} exists; choose another name, or pass --replace"
+        ))),
+        exists => Ok(exists.then_some(name.as_str())),
+    };
+    find_replaced()?;
+    let config = load_config(Access::Read, &args.tool)?;
     let cluster = config.cluster.clone();
-    let Some(backup) = download(config, &mut listen_for_signals()?).await? else {
+    let signals = &mut listen_for_signals()?;
+    let Some((backup, doubt)) = download(config, signals, Backup::of).await? else {
         return Ok(interrupted("no backup was written"));
     };
+    // Another backup may have written the file meanwhile.
+    let replaced = find_replaced()?;
+    // A lone node that has lost its data is ready, and knows of no outage.
+    let has_lost_all =
+        replaced.is_some() && backup.is_empty() && read(&args.file).is_ok_and(|it| !it.is_empty());
+    let loss = has_lost_all.then(|| format!("the cluster is empty, and {name} is not"));
+    for doubt in [doubt, missing_snapshots(&backup), loss].iter().flatten() {
+        check_doubt(doubt, replaced, args.force)?;
+    }
+    let actors = backup.actor_count();
     let progress = Progress::new("writing");
-    let written = backup.write(&args.file, &cluster, move |step, done, total| {
-        progress.show(step, "bytes", done, total);
-    });
-    let keys = written.map_err(|error| failure(format!("{file} was not written: {error}")))?;
-    print(&format!(
-        "wrote and verified {file}: {} keys\n",
-        HumanCount(keys as u64)
-    ));
+    let show = move |step, done, total| progress.show(step, "bytes", done, total);
+    let written = if is_stream {
+        backup.write_to(io::stdout().lock(), &cluster, show)
+    } else {
+        backup.write(&args.file, &cluster, show)
+    };
+    let keys = written.map_err(|error| failure(format!("{name} was not written: {error}")))?;
+    let summary = format!("wrote and verified {name}: {}\n", contents(keys, actors));
+    if is_stream {
+        let _ = io::stderr().write_all(summary.as_bytes());
+    } else {
+        print(&summary);
+    }
     Ok(ExitCode::SUCCESS)
 }
 
-/// Loads the cluster's data. Returns `None` after a signal.
+/// Loads the cluster's data, with the reason if it may be stale. Returns `None` after a signal.
 pub(crate) async fn download(
     config: Config,
     signals: &mut Signals,
-) -> Result<Option<Backup>, CliError> {
+    take: impl AsyncFnOnce(Node) -> Backup,
+) -> Result<Option<(Backup, Option<String>)>, CliError> {
     let _progress = Progress::new("loading the cluster's data");
-    with_node(config, signals, async |node: &Node| {
+    let taking = async |node: &Node, outage: Option<Outage>| {
         for name in node.absent_disks() {
-            tracing::warn!("the copy lacks any writes that only the missing node {name} has");
+            warn!("the copy lacks any writes that only the missing node {name} has");
         }
-        Backup::of(node.clone()).await
+        let backup = take(node.clone()).await;
+        match outage {
+            None => Ok((backup, None)),
+            Some(outage) if backup.is_empty() => Err(failure(format!(
+                "nothing was written, because {outage}, and none has any data; start the nodes \
+                 that have it"
+            ))),
+            Some(outage) => {
+                let doubt = format!("the data may be stale, because {outage}");
+                Ok((backup, Some(doubt)))
+            }
+        }
+    };
+    let result = with_node(config, Access::Read, signals, taking).await?;
+    result.transpose()
+}
+
+/// Warns of a doubt about a copy. Fails instead if the copy would replace something without `force`.
+pub(crate) fn check_doubt(
+    doubt: &str,
+    replaced: Option<&str>,
+    force: bool,
+) -> Result<(), CliError> {
+    match replaced {
+        None => warn!("{doubt}"),
+        Some(name) if force => {
+            warn!("{doubt}; replacing {name}, which may have been more complete")
+        }
+        Some(name) => {
+            return Err(failure(format!(
+                "{doubt}. Nothing was replaced; write the copy elsewhere, without --replace. \
+                 --force replaces {name} anyway, although it may be the last good copy"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn missing_snapshots(backup: &Backup) -> Option<String> {
+    let count = backup.incomplete_actors();
+    (count > 0).then(|| {
+        format!(
+            "{count} actors lack their latest snapshot, which only their backup nodes had; after \
+             a restore they fail, until ACTORS RESTART resumes them from an older one or blank"
+        )
     })
-    .await
+}
+
+fn contents(keys: usize, actors: usize) -> String {
+    let keys = HumanCount(keys as u64);
+    format!("{keys} keys and {} actors", HumanCount(actors as u64))
 }
 
 pub(crate) fn read(path: &Path) -> Result<Backup, CliError> {
     let progress = Progress::new("verifying");
-    Backup::read(path, |done, total| {
-        progress.show("verifying", "bytes", done, total);
-    })
-    .map_err(|error| failure(format!("{} cannot be read: {error}", path.display())))
+    let show = |done, total| progress.show("verifying", "bytes", done, total);
+    let backup = if path.as_os_str() == STANDARD_STREAM {
+        let mut file = Vec::new();
+        let read = io::stdin().read_to_end(&mut file);
+        read.and_then(|_| Backup::decode(&file.into(), path, show))
+    } else {
+        Backup::read(path, show)
+    };
+    backup.map_err(|error| failure(format!("{} cannot be read: {error}", path.display())))
 }
 
 pub(crate) async fn restore(args: &RestoreArgs) -> Result<ExitCode, CliError> {
@@ -79,27 +168,31 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<ExitCode, CliError> {
             "the backup has no key that begins with exactly this text, so nothing was changed",
         ));
     }
+    let is_whole = args.prefix.is_none();
+    if is_whole && let Some(doubt) = missing_snapshots(&backup) {
+        warn!("{doubt}");
+    }
     if args.dry_run {
+        let actors = if is_whole { backup.actor_count() } else { 0 };
         let count = backup.batches(keys).flatten().count();
         print(&format!(
-            "{} is intact: {} keys can be restored\n",
+            "{} is intact: {} can be restored\n",
             args.file.display(),
-            HumanCount(count as u64)
+            contents(count, actors)
         ));
         return Ok(ExitCode::SUCCESS);
     }
-    let config = load_config("restore", &args.tool)?;
-    let convergence_wait = config.gossip_interval * CONVERGENCE_ROUNDS;
+    let config = load_config(Access::Write, &args.tool)?;
     let progress = Progress::new("loading the cluster's data");
     let restoring = async move |node: &Node| {
-        tokio::time::sleep(convergence_wait).await;
         backup
             .restore(node, &options, |done, total| {
                 progress.show("restoring", "keys", done, total);
             })
             .await
     };
-    match with_node(config, &mut listen_for_signals()?, restoring).await? {
+    let signals = &mut listen_for_signals()?;
+    match with_writer(config, args.force, RISK, signals, restoring).await? {
         None => Ok(interrupted(RESUME)),
         Some(Err(error)) => Err(failure(format!("{error}; after fixing that, {RESUME}"))),
         Some(Ok(report)) => summarize(&report),
@@ -108,26 +201,31 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<ExitCode, CliError> {
 
 fn summarize(report: &RestoreReport) -> Result<ExitCode, CliError> {
     print(&format!(
-        "restored {} keys\n",
-        HumanCount(report.written as u64)
+        "restored {}\n",
+        contents(report.written, report.written_actors)
     ));
     let counts = [
         (report.equal, "already equal"),
         (report.deleted, "deleted, because the backup lacks them"),
         (
             report.skipped_actors,
-            "actors not restored, because the cluster has actors or locks of its own",
+            "actors not restored, because they have ended or others have their ids",
         ),
     ];
     for (count, what) in counts.into_iter().filter(|it| it.0 > 0) {
         print(&format!("{what}: {}\n", HumanCount(count as u64)));
     }
-    if report.written + report.deleted > 0 {
+    if report.written + report.written_actors + report.deleted > 0 {
         print(
             "A node that is not running now will start only after you have moved its directory away.\n",
         );
     }
     match report.occupied.len() {
+        0 if report.skipped_actors > 0 && !report.has_continued => Err(failure(format!(
+            "{} actors were not restored. To get all of them, restore into nodes with empty \
+             directories before the game servers start",
+            report.skipped_actors
+        ))),
         0 => Ok(ExitCode::SUCCESS),
         count => Err(failure(format!(
             "{count} keys have a different value in the cluster, and were kept; --replace overwrites them: {}",

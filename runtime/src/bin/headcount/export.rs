@@ -5,12 +5,13 @@ use std::process::ExitCode;
 
 use futures::{StreamExt as _, stream};
 use headcount::backup::Backup;
+use headcount_presence::core::Access;
 use headcount_presence::internal::{Blob, Database, matches};
 use headcount_redis::Export;
 use indicatif::HumanCount;
 
 use crate::args::ExportArgs;
-use crate::backup::{download, read};
+use crate::backup::{check_doubt, download, read};
 use crate::node::{CliError, failure};
 use crate::progress::{Progress, examples, print};
 use crate::tool_node::{interrupted, listen_for_signals, load_config, until_signal};
@@ -22,19 +23,26 @@ const RESUME: &str = "run the same command with --replace to finish the export";
 pub(crate) async fn run(args: &ExportArgs) -> Result<ExitCode, CliError> {
     let database = Database::new(args.source_database)
         .ok_or_else(|| failure("--source-database must be a number from 0 to 15"))?;
-    let config = load_config("export", &args.tool)?;
+    let config = load_config(Access::Read, &args.tool)?;
     let options = config.redis_options_at(&args.to).map_err(failure)?;
     let export = Export::connect(&options, args.replace)
         .await
         .map_err(failure)?;
     let mut signals = listen_for_signals()?;
     let backup = match &args.file {
-        Some(file) => Some(read(file)?),
-        None => download(config, &mut signals).await?,
+        Some(file) => Some((read(file)?, None)),
+        None => download(config, &mut signals, Backup::of_keys).await?,
     };
-    let Some(backup) = backup else {
+    let Some((backup, doubt)) = backup else {
         return Ok(interrupted("nothing was exported"));
     };
+    if let Some(doubt) = doubt {
+        check_doubt(
+            &doubt,
+            args.replace.then_some("the data in Redis"),
+            args.force,
+        )?;
+    }
     // Freeing millions of keys would only delay the exit.
     let backup = std::mem::ManuallyDrop::new(backup);
     let mut by_database: BTreeMap<u8, Vec<Blob>> = BTreeMap::new();

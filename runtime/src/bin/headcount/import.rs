@@ -8,17 +8,19 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use headcount::{Ack, Import, ImportReport, Node, Presence as _, Type};
+use headcount_presence::core::Access;
 use indicatif::HumanCount;
 
 use crate::args::ImportArgs;
 use crate::node::{CliError, failure};
 use crate::progress::{Progress, examples, print};
-use crate::tool_node::{
-    CONVERGENCE_ROUNDS, interrupted, listen_for_signals, load_config, until_signal, with_node,
-};
+use crate::tool_node::{interrupted, listen_for_signals, load_config, until_signal, with_writer};
 
 /// The timeout for a peer to acknowledge a write.
 const ACK_TIMEOUT: Duration = Duration::from_secs(10);
+
+const RISK: &str = "keys that only the missing nodes have are overwritten or merged when those \
+                    return, which can double lists and counters";
 
 /// Copies a Redis database into a cluster.
 ///
@@ -26,7 +28,7 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 /// If the import fails, or some keys could not be imported.
 pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
     let mut signals = listen_for_signals()?;
-    let config = load_config("import", &args.tool)?;
+    let config = load_config(Access::Write, &args.tool)?;
     let redis = config.redis_options_at(&args.from).map_err(failure)?;
     let mut import = Import::from(redis)
         .limits(config.presence_limits())
@@ -37,7 +39,6 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
     if let Some(pattern) = &args.pattern {
         import = import.pattern(pattern.as_bytes());
     }
-    let convergence_wait = config.gossip_interval * CONVERGENCE_ROUNDS;
     let (progress, done) = (Progress::new("connecting"), Cell::new(0));
     let show = |report: &ImportReport| {
         done.set(report.seen());
@@ -54,7 +55,6 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
         let copying = async |node: &Node| {
             // Freeing millions of keys would only delay the exit.
             std::mem::forget(node.presence().shared().clone());
-            tokio::time::sleep(convergence_wait).await;
             import
                 .run(
                     &node.presence().acknowledged(Ack::Peers(1), ACK_TIMEOUT),
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
                 )
                 .await
         };
-        with_node(config, &mut signals, copying).await?
+        with_writer(config, args.force, RISK, &mut signals, copying).await?
     };
     drop(progress);
     match copied {

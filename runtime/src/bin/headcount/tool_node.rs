@@ -1,14 +1,17 @@
 //! The temporary node through which `import`, `export`, `backup` and `restore` reach the data.
 //!
-//! Each command has a fixed node name, which acts as a lock: a second run waits for the name, for up
-//! to the join timeout. Two concurrent imports would otherwise both find a list missing and write it.
+//! `restore` and `import` share one node name, which acts as a lock: a second run waits for the name,
+//! for up to the join timeout. Two of them would otherwise both find a list missing and write it.
 
 use std::net::{SocketAddr, ToSocketAddrs as _, UdpSocket};
 use std::process::ExitCode;
 
 use headcount::config::{Config, RespConfig};
-use headcount::{Node, NodeBuilder};
-use headcount_cluster::ports;
+use headcount::{Node, NodeBuilder, NodeError, NodeId};
+use headcount_cluster::id::TOOL_PREFIX;
+use headcount_cluster::{StartError, ports};
+use headcount_presence::core::{Access, Outage};
+use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::args::ToolFlags;
@@ -17,13 +20,21 @@ use crate::signals::Signals;
 
 /// The gossip rounds to wait before comparing keys with the cluster's data. By then, writes that a
 /// recently killed run had sent to only one node have been replicated.
-pub(crate) const CONVERGENCE_ROUNDS: u32 = 10;
+const CONVERGENCE_ROUNDS: u32 = 10;
+
+const OTHER_WRITER: &str = "another restore or import is running; try again when it has ended";
 
 /// Loads the settings. They may be those of a node on this machine, so its ports and files are not used.
-pub(crate) fn load_config(name: &str, flags: &ToolFlags) -> Result<Config, CliError> {
+pub(crate) fn load_config(access: Access, flags: &ToolFlags) -> Result<Config, CliError> {
+    // Even with a port appended, these are not shortened on the wire.
+    let name = match access {
+        #[allow(clippy::disallowed_methods)] // the CLI is not simulated
+        Access::Read => format!("{TOOL_PREFIX}reader-{:04x}", rand::random::<u16>()),
+        Access::Write => writer_name(),
+    };
     let load = || {
         layers(&flags.cluster)?
-            .flag("--name", Some(name))?
+            .flag("--name", Some(&name))?
             .flag("--listen", flags.listen.as_deref())?
             .finish()
     };
@@ -37,14 +48,53 @@ pub(crate) fn load_config(name: &str, flags: &ToolFlags) -> Result<Config, CliEr
     Ok(config)
 }
 
-/// Joins the cluster, and runs `work` once the node has all data. Returns `None` after a signal.
-///
-/// It always leaves gracefully. Otherwise the node would be Down for a while, and count towards a
-/// majority.
-pub(crate) async fn with_node<T>(
+fn writer_name() -> String {
+    format!("{TOOL_PREFIX}writer")
+}
+
+/// Like [`with_node`], for a command that writes. During an outage it needs `force`, and `risk`
+/// says why.
+pub(crate) async fn with_writer<T>(
     config: Config,
+    force: bool,
+    risk: &str,
     signals: &mut Signals,
     work: impl AsyncFnOnce(&Node) -> T,
+) -> Result<Option<T>, CliError> {
+    let checked = async |node: &Node, outage| {
+        // The name is no lock against a tool before 0.1.5, or one with a port range.
+        let is_writer = |name: &NodeId| {
+            matches!(name.as_str(), "restore" | "import")
+                || name.as_str().starts_with(&writer_name())
+        };
+        if (node.presence().shared()).read(|state, _| state.running_tools().any(is_writer)) {
+            return Err(failure(OTHER_WRITER));
+        }
+        match outage {
+            None => {}
+            Some(outage) if force => warn!("writing although {outage}: {risk}"),
+            Some(outage) => {
+                return Err(failure(format!(
+                    "nothing was changed, because {outage}. Start the missing nodes, or follow \
+                     the advice of `headcount doctor`. --force writes anyway, but {risk}"
+                )));
+            }
+        }
+        Ok(work(node).await)
+    };
+    let result = with_node(config, Access::Write, signals, checked).await?;
+    result.transpose()
+}
+
+/// Joins the cluster, and runs `work` once the node has its peers' data. `work` gets an outage that
+/// has outlasted the join timeout. Returns `None` after a signal.
+///
+/// It always leaves gracefully. Otherwise the node would be Down for a while.
+pub(crate) async fn with_node<T>(
+    config: Config,
+    access: Access,
+    signals: &mut Signals,
+    work: impl AsyncFnOnce(&Node, Option<Outage>) -> T,
 ) -> Result<Option<T>, CliError> {
     if config.redis.url.is_some() {
         return Err(failure(
@@ -56,24 +106,22 @@ pub(crate) async fn with_node<T>(
             "this command needs a node of the cluster: pass --seeds 127.0.0.1:7946, or a node's --config",
         ));
     }
-    let Some(started) = until_signal(signals, Box::pin(NodeBuilder::from(config).start())).await
-    else {
+    let starting = Box::pin(NodeBuilder::from(config.clone()).start());
+    let Some(started) = until_signal(signals, starting).await else {
         return Ok(None);
     };
     let node = started.map_err(|error| {
+        let is_taken = matches!(error, NodeError::Start(StartError::NameInUse { .. }));
+        if is_taken && access == Access::Write {
+            return failure(OTHER_WRITER);
+        }
         failure(format!(
             "{error}\nThis command needs the cluster's settings: pass a node's --config"
         ))
     })?;
     let result = until_signal(signals, async {
-        node.ready().await.map_err(failure)?;
-        if node.linked().is_empty() {
-            return Err(failure(
-                "the other nodes were lost before they had sent their data; try again",
-            ));
-        }
-        headcount::doctor::adopt_memory_limit(&node).await;
-        Ok(work(&node).await)
+        let outage = load(&node, &config, access).await?;
+        Ok(work(&node, outage).await)
     })
     .await;
     let report = node.leave().await;
@@ -81,6 +129,29 @@ pub(crate) async fn with_node<T>(
         warn!("{report}");
     }
     result.transpose()
+}
+
+/// Waits for the data, and for up to the join timeout for the end of an outage, such as an election.
+async fn load(node: &Node, config: &Config, access: Access) -> Result<Option<Outage>, CliError> {
+    let presence = node.presence();
+    let outage = || presence.shared().read(|state, _| state.outage(access));
+    let is_loading = || presence.shared().read(|state, _| state.is_loading());
+    node.ready().await.map_err(failure)?;
+    let deadline = Instant::now() + config.join_timeout;
+    while outage().is_some() && (Instant::now() < deadline || is_loading()) {
+        sleep(config.gossip_interval).await;
+    }
+    if access == Access::Write {
+        sleep(config.gossip_interval * CONVERGENCE_ROUNDS).await;
+    }
+    if outage() == Some(Outage::NoNode) {
+        return Err(failure(format!(
+            "{}. Try again when a node is ready; a copy of a node's data file is a backup too",
+            Outage::NoNode
+        )));
+    }
+    headcount::doctor::adopt_memory_limit(node).await;
+    Ok(outage())
 }
 
 pub(crate) fn listen_for_signals() -> Result<Signals, CliError> {

@@ -15,7 +15,7 @@ use crate::actors::placement_record::PlacementClaim;
 use crate::copies::record::{CopyId, Record};
 use crate::lease::renewal::parse_origin;
 
-const GET_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const GET_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is stored for an actor: a snapshot, or a pointer and the latest copy.
 pub(in crate::actors) struct Fetched {

@@ -15,7 +15,9 @@
 //! - `pointer`: its format; `selection`: the choice of nodes
 //! - on a host: `outgoing` (one actor's snapshots), `sender`, and `fetch` (for a restore)
 //! - on a backup node: `service` (requests and sweeps)
+//! - in `headcount backup`: `archive`
 
+pub mod archive;
 pub(super) mod fetch;
 pub(super) mod outgoing;
 pub(super) mod pointer;
