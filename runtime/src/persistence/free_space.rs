@@ -12,7 +12,7 @@
 use std::io;
 use std::sync::Arc;
 
-use headcount_presence::core::State;
+use headcount_presence::core::{Checkpoint, State};
 use headcount_presence::internal::DiskSpace;
 use parking_lot::Mutex;
 
@@ -24,7 +24,7 @@ const MARGIN_DIVISOR: u64 = 8;
 /// The log is shortened without delay once it exceeds the capacity divided by this.
 const LOG_SHARE_DIVISOR: u64 = 32;
 
-/// A rewrite of another file leaves the free space divided by this to the log.
+/// A write to another file leaves the free space divided by this to the log.
 const LOG_HEADROOM_DIVISOR: u64 = 16;
 
 pub(crate) type SharedBudget = Arc<Mutex<Budget>>;
@@ -39,6 +39,7 @@ pub(crate) struct Budget {
     /// The free space when the reserve was set: at the start and after each rewrite of the data file,
     /// but with a log only while the volume is full.
     baseline: Option<u64>,
+    min_checkpoint_bytes: u64,
     policy: Policy,
 }
 
@@ -75,6 +76,7 @@ impl Budget {
     pub(super) fn exchange_with(&mut self, state: &mut State) {
         if state.requires_majority() {
             self.policy = Policy::WithLog;
+            self.min_checkpoint_bytes = Checkpoint::min_bytes(state);
             self.set_live_bytes(NodeFile::Data, state.data_bytes() as u64);
             state.handle_disk_space(self.space());
             if state.is_out_of_disk_space() {
@@ -130,17 +132,17 @@ impl Budget {
             return Ok(());
         };
         let is_rewrite = kind == FileKind::Next;
-        if is_rewrite
-            && self.policy != Policy::WithoutLog
+        let growth = length.saturating_sub(self.files[file as usize].current);
+        let written = if is_rewrite { length } else { growth };
+        // A write that fails halfway would keep the space that deletions need.
+        if self.policy != Policy::WithoutLog
             && file != NodeFile::Consensus
-            && length > free - free / LOG_HEADROOM_DIVISOR
+            && written > free - free / LOG_HEADROOM_DIVISOR
         {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        let growth = length.saturating_sub(self.files[file as usize].current);
-        let reserve = self.reserve(file, growth);
-        let is_exempt = growth == 0 || reserve == 0 || is_rewrite && file == NodeFile::Data;
-        if is_exempt || growth + reserve <= free {
+        let is_exempt = growth == 0 || is_rewrite && file == NodeFile::Data;
+        if is_exempt || growth + self.reserve(file, growth) <= free {
             Ok(())
         } else {
             Err(reserved_error())
@@ -179,7 +181,10 @@ impl Budget {
         }
         let rewritten = |it: Usage| it.current.min(it.live + it.backlog);
         let [data, copies, log] = self.files;
-        rewritten(data) + rewritten(copies) + log.current + self.margin()
+        let checkpoint = rewritten(data).max(self.min_checkpoint_bytes);
+        // If a rewrite makes the file longer, the one after it must still fit.
+        let growth = checkpoint.saturating_sub(data.current);
+        checkpoint + growth + rewritten(copies) + log.current + self.margin()
     }
 
     fn space(&self) -> DiskSpace {
@@ -276,7 +281,7 @@ mod tests {
         assert_eq!(longest(&budget, Consensus, Current), Some(1501));
         assert_eq!(longest(&budget, Consensus, Next), Some(1501));
         budget.policy = Policy::Draining;
-        assert_eq!(longest(&budget, Consensus, Current), None);
+        assert_eq!(longest(&budget, Consensus, Current), Some(5000));
         assert_eq!(longest(&budget, Copies, Current), Some(0));
         assert_eq!(longest(&budget, Data, Next), Some(4499 - 4499 / 16));
     }

@@ -15,6 +15,9 @@ use crate::journal::JournalRecord;
 /// writers are blocked meanwhile.
 const MAX_CHUNK_ENTRIES: usize = 96;
 
+/// The approximate size of the smallest entries in a checkpoint, each of which has its own tag.
+const MIN_ENTRY_BYTES: u64 = 25;
+
 /// A checkpoint in progress.
 #[derive(Debug)]
 pub struct Checkpoint {
@@ -24,6 +27,12 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
+    /// About the least that a checkpoint would take. It exceeds the size of the file after operations
+    /// that have each added many small entries.
+    pub fn min_bytes(state: &State) -> u64 {
+        state.keyspace.ledger.entries() as u64 * MIN_ENTRY_BYTES
+    }
+
     /// Starts a checkpoint. Call it right after taking the journal. Returns `None` while the node
     /// is merging a snapshot.
     pub fn begin(state: &State) -> Option<Self> {

@@ -163,6 +163,31 @@ fn volumes_that_another_program_has_nearly_filled_can_be_drained() {
 }
 
 #[test]
+fn a_value_that_fits_only_into_the_log_can_be_deleted() {
+    run(0, |world, [first, ..]| {
+        resize(world, &NODES, VOLUME_BYTES);
+        let value = "x".repeat(60 * VALUE_BYTES);
+        call(world, first, &format!("SET 0 {value}")).unwrap();
+        world.run_for(secs(8));
+        assert!(is_refused(set(world, first, 1)));
+        drain(world, first, 1);
+    });
+}
+
+#[test]
+fn small_members_count_with_their_size_in_a_checkpoint() {
+    run(0, |world, [first, ..]| {
+        resize(world, &NODES, VOLUME_BYTES / 4);
+        let members: Vec<String> = (0..200).map(|it| it.to_string()).collect();
+        let members = members.join(" ");
+        let add = |key: &usize| is_refused(call(world, first, &format!("SADD {key} {members}")));
+        let keys = (0..200).find(add).unwrap();
+        assert!((18..28).contains(&keys), "{keys}");
+        drain(world, first, keys / 2);
+    });
+}
+
+#[test]
 fn a_voter_that_returns_to_full_volumes_catches_up() {
     run(0, |world, [first, _, third]| {
         resize(world, &NODES, VOLUME_BYTES);
