@@ -94,10 +94,13 @@ fn full_volumes_refuse_growth_but_stay_ready_restart_and_can_be_drained() {
             resize(world, &NODES, VOLUME_BYTES);
             let keys = fill(world, second);
             assert!((40..50).contains(&keys), "{keys}");
+            // The files differ in what they have yet to compact, so one may still have room.
+            let conditions = NODES.map(|it| health(world, it).conditions).concat();
+            assert!(
+                conditions.len() >= 2 && conditions.iter().all(|it| *it == Condition::DiskFull)
+            );
             for node in NODES {
-                let health = health(world, node);
-                assert_eq!(health.conditions, [Condition::DiskFull]);
-                assert!(health.is_ready());
+                assert!(health(world, node).is_ready());
                 let results = world.on(node, async |it| {
                     [it.incr("merged").await, it.atomic().incr("atomic").await]
                 });
