@@ -31,6 +31,7 @@
 //! - `redis_port`: the Redis port's log lines and TLS certificate
 //! - `upgrade`: mixed clusters with a released version
 //! - `usage`: invalid settings and arguments, and the standard streams
+//! - `voters`: moving voters to other machines, and the commands that end an outage
 
 #![allow(clippy::disallowed_methods)] // it waits for real processes, in real time
 #![cfg(unix)]
@@ -91,6 +92,7 @@ mod server;
 mod soak;
 mod upgrade;
 mod usage;
+mod voters;
 #[path = "../wait/mod.rs"]
 mod wait;
 #[cfg(feature = "resp")]

@@ -6,7 +6,8 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use crate::faults::CRASH_DETECTED;
-use crate::process::{Node, Plan, state_of};
+use crate::process::{Node, Plan, plans, state_of};
+use crate::voters::{assert_next_ticket, wait_for_voters, with_majority};
 
 /// The released binary, which `./test --long` builds.
 fn released_binary() -> PathBuf {
@@ -329,4 +330,44 @@ fn a_sorted_set_that_a_release_has_stored_keeps_its_type() {
     let mut client = connect_when_ready(&mut new);
     let replies = ["TYPE delayed", "HSET counts a 1", "TYPE counts"].map(|it| client.call(it));
     assert_eq!(replies, ["+zset", ":1", "+hash"]);
+}
+
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_rolling_upgrade_with_a_majority_fails_no_command() {
+    if is_before_0_1_3() || released_output(&["--version"]).contains("0.1.3") {
+        return;
+    }
+    for (voters, order) in [
+        (&[][..], [0, 1, 2]),
+        (&[], [2, 1, 0]),
+        (&["--voters", "a,b,c"], [0, 1, 2]),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let plans =
+            plans(["a", "b", "c"]).map(|it| with_majority(it, directory.path()).flags(voters));
+        let mut nodes = plans.clone().map(|it| it.binary(released_binary()).spawn());
+        for node in &mut nodes {
+            node.ready();
+            wait_for_voters(node);
+        }
+        let (mut ticket, mut slowest) = (0, std::time::Duration::ZERO);
+        for index in order {
+            let [node, caller] = nodes.get_disjoint_mut([index, (index + 1) % 3]).unwrap();
+            std::thread::scope(|scope| {
+                let upgrade = scope.spawn(|| {
+                    node.signal(Signal::TERM);
+                    assert!(node.exit().success());
+                    *node = plans[index].start();
+                    wait_for_voters(node);
+                });
+                while !upgrade.is_finished() {
+                    let started_at = std::time::Instant::now();
+                    assert_next_ticket(caller, &mut ticket);
+                    slowest = slowest.max(started_at.elapsed());
+                }
+            });
+        }
+        println!("the slowest of {ticket} commands took {slowest:?}");
+    }
 }
