@@ -63,6 +63,9 @@ pub(crate) const LINK_PROTOCOL_WITH_LEAVE_ACKS: u16 = 8;
 /// The first link protocol version with `DiskFull`, as a frame and as a rejection.
 pub(crate) const LINK_PROTOCOL_WITH_FULL_DISKS: u16 = 8;
 
+/// The first link protocol version whose nodes vote on conflicting claims of an actor.
+pub(crate) const LINK_PROTOCOL_WITH_CLAIM_VOTES: u16 = 8;
+
 /// A version vector on the wire.
 pub(crate) type WireVector = Vec<(Origin, u64)>;
 

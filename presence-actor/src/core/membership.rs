@@ -1,6 +1,8 @@
 //! Membership changes and their effect on ephemeral entries, which are hidden while their node is
 //! Down and dropped once it is Gone.
 
+use std::collections::BTreeSet;
+
 use headcount_cluster::{ClusterEvent, GoneReason, Member, NodeId, Origin, WallMs};
 
 use super::State;
@@ -132,6 +134,8 @@ impl State {
         }
         if reason == GoneReason::Left {
             self.take_over_persistence(origin, now);
+        } else if self.peers.contains_key(&origin) {
+            self.peers.record_removal(origin, self.uptime.uptime());
         }
         self.replica.schedule_purge(ix, now);
         let was_peer = self.peers.contains_key(&origin);
@@ -177,6 +181,37 @@ impl State {
     /// Whether at least half of the members that have not crashed are Down.
     pub fn may_be_cut_off(&self) -> bool {
         self.peers.may_be_cut_off()
+    }
+
+    /// The nodes that are Up or are about to be Up again, this one included.
+    pub fn running_nodes(&self) -> BTreeSet<NodeId> {
+        self.peers
+            .running_nodes()
+            .chain(&self.node)
+            .cloned()
+            .collect()
+    }
+
+    /// Whether a node may have kept running through the recent end of its incarnation, because a long
+    /// partition has healed.
+    pub fn may_be_rejoining(&self, node: &NodeId) -> bool {
+        self.peers.is_rejoining(node) && self.is_gc_held()
+    }
+
+    /// The ready peers whose data this node has merged since their links were established.
+    pub fn merged_peers(&self) -> BTreeSet<Origin> {
+        let merged = self
+            .peers
+            .connected_nodes()
+            .filter(|peer| peer.ready && self.has_merged_data_of(peer));
+        merged.map(|peer| peer.member.origin()).collect()
+    }
+
+    /// Whether those are all the ready peers that have a link.
+    pub fn has_merged_all_peers(&self) -> bool {
+        self.peers
+            .connected_nodes()
+            .all(|peer| !peer.ready || self.has_merged_data_of(peer))
     }
 
     /// Notifies peers that these origins are Gone.

@@ -431,8 +431,14 @@ impl Register {
         if expiry == ValueExpiry::Never && self.overwrite(tag, value, context.ledger) {
             return;
         }
+        let replaces_first = matches!(&*self.entries, [first, _, ..] if erase.covers(&first.tag));
         self.erase(erase, context);
+        let kept = self.entries.len();
         self.put(tag, value, expiry, context);
+        // Concurrent values stay in the order in which their histories reached this replica.
+        if replaces_first && self.entries.len() > kept {
+            self.entries.rotate_right(1);
+        }
     }
 
     /// Overwrites a non-expiring value in place if it is the only entry and has the same author and

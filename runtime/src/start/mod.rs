@@ -148,6 +148,7 @@ fn start_services(
     if !me.node.is_tool() {
         headcount_game::leaderboard::sweeper::start(services);
         headcount_game::actors::backups::start(services);
+        headcount_game::actors::conflicts::start(services);
     }
     let mut writing = JoinSet::new();
     if let Some(file) = copies {

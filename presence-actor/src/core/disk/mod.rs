@@ -166,6 +166,11 @@ impl State {
         !self.disk.awaited_nodes.is_empty()
     }
 
+    /// The nodes that make [`is_missing_files`](Self::is_missing_files) true.
+    pub fn awaited_files(&self) -> &BTreeSet<NodeId> {
+        &self.disk.awaited_nodes
+    }
+
     pub(super) fn has_merged_data_of(&self, peer: &Peer) -> bool {
         match &peer.link.sync_target {
             Some(target) => self.has_applied(target),

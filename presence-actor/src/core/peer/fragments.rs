@@ -104,11 +104,4 @@ impl State {
         }
         Ok(Some(frame.into()))
     }
-
-    /// Lowers the size limits while a member cannot receive fragments.
-    pub(super) fn update_size_limits(&mut self) {
-        let mut versions = self.peers.values().filter_map(|peer| peer.known_version);
-        self.replica.limits.has_peer_before_0_1_4 =
-            versions.any(|version| version < LINK_PROTOCOL_WITH_FRAGMENTS);
-    }
 }

@@ -26,7 +26,10 @@ use self::acks::LinkAcks;
 use crate::core::State;
 use crate::core::peers::{Handshake, Peer};
 use crate::pubsub::interest::SubscriptionKind;
-use crate::wire::{Frame, LINK_PROTOCOL_WITH_PARTS, LINK_PROTOCOL_WITH_RESTORES, WireVector};
+use crate::wire::{
+    Frame, LINK_PROTOCOL_WITH_CLAIM_VOTES, LINK_PROTOCOL_WITH_FRAGMENTS, LINK_PROTOCOL_WITH_PARTS,
+    LINK_PROTOCOL_WITH_RESTORES, WireVector,
+};
 
 impl State {
     /// Handles a new link to a member, which uses the given protocol `version`. All state of an
@@ -80,10 +83,17 @@ impl State {
             }
         });
         self.comparison.expedite();
-        self.update_size_limits();
+        self.adapt_to_oldest_peer();
         self.send_abstention(member.origin());
         self.send_redis_role(member.origin());
         self.update_readiness();
+    }
+
+    /// Turns off what a member of an older release cannot handle.
+    fn adapt_to_oldest_peer(&mut self) {
+        self.replica.limits.has_peer_before_0_1_4 =
+            !self.peers.all_support(LINK_PROTOCOL_WITH_FRAGMENTS);
+        self.replica.reports_conflicts = self.peers.all_support(LINK_PROTOCOL_WITH_CLAIM_VOTES);
     }
 
     /// Handles the closing of the link to a peer.
@@ -114,7 +124,7 @@ impl State {
     /// Forgets a peer that is Gone.
     pub(crate) fn forget_peer(&mut self, peer: Origin) {
         self.peers.remove(peer);
-        self.update_size_limits();
+        self.adapt_to_oldest_peer();
         self.replica.others.remove(&peer);
         self.readiness.set_peer_ready(peer, false);
         self.direct.record_loss(peer);

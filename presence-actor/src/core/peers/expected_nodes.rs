@@ -11,6 +11,7 @@
 //! | [`may_be_cut_off`](Peers::may_be_cut_off) | whether a save is confirmed | Down, unless crashed |
 //! | [`overlaps_every_majority`](Peers::overlaps_every_majority) | whether expired keys are removed | Down with data, or timed out while this node was in a minority |
 //! | [`is_majority_of_known`](Peers::is_majority_of_known) | whether Raft may start | Down or timed out |
+//! | [`running_nodes`](Peers::running_nodes) | who votes on conflicting claims | only those that are rejoining |
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,6 +25,9 @@ use crate::uptime::Uptime;
 
 /// How long a crash is remembered if the node is Gone. By then, its leases have expired anyway.
 const CRASH_RETENTION: Duration = Duration::from_mins(10);
+
+/// How long a node that became Gone while it was Up is expected back.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The facts.
 impl Peers {
@@ -51,6 +55,15 @@ impl Peers {
         }
     }
 
+    /// Records that a peer is Gone although it has not left.
+    pub(crate) fn record_removal(&mut self, origin: Origin, at: Uptime) {
+        let peer = self
+            .counted()
+            .find(|peer| peer.up && peer.member.origin() == origin);
+        let node = peer.map(|peer| peer.member.node.clone());
+        self.rejoining.extend(node.map(|node| (node, at)));
+    }
+
     /// Counts those of the nodes that are not peers as timed out.
     pub(crate) fn record_absent(&mut self, nodes: Vec<NodeId>, at: Uptime) {
         let peers = self.by_origin.values();
@@ -74,6 +87,8 @@ impl Peers {
     pub(crate) fn forget_lost_nodes(&mut self, now: Uptime) {
         let retention = Knob::TombstoneRetentionSeconds.cap_seconds(TOMBSTONE_RETENTION);
         self.timed_out.retain(|_, at| now.since(*at) < retention);
+        self.rejoining
+            .retain(|_, at| now.since(*at) < REJOIN_TIMEOUT);
         self.crashed.retain(|origin, at| {
             self.by_origin.contains_key(origin) || now.since(*at) < CRASH_RETENTION
         });
@@ -85,6 +100,10 @@ impl Peers {
 
     pub(crate) fn has_crashed(&self, origin: Origin) -> bool {
         self.crashed.contains_key(&origin)
+    }
+
+    pub(crate) fn is_rejoining(&self, node: &NodeId) -> bool {
+        self.rejoining.contains_key(node)
     }
 
     pub(crate) fn is_excluded(&self, origin: Origin) -> bool {
@@ -126,6 +145,13 @@ impl Peers {
     /// How many nodes are Up, this one included.
     pub(crate) fn up_count(&self) -> usize {
         1 + self.counted().filter(|peer| peer.up).count()
+    }
+
+    /// The other nodes that are Up, or are about to be Up again.
+    pub(crate) fn running_nodes(&self) -> impl Iterator<Item = &NodeId> {
+        let up = self.counted().filter(|peer| peer.up);
+        up.map(|peer| &peer.member.node)
+            .chain(self.rejoining.keys())
     }
 
     /// Whether more than half of the members are Up.

@@ -32,6 +32,9 @@ pub(crate) struct Peers {
     timed_out: BTreeMap<NodeId, Uptime>,
     /// Origins that have crashed, and when. Empty with `majority`.
     crashed: BTreeMap<Origin, Uptime>,
+    /// Nodes that became Gone while they were Up, and when. After a long partition, each side
+    /// reports the nodes of the other as Gone, and they return with new incarnations.
+    rejoining: BTreeMap<NodeId, Uptime>,
     /// How many times a member has been marked Down.
     suspicions: u64,
     dirty: DirtyPeers,

@@ -139,7 +139,7 @@ impl Replica {
             Some(new) => self.check_set("set", key, new, seconds, now)?,
             None => self.check_key(key).map(|()| None)?,
         };
-        if self.get(key, now)?.as_deref() != expected {
+        if self.expected_value(key, now)?.as_deref() != expected {
             return Ok(AtomicReply::Flag(false));
         }
         let reply = AtomicReply::Flag(true);

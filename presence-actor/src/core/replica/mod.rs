@@ -12,6 +12,7 @@ mod atomic;
 mod award_records;
 pub(crate) mod client_sessions;
 pub(crate) mod client_writes;
+mod conflicting_claims;
 mod counters;
 mod digests;
 mod dumps;
@@ -83,6 +84,7 @@ pub(super) enum Freshness {
 
 /// One node's copy of the data.
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools)] // they are independent
 pub struct Replica {
     /// The author of local writes: this node's origin, or during a round that of the Raft term.
     pub(super) me: OriginIx,
@@ -104,6 +106,8 @@ pub struct Replica {
     /// Gone origins whose ephemeral entries are still being dropped.
     pub(super) pending_purge: VecDeque<OriginIx>,
     pub(super) closed: bool,
+    /// Whether all peers can resolve [`conflicting_claims`].
+    pub(super) reports_conflicts: bool,
     /// Counts only local writes, so that the numbers of several nodes can be summed.
     pub(super) hot_keys: HotNames,
     pub(super) local_ops: u64,
@@ -165,6 +169,7 @@ impl Replica {
             early_erasures: Vec::new(),
             pending_purge: VecDeque::new(),
             closed: false,
+            reports_conflicts: true,
             hot_keys: HotNames::default(),
             local_ops: 0,
             last_change_seq: 0,

@@ -3,20 +3,27 @@
 //!
 //! Only the claims that exist when the wait begins are suspended, and only unless their host is
 //! running, which proves that no newer snapshot exists.
+//!
+//! Hosts record the persistent nodes that they have *outlived*: actors have run without them, so
+//! their files are not newer. No later start waits for those.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_cluster::Origin;
+use headcount_cluster::{NodeId, Origin};
+use headcount_presence::Presence as _;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::lease::NodeServices;
 use crate::lease::renewal::parse_origin;
+use crate::lease::{NodeServices, expect_ready};
 
 /// How long a new host waits for the data files of absent nodes.
 const COLD_START_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// The set of the outlived nodes.
+const OUTLIVED_KEY: &str = "headcount:outlived:1";
 
 pub(super) struct ColdStart {
     deadline: Instant,
@@ -30,7 +37,7 @@ impl ColdStart {
         services: &NodeServices,
         claims: impl FnOnce() -> I,
     ) -> Self {
-        let claims = services.is_missing_files().then(claims).into_iter();
+        let claims = may_lack_snapshots(services).then(claims).into_iter();
         let suspended = claims
             .flatten()
             .map(|(text, term)| (text, parse_origin(&term)));
@@ -57,7 +64,7 @@ impl ColdStart {
             let (me, peers) = shared.read(|state, _| (state.origin(), state.linked_peers()));
             suspended.retain(|_, host| host.is_none_or(|it| it != me && !peers.contains(&it)));
         } else {
-            if count > 0 && services.is_missing_files() {
+            if count > 0 && may_lack_snapshots(services) {
                 tracing::warn!(node = %services.me, "{count} actors may resume from an older snapshot, because a \
                     persistent node has not returned within {COLD_START_TIMEOUT:?} of this host's start. Start all \
                     nodes together after a full shutdown");
@@ -67,7 +74,57 @@ impl ColdStart {
         suspended.len() < count
     }
 
-    fn is_waiting(&self, services: &NodeServices) -> bool {
-        Instant::now() < self.deadline && services.is_missing_files()
+    /// Updates the set of the outlived nodes. Only a host that has a lease may call it.
+    pub(super) fn record_outlived(&self, services: &NodeServices) {
+        let (recorded, topology) = (outlived(services), services.topology());
+        let has_waited = Instant::now() >= self.deadline;
+        let current: BTreeSet<NodeId> = services.presence.shared().read(|state, _| {
+            let awaited = state.awaited_files();
+            let down = topology
+                .peers
+                .iter()
+                .filter(|(_, peer)| !peer.is_up)
+                .map(|(node, _)| node);
+            let missing = down
+                .filter(|node| state.is_registered_as_persistent(node))
+                .chain(awaited);
+            let is_outlived = |node: &&NodeId| {
+                recorded.contains(*node)
+                    || !state.may_be_cut_off() && (has_waited || !awaited.contains(*node))
+            };
+            missing.filter(is_outlived).cloned().collect()
+        });
+        // After an error, the next call tries again.
+        for node in current.difference(&recorded) {
+            drop(expect_ready(
+                services.presence.sadd(OUTLIVED_KEY, node.whole()),
+            ));
+        }
+        for node in recorded.difference(&current) {
+            drop(expect_ready(
+                services.presence.srem(OUTLIVED_KEY, node.whole()),
+            ));
+        }
     }
+
+    fn is_waiting(&self, services: &NodeServices) -> bool {
+        Instant::now() < self.deadline && may_lack_snapshots(services)
+    }
+}
+
+/// Whether a data file that this node has not merged may have newer snapshots.
+fn may_lack_snapshots(services: &NodeServices) -> bool {
+    let outlived = outlived(services);
+    services
+        .presence
+        .shared()
+        .read(|state, _| !state.awaited_files().is_subset(&outlived))
+}
+
+fn outlived(services: &NodeServices) -> BTreeSet<NodeId> {
+    let names = expect_ready(services.presence.smembers(OUTLIVED_KEY)).unwrap_or_default();
+    names
+        .iter()
+        .filter_map(|name| str::from_utf8(name).ok()?.parse().ok())
+        .collect()
 }

@@ -126,6 +126,19 @@ impl FailureRecord {
         expect_ready(kind.services.presence.hdel(FAILED_KEY, field(kind, id))).map(drop)
     }
 
+    /// Keeps the snapshots of actors that have failed only on the other side of a partition.
+    pub(super) fn keep_snapshots_in_use(kind: &ActorKind) {
+        for (_, id, record) in records(&kind.services).filter(|(name, ..)| *name == kind.name) {
+            if matches!(kind.claim(&id), Ok(Some(claim)) if claim.creation_id == record.creation_id)
+            {
+                // This fails only if the node has stopped.
+                drop(expect_ready(
+                    kind.services.presence.persist(record.snapshot_key(kind)),
+                ));
+            }
+        }
+    }
+
     /// Returns the creation ids of a kind's failed actors, and removes the records that have no
     /// snapshot.
     pub(super) fn prune(kind: &ActorKind) -> Result<Vec<Box<str>>, Error> {

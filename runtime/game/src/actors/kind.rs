@@ -16,9 +16,10 @@ use serde::de::DeserializeOwned;
 
 use super::backups::pointer::{FULL_FIELD_PREFIX, Pointer, full_field};
 use super::backups::sender::Outbox;
+use super::conflicts::own_claim;
 use super::json;
 use super::matchmaking::status;
-use super::placement_record::PlacementClaim;
+use super::placement_record::{PlacementClaim, parse_epoch};
 use super::seat_assignment::Seating;
 use super::wire::{CallStatus, EventHeader, with_header};
 use crate::lease::counters::KindCounters;
@@ -37,6 +38,10 @@ const OUTDATED_FIELD: &str = "outdated";
 /// A field beside a durable room's snapshots that holds how many processes it has ended, a space,
 /// and the last exception.
 const CRASHES_FIELD: &str = "crashes";
+
+/// Followed by an epoch, the field to which a host moves a snapshot that the other side of a partition
+/// wrote in the same epoch, instead of overwriting it.
+const CONFLICT_FIELD_PREFIX: &str = "conflict:";
 
 /// How many processes a durable room may end before it fails.
 const MAX_CRASHES: u32 = 2;
@@ -181,10 +186,7 @@ impl ActorKind {
 
     /// Reads an actor's claim from the local replica.
     pub(super) fn claim(&self, id: &str) -> Result<Option<PlacementClaim>, Error> {
-        Ok(
-            expect_ready(self.services.presence.get(self.key("actor", id)))?
-                .and_then(|value| PlacementClaim::parse(&value)),
-        )
+        own_claim(&self.services, self.key("actor", id).as_bytes())
     }
 
     /// Reads all claims from the local replica, each with its actor's id.
@@ -233,6 +235,57 @@ impl ActorKind {
             .filter(|(epoch, snapshot)| *epoch <= claim.epoch || snapshot != ENDED_TOMBSTONE)
             .min_by_key(|(epoch, _)| (*epoch > claim.epoch, epoch.abs_diff(claim.epoch)))
             .map(|(_, snapshot)| snapshot)
+    }
+
+    /// The snapshot or pointer of one of several conflicting claims. `position` counts those with the
+    /// same epoch that reached this node before it.
+    pub(super) fn snapshot_in_conflict(
+        &self,
+        claim: &PlacementClaim,
+        position: usize,
+    ) -> Option<Bytes> {
+        let (key, field) = (
+            self.key("saved", &claim.creation_id),
+            claim.epoch.to_string(),
+        );
+        let moved = self.field(claim, &[CONFLICT_FIELD_PREFIX, &field].concat());
+        let values = self
+            .services
+            .presence
+            .shared()
+            .read(|state, _| state.conflicting_values(key.as_bytes(), Some(field.as_bytes())));
+        // Only a running instance writes snapshots, so it is the other that has moved one.
+        moved
+            .filter(|_| !claim.has_host())
+            .or_else(|| values.get(position).cloned())
+            .or_else(|| self.nearest_snapshot(claim))
+    }
+
+    /// The highest epoch of an actor's claim and snapshots. The other side of a partition may have left
+    /// one above the claim's.
+    pub(super) fn highest_epoch(&self, claim: &PlacementClaim) -> u64 {
+        self.snapshots(claim)
+            .map(|(epoch, _)| epoch)
+            .fold(claim.epoch, u64::max)
+    }
+
+    /// Writes the snapshot or pointer of the claim's epoch again, so that it survives a concurrent
+    /// removal.
+    pub(super) fn rewrite_snapshot(&self, claim: &PlacementClaim) -> Result<(), Error> {
+        let (key, field) = (
+            self.key("saved", &claim.creation_id),
+            claim.epoch.to_string(),
+        );
+        self.services.presence.shared().write(|state, now| {
+            let stored = state.hash(key.as_bytes(), now)?.get(field.as_bytes());
+            if let Some(value) = stored.map(|it| it.to_vec()) {
+                let pair = [field.as_bytes(), &value];
+                state
+                    .replica
+                    .beyond_memory_limit(|it| it.hset(Owner::SHARED, key.as_bytes(), &pair, now))?;
+            }
+            Ok(())
+        })
     }
 
     pub(super) fn has_ended(&self, claim: &PlacementClaim) -> bool {
@@ -293,11 +346,17 @@ impl ActorKind {
         let own = claim.epoch.to_string();
         match self.write_field(claim, &own, snapshot, is_final)? {
             Previous::Absent => {
-                let is_snapshot = |field: &str| {
-                    field.starts_with(FULL_FIELD_PREFIX) || field.parse::<u64>().is_ok()
+                let needed = Pointer::parse(snapshot).map(|it| full_field(it.epoch));
+                // A later epoch belongs to the other side of a partition, which may yet win.
+                let is_outdated = |field: &str| {
+                    let epoch = field
+                        .trim_start_matches(CONFLICT_FIELD_PREFIX)
+                        .trim_start_matches(FULL_FIELD_PREFIX);
+                    parse_epoch(epoch).is_some_and(|it| it <= claim.epoch)
+                        && needed.as_deref() != Some(field)
                 };
                 for (field, _) in expect_ready(presence.hgetall(&key))? {
-                    if field != own && str::from_utf8(&field).is_ok_and(is_snapshot) {
+                    if field != own && str::from_utf8(&field).is_ok_and(is_outdated) {
                         expect_ready(presence.hdel(&key, field))?;
                     }
                 }
@@ -320,6 +379,16 @@ impl ActorKind {
     ) -> Result<Previous, Error> {
         let key = self.key("saved", &claim.creation_id);
         self.services.presence.shared().write(|state, now| {
+            if let Some(other) = state
+                .conflicting_values(key.as_bytes(), Some(field.as_bytes()))
+                .pop()
+            {
+                let name = [CONFLICT_FIELD_PREFIX, field].concat();
+                let pair = [name.as_bytes(), &other];
+                state
+                    .replica
+                    .beyond_memory_limit(|it| it.hset(Owner::SHARED, key.as_bytes(), &pair, now))?;
+            }
             let pair = [field.as_bytes(), value];
             let write = |it: &mut Replica| it.hset(Owner::SHARED, key.as_bytes(), &pair, now);
             let stored = state.hash(key.as_bytes(), now)?.get(field.as_bytes());
@@ -429,7 +498,7 @@ impl ActorKind {
         )
         .unwrap_or_default();
         fields.into_iter().filter_map(|(epoch, snapshot)| {
-            Some((str::from_utf8(&epoch).ok()?.parse().ok()?, snapshot))
+            Some((parse_epoch(str::from_utf8(&epoch).ok()?)?, snapshot))
         })
     }
 

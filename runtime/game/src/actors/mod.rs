@@ -9,7 +9,7 @@
 //! - shared by all nodes: `kind` (key layout), `placement_record` (which node runs an actor),
 //!   `host_status` (the load of each host), `failed` (failed actors), `wire` and `json` (formats),
 //!   `epochs` (fencing tokens), `router` (routing), `cold_start` (the wait for data files),
-//!   `stats` (metrics)
+//!   `conflicts` (the vote after a partition), `stats` (metrics)
 //! - on a host: `host/` (placement), `cell` (the mailbox), `forwarding` (undelivered messages),
 //!   `task`, `driver` and `actor_future` (the actor's task), `snapshot` (saves and awards),
 //!   `supervision` (restarts), `alarm`, `message_registry`, `seat_assignment` (a match's players)
@@ -24,6 +24,8 @@ mod alarm;
 pub mod backups;
 mod cell;
 mod cold_start;
+#[doc(hidden)] // for the node
+pub mod conflicts;
 mod context;
 mod driver;
 #[doc(hidden)] // for the npm package

@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::backups::outgoing::Reach;
+use super::conflicts::Conflict;
 use super::seat_assignment::Seating;
 use super::{ActorError, Here, Hosted, json};
 use crate::leaderboard::award::award;
@@ -276,8 +277,12 @@ impl<A: Hosted> Here<A> {
     async fn is_replicated(&self) -> Result<bool, ActorError> {
         let cell = &self.0.cell;
         let shared = cell.kind.services.presence.shared();
-        // Without a lease, another host may have restored an earlier snapshot.
-        if shared.confirm_replication().await && cell.can_act() {
+        // Without a lease, another host may have restored an earlier snapshot. In a conflict, this
+        // instance may be discarded.
+        if shared.confirm_replication().await
+            && cell.can_act()
+            && Conflict::read(&cell.kind, &cell.id).is_none()
+        {
             return Ok(true);
         }
         if cell.exit().is_some() {

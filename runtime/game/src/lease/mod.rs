@@ -36,7 +36,7 @@ use self::renewal::{LeaseState, LeaseTiming};
 pub use self::threads::Threads;
 use self::topology::Topology;
 use crate::copies::CopyStore;
-use headcount_rpc::Dispatcher;
+use headcount_rpc::{Dispatcher, IncomingRequest, ReceiverEvent, Serving};
 
 /// How long a leaving node waits for its actors to move, beyond the time that their handlers get.
 /// `RELEASE_TIMEOUT` then bounds the lease release.
@@ -117,6 +117,23 @@ impl NodeServices {
     /// Returns the services of a handle's node, or `None` if the node is gone.
     pub(crate) fn of(presence: &ClusterPresence) -> Option<Arc<Self>> {
         presence.shared().services.get()?.upgrade()?.downcast().ok()
+    }
+
+    /// Serves requests with a handler that never waits.
+    pub(crate) async fn serve(
+        self: &Arc<Self>,
+        name: &str,
+        handle: fn(&Self, IncomingRequest),
+    ) -> Option<Serving> {
+        // The services own the dispatcher, which owns this receiver.
+        let weak = Arc::downgrade(self);
+        let receiver = move |event| {
+            if let (ReceiverEvent::Request(request), Some(services)) = (event, weak.upgrade()) {
+                handle(&services, request);
+            }
+        };
+        // This fails only if the node is stopping.
+        (self.dispatcher.serve(name, Arc::new(receiver)).await).ok()
     }
 
     /// Records the current members.

@@ -42,6 +42,7 @@ pub(super) enum Order {
     ReadEpoch,
     Add(u64),
     AddAndWait(u64),
+    AddUnsaved(u64),
     Pad(usize),
     /// With a delay, and the time that the handler takes.
     SetAlarm(Duration, Duration),
@@ -113,6 +114,7 @@ impl<const SLEEPS: bool> Handler<Order> for Guild<SLEEPS> {
                 self.state.gold += gold;
                 saved = self.here.save_and_wait().boxed_local();
             }
+            Order::AddUnsaved(gold) => self.state.gold += gold,
             Order::Pad(bytes) => {
                 self.state.padding = "x".repeat(bytes);
                 self.here.save();

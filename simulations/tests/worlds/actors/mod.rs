@@ -10,6 +10,7 @@
 //! - `large_state`: large snapshots, and those that cannot be saved
 //! - `durable_rooms`: the Colyseus rooms of the npm package, and their migration
 //! - `guild`: the test actor of `backups` (backup nodes), `regions` and `sleep` (also alarms)
+//! - `long_partitions`: partitions and losses that outlast the grace period
 //! - `storm`: all of it under random faults
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
@@ -26,6 +27,7 @@ mod large_state;
 mod leaderboards;
 mod leases;
 mod locks;
+mod long_partitions;
 mod pools;
 mod queues;
 mod regions;

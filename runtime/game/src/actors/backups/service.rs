@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::executor::{sleep, timeout};
 use headcount_presence::Presence as _;
-use headcount_rpc::{IncomingRequest, ReceiverEvent, Serving, envelope};
+use headcount_rpc::{IncomingRequest, envelope};
 
 use super::pointer::Pointer;
 use super::{GET_REQUEST, PUT_REQUEST};
@@ -35,10 +35,10 @@ pub fn start(services: &Arc<NodeServices>) {
     node.spawn(async move || {
         let mut getting = None;
         let serve_and_sweep = async {
-            getting = serve(&services, GET_REQUEST, handle_get).await;
+            getting = services.serve(GET_REQUEST, handle_get).await;
             // A sweep needs the cluster's pointers.
             if services.wait_until_ready().await {
-                let _putting = serve(&services, PUT_REQUEST, handle_put).await;
+                let _putting = services.serve(PUT_REQUEST, handle_put).await;
                 loop {
                     sleep(SWEEP_INTERVAL).await;
                     sweep(&services).await;
@@ -57,22 +57,6 @@ pub fn start(services: &Arc<NodeServices>) {
         drop(leaving);
         std::future::pending::<()>().await;
     });
-}
-
-async fn serve(
-    services: &Arc<NodeServices>,
-    name: &str,
-    handle: fn(&NodeServices, IncomingRequest),
-) -> Option<Serving> {
-    // The services own the dispatcher, which owns this receiver.
-    let weak = Arc::downgrade(services);
-    let receiver = move |event| {
-        if let (ReceiverEvent::Request(request), Some(services)) = (event, weak.upgrade()) {
-            handle(&services, request);
-        }
-    };
-    // This fails only if the node is stopping.
-    (services.dispatcher.serve(name, Arc::new(receiver)).await).ok()
 }
 
 fn handle_put(services: &NodeServices, request: IncomingRequest) {

@@ -8,9 +8,11 @@
 //!
 //! - `dispatch`: dispatches incoming calls; `placement`: reconciles one actor
 //! - `restore`: waits for missing copies; `sleep`: stops idle actors and wakes them
+//! - `partitions`: keeps the actors of the larger side when a partition heals
 //! - `rebalance`: evens out the load; `sweep`: deletes what a crash left behind
 
 mod dispatch;
+mod partitions;
 mod placement;
 mod rebalance;
 mod restore;
@@ -34,6 +36,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use self::dispatch::CreateRequest;
+use self::partitions::Partitions;
 use self::rebalance::{PlannedMove, REBALANCE_INTERVAL};
 use self::restore::MissingCopies;
 use self::sleep::Sleepers;
@@ -118,6 +121,7 @@ struct ActorHost<A: Hosted> {
     /// The actors that run here although they belong to another region.
     displaced: RefCell<BTreeSet<Arc<str>>>,
     sleepers: RefCell<Sleepers>,
+    partitions: RefCell<Partitions>,
     missing_copies: RefCell<MissingCopies>,
     started_at: WallMs,
     /// When an actor last kept panicking here.
@@ -251,6 +255,7 @@ pub(super) async fn start_host<A: Hosted>(
             lingering: RefCell::default(),
             displaced: RefCell::default(),
             sleepers: RefCell::default(),
+            partitions: RefCell::default(),
             missing_copies: RefCell::default(),
             failed_at: Cell::default(),
             sweep: RefCell::default(),
@@ -324,6 +329,13 @@ impl<A: Hosted> ActorHost<A> {
                         rebalanced_at = Instant::now();
                         self.rebalance(&mut rebalance_cursor);
                         self.passivate_idle_actors();
+                        self.check_for_partition(&mut pending);
+                        if self.check_for_heal() {
+                            self.mark_pending(None, &mut claims, &mut pending);
+                        }
+                        if term.is_some() {
+                            self.cold_start.record_outlived(&self.kind.services);
+                        }
                         let before = std::mem::replace(&mut known_hosts, self.kind.hosts());
                         if before.iter().any(|host| !known_hosts.contains(host)) {
                             self.schedule_sweep();

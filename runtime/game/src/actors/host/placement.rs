@@ -20,6 +20,7 @@ use super::ActorHost;
 use super::dispatch::CreateRequest;
 use super::rebalance::MoveTarget;
 use crate::actors::cell::{ActorCell, DesiredState, ExitReason, Rejection, UnreadableSnapshot};
+use crate::actors::conflicts::Conflict;
 use crate::actors::failed::FailureRecord;
 use crate::actors::placement_record::{PlacementClaim, RELEASED_TERM};
 use crate::actors::seat_assignment::Seating;
@@ -141,6 +142,10 @@ impl<A: Hosted> ActorHost<A> {
     }
 
     pub(super) async fn reconcile(&self, id: &Arc<str>, since: Instant) -> ReconcileResult {
+        if let Some(conflict) = Conflict::read(&self.kind, id) {
+            return Box::pin(self.resolve(id, conflict)).await;
+        }
+        self.partitions.borrow_mut().conflicts.remove(id);
         let claim = self.kind.claim(id)?;
         if !claim.as_ref().is_some_and(PlacementClaim::is_asleep) {
             self.sleepers.borrow_mut().forget(id);
@@ -165,19 +170,24 @@ impl<A: Hosted> ActorHost<A> {
                     return self.reconcile_local(&cell, claim).await;
                 }
                 Some(claim) if own.outranks(claim) && cell.can_act() => {
-                    return self
-                        .reclaim(
-                            &cell,
-                            Some(claim),
-                            self.epoch_after(claim.epoch.max(own.epoch)),
-                        )
-                        .await;
+                    let epoch = self.epoch_after(claim.epoch.max(self.kind.highest_epoch(&own)));
+                    let is_claimed = self.reclaim(&cell, Some(claim), epoch).await?;
+                    if is_claimed {
+                        self.warn_of_discarded_state(id, claim, "that node was in a minority");
+                    }
+                    return Ok(is_claimed);
                 }
                 // The minority side of a partition has ended its instance and removed the claim.
                 None if cell.can_act() && !self.was_recently_in_minority() => {
-                    return self.reclaim(&cell, None, self.epoch_after(own.epoch)).await;
+                    let epoch = self.epoch_after(self.kind.highest_epoch(&own));
+                    return self.reclaim(&cell, None, epoch).await;
                 }
-                Some(claim) if claim.creation_id == own.creation_id => self.remove(id),
+                Some(claim) if claim.creation_id == own.creation_id => {
+                    if cell.can_act() && self.was_recently_in_minority() && !own.is_minority {
+                        self.warn_of_discarded_state(id, &own, "that node was in a minority");
+                    }
+                    self.remove(id);
+                }
                 // The removal of a failed actor's claim had an unknown outcome.
                 None if let Some(record) = FailureRecord::read(&self.kind, id)
                     && record.creation_id == own.creation_id =>
@@ -216,7 +226,7 @@ impl<A: Hosted> ActorHost<A> {
             cell.replace_pointer();
         }
         match exit {
-            None if cell.can_act() && *claim == cell.claim() => Ok(true),
+            None if cell.can_act() && *claim == cell.claim() => self.renew(cell, claim).await,
             None => self.reclaim(cell, Some(claim), claim.epoch).await,
             // The actor may still run on the other side of a partition, whose host must find a
             // claim to outrank.
@@ -368,6 +378,11 @@ impl<A: Hosted> ActorHost<A> {
     /// Whether it is this host's turn to take over an actor that has had no host for a while.
     fn should_take_over(&self, id: &str, claim: &PlacementClaim, since: Instant) -> bool {
         let me = &self.kind.services.me;
+        // Its host may still have the instance, and is about to get a new lease.
+        let shared = self.kind.services.presence.shared();
+        if claim.has_host() && shared.read(|state, _| state.may_be_rejoining(&claim.node)) {
+            return false;
+        }
         let hosts = self.hosts();
         let has_room = self.status().room() > 0;
         if since.elapsed() >= PREFERRED_HOST_WAIT * if has_room { 1 } else { 2 } {
@@ -427,7 +442,11 @@ impl<A: Hosted> ActorHost<A> {
         let Some(term) = self.kind.services.term() else {
             return Ok(false);
         };
-        let epoch = self.epoch_after(old.epoch.max(epochs::highest(&self.kind, id)));
+        let epoch = self.epoch_after(
+            self.kind
+                .highest_epoch(old)
+                .max(epochs::highest(&self.kind, id)),
+        );
         let new = self.new_claim(&term, epoch, old.creation_id.clone());
         if !self.acquire_claim(id, Some(old), &new).await? {
             return Ok(false);
@@ -611,7 +630,12 @@ impl<A: Hosted> ActorHost<A> {
         .map(|()| true)
     }
 
-    fn new_claim(&self, term: &LeaseTerm, epoch: u64, creation_id: Box<str>) -> PlacementClaim {
+    pub(super) fn new_claim(
+        &self,
+        term: &LeaseTerm,
+        epoch: u64,
+        creation_id: Box<str>,
+    ) -> PlacementClaim {
         PlacementClaim {
             node: self.kind.services.me.clone(),
             term: term.name.as_str().into(),
@@ -623,7 +647,7 @@ impl<A: Hosted> ActorHost<A> {
 
     /// Returns the next epoch: even in a minority and odd otherwise, so that the two sides of a
     /// partition do not write snapshots to the same field.
-    fn epoch_after(&self, epoch: u64) -> u64 {
+    pub(super) fn epoch_after(&self, epoch: u64) -> u64 {
         epoch + 1 + u64::from(epoch.is_multiple_of(2) == self.is_in_minority())
     }
 
@@ -637,15 +661,16 @@ impl<A: Hosted> ActorHost<A> {
         self.kind.services.is_in_minority()
     }
 
-    fn remove(&self, id: &str) {
+    pub(super) fn remove(&self, id: &str) {
         self.moves.borrow_mut().remove(id);
         self.lingering.borrow_mut().remove(id);
         self.displaced.borrow_mut().remove(id);
+        self.partitions.borrow_mut().unrenewed.remove(id);
         let cell = self.cells.by_id.write().remove(id);
         cell.inspect(|cell| cell.request_state(DesiredState::Abort));
     }
 
-    fn delete_snapshots(&self, claim: &PlacementClaim) {
+    pub(super) fn delete_snapshots(&self, claim: &PlacementClaim) {
         drop(expect_ready(
             self.kind
                 .services

@@ -1,0 +1,143 @@
+//! Split-brain resolution: the vote between the claims that the sides of a partition wrote for one
+//! actor.
+//!
+//! During a partition no side knows the size of the others, so the decision is made at the heal.
+//! Every node votes for the claim that it had before the others arrived, and so the side with the
+//! most members wins. Until then, each node keeps using that claim, and no claim can be changed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use headcount_presence::Error;
+use headcount_rpc::{IncomingRequest, Requests};
+use serde::{Deserialize, Serialize};
+
+use super::json;
+use super::kind::ActorKind;
+use super::placement_record::PlacementClaim;
+use crate::lease::NodeServices;
+
+/// Its value is the key of a claim, and its reply a [`Vote`].
+const VOTE_REQUEST: &str = "headcount:claims:vote";
+
+const VOTE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The concurrent claims of one actor.
+pub(super) struct Conflict {
+    key: String,
+    /// In the order in which they reached this node.
+    pub(super) claims: Vec<PlacementClaim>,
+    /// The value that the claim's home node compares.
+    pub(super) expected: Bytes,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Vote {
+    claim: Option<String>,
+    /// How many running nodes the voter knows. The caller may have met only a part of its side.
+    nodes: usize,
+}
+
+/// The result of a vote.
+pub(super) struct Tally<'a> {
+    pub(super) winner: &'a PlacementClaim,
+    pub(super) votes: usize,
+    pub(super) voters: usize,
+    /// Whether all nodes have voted.
+    pub(super) is_complete: bool,
+}
+
+impl Conflict {
+    pub(super) fn read(kind: &ActorKind, id: &str) -> Option<Self> {
+        let key = kind.key("actor", id);
+        kind.services.presence.shared().read(|state, now| {
+            let values = state.conflicting_values(key.as_bytes(), None);
+            let claims: Vec<_> = values
+                .iter()
+                .filter_map(|it| PlacementClaim::parse(it))
+                .collect();
+            claims.first()?;
+            let expected = state.expected_value(key.as_bytes(), now).ok()??;
+            Some(Self {
+                key,
+                claims,
+                expected,
+            })
+        })
+    }
+
+    pub(super) async fn vote(&self, services: &NodeServices) -> Option<Tally<'_>> {
+        let nodes = services
+            .presence
+            .shared()
+            .read(|state, _| state.running_nodes());
+        let requests = Requests::new(&services.dispatcher).timeout(VOTE_TIMEOUT);
+        let key = Bytes::from(self.key.clone());
+        let replies = nodes
+            .iter()
+            .map(|node| requests.ask_bytes(node, VOTE_REQUEST, key.clone()));
+        let replies = join_all(replies).await.into_iter().flatten();
+        let votes: Vec<Vote> = replies
+            .filter_map(|it| serde_json::from_slice(&it).ok())
+            .collect();
+        let count = |claim: &PlacementClaim| {
+            let text = Some(claim.to_string());
+            votes.iter().filter(|vote| vote.claim == text).count()
+        };
+        let winner = self
+            .claims
+            .iter()
+            .max_by_key(|it| (count(it), !it.is_minority, it.epoch, it.to_string()))?;
+        let expected = votes.iter().map(|vote| vote.nodes).max()?;
+        Some(Tally {
+            winner,
+            votes: count(winner),
+            voters: votes.len(),
+            is_complete: votes.len() >= expected,
+        })
+    }
+
+    /// How many claims that share their field of snapshots with this one arrived before it.
+    pub(super) fn position_in_epoch(&self, claim: &PlacementClaim) -> usize {
+        let earlier = self.claims.iter().take_while(|it| *it != claim);
+        earlier
+            .filter(|it| it.epoch == claim.epoch && it.creation_id == claim.creation_id)
+            .count()
+    }
+}
+
+/// Makes this node vote, whether or not it hosts actors.
+pub fn start(services: &Arc<NodeServices>) {
+    let node = &services.threads.node;
+    let services = Arc::clone(services);
+    node.spawn(async move || {
+        let _serving = services.serve(VOTE_REQUEST, handle_vote).await;
+        std::future::pending::<()>().await;
+    });
+}
+
+fn handle_vote(services: &NodeServices, request: IncomingRequest) {
+    let claim = own_claim(services, &request.value).ok().flatten();
+    let vote = Vote {
+        claim: claim.map(|it| it.to_string()),
+        nodes: services
+            .presence
+            .shared()
+            .read(|state, _| state.running_nodes().len()),
+    };
+    request.responder.reply(json::record(&vote).into());
+}
+
+/// Reads a claim from the local replica. Of conflicting ones, it returns that of this node's side.
+pub(super) fn own_claim(
+    services: &NodeServices,
+    key: &[u8],
+) -> Result<Option<PlacementClaim>, Error> {
+    let value = services.presence.shared().read(|state, now| {
+        let first = state.conflicting_values(key, None).into_iter().next();
+        state.get(key, now).map(|latest| first.or(latest))
+    })?;
+    Ok(value.and_then(|value| PlacementClaim::parse(&value)))
+}

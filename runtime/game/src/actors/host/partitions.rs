@@ -1,0 +1,248 @@
+//! Partitions with `home_requires = "any"`, in which each side restores the actors of the others.
+//!
+//! The other side's claim would simply replace that of an actor that has kept running here. So when
+//! a node goes missing, a host *renews* its claims. The heal then shows a
+//! [conflict](crate::actors::conflicts), which needs nothing from this host's memory to be resolved.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use headcount_cluster::{NodeId, Origin};
+use headcount_presence::{HomeRequires, Presence as _};
+use tokio::time::Instant;
+
+use super::placement::ReconcileResult;
+use super::{ActorHost, PendingIds};
+use crate::actors::Hosted;
+use crate::actors::cell::ActorCell;
+use crate::actors::conflicts::{Conflict, Tally};
+use crate::actors::failed::FailureRecord;
+use crate::actors::placement_record::PlacementClaim;
+use crate::lease::expect_ready;
+
+/// How long after a silent failure the claims are renewed. By then a node that is cut off has marked
+/// all others Down, and knows that it is in a minority.
+const RENEWAL_DELAY: Duration = Duration::from_secs(1);
+
+/// The same for a node that has stopped, which is usually back before. If it restarts behind a
+/// partition, its cold start takes longer than this.
+const RENEWAL_DELAY_AFTER_STOP: Duration = Duration::from_secs(30);
+
+/// How long other hosts leave a conflict to those that are involved in it.
+const RESOLVER_WAIT: Duration = Duration::from_secs(5);
+
+/// After this time, a conflict is decided without the nodes that have not voted.
+const VOTE_DEADLINE: Duration = Duration::from_secs(15);
+
+#[derive(Default)]
+pub(super) struct Partitions {
+    /// The peers that were Up at the last check, each with whether it has a data file.
+    present: BTreeMap<NodeId, bool>,
+    /// The missing nodes for which the claims have yet to be renewed, and when that is due.
+    missing: BTreeMap<NodeId, Instant>,
+    /// The actors whose claims have yet to be renewed.
+    pub(super) unrenewed: BTreeSet<Arc<str>>,
+    /// When each unresolved conflict was found.
+    pub(super) conflicts: BTreeMap<Arc<str>, Instant>,
+    /// The peers whose data had been merged at the last check.
+    merged: BTreeSet<Origin>,
+}
+
+impl<A: Hosted> ActorHost<A> {
+    /// Marks all local actors for renewal if a node may be running on the other side of a partition.
+    pub(super) fn check_for_partition(&self, pending: &mut PendingIds) {
+        let services = &self.kind.services;
+        if services.dispatcher.limits().home_requires == HomeRequires::Majority {
+            return;
+        }
+        let (topology, now) = (services.topology(), Instant::now());
+        let Partitions {
+            present,
+            missing,
+            unrenewed,
+            ..
+        } = &mut *self.partitions.borrow_mut();
+        services.presence.shared().read(|state, _| {
+            let up = topology.peers.iter().filter(|(_, peer)| peer.is_up);
+            let up = up.map(|(node, _)| (node.clone(), state.is_registered_as_persistent(node)));
+            for (node, has_file) in std::mem::replace(present, up.collect()) {
+                let delay = match topology.peers.get(&node) {
+                    Some(peer) if !state.has_crashed(peer.origin) => RENEWAL_DELAY,
+                    None if !has_file => continue,
+                    // A firewall can look like a crash.
+                    Some(_) | None => RENEWAL_DELAY_AFTER_STOP.min(state.limits().grace / 2),
+                };
+                missing.insert(node, now + delay);
+            }
+        });
+        missing.retain(|node, _| !present.contains_key(node));
+        if missing.values().any(|at| *at <= now) && !self.is_in_minority() {
+            missing.clear();
+            *unrenewed = self.cells.by_id.read().keys().cloned().collect();
+            pending.extend(unrenewed.iter().map(|id| (Arc::clone(id), now)));
+        }
+    }
+
+    /// Whether the data of another peer has arrived. A conflict that it brings causes no event if this
+    /// side was the last writer.
+    pub(super) fn check_for_heal(&self) -> bool {
+        let merged = self
+            .kind
+            .services
+            .presence
+            .shared()
+            .read(|state, _| state.merged_peers());
+        let known = &mut self.partitions.borrow_mut().merged;
+        let has_new = !merged.is_subset(known);
+        *known = merged;
+        if has_new {
+            FailureRecord::keep_snapshots_in_use(&self.kind);
+        }
+        has_new
+    }
+
+    /// Writes the records of a running actor again, if that is due.
+    pub(super) async fn renew(
+        &self,
+        cell: &ActorCell<A>,
+        claim: &PlacementClaim,
+    ) -> ReconcileResult {
+        if !self.partitions.borrow().unrenewed.contains(&cell.id) {
+            return Ok(true);
+        }
+        if !self
+            .kind
+            .swap_claim(&cell.id, Some(claim), Some(claim))
+            .await?
+        {
+            return Ok(false);
+        }
+        self.kind.rewrite_snapshot(claim)?;
+        if let Some(seating) = self.kind.stored_seating(claim) {
+            self.kind.set_listed(&cell.id, &seating, true);
+        }
+        self.partitions.borrow_mut().unrenewed.remove(&cell.id);
+        Ok(true)
+    }
+
+    /// Holds the vote on a conflict and applies its result, if it is this host's turn.
+    pub(super) async fn resolve(&self, id: &Arc<str>, conflict: Conflict) -> ReconcileResult {
+        let me = &self.kind.services.me;
+        if self.stop.is_cancelled() && self.cells.get(id).is_none() {
+            return Ok(true);
+        }
+        let since = *self
+            .partitions
+            .borrow_mut()
+            .conflicts
+            .entry(Arc::clone(id))
+            .or_insert_with(Instant::now);
+        let is_overdue = since.elapsed() >= RESOLVER_WAIT;
+        let hosts = self.hosts();
+        let is_involved = |claim: &PlacementClaim| {
+            claim.node == *me || hosts.for_actor(&self.kind, id, claim, None) == Some(me)
+        };
+        if !is_overdue && !conflict.claims.iter().any(is_involved) {
+            return Ok(false);
+        }
+        let tally = conflict.vote(&self.kind.services).await;
+        let Some(tally) = tally.filter(|it| it.is_complete || since.elapsed() >= VOTE_DEADLINE)
+        else {
+            return Ok(false);
+        };
+        // A running instance has more than its last snapshot.
+        let host = &tally.winner.node;
+        let runs_elsewhere = tally.winner.has_host() && host != me && hosts.contains(host);
+        if (!runs_elsewhere || since.elapsed() >= VOTE_DEADLINE + RESOLVER_WAIT)
+            && self.adopt_winner(id, &conflict, tally.winner).await?
+        {
+            self.log_discarded(id, &conflict, &tally);
+        }
+        // The next attempt finds an ordinary claim.
+        Ok(false)
+    }
+
+    /// Claims an actor for this host, with the winner's snapshot in an epoch above all others.
+    async fn adopt_winner(
+        &self,
+        id: &str,
+        conflict: &Conflict,
+        winner: &PlacementClaim,
+    ) -> ReconcileResult {
+        let (kind, presence) = (&self.kind, &self.kind.services.presence);
+        // The winner's snapshot may arrive after its claim.
+        let has_all_data = presence
+            .shared()
+            .read(|state, _| state.has_merged_all_peers());
+        let Some(term) = kind.services.term().filter(|_| has_all_data) else {
+            return Ok(false);
+        };
+        let highest = conflict
+            .claims
+            .iter()
+            .map(|it| kind.highest_epoch(it))
+            .fold(0, u64::max);
+        let mut new = self.new_claim(&term, self.epoch_after(highest), winner.creation_id.clone());
+        // If only minorities have restored the actor, its original instance still outranks them.
+        new.is_minority = conflict.claims.iter().all(|it| it.is_minority);
+        let text = new.to_string();
+        let swapped = presence.compare_and_set(
+            kind.key("actor", id),
+            Some(&conflict.expected),
+            Some(text.as_bytes()),
+        );
+        if !swapped.await? {
+            return Ok(false);
+        }
+        let cell = self
+            .cells
+            .get(id)
+            .filter(|it| it.claim().is_same_instance(winner));
+        if let Some(cell) = &cell {
+            cell.replace_pointer();
+        }
+        let snapshot = kind.snapshot_in_conflict(winner, conflict.position_in_epoch(winner));
+        kind.store_snapshot(&new, &snapshot.unwrap_or_default(), true)?;
+        expect_ready(presence.persist(kind.key("saved", &new.creation_id)))?;
+        match cell.filter(|it| it.exit().is_none()) {
+            Some(cell) => cell.resume(new, term),
+            None => self.remove(id),
+        }
+        for loser in conflict
+            .claims
+            .iter()
+            .filter(|it| it.creation_id != winner.creation_id)
+        {
+            self.delete_snapshots(loser);
+        }
+        Ok(true)
+    }
+
+    fn log_discarded(&self, id: &str, conflict: &Conflict, tally: &Tally<'_>) {
+        let Tally {
+            winner,
+            votes,
+            voters,
+            ..
+        } = tally;
+        for loser in conflict
+            .claims
+            .iter()
+            .filter(|it| !it.is_same_instance(winner))
+        {
+            let reason = format!(
+                "{votes} of {voters} nodes had the state from {}",
+                winner.node
+            );
+            self.warn_of_discarded_state(id, loser, &reason);
+        }
+    }
+
+    pub(super) fn warn_of_discarded_state(&self, id: &str, loser: &PlacementClaim, reason: &str) {
+        if !self.kind.is_matchmaker() {
+            tracing::warn!(node = %self.kind.services.me, "the actor {id:?} of kind {:?} ran on both sides of a \
+                partition. Its state from {} is discarded, because {reason}", self.kind.name, loser.node);
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! The actors of the larger side survive a partition of any length, and lost nodes block nothing.
+
+use std::ops::Range;
+
+use futures::future::join_all;
+use headcount::{Presence as _, Ttl, Watching as _};
+use headcount_simulations::{Simulation, World, seeds};
+use rand::RngExt as _;
+use rand::seq::SliceRandom as _;
+
+use super::guild::{IDLE_TIMEOUT, Order, cluster, guilds, persistent};
+use crate::inspect::secs;
+
+const GRACE_SECONDS: u64 = 10;
+const GUILDS: usize = 8;
+const NODES: [&str; 12] = [
+    "n0", "n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8", "n9", "n10", "n11",
+];
+
+/// Runs a scenario in which the first nodes have started, and each guild has one gold.
+fn run(simulation: Simulation, started: usize, scenario: impl FnOnce(&mut World) + Send) {
+    let simulation = simulation.tick(secs(1) / 40);
+    simulation
+        .configure(|config| config.grace = secs(GRACE_SECONDS))
+        .run(|world| {
+            NODES[..started].iter().for_each(|node| world.boot(node));
+            world.run_for(secs(6));
+            expect_gold(world, "n0", &Order::AddAndWait(1), 1);
+            scenario(world);
+        });
+}
+
+/// Sends an order to each guild, which is created if necessary. Returns their gold.
+fn order_all(world: &mut World, node: &str, order: &Order) -> Vec<Result<u64, String>> {
+    let (guilds, order) = (
+        guilds::<false>(&world.node(node)).timeout(secs(8)),
+        order.clone(),
+    );
+    world.on(node, async move |_| {
+        let ask = async |id: usize| {
+            let guild = guilds
+                .create(id.to_string())
+                .await
+                .map_err(|it| it.to_string())?;
+            Ok(guild
+                .ask(order.clone())
+                .await
+                .map_err(|it| it.to_string())??
+                .gold)
+        };
+        join_all((0..GUILDS).map(ask)).await
+    })
+}
+
+#[track_caller]
+fn expect_gold(world: &mut World, node: &str, order: &Order, gold: u64) {
+    assert_eq!(order_all(world, node, order), vec![Ok(gold); GUILDS]);
+}
+
+fn heal(world: &mut World) {
+    world.heal();
+    world.until("the sides have met", secs(90), |world| {
+        let nodes = world.running();
+        nodes
+            .iter()
+            .all(|it| world.node(it).linked().len() + 1 >= nodes.len())
+    });
+    world.run_for(secs(7));
+}
+
+fn wait_for_sleep(world: &mut World, nodes: &[&str]) {
+    world.until("the actors sleep", secs(60), |world| {
+        nodes
+            .iter()
+            .all(|it| world.node(it).stats().presence.actors == 0)
+    });
+}
+
+fn run_for_random(world: &mut World, seconds: Range<u64>) {
+    world.run_for(secs(rand::rng().random_range(seconds)));
+}
+
+#[test]
+fn running_actors_of_the_larger_side_keep_even_their_unsaved_state() {
+    crate::log::capture_warnings();
+    run(cluster::<false>(1, 4), 4, |world| {
+        world.partition(&["n3"], &NODES[..3]);
+        world.run_for(secs(GRACE_SECONDS + 8));
+        expect_gold(world, "n0", &Order::AddUnsaved(100), 101);
+        expect_gold(world, "n3", &Order::AddAndWait(7), 8);
+        heal(world);
+        expect_gold(world, "n3", &Order::Read, 101);
+        let warnings = crate::log::warnings_with("from n3 is discarded, because 3 of 4 nodes");
+        assert_eq!(warnings.len(), GUILDS);
+    });
+}
+
+#[test]
+fn sleepers_of_the_larger_side_survive_a_later_writer_in_the_same_epoch() {
+    run(cluster::<true>(1, 4), 4, |world| {
+        wait_for_sleep(world, &NODES[..4]);
+        world.partition(&["n3"], &NODES[..3]);
+        world.run_for(secs(GRACE_SECONDS + 8));
+        expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+        wait_for_sleep(world, &NODES[..3]);
+        expect_gold(world, "n3", &Order::AddAndWait(7), 8);
+        heal(world);
+        expect_gold(world, "n3", &Order::Read, 101);
+    });
+}
+
+#[test]
+fn an_actor_whose_copies_the_smaller_side_has_lost_does_not_expire() {
+    run(cluster::<false>(1, 6), 6, |world| {
+        expect_gold(world, "n0", &Order::Add(1), 2);
+        world.run_for(secs(3));
+        world.partition(&["n5"], &NODES[..5]);
+        world.run_for(secs(GRACE_SECONDS + 12));
+        assert!(
+            order_all(world, "n5", &Order::Read)
+                .iter()
+                .any(Result::is_err)
+        );
+        heal(world);
+        expect_gold(world, "n5", &Order::Read, 2);
+        world.read("n0", async |presence| {
+            for entry in presence
+                .watch_prefix("headcount:saved:1:guild:")
+                .await
+                .unwrap()
+                .current()
+                .unwrap()
+            {
+                assert_eq!(presence.ttl(entry.key).await, Ok(Ttl::Never));
+            }
+        });
+    });
+}
+
+#[test]
+fn a_node_that_restarts_behind_a_partition_replaces_no_actor() {
+    for has_disks in [false, true] {
+        let simulation = cluster::<false>(1, 3);
+        let simulation = if has_disks {
+            persistent(simulation)
+        } else {
+            simulation
+        };
+        run(simulation, 3, |world| {
+            world.leave("n2");
+            world.partition(&["n2"], &NODES[..2]);
+            world.start("n2");
+            expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+            world.run_for(secs(if has_disks { 62 } else { 1 }));
+            expect_gold(world, "n2", &Order::AddAndWait(7), 7 + u64::from(has_disks));
+            heal(world);
+            expect_gold(world, "n2", &Order::Read, 101);
+        });
+    }
+}
+
+#[test]
+fn two_survivors_of_ten_nodes_serve_and_later_win_a_partition() {
+    run(persistent(cluster::<true>(1, 11)), 10, |world| {
+        wait_for_sleep(world, &NODES[..10]);
+        NODES[2..10].iter().for_each(|node| world.power_off(node));
+        world.run_for(secs(GRACE_SECONDS + 5));
+        expect_gold(world, "n0", &Order::AddAndWait(1), 2);
+        wait_for_sleep(world, &NODES[..2]);
+        world.run_for(IDLE_TIMEOUT);
+        world.start("n10");
+        world.partition(&["n0"], &["n1", "n10"]);
+        world.run_for(secs(GRACE_SECONDS + 8));
+        expect_gold(world, "n10", &Order::AddAndWait(100), 102);
+        expect_gold(world, "n0", &Order::AddAndWait(7), 9);
+        heal(world);
+        expect_gold(world, "n0", &Order::Read, 102);
+    });
+}
+
+#[test]
+fn no_later_start_waits_for_a_lost_disk() {
+    run(persistent(cluster::<true>(1, 4)), 3, |world| {
+        wait_for_sleep(world, &NODES[..3]);
+        world.power_off("n2");
+        world.run_for(secs(5));
+        world.start("n3");
+        expect_gold(world, "n3", &Order::AddAndWait(1), 2);
+        let survivors = ["n0", "n1", "n3"];
+        wait_for_sleep(world, &survivors);
+        world.run_for(secs(2));
+        for node in survivors {
+            world.power_off(node);
+        }
+        for node in survivors {
+            world.boot(node);
+        }
+        world.run_for(secs(8));
+        expect_gold(world, "n3", &Order::Read, 2);
+    });
+}
+
+/// Three nodes against two. Each side keeps one seed, and may replace its other nodes.
+#[test]
+fn the_larger_side_wins_with_random_lengths_orders_and_new_names_on_both_sides() {
+    for seed in seeds(0..3) {
+        let simulation = if seed % 3 == 0 {
+            cluster::<false>(seed, 8)
+        } else {
+            cluster::<true>(seed, 8)
+        };
+        let simulation = if seed % 2 == 0 {
+            simulation
+        } else {
+            persistent(simulation)
+        };
+        run(simulation, 5, |world| {
+            run_for_random(world, 0..10);
+            world.partition(&["n0", "n2", "n3", "n5", "n6"], &["n1", "n4", "n7"]);
+            world.run_for(secs(9));
+            let mut replacements = vec![("n2", "n5"), ("n3", "n6"), ("n4", "n7")];
+            replacements.shuffle(&mut rand::rng());
+            replacements.truncate(3 - seed as usize % 4);
+            let mut gold = 101;
+            expect_gold(world, "n0", &Order::AddAndWait(100), gold);
+            for (old, new) in replacements {
+                world.start(new);
+                world.leave(old);
+                run_for_random(world, 0..25);
+                gold += 100;
+                expect_gold(world, "n0", &Order::AddAndWait(100), gold);
+                order_all(world, "n1", &Order::Add(7));
+            }
+            run_for_random(world, 0..12);
+            // The smaller side keeps writing while the partition heals.
+            let guilds = guilds::<false>(&world.node("n1"));
+            let writes = rand::random_range(0..150);
+            world.on("n1", async move |_| {
+                tokio::task::spawn_local(async move {
+                    for id in (0..GUILDS).cycle().take(writes) {
+                        drop(guilds.get(id.to_string()).tell(Order::AddAndWait(0)));
+                        tokio::time::sleep(secs(1) / 20).await;
+                    }
+                });
+            });
+            heal(world);
+            expect_gold(world, "n1", &Order::Read, gold);
+            world.crash("n0");
+            world.run_for(secs(2));
+            expect_gold(world, "n1", &Order::Read, gold);
+        });
+    }
+}
