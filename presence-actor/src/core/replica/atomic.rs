@@ -5,6 +5,7 @@
 
 use headcount_cluster::WallMs;
 
+use super::conflicting_claims::{CLAIM_PREFIX, CLAIM_SEPARATOR};
 use super::{CallContext, Replica};
 use crate::atomic::{AtomicCommand, AtomicReply};
 use crate::checks::{expiry, positive_deadline};
@@ -136,6 +137,13 @@ impl Replica {
         now: WallMs,
     ) -> Result<AtomicReply> {
         let deadline = match new {
+            // A full node must still defend its actors in a partition, and resolve their conflicts.
+            Some(new)
+                if key.starts_with(CLAIM_PREFIX)
+                    && expected.is_some_and(|it| it == new || it.contains(&CLAIM_SEPARATOR)) =>
+            {
+                self.beyond_memory_limit(|it| it.check_set("set", key, new, seconds, now))?
+            }
             Some(new) => self.check_set("set", key, new, seconds, now)?,
             None => self.check_key(key).map(|()| None)?,
         };

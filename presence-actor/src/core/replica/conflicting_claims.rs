@@ -11,7 +11,10 @@ use super::Replica;
 use crate::error::Result;
 use crate::store::register::Content;
 
-const CLAIM_PREFIX: &[u8] = b"headcount:actor:1:";
+/// Separates the claims in the value that is expected of a conflict.
+pub(super) const CLAIM_SEPARATOR: u8 = b'\n';
+
+pub(super) const CLAIM_PREFIX: &[u8] = b"headcount:actor:1:";
 
 impl Replica {
     /// The different concurrent values of a string or field, beginning with the one that this
@@ -42,7 +45,7 @@ impl Replica {
             let mut claims = self.conflicting_values(key, None);
             if !claims.is_empty() {
                 claims.sort();
-                return Ok(Some(claims.join(&b'\n').into()));
+                return Ok(Some(claims.join(&CLAIM_SEPARATOR).into()));
             }
         }
         Ok(value)

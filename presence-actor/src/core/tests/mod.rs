@@ -8,6 +8,7 @@ mod command_pairs;
 mod commands;
 mod comparison;
 mod confirmations;
+mod conflicting_claims;
 mod conflicts;
 mod convergence;
 mod direct;

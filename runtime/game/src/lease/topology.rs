@@ -12,7 +12,7 @@ use headcount_cluster::{Member, MemberDetails, MemberState, NodeId, Origin};
 pub(crate) struct Topology {
     pub(crate) me: NodeId,
     pub(crate) zone: Zone,
-    /// The other members that are Up or Down.
+    /// The other members that are Up or Down, except tools.
     pub(crate) peers: BTreeMap<NodeId, Peer>,
 }
 
@@ -39,7 +39,11 @@ impl Topology {
         Self {
             me: me.node.clone(),
             zone: Zone::of(me, zone),
-            peers: others.iter().map(describe).collect(),
+            peers: others
+                .iter()
+                .filter(|it| !it.member.node.is_tool())
+                .map(describe)
+                .collect(),
         }
     }
 

@@ -236,7 +236,7 @@ fn the_named_remedies_end_every_outage_after_an_interrupted_shutdown() {
                 for remedy in cluster.nodes[node].remedies() {
                     match remedy {
                         Remedy::StartOrForget(name) => {
-                            cluster.nodes[node].forget_node(&name).unwrap()
+                            cluster.nodes[node].forget_node(&name).unwrap();
                         }
                         Remedy::Proceed => assert!(cluster.nodes[node].proceed()),
                         other => panic!("{other:?}"),
