@@ -28,7 +28,11 @@ impl State {
 
     /// Whether an applied operation is on a second node too, or no other node is in reach.
     pub(crate) fn has_second_copy(&self, dot: Dot) -> bool {
-        dot.origin != self.origin() || self.count_copies_of(dot) > 0 || self.is_replicated(dot.seq)
+        // A peer that gets this node's writes may be ready before its announcement arrives.
+        let gets_writes = |peer: &Peer| peer.link.cursor.is_some();
+        dot.origin != self.origin()
+            || self.count_copies_of(dot) > 0
+            || self.is_replicated(dot.seq) && !self.peers.connected_nodes().any(gets_writes)
     }
 
     /// How many peers have applied this node's operations up to `seq`.
