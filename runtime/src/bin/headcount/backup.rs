@@ -114,7 +114,7 @@ pub(crate) fn check_doubt(
     match replaced {
         None => warn!("{doubt}"),
         Some(name) if force => {
-            warn!("{doubt}; replacing {name}, which may have been more complete")
+            warn!("{doubt}; replacing {name}, which may have been more complete");
         }
         Some(name) => {
             return Err(failure(format!(

@@ -113,7 +113,9 @@ fn full_volumes_refuse_growth_but_stay_ready_restart_and_can_be_drained() {
             world.leave(first);
             assert_eq!(call(world, second, "EXPIRE 0 900").unwrap(), ["1"]);
             world.start(first);
-            NODES.iter().for_each(|node| world.power_off(node));
+            for node in NODES {
+                world.power_off(node);
+            }
             world.start_all();
             world.run_for(secs(8));
             assert!(is_refused(set(world, second, keys)));
