@@ -1,6 +1,6 @@
 //! Command-line arguments.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
@@ -103,10 +103,10 @@ pub(super) struct OutputArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct SwarmArgs {
-    /// The number of seeds
-    #[arg(long, default_value_t = 1000, value_parser = integer_in::<u64>(1..=u64::MAX))]
-    pub(super) seeds: u64,
-    /// The first seed
+    /// The number of seeds, or a range such as 1..3, whose end is exclusive
+    #[arg(long, default_value = "1000", value_parser = seed_range)]
+    pub(super) seeds: Range<u64>,
+    /// The first seed. It is added to those of a range
     #[arg(long, default_value_t = 0, value_parser = integer_in::<u64>(0..=u64::MAX))]
     pub(super) from: u64,
     /// Run only this scenario [default: a storm for every other seed, and the other scenarios in
@@ -162,9 +162,9 @@ pub(super) struct ShrinkArgs {
 
 #[derive(Debug, Args)]
 pub(super) struct MetaArgs {
-    /// The number of seeds per scenario
-    #[arg(long, default_value_t = 1, value_parser = integer_in::<u64>(1..=u64::MAX))]
-    pub(super) seeds: u64,
+    /// The number of seeds per scenario, or a range such as 1..3
+    #[arg(long, default_value = "1", value_parser = seed_range)]
+    pub(super) seeds: Range<u64>,
     /// Run only this scenario [default: all]
     #[arg(long)]
     pub(super) scenario: Option<String>,
@@ -200,6 +200,18 @@ fn integer_in<T: TryFrom<u64>>(
                 (min, max) => format!("expected an integer from {min} to {max}"),
             })
     }
+}
+
+/// Parses a count, or a range of seeds.
+fn seed_range(text: &str) -> Result<Range<u64>, String> {
+    let (start, end) = text.split_once("..").unwrap_or(("0", text));
+    let bounds = start.parse().ok().zip(end.parse().ok());
+    let range = bounds
+        .map(|(start, end)| start..end)
+        .filter(|it| !it.is_empty());
+    range.ok_or_else(|| {
+        "expected an integer, 1 or more, or a range such as 1..3, whose end is exclusive".to_owned()
+    })
 }
 
 impl From<WorldArg> for WorldKind {

@@ -23,7 +23,7 @@ pub(super) fn run(args: &MetaArgs) -> Result<bool, ErrorMessage> {
     let mut passed = true;
     for world in worlds.into_iter().map(WorldKind::from) {
         for scenario in only.map_or_else(|| scenarios::all().collect(), |only| vec![only]) {
-            for seed in 0..args.seeds {
+            for seed in args.seeds.clone() {
                 passed &= compare(scenario.name, seed, args.minutes, world)?;
             }
         }

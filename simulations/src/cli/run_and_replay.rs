@@ -61,6 +61,13 @@ fn play(
         write_file(file, &report::html(&trial, command, COMMIT))?;
         outln!("report: {}", file.display());
     }
+    match trial.broken().count() {
+        0 => outln!("PASSED: no guarantee was violated"),
+        count => outln!(
+            "FAILED: {count} of {} guarantees were violated",
+            trial.verdicts.len()
+        ),
+    }
     Ok(trial.is_good())
 }
 

@@ -78,7 +78,7 @@ pub(super) fn run(args: &SwarmArgs) -> Result<ExitStatus, ErrorMessage> {
     let count = if args.regressions {
         regressions::all().len() as u64
     } else {
-        args.seeds
+        args.seeds.end - args.seeds.start
     };
     let jobs = args.jobs.map_or_else(
         || thread::available_parallelism().map_or(1, usize::from),
@@ -129,9 +129,9 @@ fn resume_hint(args: &SwarmArgs, completed: u64) -> String {
     if args.regressions {
         return "a swarm of regression seeds always starts with the first; run it again".to_owned();
     }
-    let from = args.from.saturating_add(completed);
+    let from = args.from.saturating_add(args.seeds.start + completed);
     let (seeds, minutes, world) = (
-        args.seeds - completed,
+        args.seeds.end - args.seeds.start - completed,
         args.minutes,
         WorldKind::from(args.world),
     );
@@ -209,13 +209,13 @@ fn seed_source(args: &SwarmArgs) -> Result<SeedSource, ErrorMessage> {
     }
     let only = args.scenario.as_deref().map(find_scenario).transpose()?;
     let (minutes, world) = (args.minutes, WorldKind::from(args.world));
-    let first = args.from;
-    if first.checked_add(args.seeds - 1).is_none() {
+    if args.from.checked_add(args.seeds.end - 1).is_none() {
         return Err(format!(
             "the last seed is {}; lower --from or --seeds",
             u64::MAX
         ));
     }
+    let first = args.from + args.seeds.start;
     let nodes = args.nodes.map(|nodes| nodes as usize);
     check_nodes(nodes.unwrap_or_default(), world)?;
     Ok(Arc::new(move |index| {
