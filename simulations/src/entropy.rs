@@ -1,4 +1,4 @@
-//! Seeded randomness for code that gets its entropy from the operating system.
+//! Seeded randomness and virtual time for code that gets them from the operating system.
 //!
 //! The hash seeds of maps and the seeds of chitchat's random generators come from `getrandom`,
 //! where no seed can be injected. This crate therefore defines that symbol itself: the dynamic
@@ -7,12 +7,16 @@
 //! Invariant: each thread has one random stream. A run therefore has its own thread, seeds it
 //! before any map or generator exists there, and never moves to another thread.
 //!
+//! `clock_gettime` is replaced in the same way, so that the clocks of `std` are virtual while a
+//! simulated process runs. It only reads a thread-local, because tokio calls it with locks held.
+//!
 //! This is the only file in this crate that uses `unsafe`, which overriding a C library symbol
 //! requires.
 
 #![allow(unsafe_code)]
 
 use std::cell::Cell;
+use std::time::Duration;
 
 // Names used by releases up to 0.1.2.
 #[doc(hidden)]
@@ -22,6 +26,20 @@ thread_local! {
     /// The state of this thread's random stream. It has no initializer or destructor to run, so it
     /// can be read at any time.
     static STREAM: Cell<Option<u64>> = const { Cell::new(None) };
+
+    static CLOCKS: Cell<Option<Clocks>> = const { Cell::new(None) };
+}
+
+/// What the operating system's clocks show.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Clocks {
+    pub(crate) monotonic: Duration,
+    pub(crate) wall: Duration,
+}
+
+/// Sets this thread's clocks, or with `None` makes them real again.
+pub(crate) fn set_clocks(clocks: Option<Clocks>) {
+    CLOCKS.set(clocks);
 }
 
 /// Derives a number from a seed and a purpose. The result is deterministic, and differs for each
@@ -40,6 +58,8 @@ pub fn seed_thread(seed: u64) {
         is_interposed(),
         "`getrandom` is not overridden: simulations need Linux and a dynamic loader"
     );
+    #[cfg(target_os = "linux")]
+    symbol::find_real_clock();
     STREAM.set(Some(seed));
 }
 
@@ -59,7 +79,54 @@ fn scramble(mut bits: u64) -> u64 {
 
 #[cfg(target_os = "linux")]
 mod symbol {
-    use std::ffi::{c_uint, c_void};
+    use std::ffi::{c_int, c_uint, c_void};
+    use std::sync::OnceLock;
+
+    use libc::{clockid_t, timespec};
+
+    type ClockGettime = unsafe extern "C" fn(clockid_t, *mut timespec) -> c_int;
+
+    /// The C library's function, which is faster than the system call. It is looked up when the first
+    /// simulation starts, because an allocator may read the clock, and `dlsym` may allocate.
+    static REAL_CLOCK: OnceLock<Option<ClockGettime>> = OnceLock::new();
+
+    /// Replaces the C library's function of the same name, and has the same contract.
+    ///
+    /// # Safety
+    /// `time` must be valid for writes.
+    #[unsafe(no_mangle)]
+    unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
+        let simulated = super::CLOCKS.get().and_then(|clocks| match clock {
+            libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => Some(clocks.wall),
+            libc::CLOCK_MONOTONIC
+            | libc::CLOCK_MONOTONIC_COARSE
+            | libc::CLOCK_MONOTONIC_RAW
+            | libc::CLOCK_BOOTTIME => Some(clocks.monotonic),
+            _ => None,
+        });
+        // SAFETY: each branch needs only what the caller guarantees.
+        unsafe {
+            match (simulated, REAL_CLOCK.get()) {
+                (Some(now), _) => {
+                    (*time).tv_sec = now.as_secs() as _;
+                    (*time).tv_nsec = (now.subsec_nanos() as i32).into();
+                    0
+                }
+                (None, Some(Some(real))) => real(clock, time),
+                (None, _) => libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int,
+            }
+        }
+    }
+
+    pub(super) fn find_real_clock() {
+        // SAFETY: the name is a C string, and the result is null or a function of this type.
+        REAL_CLOCK.get_or_init(|| unsafe {
+            std::mem::transmute::<*mut c_void, Option<ClockGettime>>(libc::dlsym(
+                libc::RTLD_NEXT,
+                c"clock_gettime".as_ptr(),
+            ))
+        });
+    }
 
     /// Replaces the C library's function of the same name, and has the same contract.
     ///

@@ -11,13 +11,14 @@ use std::sync::Once;
 use std::thread;
 
 use crate::entropy;
+use crate::full::context;
 
 // Names used by releases up to 0.1.2.
 #[doc(hidden)]
 pub use self::run_isolated as alone;
 
 const THREAD_NAME: &str = "simulation";
-const STACK_BYTES: usize = 16 * 1024 * 1024;
+pub(crate) const STACK_BYTES: usize = 16 * 1024 * 1024;
 
 thread_local! {
     /// The message and location of this thread's last panic.
@@ -50,25 +51,26 @@ pub fn run_isolated<T: Send + 'static>(
 
 /// Installs a panic hook that captures the panics of simulation threads. Other threads' panics are
 /// printed as usual.
-fn install_panic_hook() {
+pub(crate) fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
+            let location = info
+                .location()
+                .map(|at| format!("{}:{}", at.file(), at.line()))
+                .unwrap_or_default();
+            let message = panic_message(info.payload());
             if thread::current().name() == Some(THREAD_NAME) {
-                let location = info
-                    .location()
-                    .map(|at| format!(" ({}:{})", at.file(), at.line()))
-                    .unwrap_or_default();
-                LAST_PANIC.set(Some(format!("{}{location}", panic_message(info.payload()))));
-            } else {
+                LAST_PANIC.set(Some(format!("{message} ({location})")));
+            } else if !context::record_panic(message, location) {
                 previous_hook(info);
             }
         }));
     });
 }
 
-fn panic_message(panic: &(dyn Any + Send)) -> String {
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned())
         .unwrap_or_else(|| "a panic without a message".to_owned())

@@ -6,6 +6,9 @@
 //! process and build, down to each delivered byte. The [`Trace`] records the run, and shows where
 //! two runs differ.
 //!
+//! An [`Exploration`] needs no scenario: it runs your server and clients, on the sockets of [`net`],
+//! under random faults.
+//!
 //! # Layout
 //! - [`full`]: complete nodes on a simulated network; use this for your own simulations
 //! - [`core`]: the nodes' state machines without sockets or tasks, driven by an event queue; it is
@@ -41,12 +44,14 @@
 pub mod checkers;
 pub mod core;
 pub mod entropy;
+mod exploration;
 pub mod full;
 pub mod generator;
 pub mod history;
 pub mod isolation;
 mod knobs;
 pub mod model;
+pub mod net;
 pub mod plan;
 pub mod play;
 pub mod regressions;
@@ -57,7 +62,11 @@ pub mod sometimes;
 pub mod stage;
 pub mod trial;
 
-pub use full::{Event, Kind, Server, ServerResult, Simulation, Trace, World, seeds};
+pub use exploration::{Exploration, Failure};
+pub use full::{
+    Client, Event, Kind, Server, ServerResult, Simulation, Trace, World, reached, seeds, with_state,
+};
+pub use generator::FaultType;
 
 // Names used by releases up to 0.1.2.
 #[doc(hidden)]

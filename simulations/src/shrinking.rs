@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::plan::{Event, Fault, FaultKind, Plan, Settings, Step};
+use crate::plan::{Disruption, Event, Fault, FaultKind, FaultPlan, Plan, Settings, Step};
 
 /// Shrinks a plan. `still_fails` runs a candidate and returns whether it still fails; it is called
 /// at most `tries` times. Returns the smallest failing plan that was found, which is the original
@@ -37,16 +37,90 @@ fn size(plan: &Plan) -> (usize, usize, u64) {
     (plan.nodes, plan.steps.len(), plan.storm_ms)
 }
 
-struct Shrinker<'a> {
-    best: Plan,
+/// Shrinks only the steps and the duration of a plan.
+pub(crate) fn shrink_steps<P: Timed>(
+    plan: P,
     tries: usize,
-    still_fails: &'a mut dyn FnMut(&Plan) -> bool,
+    still_fails: &mut dyn FnMut(&P) -> bool,
+) -> P {
+    let mut shrinker = Shrinker {
+        best: plan,
+        tries,
+        still_fails,
+    };
+    shrinker.try_steps(Vec::new());
+    loop {
+        let before = shrinker.best.steps().len();
+        shrinker.drop_steps();
+        shrinker.shorten();
+        if shrinker.best.steps().len() == before {
+            return shrinker.best;
+        }
+    }
 }
 
-impl Shrinker<'_> {
+/// A plan of timed steps in a fault phase.
+pub(crate) trait Timed: PartialEq {
+    type Step: Clone;
+
+    fn steps(&self) -> &[Self::Step];
+
+    fn storm_ms(&self) -> u64;
+
+    /// The same plan with another fault phase, and those of the steps that lie within it.
+    fn with(&self, storm_ms: u64, steps: Vec<Self::Step>) -> Self;
+}
+
+impl Timed for Plan {
+    type Step = Step;
+
+    fn steps(&self) -> &[Step] {
+        &self.steps
+    }
+
+    fn storm_ms(&self) -> u64 {
+        self.storm_ms
+    }
+
+    fn with(&self, storm_ms: u64, mut steps: Vec<Step>) -> Self {
+        steps.retain(|step| step.at_ms < storm_ms);
+        Self {
+            storm_ms,
+            steps,
+            ..self.clone()
+        }
+    }
+}
+
+impl Timed for FaultPlan {
+    type Step = (u64, Disruption);
+
+    fn steps(&self) -> &[Self::Step] {
+        &self.steps
+    }
+
+    fn storm_ms(&self) -> u64 {
+        self.storm_ms
+    }
+
+    fn with(&self, storm_ms: u64, mut steps: Vec<Self::Step>) -> Self {
+        steps.retain(|(at_ms, _)| *at_ms < storm_ms);
+        let mut plan = self.clone();
+        (plan.storm_ms, plan.steps) = (storm_ms, steps);
+        plan
+    }
+}
+
+struct Shrinker<'a, P> {
+    best: P,
+    tries: usize,
+    still_fails: &'a mut dyn FnMut(&P) -> bool,
+}
+
+impl<P: Timed> Shrinker<'_, P> {
     /// Runs the candidate, and keeps it as the best plan if it still fails. Returns whether it was
     /// kept.
-    fn try_plan(&mut self, candidate: Plan) -> bool {
+    fn try_plan(&mut self, candidate: P) -> bool {
         if self.tries == 0 || candidate == self.best {
             return false;
         }
@@ -58,37 +132,40 @@ impl Shrinker<'_> {
         fails
     }
 
-    fn try_steps(&mut self, steps: Vec<Step>) -> bool {
-        let candidate = Plan {
-            steps,
-            ..self.best.clone()
-        };
-        self.try_plan(candidate)
+    fn try_steps(&mut self, steps: Vec<P::Step>) -> bool {
+        self.try_plan(self.best.with(self.best.storm_ms(), steps))
     }
 
     /// Shortens the fault phase: to a half, then to three quarters, seven eighths and so on.
     fn shorten(&mut self) {
         let mut part = 2;
         while part <= 32 && self.tries > 0 {
-            let storm_ms = self.best.storm_ms - self.best.storm_ms / part;
-            let steps = self
-                .best
-                .steps
-                .iter()
-                .filter(|step| step.at_ms < storm_ms)
-                .cloned()
-                .collect();
-            let shorter = Plan {
-                storm_ms,
-                steps,
-                ..self.best.clone()
-            };
+            let storm_ms = self.best.storm_ms() - self.best.storm_ms() / part;
+            let shorter = self.best.with(storm_ms, self.best.steps().to_vec());
             if !self.try_plan(shorter) {
                 part *= 2;
             }
         }
     }
 
+    /// Removes ranges of steps: halves, then quarters, down to single steps.
+    fn drop_steps(&mut self) {
+        let mut chunk_len = self.best.steps().len().div_ceil(2);
+        while chunk_len > 0 && self.tries > 0 {
+            let mut from = 0;
+            while from < self.best.steps().len() && self.tries > 0 {
+                let mut steps = self.best.steps().to_vec();
+                steps.drain(from..(from + chunk_len).min(self.best.steps().len()));
+                if !self.try_steps(steps) {
+                    from += chunk_len;
+                }
+            }
+            chunk_len /= 2;
+        }
+    }
+}
+
+impl Shrinker<'_, Plan> {
     fn drop_nodes(&mut self) {
         let mut node = self.best.nodes;
         while node > 0 && self.best.nodes > 1 {
@@ -122,22 +199,6 @@ impl Shrinker<'_> {
             .cloned()
             .collect();
         self.try_steps(steps);
-    }
-
-    /// Removes ranges of steps: halves, then quarters, down to single steps.
-    fn drop_steps(&mut self) {
-        let mut chunk_len = self.best.steps.len().div_ceil(2);
-        while chunk_len > 0 && self.tries > 0 {
-            let mut from = 0;
-            while from < self.best.steps.len() && self.tries > 0 {
-                let mut steps = self.best.steps.clone();
-                steps.drain(from..(from + chunk_len).min(self.best.steps.len()));
-                if !self.try_steps(steps) {
-                    from += chunk_len;
-                }
-            }
-            chunk_len /= 2;
-        }
     }
 
     fn reset_settings(&mut self) {
@@ -201,7 +262,7 @@ impl Fault {
     }
 
     /// Returns the same fault with its nodes renumbered.
-    fn map_nodes(&self, map: impl Fn(usize) -> usize) -> Self {
+    pub(crate) fn map_nodes(&self, map: impl Fn(usize) -> usize) -> Self {
         self.map_nodes_with(&mut |node| map(node))
     }
 

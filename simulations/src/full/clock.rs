@@ -11,33 +11,29 @@ use std::time::Duration;
 
 use headcount_cluster::{WallClock, WallMs};
 
+use crate::entropy::{self, Clocks};
+
+/// What the monotonic clock shows when a world starts. It leaves room to subtract from an `Instant`.
+const MONOTONIC_EPOCH: Duration = Duration::from_hours(100_000);
+
 /// The Unix time that unskewed wall clocks show when a world starts: a day in January 2025.
 pub const EPOCH: Duration = Duration::from_hours(482_200);
 
 /// The virtual time of one world.
 #[derive(Debug, Default)]
 pub struct VirtualTime {
-    /// Nanoseconds at the end of the last step.
-    stepped: AtomicU64,
+    /// The time of the running process, or else the end of the last step.
+    nanos: AtomicU64,
 }
 
 impl VirtualTime {
     /// The time since the world started.
     pub fn now(&self) -> Duration {
-        // Outside a runtime, such as while a machine is being torn down, tokio would read the
-        // system clock.
-        let on_machine = tokio::runtime::Handle::try_current().is_ok();
-        let exact = if on_machine {
-            turmoil::sim_elapsed()
-        } else {
-            None
-        };
-        exact.unwrap_or_else(|| Duration::from_nanos(self.stepped.load(Ordering::Relaxed)))
+        Duration::from_nanos(self.nanos.load(Ordering::Relaxed))
     }
 
-    /// Records that a step ended at `elapsed`.
     pub(crate) fn advance_to(&self, elapsed: Duration) {
-        self.stepped
+        self.nanos
             .store(elapsed.as_nanos() as u64, Ordering::Relaxed);
     }
 }
@@ -57,9 +53,32 @@ impl MachineClock {
         }
     }
 
+    /// Makes the clocks of `std` show this machine's time, until the guard is dropped.
+    pub(super) fn enter(&self, now: Duration) -> VirtualClocks {
+        self.show(now);
+        VirtualClocks
+    }
+
+    /// Sets the time of the running process.
+    pub(super) fn show(&self, now: Duration) {
+        self.time.advance_to(now);
+        entropy::set_clocks(Some(Clocks {
+            monotonic: MONOTONIC_EPOCH + now,
+            wall: Duration::from_millis(self.now().0),
+        }));
+    }
+
     /// Sets the clock's skew in milliseconds. A positive value is ahead of true time.
     pub(crate) fn set_skew_ms(&self, ahead: i64) {
         self.skew_ms.store(ahead, Ordering::Relaxed);
+    }
+}
+
+pub(super) struct VirtualClocks;
+
+impl Drop for VirtualClocks {
+    fn drop(&mut self) {
+        entropy::set_clocks(None);
     }
 }
 

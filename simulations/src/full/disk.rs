@@ -26,6 +26,8 @@ pub(super) struct Disk {
     files: [Arc<Mutex<Files>>; 3],
     /// The bytes that all files together may take.
     capacity: Arc<Mutex<usize>>,
+    /// How much longer than other operations a sync takes.
+    sync_delay: Arc<Mutex<Duration>>,
 }
 
 const FILE_NAMES: [&str; 3] = ["data", "copies", "consensus"];
@@ -63,11 +65,16 @@ impl Disk {
             selected: 0,
             files,
             capacity: Arc::new(Mutex::new(usize::MAX)),
+            sync_delay: Arc::default(),
         }
     }
 
     pub(super) fn set_capacity(&self, bytes: usize) {
         *self.capacity.lock() = bytes;
+    }
+
+    pub(super) fn set_sync_delay(&self, delay: Duration) {
+        *self.sync_delay.lock() = delay;
     }
 
     pub(super) fn crash(&self) {
@@ -116,7 +123,11 @@ impl DiskStorage for Disk {
         Box::pin(async move {
             for step in steps {
                 let delay_ms = self.lock().rng.random_range(0..=MAX_STEP_MS);
-                tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+                let mut delay = Duration::from_millis(delay_ms);
+                if matches!(step, StorageOp::Sync(_)) {
+                    delay = delay.saturating_add(*self.sync_delay.lock());
+                }
+                tokio::time::sleep(delay).await;
                 let free = self.unused_bytes();
                 self.lock().apply(step, free)?;
             }

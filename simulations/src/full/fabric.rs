@@ -5,9 +5,7 @@
 //! sockets in [`network`](super::network) poll for it. Streams behave like TCP wherever a node can
 //! observe it: bytes wait for a partition to heal, a window bounds the data in flight, and a close
 //! arrives after the data. A machine closes the connections of a dead process, a powered-off
-//! machine is silent, and a write to a closed connection causes a reset. The sockets of turmoil,
-//! the crate that schedules the machines, are less faithful: a partition loses bytes permanently,
-//! and traffic cannot be held back in only one direction.
+//! machine is silent, and a write to a closed connection causes a reset.
 //!
 //! There is one lock, used by one thread. Wakers are called after it is released.
 
@@ -42,10 +40,16 @@ const FIRST_PORT: u16 = 49_152;
 const RNG_STREAM: u64 = 0x726f_7574_6573;
 
 /// The network between the machines.
-#[derive(Debug)]
 pub(crate) struct Fabric {
     time: Arc<VirtualTime>,
     state: Mutex<State>,
+}
+
+/// Every socket refers to the fabric, and should not print all traffic.
+impl std::fmt::Debug for Fabric {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Fabric").finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]
@@ -71,8 +75,6 @@ struct MachineState {
     ip: Option<IpAddr>,
     paused: bool,
     powered_off: bool,
-    /// Tasks waiting for the machine to resume.
-    waiters: Vec<Waker>,
     ports_used: u16,
 }
 
@@ -128,14 +130,14 @@ enum SegmentPayload {
 #[derive(Debug, Default)]
 struct Backlog {
     waiting: VecDeque<u64>,
-    acceptor: Option<Waker>,
+    acceptors: Vec<Waker>,
 }
 
 #[derive(Debug, Default)]
 struct Socket {
     /// By arrival, and in the order of sending.
     arriving: BTreeMap<(Duration, u64), (SocketAddr, Vec<u8>)>,
-    reader: Option<Waker>,
+    readers: Vec<Waker>,
 }
 
 /// A handle to one end of a connection.
@@ -166,23 +168,11 @@ pub(crate) enum DialOutcome {
 }
 
 impl Fabric {
-    pub(crate) fn new(
-        time: &Arc<VirtualTime>,
-        seed: u64,
-        machines: &[IpAddr],
-        latency: (Duration, Duration),
-        trace: Trace,
-    ) -> Self {
+    pub(crate) fn new(time: &Arc<VirtualTime>, seed: u64, trace: Trace) -> Self {
         let state = State {
             rng: NetworkRng::new(entropy::derive(seed, RNG_STREAM)),
-            machines: machines
-                .iter()
-                .map(|ip| MachineState {
-                    ip: Some(*ip),
-                    ..MachineState::default()
-                })
-                .collect(),
-            routes: vec![Route::new(latency); machines.len() * machines.len()],
+            machines: Vec::new(),
+            routes: Vec::new(),
             connections: BTreeMap::new(),
             next_connection: 0,
             listeners: BTreeMap::new(),
@@ -204,6 +194,21 @@ impl Fabric {
     }
 
     // Operations for the world.
+
+    pub(crate) fn add_machine(&self, ip: IpAddr, latency: (Duration, Duration)) {
+        self.with(|state| {
+            let count = state.machines.len();
+            let mut routes = vec![Route::new(latency); (count + 1) * (count + 1)];
+            for (at, route) in state.routes.drain(..).enumerate() {
+                routes[at + at / count] = route;
+            }
+            state.routes = routes;
+            state.machines.push(MachineState {
+                ip: Some(ip),
+                ..MachineState::default()
+            });
+        });
+    }
 
     /// Modifies the route in one direction.
     pub(crate) fn update_route<T>(
@@ -233,10 +238,13 @@ impl Fabric {
 
     /// Makes a blocked direction refuse connections, and resets those between the two machines.
     pub(crate) fn reject(&self, from: usize, to: usize) {
+        self.update_route(from, to, Route::reject);
+        self.reset_connections(from, to);
+    }
+
+    pub(crate) fn reset_connections(&self, from: usize, to: usize) {
         let now = self.now();
         self.with(|state| {
-            let at = state.route_index(from, to);
-            state.routes[at].reject();
             for connection in state.connections.values_mut() {
                 let machines = connection.sides.each_ref().map(|side| side.machine);
                 if machines == [from, to] || machines == [to, from] {
@@ -285,13 +293,7 @@ impl Fabric {
 
     /// Pauses or resumes a machine's process. Returns whether its state changed.
     pub(crate) fn set_paused(&self, machine: usize, paused: bool) -> bool {
-        self.with(|state| {
-            let machine = &mut state.machines[machine];
-            if !paused {
-                state.woken.append(&mut machine.waiters);
-            }
-            std::mem::replace(&mut machine.paused, paused) != paused
-        })
+        self.with(|state| std::mem::replace(&mut state.machines[machine].paused, paused) != paused)
     }
 
     pub(crate) fn is_paused(&self, machine: usize) -> bool {
@@ -365,15 +367,25 @@ impl Fabric {
 
     // Operations for sockets.
 
-    /// Waits until the machine's process is not paused.
-    pub(crate) fn poll_unpaused(&self, machine: usize, context: &Context<'_>) -> Poll<()> {
+    /// A port that no listener or datagram socket of the machine uses.
+    pub(crate) fn free_port(&self, ip: IpAddr) -> io::Result<SocketAddr> {
         self.with(|state| {
-            let machine = &mut state.machines[machine];
-            if machine.paused {
-                machine.waiters.push(context.waker().clone());
-                return Poll::Pending;
-            }
-            Poll::Ready(())
+            let machine = state.machine_index(ip)?;
+            let mut addrs = (FIRST_PORT..u16::MAX)
+                .map(|_| SocketAddr::new(ip, state.machines[machine].next_port()));
+            addrs.find(|it| !state.listeners.contains_key(it) && !state.sockets.contains_key(it))
+        })
+        .ok_or_else(|| io::ErrorKind::AddrInUse.into())
+    }
+
+    /// The addresses of this end and the other.
+    pub(crate) fn addrs(&self, end: Endpoint) -> io::Result<[SocketAddr; 2]> {
+        self.with(|state| {
+            let connection = state
+                .connections
+                .get_mut(&end.connection)
+                .ok_or_else(reset)?;
+            Ok(ends(&mut connection.sides, end.side).map(|side| side.addr))
         })
     }
 
@@ -392,7 +404,7 @@ impl Fabric {
                 return Poll::Pending;
             };
             let Some(connection) = backlog.waiting.pop_front() else {
-                backlog.acceptor = Some(context.waker().clone());
+                register(&mut backlog.acceptors, context);
                 return Poll::Pending;
             };
             let from = state
@@ -605,16 +617,11 @@ impl State {
                 .record(now, SocketAddr::new(ip, 0), to, Kind::Refused, &[]);
             return DialOutcome::Refused(reply_at);
         };
-        let machine = &mut self.machines[from];
-        let local = SocketAddr::new(
-            ip,
-            FIRST_PORT + machine.ports_used % (u16::MAX - FIRST_PORT),
-        );
-        machine.ports_used = machine.ports_used.wrapping_add(1);
+        let local = SocketAddr::new(ip, self.machines[from].next_port());
         let connection = self.next_connection;
         self.next_connection += 1;
         backlog.waiting.push_back(connection);
-        self.woken.extend(backlog.acceptor.take());
+        self.woken.append(&mut backlog.acceptors);
         let sides = [Side::new(local, from), Side::new(to, target)];
         self.connections.insert(
             connection,
@@ -705,8 +712,13 @@ impl State {
         };
         let silent = connection.silent;
         let [side, other] = ends(&mut connection.sides, end.side);
-        if side.finished || side.ended == Some(Kind::Reset) {
+        let is_reset =
+            |it: &Segment| matches!(it.payload, SegmentPayload::Reset) && it.arrives <= now;
+        if side.finished || side.inbox.iter().any(is_reset) {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
+        if bytes.is_empty() {
+            return Poll::Ready(Ok(0));
         }
         let forward = side.machine * count + other.machine;
         let is_peer_closed = !other.open && !self.machines[other.machine].powered_off;
@@ -714,7 +726,13 @@ impl State {
             let reply_at = self.routes[forward].arrival(now, &mut self.rng);
             side.push(reply_at, SegmentPayload::Reset, FrameCounts::default());
             self.woken.extend(side.reader.take());
-            return Poll::Ready(Ok(bytes.len()));
+            // Without this bound, a task that only writes would never yield.
+            other.window_used += bytes.len();
+            return Poll::Ready(if other.window_used > 2 * WINDOW_BYTES {
+                Err(reset())
+            } else {
+                Ok(bytes.len())
+            });
         }
         let room = WINDOW_BYTES
             .saturating_sub(other.window_used)
@@ -798,7 +816,7 @@ impl State {
                 .arriving
                 .insert((arrives, self.datagrams_sent), (from, bytes.to_vec()));
         }
-        self.woken.extend(socket.reader.take());
+        self.woken.append(&mut socket.readers);
     }
 
     fn receive(
@@ -815,7 +833,7 @@ impl State {
         while let Some(first) = socket.arriving.first_entry() {
             let arrives = first.key().0;
             if arrives > now {
-                socket.reader = Some(context.waker().clone());
+                register(&mut socket.readers, context);
                 return Err(Wait::Until(arrives));
             }
             let (from, bytes) = first.remove();
@@ -837,8 +855,16 @@ impl State {
             self.traffic.datagram_bytes += bytes.len() as u64;
             return Ok((length, from));
         }
-        socket.reader = Some(context.waker().clone());
+        register(&mut socket.readers, context);
         Err(Wait::Wake)
+    }
+}
+
+impl MachineState {
+    fn next_port(&mut self) -> u16 {
+        let port = FIRST_PORT + self.ports_used % (u16::MAX - FIRST_PORT);
+        self.ports_used = self.ports_used.wrapping_add(1);
+        port
     }
 }
 
@@ -850,6 +876,7 @@ impl Connection {
             side.last_arrival = now;
             side.push(now, SegmentPayload::Reset, FrameCounts::default());
             woken.extend(side.reader.take());
+            woken.extend(side.writer.take());
         }
     }
 }
@@ -891,6 +918,13 @@ fn ends(sides: &mut [Side; 2], side: usize) -> [&mut Side; 2] {
         [first, second]
     } else {
         [second, first]
+    }
+}
+
+/// Adds a task to those that wait for a socket.
+fn register(wakers: &mut Vec<Waker>, context: &Context<'_>) {
+    if !wakers.iter().any(|it| it.will_wake(context.waker())) {
+        wakers.push(context.waker().clone());
     }
 }
 

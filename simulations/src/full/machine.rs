@@ -1,36 +1,30 @@
-//! A simulated machine, and the node that may run on it.
+//! A simulated machine, and the node or client that may run on it.
 //!
 //! The machine's address, clock and disk outlive its processes. A process consists of a complete
 //! node, started by the same builder as in production, and the user's server, if any. Its
 //! randomness is derived from the seed, the machine and the start count. The scenario's commands
 //! also run on the machine, as a game server's would, so they are subject to its clock and
 //! scheduling.
-//!
-//! A process's local tasks share a task set, which is not polled while the process is paused. Time
-//! continues, so its timers fire late afterwards. Tasks from `tokio::spawn` are outside that set.
-//! The only such task in headcount is gossip, which stalls during a pause anyway because its socket
-//! does. Your own server should use `spawn_local`.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
-use std::future::{Future, poll_fn};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::ready;
+use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
-use headcount::{ClusterPresence, Config, Node};
+use headcount::{ClusterPresence, Config, LeaveReport, Node, NodeBuilder};
 use headcount_cluster::World as Outside;
-use tokio::sync::mpsc;
-use tokio::task::{AbortHandle, LocalSet};
+use tokio::sync::{mpsc, watch};
+use tokio::task::AbortHandle;
 
+use super::client::Client;
 use super::clock::MachineClock;
 use super::disk::Disk;
 use super::fabric::Fabric;
 use super::network::SimulatedNetwork;
-use super::server::{Server, ServerFn};
+use super::server::{Program, Server, Signal};
 use crate::entropy;
 
 /// The port of every node.
@@ -44,18 +38,41 @@ pub struct Machine {
 
 struct Inner {
     params: MachineParams,
-    disk: Disk,
+    disk: RefCell<Disk>,
     /// Whether a process should be running. `starts` counts the processes started so far.
     should_run: Cell<bool>,
     starts: Cell<u64>,
-    process: RefCell<Option<Process>>,
-    /// The error or panic of the user's server.
-    failure: RefCell<Option<String>>,
+    process: RefCell<Option<RunningNode>>,
+    ending: RefCell<Ending>,
+}
+
+/// How the current process ends.
+#[derive(Default)]
+struct Ending {
+    /// The kind of a failure, and its message.
+    failure: Option<(&'static str, String)>,
+    /// How long it has run since its server received the shutdown signal.
+    since_signal: Option<Duration>,
+    leave_report: Option<LeaveReport>,
+    has_exited: bool,
+}
+
+/// What a machine runs.
+pub(crate) enum Role {
+    Server {
+        config: Box<RefCell<Config>>,
+        program: Option<Program<Server>>,
+    },
+    Client {
+        number: usize,
+        program: Program<Client>,
+    },
 }
 
 /// A node that has started.
-struct Process {
+struct RunningNode {
     node: Node,
+    signal: watch::Sender<Signal>,
     /// The user's server, while it runs.
     server: Option<AbortHandle>,
     jobs: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
@@ -66,8 +83,7 @@ pub(crate) struct MachineParams {
     pub(crate) name: String,
     pub(crate) index: usize,
     pub(crate) seed: u64,
-    pub(crate) config: Config,
-    pub(crate) server_fn: Option<ServerFn>,
+    pub(crate) role: Role,
     pub(crate) fabric: Arc<Fabric>,
     pub(crate) clock: Arc<MachineClock>,
 }
@@ -78,18 +94,26 @@ pub(crate) fn ip(index: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, high, low))
 }
 
+/// The address of the node on the machine with this index.
+pub(crate) fn node_address(index: usize) -> String {
+    SocketAddr::new(ip(index), PORT).to_string()
+}
+
+impl MachineParams {
+    fn empty_disk(&self) -> Disk {
+        Disk::new(entropy::derive(!self.seed, self.index as u64))
+    }
+}
+
 impl Machine {
-    pub(crate) fn new(mut params: MachineParams) -> Self {
-        params.config.name = Some(params.name.clone());
-        params.config.listen = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)).to_string();
-        params.config.advertise = Some(SocketAddr::new(ip(params.index), PORT).to_string());
+    pub(crate) fn new(params: MachineParams) -> Self {
         let inner = Inner {
-            disk: Disk::new(entropy::derive(!params.seed, params.index as u64)),
+            disk: RefCell::new(params.empty_disk()),
             params,
             should_run: Cell::new(false),
             starts: Cell::new(0),
             process: RefCell::new(None),
-            failure: RefCell::new(None),
+            ending: RefCell::default(),
         };
         Self {
             inner: Rc::new(inner),
@@ -129,28 +153,85 @@ impl Machine {
             .map(|process| process.node.presence())
     }
 
-    pub(super) fn disk(&self) -> &Disk {
-        &self.inner.disk
+    pub(crate) fn is_client(&self) -> bool {
+        matches!(self.inner.params.role, Role::Client { .. })
+    }
+
+    pub(super) fn has_ever_started(&self) -> bool {
+        self.inner.starts.get() > 0
+    }
+
+    pub(crate) fn zone(&self) -> Option<String> {
+        match &self.inner.params.role {
+            Role::Server { config, .. } => config.borrow().zone.clone(),
+            Role::Client { .. } => None,
+        }
+    }
+
+    /// Changes the seed nodes of later processes.
+    pub(crate) fn set_seeds(&self, seeds: Vec<String>) {
+        if let Role::Server { config, .. } = &self.inner.params.role {
+            config.borrow_mut().seeds = seeds;
+        }
+    }
+
+    pub(super) fn disk(&self) -> Disk {
+        self.inner.disk.borrow().clone()
+    }
+
+    pub(super) fn replace_disk(&self) {
+        self.inner.disk.replace(self.inner.params.empty_disk());
+    }
+
+    pub(crate) fn set_sync_delay(&self, delay: Duration) {
+        self.disk().set_sync_delay(delay);
+    }
+
+    pub(super) fn clock(&self) -> &Arc<MachineClock> {
+        &self.inner.params.clock
     }
 
     pub(crate) fn set_clock(&self, ahead_ms: i64) {
         self.inner.params.clock.set_skew_ms(ahead_ms);
     }
 
-    /// Takes the server's failure, if there has been one since the last call.
-    pub(crate) fn take_failure(&self) -> Option<String> {
-        self.inner.failure.take()
+    /// Takes the kind and the message of a failure, if there has been one since the last call.
+    pub(super) fn take_failure(&self) -> Option<(&'static str, String)> {
+        self.inner.ending.borrow_mut().failure.take()
     }
 
-    /// Makes the machine's next boot start a process.
-    pub(crate) fn request_start(&self) {
+    pub(super) fn leave_report(&self) -> Option<LeaveReport> {
+        self.inner.ending.borrow().leave_report.clone()
+    }
+
+    pub(super) fn has_exited(&self) -> bool {
+        self.inner.ending.borrow().has_exited
+    }
+
+    /// Adds to the time since the shutdown signal and returns it, or zero without a signal.
+    pub(super) fn count_shutdown_time(&self, elapsed: Duration) -> Duration {
+        let since_signal = &mut self.inner.ending.borrow_mut().since_signal;
+        *since_signal = since_signal.map(|it| it + elapsed);
+        since_signal.unwrap_or_default()
+    }
+
+    /// Prepares for a new process, and returns its random seed.
+    pub(super) fn request_start(&self) -> u64 {
         self.inner.should_run.set(true);
-        self.inner.starts.set(self.inner.starts.get() + 1);
+        self.inner.starts.update(|count| count + 1);
+        self.inner.ending.take();
+        self.process_seed()
+    }
+
+    fn process_seed(&self) -> u64 {
+        let MachineParams { seed, index, .. } = self.inner.params;
+        entropy::derive(entropy::derive(seed, index as u64), self.inner.starts.get())
     }
 
     /// Marks the process as stopped.
-    pub(crate) fn clear_process(&self) {
-        drop(self.take_node());
+    pub(super) fn clear_process(&self) {
+        self.inner.should_run.set(false);
+        self.inner.process.take();
     }
 
     /// Runs `job` in the process. Returns `false` if no node is listening.
@@ -161,99 +242,121 @@ impl Machine {
             .is_some_and(|process| process.jobs.send(Box::pin(job)).is_ok())
     }
 
-    /// Cancels the user's server, as `main` would on a shutdown signal. Its state is dropped and no
-    /// result is reported.
-    pub(crate) fn abort_server(&self) {
-        if let Some(server) = self
-            .inner
-            .process
-            .borrow()
-            .as_ref()
-            .and_then(|process| process.server.as_ref())
-        {
-            server.abort();
-        }
-    }
-
-    /// Takes the node out of the process. The process accepts no more jobs, but its existing jobs
-    /// continue.
-    pub(crate) fn take_node(&self) -> Option<Node> {
+    /// Sends the shutdown signal to a server that handles it. Any other is dropped, and its node leaves.
+    /// The process accepts no more jobs. Returns `false` if no node is listening.
+    pub(super) fn terminate(&self) -> bool {
+        let Some(RunningNode {
+            node,
+            signal,
+            server,
+            jobs,
+        }) = self.inner.process.take()
+        else {
+            return false;
+        };
         self.inner.should_run.set(false);
-        self.inner.process.take().map(|process| process.node)
-    }
-
-    /// Runs the machine after a boot: either its process, or only a kernel that refuses
-    /// connections.
-    pub(crate) async fn boot(self) -> turmoil::Result {
-        if !self.inner.should_run.get() {
-            return std::future::pending().await;
+        let is_awaited = signal.send_replace(Signal::Sent) == Signal::Awaited;
+        if is_awaited && server.as_ref().is_some_and(|it| !it.is_finished()) {
+            self.inner.ending.borrow_mut().since_signal = Some(Duration::ZERO);
+            return true;
         }
-        let tasks = new_task_set();
-        let mut process = pin!(tasks.run_until(async {
-            self.serve().await?;
-            std::future::pending().await
-        }));
-        let MachineParams { fabric, index, .. } = &self.inner.params;
-        poll_fn(|context| {
-            ready!(fabric.poll_unpaused(*index, context));
-            process.as_mut().poll(context)
-        })
-        .await
+        // The clients of a plan still expect the replies of the stopped node.
+        let exits = server.inspect(AbortHandle::abort).is_some();
+        let machine = self.clone();
+        let leave = async move {
+            let report = node.leave().await;
+            let mut ending = machine.inner.ending.borrow_mut();
+            (ending.leave_report, ending.has_exited) = (Some(report), exits);
+        };
+        jobs.send(Box::pin(leave)).is_ok()
     }
 
-    async fn serve(&self) -> turmoil::Result {
+    /// The main task of a process.
+    pub(super) async fn main(self) {
+        match &self.inner.params.role {
+            Role::Server { config, program } => {
+                let config = config.borrow().clone();
+                self.serve(config, program.clone()).await;
+            }
+            Role::Client { number, program } => {
+                let client = Client {
+                    name: self.name().to_owned(),
+                    index: *number,
+                    seed: self.process_seed(),
+                    picks: 0.into(),
+                };
+                if let Err(error) = program.run(client).await {
+                    self.fail(
+                        "client",
+                        format!("the client {} failed: {error}", self.name()),
+                    );
+                }
+                self.inner.ending.borrow_mut().has_exited = true;
+            }
+        }
+    }
+
+    async fn serve(&self, mut config: Config, program: Option<Program<Server>>) {
         let MachineParams {
             name,
             index,
-            seed,
-            config,
-            server_fn,
             fabric,
             clock,
+            ..
         } = &self.inner.params;
-        let start = self.inner.starts.get();
+        config.name = Some(name.clone());
+        config.listen = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)).to_string();
+        config.advertise = Some(node_address(*index));
         let environment = Outside {
             network: Arc::new(SimulatedNetwork::new(*index, self.ip(), fabric)),
             clock: Arc::clone(clock) as _,
-            rng_seed: entropy::derive(entropy::derive(*seed, *index as u64), start),
+            rng_seed: self.process_seed(),
         };
-        let node = Node::builder(name)
-            .config(config.clone())
-            .start_with(environment, Some(Box::new(self.disk().clone())))
-            .await;
-        let node = node.map_err(|error| format!("{name} did not start: {error}"))?;
+        let node = match NodeBuilder::from(config)
+            .start_with(environment, Some(Box::new(self.disk())))
+            .await
+        {
+            Ok(node) => node,
+            Err(error) => return self.fail("start", format!("{name} did not start: {error}")),
+        };
         let (jobs, mut queued) = mpsc::unbounded_channel();
-        let server = server_fn.clone().map(|server_fn| {
-            let (fabric, clock) = (Arc::clone(fabric), Arc::clone(clock));
+        let signal = watch::Sender::new(Signal::Unhandled);
+        let server = program.map(|program| {
             let server = Server {
                 name: name.clone(),
-                start,
+                start: self.inner.starts.get(),
                 node: node.clone(),
-                clock,
-                fabric,
+                clock: Arc::clone(clock),
+                fabric: Arc::clone(fabric),
+                signal: signal.clone(),
             };
-            let machine = self.clone();
-            let running = tokio::task::spawn_local(async move {
-                let failure = server_fn.run(server).await;
-                machine.inner.failure.replace(failure);
-            });
-            running.abort_handle()
+            tokio::task::spawn_local(self.clone().run_server(program, server)).abort_handle()
         });
-        *self.inner.process.borrow_mut() = Some(Process { node, server, jobs });
+        *self.inner.process.borrow_mut() = Some(RunningNode {
+            node,
+            signal,
+            server,
+            jobs,
+        });
         while let Some(job) = queued.recv().await {
             tokio::task::spawn_local(job);
         }
-        Ok(())
     }
-}
 
-/// Creates the task set for one process, configured so that a task's panic is not ignored.
-fn new_task_set() -> LocalSet {
-    #[allow(unused_mut)]
-    let mut tasks = LocalSet::new();
-    #[cfg(tokio_unstable)]
-    tasks.unhandled_panic(tokio::runtime::UnhandledPanic::ShutdownRuntime);
-    tasks
+    async fn run_server(self, program: Program<Server>, server: Server) {
+        if let Err(error) = program.run(server).await {
+            self.fail(
+                "server",
+                format!("the server of {} failed: {error}", self.name()),
+            );
+        }
+        let mut ending = self.inner.ending.borrow_mut();
+        ending.has_exited = ending.since_signal.take().is_some();
+    }
+
+    fn fail(&self, kind: &'static str, message: String) {
+        self.inner.ending.borrow_mut().failure = Some((kind, message));
+    }
 }
 
 impl fmt::Debug for Machine {

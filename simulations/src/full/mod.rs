@@ -7,24 +7,35 @@
 //! records the run, and shows where two runs differ. This world suits 3 to 20 nodes. For more nodes
 //! or many seeds, use the [core world](crate::core).
 //!
-//! turmoil schedules the machines and provides their time. The network is implemented here (`route`
-//! decides delays and losses, `fabric` delivers), because turmoil's streams do not survive a
-//! partition as TCP streams do.
+//! - `lifecycle`: the scheduler; `process`: a tokio runtime; `machine`: what runs in it
+//! - `route` decides delays and losses, `fabric` delivers, and `network` has the sockets
+//! - `context`, `timeline`, `log_capture` and `failure`: what a failed run reports
+//! - `determinism`: the comparison of two runs
 
+mod client;
 pub mod clock;
+pub(crate) mod context;
+pub(crate) mod determinism;
 mod disk;
 mod fabric;
+pub(crate) mod failure;
 mod frame_meter;
+mod lifecycle;
+mod log_capture;
 pub mod machine;
 pub mod network;
+mod process;
 mod route;
 pub mod seeds;
 pub mod server;
 pub mod simulation;
 mod stage;
+pub(crate) mod timeline;
 pub mod trace;
 pub mod world;
 
+pub use client::Client;
+pub use context::{reached, with_state};
 pub use seeds::seeds;
 pub use server::{Server, ServerResult};
 pub use simulation::Simulation;

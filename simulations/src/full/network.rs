@@ -1,9 +1,8 @@
 //! Simulated sockets: the cluster's network interface for one machine, implemented on the fabric.
 //!
 //! A socket polls the fabric (the shared state of the simulated network), which decides what is
-//! delivered and when, and then waits for a timer or a waker. While the machine's process is
-//! paused, it receives nothing and sends no datagrams, from any task. There is no name resolution,
-//! so seeds must be given as `ip:port`.
+//! delivered and when, and then waits for a timer or a waker. Nodes resolve no names, so seeds
+//! must be given as `ip:port`. [`net`](crate::net) offers the same sockets to the user's code.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -40,16 +39,36 @@ impl SimulatedNetwork {
         }
     }
 
-    /// Resolves an unspecified address to the machine's only address.
-    fn bind_addr(&self, addr: SocketAddr) -> SocketAddr {
-        if addr.ip().is_unspecified() {
-            SocketAddr::new(self.ip, addr.port())
+    /// Resolves an unspecified address to the machine's only address, and port 0 to a free port.
+    fn bind_addr(&self, addr: SocketAddr) -> io::Result<SocketAddr> {
+        if !addr.ip().is_unspecified() && addr.ip() != self.ip {
+            let message =
+                format!("{addr} is not an address of this simulated machine; bind to 0.0.0.0");
+            Err(io::Error::new(io::ErrorKind::AddrNotAvailable, message))
+        } else if addr.port() == 0 {
+            self.fabric.free_port(self.ip)
         } else {
-            addr
+            Ok(SocketAddr::new(self.ip, addr.port()))
         }
     }
 
-    async fn dial(&self, to: SocketAddr) -> io::Result<Box<dyn Stream>> {
+    pub(crate) fn listen(&self, addr: SocketAddr) -> io::Result<SimulatedListener> {
+        let (at, fabric) = (self.bind_addr(addr)?, Arc::clone(&self.fabric));
+        fabric.listen(at)?;
+        Ok(SimulatedListener { at, fabric })
+    }
+
+    pub(crate) fn bind(&self, addr: SocketAddr) -> io::Result<SimulatedDatagrams> {
+        let (at, fabric) = (self.bind_addr(addr)?, Arc::clone(&self.fabric));
+        fabric.bind(at)?;
+        Ok(SimulatedDatagrams {
+            machine: self.machine,
+            at,
+            fabric,
+        })
+    }
+
+    pub(crate) async fn dial(&self, to: SocketAddr) -> io::Result<SimulatedStream> {
         loop {
             sleep(self.fabric.transit(self.machine, to)).await;
             let (end, reply_at) = match self.fabric.dial(self.machine, to) {
@@ -69,37 +88,22 @@ impl SimulatedNetwork {
             while !self.fabric.confirm_connect(end) {
                 sleep(RETRANSMISSION_TIMEOUT).await;
             }
-            return Ok(Box::new(stream));
+            return Ok(stream);
         }
     }
 }
 
 impl Network for SimulatedNetwork {
     fn bind_tcp(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
-        let at = self.bind_addr(addr);
-        let listener = || {
-            Box::new(SimulatedListener {
-                at,
-                fabric: Arc::clone(&self.fabric),
-            }) as Box<dyn Listener>
-        };
-        std::future::ready(self.fabric.listen(at).map(|()| listener())).boxed()
+        std::future::ready(self.listen(addr).map(|it| Box::new(it) as _)).boxed()
     }
 
     fn bind_udp(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Datagrams>>> {
-        let (machine, at) = (self.machine, self.bind_addr(addr));
-        let socket = || {
-            Arc::new(SimulatedDatagrams {
-                machine,
-                at,
-                fabric: Arc::clone(&self.fabric),
-            }) as Arc<dyn Datagrams>
-        };
-        std::future::ready(self.fabric.bind(at).map(|()| socket())).boxed()
+        std::future::ready(self.bind(addr).map(|it| Arc::new(it) as _)).boxed()
     }
 
     fn connect(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Stream>>> {
-        self.dial(addr).boxed()
+        async move { Ok(Box::new(self.dial(addr).await?) as _) }.boxed()
     }
 
     fn resolve<'a>(&'a self, host_port: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
@@ -113,9 +117,17 @@ impl Network for SimulatedNetwork {
     }
 }
 
-struct SimulatedListener {
-    at: SocketAddr,
+#[derive(Debug)]
+pub(crate) struct SimulatedListener {
+    pub(crate) at: SocketAddr,
     fabric: Arc<Fabric>,
+}
+
+impl SimulatedListener {
+    pub(crate) async fn next_connection(&self) -> (SimulatedStream, SocketAddr) {
+        let (end, from) = poll_fn(|context| self.fabric.poll_accept(self.at, context)).await;
+        (SimulatedStream::new(end, &self.fabric), from)
+    }
 }
 
 impl Listener for SimulatedListener {
@@ -125,11 +137,8 @@ impl Listener for SimulatedListener {
 
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn Stream>, SocketAddr)>> {
         async move {
-            let (end, from) = poll_fn(|context| self.fabric.poll_accept(self.at, context)).await;
-            Ok((
-                Box::new(SimulatedStream::new(end, &self.fabric)) as Box<dyn Stream>,
-                from,
-            ))
+            let (stream, from) = self.next_connection().await;
+            Ok((Box::new(stream) as _, from))
         }
         .boxed()
     }
@@ -141,7 +150,8 @@ impl Drop for SimulatedListener {
     }
 }
 
-struct SimulatedStream {
+#[derive(Debug)]
+pub(crate) struct SimulatedStream {
     end: Endpoint,
     fabric: Arc<Fabric>,
     /// The next segment's arrival time, and the timer for it.
@@ -155,6 +165,11 @@ impl SimulatedStream {
             fabric: Arc::clone(fabric),
             timer: None,
         }
+    }
+
+    /// The addresses of this end and the other.
+    pub(crate) fn addrs(&self) -> io::Result<[SocketAddr; 2]> {
+        self.fabric.addrs(self.end)
     }
 }
 
@@ -222,7 +237,8 @@ fn poll_timer(
     Poll::Ready(())
 }
 
-struct SimulatedDatagrams {
+#[derive(Debug)]
+pub(crate) struct SimulatedDatagrams {
     machine: usize,
     at: SocketAddr,
     fabric: Arc<Fabric>,
@@ -235,7 +251,6 @@ impl Datagrams for SimulatedDatagrams {
 
     fn send_to<'a>(&'a self, bytes: &'a [u8], to: SocketAddr) -> BoxFuture<'a, io::Result<()>> {
         async move {
-            poll_fn(|context| self.fabric.poll_unpaused(self.machine, context)).await;
             self.fabric.send(self.machine, self.at, to, bytes);
             Ok(())
         }
@@ -248,7 +263,6 @@ impl Datagrams for SimulatedDatagrams {
     ) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
         let mut timer = None;
         poll_fn(move |context| {
-            ready!(self.fabric.poll_unpaused(self.machine, context));
             loop {
                 match self.fabric.poll_receive(self.at, context, buffer) {
                     Ok(received) => return Poll::Ready(Ok(received)),

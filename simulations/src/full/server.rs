@@ -15,47 +15,42 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use headcount::{ClusterPresence, Node};
 use headcount_cluster::{WallClock, WallMs};
+use tokio::sync::watch;
 
 use super::clock::MachineClock;
 use super::fabric::Fabric;
+use crate::isolation::panic_message;
 
 /// The result of a server. After `Ok` its node keeps running; an error fails the simulation.
 pub type ServerResult = Result<(), Box<dyn Error>>;
 
-/// A type-erased server function.
-#[derive(Clone)]
-pub(crate) struct ServerFn(
-    Arc<dyn Fn(Server) -> LocalBoxFuture<'static, ServerResult> + Send + Sync>,
-);
+/// The type-erased main function of a server or a client, which takes a handle.
+pub(crate) struct Program<H>(Arc<dyn Fn(H) -> LocalBoxFuture<'static, ServerResult> + Send + Sync>);
 
-impl ServerFn {
-    pub(crate) fn new<F>(server_fn: impl Fn(Server) -> F + Send + Sync + 'static) -> Self
+impl<H> Program<H> {
+    pub(crate) fn new<F>(main: impl Fn(H) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = ServerResult> + 'static,
     {
-        Self(Arc::new(move |server| server_fn(server).boxed_local()))
+        Self(Arc::new(move |handle| main(handle).boxed_local()))
     }
 
-    /// Runs the server, and returns its error or panic message, if any.
-    pub(crate) async fn run(&self, server: Server) -> Option<String> {
-        match AssertUnwindSafe((self.0)(server)).catch_unwind().await {
-            Ok(Ok(())) => None,
-            Ok(Err(error)) => Some(error.to_string()),
-            Err(panic) => {
-                let message = panic
-                    .downcast_ref::<&str>()
-                    .map(|message| (*message).to_owned());
-                let message = message.or_else(|| panic.downcast_ref::<String>().cloned());
-                Some(format!(
-                    "it panicked: {}",
-                    message.as_deref().unwrap_or("(no message)")
-                ))
-            }
+    /// Runs the program. An error is its own, or the message of its panic.
+    pub(crate) async fn run(&self, handle: H) -> Result<(), String> {
+        match AssertUnwindSafe((self.0)(handle)).catch_unwind().await {
+            Ok(outcome) => outcome.map_err(|error| error.to_string()),
+            Err(panic) => Err(format!("it panicked: {}", panic_message(&*panic))),
         }
     }
 }
 
-impl fmt::Debug for ServerFn {
+impl<H> Clone for Program<H> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<H> fmt::Debug for Program<H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Program")
     }
@@ -69,6 +64,15 @@ pub struct Server {
     pub(crate) node: Node,
     pub(crate) clock: Arc<MachineClock>,
     pub(crate) fabric: Arc<Fabric>,
+    pub(crate) signal: watch::Sender<Signal>,
+}
+
+/// The state of a process's shutdown signal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Signal {
+    Unhandled,
+    Awaited,
+    Sent,
 }
 
 impl Server {
@@ -99,8 +103,25 @@ impl Server {
         self.node.presence()
     }
 
-    /// The virtual time since the world started. A server must measure time only with this and
-    /// `tokio::time`.
+    /// Waits until the process is asked to stop, as by SIGTERM.
+    ///
+    /// Once this has been polled, a graceful stop no longer drops the server. It must then call
+    /// [`Node::leave`] itself, and return within the [timeout](super::Simulation::shutdown_timeout), which
+    /// ends its process.
+    pub fn shutdown_signal(&self) -> impl Future<Output = ()> + Send + use<> {
+        let signal = self.signal.clone();
+        async move {
+            signal.send_modify(|state| *state = Signal::Awaited.max(*state));
+            drop(
+                signal
+                    .subscribe()
+                    .wait_for(|state| *state == Signal::Sent)
+                    .await,
+            );
+        }
+    }
+
+    /// The virtual time since the world started.
     pub fn now(&self) -> Duration {
         self.fabric.now()
     }

@@ -4,39 +4,41 @@
 //! iteration order. When a scenario fails, its seed is printed, and the same seed reproduces the
 //! failure.
 
+use std::any::Any;
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::io::Write as _;
 use std::ops::Range;
-use std::panic::resume_unwind;
-use std::sync::Arc;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::thread;
 use std::time::Duration;
 
 use headcount::Config;
 use headcount_cluster::knobs::{Knob, KnobGuard};
 
-use super::clock::VirtualTime;
+use super::client::Client;
+use super::failure::{FailedRun, replay_command};
+use super::machine::node_address;
 use super::seeds::SEEDS_VARIABLE;
-use super::server::{Server, ServerFn, ServerResult};
-use super::trace::Trace;
+use super::server::{Program, Server, ServerResult};
+use super::timeline::EntryKind;
 use super::world::World;
+use super::{determinism, log_capture};
 use crate::plan::Plan;
-use crate::{entropy, knobs, scenarios};
+use crate::{entropy, isolation, knobs, scenarios};
 
 /// How many of the machines act as seed nodes.
 const SEED_NODES: usize = 3;
 
-/// How many events before a difference are shown.
-const CONTEXT_EVENTS: usize = 5;
+/// The most clients. Every machine runs in every tick, and has a route to every other.
+const MAX_CLIENTS: usize = 500;
 
-/// The usual causes of nondeterminism.
-const NONDETERMINISM_HINT: &str = "the sender of the first difference did something that is not determined by the seed. Check \
-     it for:\n  std::time::Instant or SystemTime (use tokio::time, Server::now, \
-     Server::wall_time)\n  threads, spawn_blocking, actix Arbiters, rayon: the operating system \
-     schedules them\n  sockets, files and processes of the real machine, environment variables \
-     that change\n  random numbers from a source other than getrandom (rdrand, a generator in a \
-     static, getrandom 0.2 with a custom backend)\n  maps or sorting by address, by pointer or by \
-     actor address\n  statics and thread-locals that the first run has changed";
+/// What happens when a hosted actor, a request handler or a rule panics, which a node survives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PanicPolicy {
+    Report,
+    Fail,
+    Expect,
+}
 
 /// The settings of a world: its seed, its machines, and the configuration of their nodes.
 ///
@@ -62,6 +64,7 @@ const NONDETERMINISM_HINT: &str = "the sender of the first difference did someth
 /// ```
 #[derive(Debug, Clone)]
 #[must_use]
+#[allow(clippy::struct_excessive_bools)] // they are independent
 pub struct Simulation {
     pub(crate) seed: u64,
     pub(crate) names: Vec<String>,
@@ -69,7 +72,12 @@ pub struct Simulation {
     pub(crate) zones: BTreeMap<String, String>,
     pub(crate) tick: Duration,
     pub(crate) latency: (Duration, Duration),
-    pub(crate) server_fn: Option<ServerFn>,
+    pub(crate) server_fn: Option<Program<Server>>,
+    pub(crate) clients: Vec<Program<Client>>,
+    pub(crate) panic_policy: PanicPolicy,
+    pub(crate) shutdown_timeout: Duration,
+    /// Whether panics and log lines go only to the timeline.
+    pub(crate) is_quiet: bool,
     pub(crate) keeps_trace: bool,
     /// Whether to start all machines before the scenario begins.
     auto_start: bool,
@@ -101,6 +109,10 @@ impl Simulation {
             tick: ms(5),
             latency: (ms(1), ms(20)),
             server_fn: None,
+            clients: Vec::new(),
+            panic_policy: PanicPolicy::Report,
+            shutdown_timeout: Duration::from_secs(30),
+            is_quiet: false,
             keeps_trace: true,
             auto_start: false,
             knobs: Vec::new(),
@@ -165,16 +177,25 @@ impl Simulation {
     }
 
     fn default_seeds(&self) -> Vec<String> {
-        let seed_node = |index| format!("{}:{}", super::machine::ip(index), super::machine::PORT);
         (0..self.names.len().min(SEED_NODES))
-            .map(seed_node)
+            .map(node_address)
             .collect()
     }
 
-    /// Changes the configuration of all nodes. Names and addresses come from the machines, so
-    /// changing them has no effect.
+    /// Changes the configuration of all nodes, or replaces it with that of your real server. Names,
+    /// addresses and seed nodes come from the machines.
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Self {
+        // A configuration that was replaced as a whole has lost this name. Only one that was edited can
+        // mean to have no seeds, or only some of the machines.
+        self.config.name = Some(String::new());
         change(&mut self.config);
+        let is_replaced = self.config.name.take().is_none_or(|it| !it.is_empty());
+        let seeds = &self.config.seeds;
+        let has_machine = (0..self.names.len()).any(|it| seeds.contains(&node_address(it)));
+        if !has_machine && (is_replaced || !seeds.is_empty()) {
+            self.config.seeds = self.default_seeds();
+        }
+
         self
     }
 
@@ -222,42 +243,122 @@ impl Simulation {
     where
         F: Future<Output = ServerResult> + 'static,
     {
-        self.server_fn = Some(ServerFn::new(server));
+        self.server_fn = Some(Program::new(server));
+        self
+    }
+
+    /// Adds clients, each on a machine of its own without a node. The machines are named `c0`, `c1` and
+    /// so on. If a client returns an error or panics, the simulation fails.
+    ///
+    /// # Panics
+    /// If there would be more than 500 clients.
+    #[track_caller]
+    pub fn clients<F>(
+        mut self,
+        count: usize,
+        client: impl Fn(Client) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = ServerResult> + 'static,
+    {
+        assert!(
+            count <= MAX_CLIENTS - self.clients.len(),
+            "a simulation has at most {MAX_CLIENTS} clients; let each open several connections"
+        );
+        self.clients
+            .extend(std::iter::repeat_n(Program::new(client), count));
+        self
+    }
+
+    /// Fails the simulation if a hosted actor, a request handler or a rule panics. A node survives that,
+    /// so by default [`run`](Self::run) only prints a warning.
+    pub fn fail_on_panics(mut self) -> Self {
+        self.panic_policy = PanicPolicy::Fail;
+        self
+    }
+
+    /// Accepts such panics without a warning, also in an [exploration](Self::explore).
+    pub fn expect_panics(mut self) -> Self {
+        self.panic_policy = PanicPolicy::Expect;
+        self
+    }
+
+    /// Sets how long a server may run after its [shutdown signal](Server::shutdown_signal) before the
+    /// simulation fails. Default 30 s, after which Kubernetes would kill it.
+    pub fn shutdown_timeout(mut self, timeout: Duration) -> Self {
+        self.shutdown_timeout = timeout;
         self
     }
 
     /// Runs the scenario `scenario` on a dedicated thread, and returns its result.
     ///
     /// # Panics
-    /// If the scenario, a node or a server panics. The seed and the virtual time are printed.
+    /// If the scenario, a node or a server panics. The seed and a timeline are printed, and written to an
+    /// HTML page.
+    #[track_caller]
     pub fn run<T: Send>(self, scenario: impl FnOnce(&mut World) -> T + Send) -> T {
-        require_tokio_unstable();
-        let seed = self.seed;
-        let time = Arc::new(VirtualTime::default());
-        let world_time = Arc::clone(&time);
-        let result = thread::scope(|scope| {
-            let handle = thread::Builder::new()
-                .name(format!("world-{seed}"))
-                .spawn_scoped(scope, move || {
-                    entropy::seed_thread(seed);
-                    let _knobs = KnobGuard::set(&self.knobs);
-                    let auto_start = self.auto_start;
-                    let mut world = World::new(self, world_time);
-                    if auto_start {
-                        world.boot_all();
-                    }
-                    scenario(&mut world)
-                });
-            handle.expect("cannot spawn the simulation's thread").join()
-        });
-        result.unwrap_or_else(|panic| {
-            eprintln!(
-                "\nthe simulation with seed {seed} failed at {:.3} s of virtual time. The same \
-                 seed always fails in the same way: reproduce it with Simulation::new({seed}), or \
-                 with {SEEDS_VARIABLE}={seed} if the test takes its seeds from `seeds`",
-                time.now().as_secs_f64()
-            );
+        if let Err(message) = self.check() {
+            panic!("{message}");
+        }
+        // A plan has a report of its own.
+        let needs_page = !self.auto_start;
+        self.execute(scenario).unwrap_or_else(|(run, mut panic)| {
+            print_failure(&run, needs_page);
+            if let Some(message) = panic.downcast_mut::<String>() {
+                message.push('\n');
+                message.push_str(&run.timeline_text());
+            }
             resume_unwind(panic)
+        })
+    }
+
+    /// Checks the settings that depend on each other.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        require_tokio_unstable();
+        let voters = &self.config.voters;
+        if !voters.is_empty() && !voters.iter().any(|it| self.names.contains(it)) {
+            return Err(format!(
+                "no machine is named in `voters`; create the simulation with Simulation::of({voters:?})"
+            ));
+        }
+        let mut clients = (0..self.clients.len()).map(|number| format!("c{number}"));
+        match clients.find(|name| self.names.contains(name)) {
+            Some(name) => Err(format!(
+                "{name:?} is the name of a client; rename that server"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Runs a scenario, and returns its result, or its failure and the payload of the panic.
+    pub(crate) fn execute<T: Send>(
+        self,
+        scenario: impl FnOnce(&mut World) -> T + Send,
+    ) -> Result<T, (Box<FailedRun>, Box<dyn Any + Send>)> {
+        isolation::install_panic_hook();
+        let builder = thread::Builder::new()
+            .name(format!("world-{}", self.seed))
+            .stack_size(isolation::STACK_BYTES);
+        let run = move || {
+            entropy::seed_thread(self.seed);
+            let _knobs = KnobGuard::set(&self.knobs);
+            let _log = log_capture::install(self.is_quiet);
+            let mut world = World::new(self);
+            if world.simulation.auto_start {
+                world.boot_all();
+            }
+            let outcome = catch_unwind(AssertUnwindSafe(|| scenario(&mut world)));
+            outcome
+                .inspect(|_| warn_of_panics(&world))
+                .map_err(|panic| {
+                    let (cause, message) = world.explain(&*panic);
+                    (Box::new(world.take_failed_run(cause, message)), panic)
+                })
+        };
+        thread::scope(|scope| {
+            let handle = builder.spawn_scoped(scope, run);
+            let joined = handle.expect("cannot spawn the simulation's thread").join();
+            joined.unwrap_or_else(|panic| resume_unwind(panic))
         })
     }
 
@@ -267,7 +368,8 @@ impl Simulation {
     /// Both runs must deliver the same messages at the same times. They differ if code on a node or
     /// in the scenario depends on anything but the seed and virtual time: real clocks, threads,
     /// files or sockets, the order of memory addresses, or statics that outlive a run. A difference
-    /// is detected as soon as it affects network traffic.
+    /// is detected as soon as it affects network traffic. The first call in a `#[test]` also runs that
+    /// test up to this point in a second process, and compares with it.
     ///
     /// # Panics
     /// If the scenario panics or the two runs differ. The message shows the first difference, the
@@ -275,13 +377,58 @@ impl Simulation {
     pub fn run_twice<T: Send>(mut self, scenario: impl Fn(&mut World) -> T + Send + Sync) -> T {
         self.keeps_trace = true;
         let seed = self.seed;
-        let once = |simulation: Self| simulation.run(|world| (scenario(world), world.trace()));
-        let (result, first) = once(self.clone());
-        let (_, second) = once(self);
-        if let Some(message) = describe_difference(&first, &second) {
-            panic!("two runs of seed {seed} differ.\n{message}\n{NONDETERMINISM_HINT}");
+        let (result, first) = self.clone().run(|world| (scenario(world), world.trace()));
+        if determinism::is_second_process() {
+            determinism::print_trace_and_exit(seed, &first);
+        }
+        let (second, mut run) = self.run(|world| {
+            scenario(world);
+            (
+                world.trace(),
+                world.take_failed_run(String::new(), String::new()),
+            )
+        });
+        if let Err(message) = determinism::check(seed, &first, &second) {
+            run.message = message;
+            print_failure(&run, true);
+            panic!("{}", run.message);
         }
         result
+    }
+}
+
+fn print_failure(run: &FailedRun, needs_page: bool) {
+    let (seed, at) = (run.seed, run.at.as_secs_f64());
+    let command = replay_command(SEEDS_VARIABLE, &seed.to_string());
+    eprintln!(
+        "\n{}\n\nthe simulation with seed {seed} failed at {at:.3} s of virtual time. The same seed \
+         always fails in the same way: reproduce it with Simulation::new({seed}), or, if the test \
+         takes its seeds from `seeds`, with\n{command}",
+        run.timeline_text()
+    );
+    if needs_page {
+        eprintln!("{}", run.save_page(&command));
+    }
+}
+
+fn warn_of_panics(world: &World) {
+    let timeline = world.context.timeline.borrow();
+    let last = timeline
+        .latest(1)
+        .into_iter()
+        .find(|it| it.kind == EntryKind::Panic);
+    if let Some(last) = last.filter(|_| world.simulation.panic_policy == PanicPolicy::Report) {
+        // The test harness hides the `eprintln!` of a test that passes.
+        let _ = writeln!(
+            std::io::stderr(),
+            "\nWARNING: the simulation with seed {} passed, but caught panics: {}. The last was on {} at \
+             {:?}: {}\nCall `fail_on_panics` to make them fail it, or `expect_panics` to accept them.",
+            world.simulation.seed,
+            world.survived_panics,
+            timeline.name_of(last.machine),
+            last.at,
+            last.text
+        );
     }
 }
 
@@ -306,18 +453,4 @@ fn require_tokio_unstable() {
         "simulations need `rustflags = [\"--cfg\", \"tokio_unstable\"]` under [build] in \
          .cargo/config.toml"
     );
-}
-
-/// Describes the first difference between two traces.
-fn describe_difference(first: &Trace, second: &Trace) -> Option<String> {
-    let (index, mine, theirs) = first.first_difference(second)?;
-    let mut message = format!("After {index} identical events, ending with");
-    for event in &first.events()[index.saturating_sub(CONTEXT_EVENTS)..index] {
-        let _ = write!(message, "\n    {event}");
-    }
-    for (run, event) in [("first", mine), ("second", theirs)] {
-        let event = event.map_or_else(|| "no further event".to_owned(), |event| event.to_string());
-        let _ = write!(message, "\n  the {run} run has\n    {event}");
-    }
-    Some(message)
 }

@@ -3,8 +3,6 @@
 //! A plan's node numbers are machine indexes. Time advances in ticks, so a step runs at the first
 //! tick at or after its time. Faults differ from real ones, or from those of the core world, as
 //! follows:
-//! - A pause stops a process's local tasks and sockets, but not a `tokio::spawn` task that uses
-//!   neither. headcount has no such task.
 //! - Loss delays stream segments by 200 ms, 400 ms and so on. There is no congestion control, so
 //!   throughput does not fall.
 //! - A bandwidth limit treats each direction as one queue, and drops datagrams that would wait more
@@ -79,7 +77,7 @@ impl Stage for World {
     fn heal(&mut self) {
         Self::heal(self);
         for index in 0..self.machines.len() {
-            self.fabric.set_paused(index, false);
+            self.set_paused(index, false);
             self.machines[index].set_clock(0);
         }
     }
@@ -133,17 +131,6 @@ impl World {
         for index in 0..self.machines.len() {
             self.boot_machine(index);
         }
-    }
-
-    /// Starts a node's graceful leave. Returns `false` if no node was listening.
-    fn start_leave(&mut self, node: usize) -> bool {
-        let machine = self.machines[node].clone();
-        let Some(leaving) = machine.node() else {
-            return false;
-        };
-        let accepted = machine.run(async move { drop(leaving.leave().await) });
-        machine.clear_process();
-        accepted
     }
 
     /// Applies a network fault to one direction.

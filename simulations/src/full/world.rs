@@ -13,88 +13,90 @@
 //! line of the scenario.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
 use std::fmt;
-use std::net::IpAddr;
 use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::FutureExt;
 use headcount::{ClusterPresence, LeaveReport, Member, MemberState, Node, NodeId};
 
-use super::clock::{EPOCH, MachineClock, VirtualTime};
+use super::clock::VirtualTime;
+use super::context::Context;
 use super::fabric::Fabric;
-use super::machine::{Machine, MachineParams};
+use super::failure::FailedRun;
+use super::machine::{Machine, Role};
+use super::process::Process;
 use super::simulation::{Simulation, latency_bounds};
+use super::timeline::EntryKind;
 use super::trace::Trace;
+use crate::generator::SeededRng;
+use crate::isolation::panic_message;
 
 /// The timeout for a node to become ready, and for a command to complete.
 const TIMEOUT: Duration = Duration::from_mins(1);
 
-/// How many of the scenario's latest actions are printed on failure.
-const MAX_RECENT_ACTIONS: usize = 12;
-
 /// A running simulation: machines, the network between them, and virtual time.
 pub struct World {
-    pub(super) simulation: Simulation,
-    time: Arc<VirtualTime>,
-    pub(super) fabric: Arc<Fabric>,
-    pub(super) machines: Vec<Machine>,
-    sim: turmoil::Sim<'static>,
-    /// The scenario's latest actions, with their times.
-    recent_actions: VecDeque<(Duration, String)>,
+    pub(crate) simulation: Simulation,
+    pub(super) time: Arc<VirtualTime>,
+    pub(crate) fabric: Arc<Fabric>,
+    pub(crate) context: Rc<Context>,
+    /// The first servers, then the clients, and then the servers that were added later.
+    pub(crate) machines: Vec<Machine>,
+    /// One for each machine.
+    pub(super) processes: Vec<Option<Process>>,
+    /// Decides the order of the processes in each tick.
+    pub(super) order: SeededRng,
+    /// How many panics an actor's supervisor or a handler has caught.
+    pub(super) survived_panics: usize,
+    /// The cause and the message of the failure that is unwinding.
+    failure: Option<(String, String)>,
 }
 
 impl World {
-    pub(crate) fn new(simulation: Simulation, time: Arc<VirtualTime>) -> Self {
-        let sim = turmoil::Builder::new()
-            .rng_seed(simulation.seed)
-            .epoch(SystemTime::UNIX_EPOCH + EPOCH)
-            .tick_duration(simulation.tick)
-            .enable_random_order()
-            .build();
-        let ips: Vec<IpAddr> = (0..simulation.names.len())
-            .map(super::machine::ip)
-            .collect();
+    pub(crate) fn new(simulation: Simulation) -> Self {
         let trace = if simulation.keeps_trace {
             Trace::default()
         } else {
             Trace::hash_only()
         };
-        let fabric = Arc::new(Fabric::new(
-            &time,
-            simulation.seed,
-            &ips,
-            simulation.latency,
-            trace,
-        ));
+        let time = Arc::default();
+        let fabric = Arc::new(Fabric::new(&time, simulation.seed, trace));
         let mut world = Self {
+            context: Context::install(&fabric, simulation.is_quiet),
+            order: SeededRng::new(!simulation.seed),
             simulation,
             time,
             fabric,
             machines: Vec::new(),
-            sim,
-            recent_actions: VecDeque::new(),
+            processes: Vec::new(),
+            survived_panics: 0,
+            failure: None,
         };
-        for (index, name) in world.simulation.names.iter().enumerate() {
-            let mut config = world.simulation.config.clone();
-            config.zone = world.simulation.zones.get(name).cloned().or(config.zone);
-            let machine = Machine::new(MachineParams {
-                name: name.clone(),
-                index,
-                seed: world.simulation.seed,
-                config,
-                server_fn: world.simulation.server_fn.clone(),
-                fabric: Arc::clone(&world.fabric),
-                clock: Arc::new(MachineClock::new(&world.time)),
-            });
-            let booting = machine.clone();
-            world.sim.host(machine.ip(), move || booting.clone().boot());
-            world.machines.push(machine);
+        for name in world.simulation.names.clone() {
+            let zone = world.simulation.zones.get(&name).cloned();
+            world.add_server(name, zone);
+        }
+        for (number, program) in world.simulation.clients.clone().into_iter().enumerate() {
+            world.add_machine(format!("c{number}"), Role::Client { number, program });
         }
         world
+    }
+
+    /// Adds a stopped server, and returns its index.
+    pub(crate) fn add_server(&mut self, name: String, zone: Option<String>) -> usize {
+        let mut config = self.simulation.config.clone();
+        config.zone = zone.or(config.zone);
+        let role = Role::Server {
+            config: Box::new(config.into()),
+            program: self.simulation.server_fn.clone(),
+        };
+        let index = self.add_machine(name, role);
+        self.context.servers.borrow_mut().push(index);
+        index
     }
 
     /// The virtual time since the world started.
@@ -107,19 +109,7 @@ impl World {
     /// # Panics
     /// If a node panics or cannot start, or a server fails.
     pub fn step(&mut self) {
-        let stepped = self.sim.step();
-        for machine in &self.machines {
-            if let Some(failure) = machine.take_failure() {
-                panic!(
-                    "the server of {} failed: {failure}\n{self:?}",
-                    machine.name()
-                );
-            }
-        }
-        if let Err(error) = stepped {
-            panic!("{error}\n{self:?}");
-        }
-        self.time.advance_to(self.sim.elapsed());
+        self.run_processes();
     }
 
     /// Advances time by `span`.
@@ -154,13 +144,14 @@ impl World {
         self.since(begin)
     }
 
-    /// Starts all stopped nodes simultaneously, and waits until each is ready.
+    /// Starts all stopped nodes simultaneously, and waits until each is ready. The first call then
+    /// starts the clients.
     #[track_caller]
     pub fn start_all(&mut self) {
         let names: Vec<String> = self
             .machines
             .iter()
-            .filter(|machine| !machine.is_started())
+            .filter(|machine| !machine.is_started() && !machine.is_client())
             .map(|machine| machine.name().to_owned())
             .collect();
         for name in &names {
@@ -169,6 +160,25 @@ impl World {
         self.until("all nodes are ready", TIMEOUT, |world| {
             names.iter().all(|name| world.is_ready(name))
         });
+        for index in self.client_indexes() {
+            if !self.machines[index].has_ever_started() {
+                self.boot_machine(index);
+            }
+        }
+    }
+
+    /// Makes [`Client::is_running`](super::Client::is_running) false, and waits until all clients have
+    /// returned.
+    ///
+    /// # Panics
+    /// If that takes more than a minute.
+    pub fn stop_clients(&mut self) {
+        self.ask_clients_to_stop();
+        let deadline = self.now() + TIMEOUT;
+        while !self.running_clients().is_empty() && self.now() < deadline {
+            self.step();
+        }
+        self.check_clients_stopped(TIMEOUT);
     }
 
     /// Starts or restarts a stopped node, and waits until it is ready.
@@ -176,7 +186,7 @@ impl World {
     pub fn start(&mut self, name: &str) {
         self.boot(name);
         self.until(&format!("{name} is ready"), TIMEOUT, |world| {
-            world.is_ready(name)
+            world.is_ready(name) || world.machine(name).is_client()
         });
     }
 
@@ -220,8 +230,7 @@ impl World {
     }
 
     /// Pauses a node's process, like SIGSTOP, until [`resume`](Self::resume). Its connections stay
-    /// open, but the process reads and writes nothing, and its timers fire late. Sockets and
-    /// `spawn_local` tasks stop; a `tokio::spawn` task that uses neither keeps running.
+    /// open, but the process reads and writes nothing, and its timers fire late.
     ///
     /// # Panics
     /// If the node is not running.
@@ -240,25 +249,24 @@ impl World {
     }
 
     /// Makes a node leave gracefully, as on SIGTERM: its server is dropped, the node leaves the
-    /// cluster, and the process exits. Returns once the process has exited.
+    /// cluster, and the process exits. Returns once the process has exited. A server that waits for its
+    /// [shutdown signal](super::Server::shutdown_signal) gets that instead, and the report is then empty.
     ///
     /// # Panics
     /// If the node is not running.
     #[track_caller]
     pub fn leave(&mut self, name: &str) -> LeaveReport {
-        self.record_action(format!("{name} leaves"));
         let index = self.index(name);
+        assert!(self.start_leave(index), "{name} is not running");
         let machine = self.machines[index].clone();
-        machine.abort_server();
-        let leaver = machine.clone();
-        let report = self.run_on(&machine, "it has left", async move {
-            match leaver.take_node() {
-                Some(node) => node.leave().await,
-                None => LeaveReport::default(),
-            }
+        let timeout = TIMEOUT.saturating_add(self.simulation.shutdown_timeout);
+        self.until(&format!("{name}: it has left"), timeout, |_| {
+            machine.has_exited() || machine.leave_report().is_some()
         });
-        self.end_process(index);
-        report
+        if self.has_process(index) {
+            self.end_process(index);
+        }
+        machine.leave_report().unwrap_or_default()
     }
 
     /// Partitions two groups of machines from each other, without affecting traffic within a group.
@@ -410,6 +418,25 @@ impl World {
     pub fn set_disk_size(&mut self, name: &str, bytes: usize) {
         self.record_action(format!("{name}'s disk has room for {bytes} bytes"));
         self.machine(name).disk().set_capacity(bytes);
+    }
+
+    /// Makes each sync of a machine's disk take this much longer. Zero ends that.
+    #[track_caller]
+    pub fn slow_disk(&mut self, name: &str, delay: Duration) {
+        self.record_action_of(
+            self.index(name),
+            &format!("has a disk whose syncs take {delay:?} longer"),
+        );
+        self.machine(name).set_sync_delay(delay);
+    }
+
+    /// Powers off a machine, and gives it an empty disk.
+    #[track_caller]
+    pub fn lose_disk(&mut self, name: &str) {
+        let index = self.index(name);
+        self.power_off_machine(index);
+        self.record_action_of(index, "loses its disk");
+        self.machines[index].replace_disk();
     }
 
     /// Runs commands on a node, as its game server would, and advances time until they complete.
@@ -611,68 +638,82 @@ impl World {
         (self.index(from), self.index(to))
     }
 
-    /// Starts a machine's process. Returns `false` if one was already running.
-    pub(super) fn boot_machine(&mut self, index: usize) -> bool {
-        let machine = self.machines[index].clone();
-        if machine.is_started() {
-            return false;
+    pub(crate) fn client_indexes(&self) -> Range<usize> {
+        let first = self.simulation.names.len();
+        first..first + self.simulation.clients.len()
+    }
+
+    pub(crate) fn running_clients(&self) -> Vec<&str> {
+        let clients = self.machines[self.client_indexes()].iter();
+        clients
+            .filter(|it| it.is_started())
+            .map(Machine::name)
+            .collect()
+    }
+
+    pub(crate) fn ask_clients_to_stop(&self) {
+        self.context.are_clients_stopping.set(true);
+        self.record_action("the clients are asked to finish".to_owned());
+    }
+
+    pub(crate) fn check_clients_stopped(&mut self, waited: Duration) {
+        let names = self.running_clients().join(", ");
+        if !names.is_empty() {
+            self.fail(
+                "clients",
+                &format!(
+                    "these clients have not returned {waited:?} after `is_running` became false: \
+            {names}. They are stuck, ignore `is_running`, or read without a timeout"
+                ),
+            );
         }
-        self.record_action(format!("{} starts", machine.name()));
-        self.fabric.close_all(index);
-        self.fabric.set_paused(index, false);
-        self.fabric.set_powered_off(index, false);
-        machine.request_start();
-        self.sim.bounce(machine.ip());
-        true
-    }
-
-    /// Kills a machine's process. Returns `false` if none was running.
-    pub(super) fn crash_machine(&mut self, index: usize) -> bool {
-        let machine = self.machines[index].clone();
-        if !machine.is_started() {
-            return false;
-        }
-        self.record_action(format!("{} crashes", machine.name()));
-        self.end_process(index);
-        true
-    }
-
-    /// Tears down whatever remains of a machine's process.
-    fn end_process(&mut self, index: usize) {
-        let machine = self.machines[index].clone();
-        self.fabric.close_all(index);
-        self.fabric.set_paused(index, false);
-        self.sim.crash(machine.ip());
-        machine.clear_process();
-        machine.disk().crash();
-    }
-
-    /// Powers off a machine. Returns `false`, and does nothing, if no process was running.
-    pub(super) fn power_off_machine(&mut self, index: usize) -> bool {
-        if !self.machines[index].is_started() {
-            return false;
-        }
-        self.record_action(format!("{} loses power", self.machines[index].name()));
-        self.fabric.set_powered_off(index, true);
-        self.crash_machine(index)
-    }
-
-    /// Pauses or resumes a process. Returns whether its state changed.
-    pub(super) fn set_paused(&mut self, index: usize, paused: bool) -> bool {
-        self.record_action(format!(
-            "{} {}",
-            self.machines[index].name(),
-            if paused { "is paused" } else { "resumes" }
-        ));
-        self.fabric.set_paused(index, paused)
     }
 
     /// Records a scenario action for the failure report.
-    pub(super) fn record_action(&mut self, what: String) {
-        if self.recent_actions.len() == MAX_RECENT_ACTIONS {
-            self.recent_actions.pop_front();
+    pub(crate) fn record_action(&self, what: String) {
+        self.context.record(EntryKind::Fault, None, what);
+    }
+
+    /// Ends the run. Failures with the same `cause` count as the same when a plan is shrunk.
+    pub(crate) fn fail(&mut self, cause: &str, message: &str) -> ! {
+        self.failure = Some((cause.to_owned(), message.to_owned()));
+        panic!("{message}\n{self:?}")
+    }
+
+    /// Runs a function that asserts a property.
+    pub(crate) fn check_property(&mut self, name: &str, check: impl FnOnce(&mut Self)) {
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| check(self))) {
+            let (cause, message) = self.explain(&*panic);
+            self.fail(
+                &cause,
+                &format!("the property {name:?} does not hold: {message}"),
+            );
         }
-        self.recent_actions.push_back((self.now(), what));
+    }
+
+    /// The cause and the message of a panic that has ended the scenario.
+    pub(super) fn explain(&mut self, panic: &(dyn std::any::Any + Send)) -> (String, String) {
+        self.failure.take().unwrap_or_else(|| {
+            let location = self
+                .context
+                .panics
+                .take()
+                .pop()
+                .map(|it| it.location)
+                .unwrap_or_default();
+            let message = format!("{} ({location})", panic_message(panic));
+            (location, message)
+        })
+    }
+
+    pub(crate) fn take_failed_run(&self, cause: String, message: String) -> FailedRun {
+        FailedRun {
+            seed: self.simulation.seed,
+            at: self.now(),
+            cause,
+            message,
+            timeline: self.context.timeline.take(),
+        }
     }
 
     /// Writes one line that describes a machine and its node.
@@ -725,12 +766,8 @@ impl fmt::Debug for World {
             self.simulation.seed,
             self.now().as_secs_f64()
         )?;
-        for index in 0..self.machines.len() {
-            self.describe(f, index)?;
-        }
-        f.write_str("\nlast actions:")?;
-        for (at, what) in &self.recent_actions {
-            write!(f, "\n  {:>9.3} s  {what}", at.as_secs_f64())?;
+        for index in self.context.servers.borrow().iter() {
+            self.describe(f, *index)?;
         }
         Ok(())
     }

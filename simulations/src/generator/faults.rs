@@ -93,10 +93,7 @@ impl FaultProfile {
 
     /// Adds faults to a plan, from after the cluster has formed to the end of the fault phase.
     pub fn draw(&self, builder: &mut PlanBuilder) {
-        let mut deaths = Deaths {
-            remaining: (builder.nodes.saturating_sub(1)) / 2,
-            dead: vec![false; builder.nodes],
-        };
+        let mut deaths = Deaths::among(builder.nodes);
         for at in builder.moments(5_000, self.gap_ms / 2, self.gap_ms * 3 / 2) {
             let Some(class) = builder.dice.weighted(&self.mix) else {
                 return;
@@ -107,12 +104,19 @@ impl FaultProfile {
 }
 
 /// The nodes that have died permanently, which are always fewer than half.
-struct Deaths {
+pub(super) struct Deaths {
     remaining: usize,
     dead: Vec<bool>,
 }
 
 impl Deaths {
+    pub(super) fn among(nodes: usize) -> Self {
+        Self {
+            remaining: nodes.saturating_sub(1) / 2,
+            dead: vec![false; nodes],
+        }
+    }
+
     /// Picks a node that has not died permanently.
     fn pick_survivor(&self, rng: &mut SeededRng) -> usize {
         let alive: Vec<usize> = (0..self.dead.len())
@@ -129,7 +133,12 @@ impl Deaths {
     }
 }
 
-fn add_fault(builder: &mut PlanBuilder, deaths: &mut Deaths, at: u64, class: FaultClass) {
+pub(super) fn add_fault(
+    builder: &mut PlanBuilder,
+    deaths: &mut Deaths,
+    at: u64,
+    class: FaultClass,
+) {
     match class {
         FaultClass::Loss if builder.dice.percent(30) => {
             let host = builder.dice.index(builder.nodes);

@@ -6,6 +6,7 @@
 //! steps are ordered, lie within the fault phase and refer to existing nodes).
 
 mod builder;
+pub(crate) mod fault_types;
 mod faults;
 mod handoffs;
 mod operational_events;
@@ -13,6 +14,7 @@ mod rng;
 mod workload;
 
 pub use builder::PlanBuilder;
+pub use fault_types::FaultType;
 pub use faults::{FaultClass, FaultProfile};
 pub use rng::SeededRng;
 pub use workload::{Activity, Workload};

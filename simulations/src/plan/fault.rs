@@ -193,68 +193,52 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.describe(&|node| format!("n{node}")))
+    }
+}
+
+impl Fault {
+    pub(crate) fn describe(&self, name_of: &dyn Fn(usize) -> String) -> String {
+        let [from, to] = <[usize; 2]>::from(self.ends()).map(name_of);
         match self {
-            Self::Start { node } => write!(f, "n{node} starts"),
-            Self::Crash { node } => write!(f, "n{node} crashes"),
-            Self::PowerOff { node } => write!(f, "n{node} loses power"),
-            Self::Leave { node } => write!(f, "n{node} leaves"),
-            Self::Pause { node } => write!(f, "n{node} is paused"),
-            Self::Resume { node } => write!(f, "n{node} resumes"),
-            Self::Cut { from, to } => write!(f, "n{to} no longer receives from n{from}"),
-            Self::Mend { from, to } => write!(f, "n{to} receives from n{from} again"),
-            Self::Lose {
-                from,
-                to,
-                percent: 100,
-            } => write!(f, "all datagrams from n{from} to n{to} are lost"),
-            Self::Lose { from, to, percent } => write!(
-                f,
-                "{percent} % of the traffic from n{from} to n{to} is lost"
-            ),
-            Self::Repeat { from, to, percent } => {
-                write!(
-                    f,
-                    "{percent} % of the datagrams from n{from} to n{to} are duplicated"
-                )
+            Self::Start { .. } => format!("{to} starts"),
+            Self::Crash { .. } => format!("{to} crashes"),
+            Self::PowerOff { .. } => format!("{to} loses power"),
+            Self::Leave { .. } => format!("{to} leaves"),
+            Self::Pause { .. } => format!("{to} is paused"),
+            Self::Resume { .. } => format!("{to} resumes"),
+            Self::Cut { .. } => format!("{to} no longer receives from {from}"),
+            Self::Mend { .. } => format!("{to} receives from {from} again"),
+            Self::Lose { percent: 100, .. } => {
+                format!("all datagrams from {from} to {to} are lost")
             }
-            Self::Delay {
-                from,
-                to,
-                min_ms,
-                max_ms,
-            } => {
-                write!(
-                    f,
-                    "the latency from n{from} to n{to} is {min_ms} to {max_ms} ms"
-                )
+            Self::Lose { percent, .. } => {
+                format!("{percent} % of the traffic from {from} to {to} is lost")
             }
-            Self::Clog { from, to, ms } => {
-                write!(f, "the traffic from n{from} to n{to} stalls for {ms} ms")
+            Self::Repeat { percent, .. } => {
+                format!("{percent} % of the datagrams from {from} to {to} are duplicated")
+            }
+            Self::Delay { min_ms, max_ms, .. } => {
+                format!("the latency from {from} to {to} is {min_ms} to {max_ms} ms")
+            }
+            Self::Clog { ms, .. } => {
+                format!("the traffic from {from} to {to} stalls for {ms} ms")
             }
             Self::Narrow {
-                from,
-                to,
                 bytes_per_second: 0,
-            } => write!(f, "TCP from n{from} to n{to} is blocked"),
+                ..
+            } => format!("TCP from {from} to {to} is blocked"),
             Self::Narrow {
-                from,
-                to,
-                bytes_per_second,
+                bytes_per_second, ..
             } => {
-                write!(
-                    f,
-                    "the bandwidth from n{from} to n{to} is limited to {bytes_per_second} B/s"
-                )
+                format!("the bandwidth from {from} to {to} is limited to {bytes_per_second} B/s")
             }
-            Self::Widen { from, to } => write!(
-                f,
-                "the bandwidth from n{from} to n{to} is no longer limited"
-            ),
-            Self::SetClock { node, ahead_ms } => {
-                write!(f, "n{node}'s clock is offset by {ahead_ms:+} ms")
+            Self::Widen { .. } => format!("the bandwidth from {from} to {to} is no longer limited"),
+            Self::SetClock { ahead_ms, .. } => {
+                format!("{to}'s clock is offset by {ahead_ms:+} ms")
             }
-            Self::BreakSnapshot { from, to } => {
-                write!(f, "n{from}'s next snapshot to n{to} is interrupted")
+            Self::BreakSnapshot { .. } => {
+                format!("{from}'s next snapshot to {to} is interrupted")
             }
         }
     }

@@ -7,6 +7,7 @@
 //! [`Plan::check`] validates a plan from an external source.
 
 mod fault;
+mod fault_plan;
 mod request;
 mod settings;
 mod validation;
@@ -14,6 +15,7 @@ mod validation;
 use serde::{Deserialize, Serialize};
 
 pub use fault::{Fault, FaultKind};
+pub use fault_plan::{Disruption, FaultPlan};
 pub use request::{ClientRequest, FIRST_REDIS_CLIENT, HandleKind};
 pub use settings::{HomeRequires, Settings};
 

@@ -6,6 +6,7 @@
 //! this module writes markup.
 
 mod charts;
+pub(crate) mod failure;
 mod page;
 mod timeline;
 

@@ -115,7 +115,8 @@ impl Page {
         self.html
     }
 
-    fn push(&mut self, text: std::fmt::Arguments<'_>) {
+    /// Adds markup, which is not escaped.
+    pub(super) fn push(&mut self, text: std::fmt::Arguments<'_>) {
         // Writing to a string cannot fail.
         let _ = self.html.write_fmt(text);
     }

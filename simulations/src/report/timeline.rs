@@ -1,6 +1,7 @@
 //! The timeline chart: when each node was running, paused or stopped, and when faults occurred.
 
 use std::fmt::Write as _;
+use std::ops::Range;
 
 use super::page::escape;
 use super::{format_time, open_svg};
@@ -8,33 +9,19 @@ use crate::history::{History, ProcessEnd};
 use crate::plan::FaultKind;
 
 const WIDTH: f64 = 1000.0;
-const LEFT: f64 = 40.0;
+/// The approximate width of a character of a label.
+const CHARACTER_WIDTH: f64 = 7.0;
 const LANE_HEIGHT: f64 = 22.0;
 /// The maximum number of faults marked on the chart.
-const MAX_FAULT_MARKS: usize = 4_000;
+pub(super) const MAX_FAULT_MARKS: usize = 4_000;
 
 /// Renders the chart and its legend.
 pub(super) fn svg(history: &History) -> String {
     let plan = &history.plan;
     let end = (plan.storm_ms + plan.calm_ms).max(1);
-    let x = |at: u64| LEFT + (WIDTH - LEFT - 10.0) * (at.min(end) as f64 / end as f64);
-    let lane = |node: usize| 8.0 + LANE_HEIGHT * node as f64;
-    let bottom = lane(plan.nodes);
-    let mut svg = open_svg(WIDTH, bottom + 40.0, "nodes over time");
-    // Writing to a string cannot fail.
-    let mut put = |text: String| svg.push_str(&text);
-    put(format!(
-        "<rect x=\"{:.1}\" y=\"0\" width=\"{:.1}\" height=\"{bottom:.1}\" fill=\"var(--line)\" \
-         opacity=\".4\"><title>no faults</title></rect>",
-        x(history.calm_at),
-        x(end) - x(history.calm_at)
-    ));
-    for node in 0..plan.nodes {
-        put(format!(
-            "<text x=\"4\" y=\"{:.1}\">n{node}</text>",
-            lane(node) + 13.0
-        ));
-    }
+    let names: Vec<String> = (0..plan.nodes).map(|node| format!("n{node}")).collect();
+    let mut chart = Chart::new(&names, end);
+    chart.shade_from(history.calm_at, "no faults");
     for process in &history.processes {
         let until = process.until.map_or(end, |(at, _)| at);
         let ended = match process.until {
@@ -43,67 +30,117 @@ pub(super) fn svg(history: &History) -> String {
             Some((_, ProcessEnd::Left)) => "left",
             Some((_, ProcessEnd::Reincarnated)) => "continued with a new incarnation",
         };
-        put(bar(
-            x(process.from),
-            x(until),
-            lane(process.node),
-            LANE_HEIGHT - 8.0,
-            "--up",
-            &format!(
-                "n{} {} to {}: {ended}",
-                process.node,
-                format_time(process.from),
-                format_time(until)
-            ),
-        ));
+        let title = format!(
+            "n{} {} to {}: {ended}",
+            process.node,
+            format_time(process.from),
+            format_time(until)
+        );
+        chart.bar(process.node, process.from..until, "--up", &title);
     }
     for (node, from, until) in pauses(history, end) {
-        put(bar(
-            x(from),
-            x(until),
-            lane(node),
-            LANE_HEIGHT - 8.0,
-            "--pause",
-            &format!(
-                "n{node} was paused from {} to {}",
-                format_time(from),
-                format_time(until)
-            ),
-        ));
+        let title = format!(
+            "n{node} was paused from {} to {}",
+            format_time(from),
+            format_time(until)
+        );
+        chart.bar(node, from..until, "--pause", &title);
     }
     for (at, fault) in plan.faults().take(MAX_FAULT_MARKS) {
-        let label = format!("{} {fault}", format_time(at));
-        put(format!(
-            "<line x1=\"{0:.1}\" x2=\"{0:.1}\" y1=\"{1:.1}\" y2=\"{2:.1}\" \
-             stroke=\"var(--fault)\" opacity=\".7\"><title>{3}</title></line>",
-            x(at),
-            lane(fault.ends().1) - 3.0,
-            lane(fault.ends().1) + LANE_HEIGHT - 5.0,
-            escape(&label)
-        ));
+        let node = fault.ends().1;
+        chart.mark(node..node + 1, at, &fault.to_string(), None);
     }
-    for tenth in 0..=10 {
-        let at = end * tenth / 10;
-        put(format!(
-            "<text x=\"{:.1}\" y=\"{:.1}\" text-anchor=\"{}\">{}</text>",
-            x(at),
-            bottom + 18.0,
-            if tenth < 10 { "middle" } else { "end" },
-            &format_time(at)[..5]
-        ));
-    }
-    svg.push_str("</svg>");
-    svg.push_str(&legend(history));
-    svg
+    chart.finish() + &legend(history)
 }
 
-fn bar(from: f64, until: f64, y: f64, height: f64, colour: &str, title: &str) -> String {
-    let width = (until - from).max(0.5);
-    format!(
-        "<rect x=\"{from:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" rx=\"2\" \
-         fill=\"var({colour})\"><title>{}</title></rect>",
-        escape(title)
-    )
+/// A chart with a lane for each machine. Times are in milliseconds.
+pub(super) struct Chart {
+    svg: String,
+    lanes: usize,
+    left: f64,
+    end: u64,
+}
+
+// Writing to a string cannot fail.
+impl Chart {
+    pub(super) fn new(names: &[String], end: u64) -> Self {
+        let mut svg = open_svg(WIDTH, top_of(names.len()) + 24.0, "nodes over time");
+        for (lane, name) in names.iter().enumerate() {
+            let _ = write!(
+                svg,
+                "<text x=\"4\" y=\"{:.1}\">{}</text>",
+                top_of(lane) + 13.0,
+                escape(name)
+            );
+        }
+        let longest = names.iter().map(String::len).max().unwrap_or(0);
+        Self {
+            svg,
+            lanes: names.len(),
+            left: 26.0 + CHARACTER_WIDTH * longest as f64,
+            end: end.max(1),
+        }
+    }
+
+    fn x(&self, at: u64) -> f64 {
+        self.left + (WIDTH - self.left - 10.0) * (at.min(self.end) as f64 / self.end as f64)
+    }
+
+    fn shade_from(&mut self, at: u64, title: &str) {
+        let (x, height) = (self.x(at), top_of(self.lanes));
+        let width = self.x(self.end) - x;
+        let _ = write!(
+            self.svg,
+            "<rect x=\"{x:.1}\" y=\"0\" width=\"{width:.1}\" height=\"{height:.1}\" \
+             fill=\"var(--line)\" opacity=\".4\"><title>{title}</title></rect>"
+        );
+    }
+
+    pub(super) fn bar(&mut self, lane: usize, time: Range<u64>, colour: &str, title: &str) {
+        let (x, y) = (self.x(time.start), top_of(lane));
+        let (width, height) = ((self.x(time.end) - x).max(0.5), LANE_HEIGHT - 8.0);
+        let _ = write!(
+            self.svg,
+            "<rect x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" rx=\"2\" \
+             fill=\"var({colour})\"><title>{}</title></rect>",
+            escape(title)
+        );
+    }
+
+    /// Marks a moment. With an `anchor`, the mark links to the element with that id.
+    pub(super) fn mark(&mut self, lanes: Range<usize>, at: u64, title: &str, anchor: Option<&str>) {
+        let line = format!(
+            "<line x1=\"{0:.1}\" x2=\"{0:.1}\" y1=\"{1:.1}\" y2=\"{2:.1}\" \
+             stroke=\"var(--fault)\" opacity=\".7\"><title>{3} {4}</title></line>",
+            self.x(at),
+            top_of(lanes.start) - 3.0,
+            top_of(lanes.end) - 5.0,
+            format_time(at),
+            escape(title)
+        );
+        let _ = match anchor {
+            Some(id) => write!(self.svg, "<a href=\"#{id}\" stroke-width=\"4\">{line}</a>"),
+            None => write!(self.svg, "{line}"),
+        };
+    }
+
+    pub(super) fn finish(mut self) -> String {
+        for tenth in 0..=10 {
+            let at = self.end * tenth / 10;
+            let (x, y) = (self.x(at), top_of(self.lanes) + 18.0);
+            let anchor = if tenth < 10 { "middle" } else { "end" };
+            let _ = write!(
+                self.svg,
+                "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{}</text>",
+                &format_time(at)[..5]
+            );
+        }
+        self.svg + "</svg>"
+    }
+}
+
+fn top_of(lane: usize) -> f64 {
+    8.0 + LANE_HEIGHT * lane as f64
 }
 
 /// The node, start and end of each pause, according to the samples.
@@ -130,7 +167,7 @@ fn pauses(history: &History, end: u64) -> Vec<(usize, u64, u64)> {
     spans
 }
 
-fn legend(history: &History) -> String {
+pub(super) fn colour_key() -> String {
     let mut legend = String::from("<p class=\"legend\">");
     for (colour, label) in [
         ("--up", "runs"),
@@ -142,7 +179,11 @@ fn legend(history: &History) -> String {
             "<span class=\"key\" style=\"background:var({colour})\"></span>{label}"
         );
     }
-    legend.push_str("</p>");
+    legend + "</p>"
+}
+
+fn legend(history: &History) -> String {
+    let mut legend = colour_key();
     for (title, per_message) in [
         ("Faults that had an effect", false),
         ("Messages affected by a fault", true),

@@ -9,7 +9,7 @@
 //! - `actors`: hosted actors, matchmaking, locks and leaderboards
 //! - `mistakes`: errors in a scenario, reported at its own line
 //! - `plans`: each kind of fault in a plan
-//! - `servers`: user-defined servers
+//! - `servers`: user-defined servers; `exploration`: their clients, sockets and bugs
 //! - `topics`: messages; `history`: topics that keep them; `players`: sessions and friends
 //! - `requests`: requests between nodes; `rooms`: sockets and packets to them
 //! - `redis_clients`: primary mode, checked for linearizability
@@ -26,6 +26,7 @@ mod crash_detection;
 mod crashes;
 mod deploy;
 mod determinism;
+mod exploration;
 mod getrandom;
 mod history;
 mod inspect;

@@ -31,7 +31,7 @@ fn seconds(world: &World, node: &str) -> u64 {
 }
 
 /// The panic message of a simulation that must fail.
-fn panic_message(fails: impl FnOnce()) -> String {
+pub(crate) fn panic_message(fails: impl FnOnce()) -> String {
     let panic = catch_unwind(AssertUnwindSafe(fails)).expect_err("it must fail");
     panic.downcast_ref::<String>().cloned().unwrap_or_default()
 }
@@ -299,7 +299,12 @@ fn nondeterminism_error(generate: impl Fn() -> String + Clone + Send + Sync + 's
 #[test]
 #[allow(clippy::disallowed_methods)]
 fn a_server_that_reads_the_real_clock_is_detected() {
-    let message = nondeterminism_error(|| format!("{:?}", std::time::SystemTime::now()));
+    let message = nondeterminism_error(|| {
+        format!(
+            "{:?}",
+            std::thread::spawn(std::time::SystemTime::now).join()
+        )
+    });
     assert!(
         message.contains("two runs of seed 8 differ") && message.contains("the second run has"),
         "{message}"

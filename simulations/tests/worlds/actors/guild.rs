@@ -20,13 +20,13 @@ thread_local! {
     static EVENTS: RefCell<Vec<String>> = RefCell::default();
 }
 
-pub(super) struct Guild<const SLEEPS: bool> {
+pub(crate) struct Guild<const SLEEPS: bool> {
     here: Here<Self>,
     state: State,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct State {
+pub(crate) struct State {
     pub(super) gold: u64,
     pub(super) alarms: u64,
     /// How long the alarm's handler waits before it counts.
@@ -36,7 +36,7 @@ pub(super) struct State {
 
 #[derive(Debug, Clone, Message, Serialize, Deserialize)]
 #[rtype(result = "Result<State, String>")]
-pub(super) enum Order {
+pub(crate) enum Order {
     Read,
     /// Replies with the epoch in place of the gold.
     ReadEpoch,
@@ -137,7 +137,7 @@ impl<const SLEEPS: bool> Handler<Order> for Guild<SLEEPS> {
     }
 }
 
-pub(super) fn guilds<const SLEEPS: bool>(node: &Node) -> Actors<Guild<SLEEPS>> {
+pub(crate) fn guilds<const SLEEPS: bool>(node: &Node) -> Actors<Guild<SLEEPS>> {
     node.actors("guild")
 }
 

@@ -19,7 +19,7 @@ const NODES: [&str; 12] = [
 
 /// Runs a scenario in which the first nodes have started, and each guild has one gold.
 fn run(simulation: Simulation, started: usize, scenario: impl FnOnce(&mut World) + Send) {
-    let simulation = simulation.tick(secs(1) / 40);
+    let simulation = simulation.tick(secs(1) / 40).fail_on_panics();
     simulation
         .configure(|config| config.grace = secs(GRACE_SECONDS))
         .run(|world| {

@@ -22,7 +22,7 @@ mod durable_rooms;
 mod events;
 mod failover;
 mod fairness;
-mod guild;
+pub(crate) mod guild;
 mod large_state;
 mod leaderboards;
 mod leases;

@@ -201,7 +201,7 @@ pub(super) fn cluster(seed: u64, requires: HomeRequires) -> Simulation {
 }
 
 pub(super) fn run_scenario(simulation: Simulation, scenario: impl FnOnce(&mut World) + Send) {
-    simulation.run(|world| {
+    simulation.expect_panics().run(|world| {
         world.start_all();
         world.run_for(secs(3));
         scenario(world);

@@ -1,0 +1,403 @@
+//! Exploration: runs your server and clients under random faults, checks your properties, and
+//! shrinks a failure.
+//!
+//! - `phases`: one run; `operator`: faults and operations
+
+mod operator;
+mod phases;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+use std::{env, fmt, fs, thread};
+
+use parking_lot::Mutex;
+
+use crate::full::failure::{self, FailedRun, PLAN_VARIABLE};
+use crate::full::simulation::PanicPolicy;
+use crate::full::{Simulation, Trace, World, determinism, seeds};
+use crate::generator::FaultType;
+use crate::generator::fault_types::{FIRST_FAULT_MS, fault_plan};
+use crate::plan::FaultPlan;
+use crate::shrinking::shrink_steps;
+
+/// The shortest fault phase in which every seed has a fault.
+const MIN_DURATION: Duration = Duration::from_secs(10);
+
+/// How many runs are spent on shrinking a failure.
+const SHRINK_RUNS: usize = 60;
+
+/// A name, and a function that panics if the property is violated.
+type Property = (String, Box<dyn Fn(&mut World) + Send + Sync>);
+
+/// A search for bugs in a simulation's server, from [`Simulation::explore`].
+///
+/// Each seed starts the servers and then the clients, injects random faults, heals the cluster, waits
+/// for the clients to return, and checks the properties. An error or a panic in a server, a client, a
+/// hosted actor or a handler fails it too.
+///
+/// # Examples
+/// ```
+/// use std::time::Duration;
+///
+/// use headcount::Presence;
+/// use headcount_simulations::{FaultType, Simulation, reached};
+///
+/// let simulation = Simulation::new(0).node(async |server| {
+///     server.presence().owned().sadd("servers", server.name()).await?;
+///     if server.start() > 1 {
+///         reached("a restart");
+///     }
+///     Ok(())
+/// });
+/// simulation
+///     .explore()
+///     .faults([FaultType::Crashes, FaultType::RollingDeploys])
+///     .duration(Duration::from_secs(15))
+///     .sometimes("a restart")
+///     .at_end("all servers are listed", |world| {
+///         assert_eq!(world.read("n0", async |it| it.scard("servers").await), Ok(3));
+///     })
+///     .run(0..2);
+/// ```
+#[must_use]
+pub struct Exploration {
+    simulation: Simulation,
+    types: Vec<FaultType>,
+    duration: Duration,
+    always: Vec<Property>,
+    at_end: Vec<Property>,
+    sometimes: Vec<String>,
+}
+
+/// Why an exploration has failed. It displays as the whole report.
+#[non_exhaustive]
+pub struct Failure {
+    /// The shrunk plan, unless the failure is not that of one run.
+    pub plan: Option<FaultPlan>,
+    report: String,
+}
+
+impl Simulation {
+    /// Begins an exploration of these servers and clients. Its seeds replace the simulation's.
+    pub fn explore(mut self) -> Exploration {
+        if self.panic_policy == PanicPolicy::Report {
+            self.panic_policy = PanicPolicy::Fail;
+        }
+        self.is_quiet = true;
+        if self.server_fn.is_none() {
+            self = self.node(async |_| Ok(()));
+        }
+        let has_disks = self.config.data_dir.is_some();
+        let types = FaultType::ALL
+            .iter()
+            .filter(|it| has_disks || !it.needs_disks());
+        Exploration {
+            simulation: self,
+            types: types.copied().collect(),
+            duration: Duration::from_secs(40),
+            always: Vec::new(),
+            at_end: Vec::new(),
+            sometimes: Vec::new(),
+        }
+    }
+}
+
+impl Exploration {
+    /// Uses only these types of fault. By default, all are used that the settings allow.
+    ///
+    /// # Panics
+    /// If a type needs `data_dir`, and that is not set.
+    #[track_caller]
+    pub fn faults(mut self, types: impl IntoIterator<Item = FaultType>) -> Self {
+        self.types = types.into_iter().collect();
+        for it in &self.types {
+            let has_disks = self.simulation.config.data_dir.is_some();
+            assert!(
+                has_disks || !it.needs_disks(),
+                "{it:?} needs disks; set `data_dir` with `configure`"
+            );
+        }
+        self
+    }
+
+    /// Leaves out these types of fault.
+    pub fn without(mut self, types: impl IntoIterator<Item = FaultType>) -> Self {
+        for excluded in types {
+            self.types.retain(|it| *it != excluded);
+        }
+        self
+    }
+
+    /// Sets the virtual time at which the faults end. Default 40 s.
+    ///
+    /// # Panics
+    /// If it is less than 10 s or more than a day.
+    #[track_caller]
+    pub fn duration(mut self, duration: Duration) -> Self {
+        let is_allowed = (MIN_DURATION..=Duration::from_hours(24)).contains(&duration);
+        assert!(
+            is_allowed,
+            "the duration must be between {MIN_DURATION:?} and a day, not {duration:?}"
+        );
+        self.duration = duration;
+        self
+    }
+
+    /// Adds a property that must hold after every tick. `check` asserts it.
+    pub fn always(
+        mut self,
+        name: impl Into<String>,
+        check: impl Fn(&World) + Send + Sync + 'static,
+    ) -> Self {
+        self.always
+            .push((name.into(), Box::new(move |world| check(world))));
+        self
+    }
+
+    /// Adds a property that must hold once the cluster has healed and the clients have returned.
+    /// `check` asserts it, and may advance time. Deploys replace machines, so take their names from
+    /// [`World::running`].
+    pub fn at_end(
+        mut self,
+        name: impl Into<String>,
+        check: impl Fn(&mut World) + Send + Sync + 'static,
+    ) -> Self {
+        self.at_end.push((name.into(), Box::new(check)));
+        self
+    }
+
+    /// Requires that [`reached`](crate::reached) is called with this text in at least one seed, so
+    /// that a test that exercises nothing fails.
+    pub fn sometimes(mut self, situation: impl Into<String>) -> Self {
+        self.sometimes.push(situation.into());
+        self
+    }
+
+    /// Runs the seeds on all cores, and checks that the first is deterministic.
+    /// `HEADCOUNT_SIMULATION_SEEDS` replaces the seeds, and `HEADCOUNT_SIMULATION_PLAN` names the file
+    /// of a plan to run instead.
+    ///
+    /// # Panics
+    /// With the report of the lowest seed that fails, after its plan has been shrunk.
+    #[track_caller]
+    pub fn run(&self, seeds: Range<u64>) {
+        if let Err(failure) = self.try_run(seeds) {
+            panic!("{failure}");
+        }
+    }
+
+    /// Like [`run`](Self::run), but returns the failure.
+    pub fn try_run(&self, default_seeds: Range<u64>) -> Result<(), Failure> {
+        self.simulation.check()?;
+        if let Some(path) = env::var_os(PLAN_VARIABLE) {
+            let unreadable = |error| {
+                format!(
+                    "{PLAN_VARIABLE} is {}, which cannot be read: {error}",
+                    path.display()
+                )
+            };
+            return self.try_replay(&fs::read_to_string(&path).map_err(unreadable)?);
+        }
+        let seeds = seeds(default_seeds);
+        if seeds.is_empty() {
+            return Err(
+                format!("the range of seeds {seeds:?} is empty: its end is exclusive").into(),
+            );
+        }
+        let first = self.plan(seeds.start);
+        if determinism::is_second_process() {
+            determinism::print_trace_and_exit(first.seed, &self.trace(&first));
+        }
+        let reached = self
+            .search(seeds.clone())
+            .map_err(|run| self.shrink(*run))?;
+        if failure::is_replay() {
+            return Ok(());
+        }
+        if let Some(missing) = self.sometimes.iter().find(|it| !reached.contains(*it)) {
+            let message = format!(
+                "no seed of {seeds:?} has called `reached({missing:?})`, so the test may check \
+                nothing. Correct the clients, or add seeds or faults. This is the first seed."
+            );
+            return Err(self.report_with_timeline(&first, &message));
+        }
+        determinism::check(first.seed, &self.trace(&first), &self.trace(&first))
+            .map_err(|message| self.report_with_timeline(&first, &message))
+    }
+
+    /// Runs one saved plan, as a regression test: `replay(include_str!("double-sale.json"))`.
+    ///
+    /// # Panics
+    /// If the plan is not valid, or the run fails.
+    #[track_caller]
+    pub fn replay(&self, json: &str) {
+        if let Err(failure) = self.try_replay(json) {
+            panic!("{failure}");
+        }
+    }
+
+    /// Like [`replay`](Self::replay), but returns the failure.
+    pub fn try_replay(&self, json: &str) -> Result<(), Failure> {
+        self.simulation.check()?;
+        let plan = FaultPlan::from_json(json)?;
+        self.play(&plan, false, |_| ())
+            .map_err(|run| Failure::new(&run, plan, "with a saved plan"))
+    }
+
+    fn plan(&self, seed: u64) -> FaultPlan {
+        let (min, max) = self.simulation.latency;
+        let latency_ms = (min.as_millis() as u32, max.as_millis() as u32);
+        fault_plan(
+            seed,
+            self.simulation.names.len(),
+            self.duration,
+            latency_ms,
+            &self.types,
+        )
+    }
+
+    fn play<T: Send>(
+        &self,
+        plan: &FaultPlan,
+        keeps_trace: bool,
+        finish: impl FnOnce(&mut World) -> T + Send,
+    ) -> Result<T, Box<FailedRun>> {
+        let mut simulation = self.simulation.clone().seed(plan.seed);
+        simulation.keeps_trace = keeps_trace;
+        let outcome = simulation.execute(|world| {
+            phases::play(self, plan, world);
+            finish(world)
+        });
+        outcome.map_err(|(run, _)| run)
+    }
+
+    /// A run that fails has an empty trace, which differs from that of one that passes.
+    fn trace(&self, plan: &FaultPlan) -> Trace {
+        self.play(plan, true, |world| world.trace())
+            .unwrap_or_default()
+    }
+
+    /// Returns the situations that were reached, or the failure of the lowest seed.
+    fn search(&self, seeds: Range<u64>) -> Result<BTreeSet<String>, Box<FailedRun>> {
+        let remaining = Mutex::new(seeds);
+        let reached = Mutex::new(BTreeSet::new());
+        let failures = Mutex::new(Vec::new());
+        let next_seed = || {
+            failures
+                .lock()
+                .is_empty()
+                .then(|| remaining.lock().next())?
+        };
+        let work = || {
+            while let Some(seed) = next_seed() {
+                match self.play(&self.plan(seed), false, |world| {
+                    world.context.reached.take()
+                }) {
+                    Ok(situations) => reached.lock().extend(situations),
+                    Err(run) => failures.lock().push(run),
+                }
+            }
+        };
+        thread::scope(|scope| {
+            for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
+                scope.spawn(work);
+            }
+        });
+        let lowest = failures.into_inner().into_iter().min_by_key(|run| run.seed);
+        lowest.map_or(Ok(reached.into_inner()), Err)
+    }
+
+    fn shrink(&self, mut run: FailedRun) -> Failure {
+        let original = self.plan(run.seed);
+        let mut plan = original.clone();
+        // Later steps cannot have caused it.
+        plan.steps
+            .retain(|(at_ms, _)| Duration::from_millis(*at_ms) <= run.at);
+        let mut still_fails = |candidate: &FaultPlan| {
+            let outcome =
+                (candidate.storm_ms > FIRST_FAULT_MS).then(|| self.play(candidate, false, |_| ()));
+            let same = outcome
+                .and_then(Result::err)
+                .filter(|it| it.cause == run.cause);
+            same.map(|it| run = *it).is_some()
+        };
+        if !still_fails(&plan) {
+            let remark = "but not in a second run, so something depends on more than the seed (see `run_twice`)";
+            return Failure::new(&run, original, remark);
+        }
+        let plan = shrink_steps(plan, SHRINK_RUNS, &mut still_fails);
+        let remark = format!(
+            "with {} of its {} faults",
+            plan.steps.len(),
+            original.steps.len()
+        );
+        Failure::new(&run, plan, &remark)
+    }
+
+    /// Reports a failure of the whole exploration with the timeline of one run.
+    fn report_with_timeline(&self, plan: &FaultPlan, message: &str) -> Failure {
+        let outcome = self.play(plan, false, |world| {
+            world.take_failed_run(String::new(), message.to_owned())
+        });
+        let run = outcome.unwrap_or_else(|run| *run);
+        format!(
+            "{message}\n\n{}\n\n{}",
+            run.timeline_text(),
+            run.save_page("")
+        )
+        .into()
+    }
+}
+
+impl Failure {
+    fn new(run: &FailedRun, plan: FaultPlan, remark: &str) -> Self {
+        let command = match failure::save(plan.seed, "json", &plan.to_json()) {
+            Ok(path) => failure::replay_command(PLAN_VARIABLE, &path.to_string_lossy()),
+            Err(_) => failure::replay_command(seeds::SEEDS_VARIABLE, &plan.seed.to_string()),
+        };
+        let report = format!(
+            "seed {} fails at {:.3} s, {remark}:\n{}\n\n{}\n\nreplay: {command}\n{}",
+            run.seed,
+            run.at.as_secs_f64(),
+            run.message,
+            run.timeline_text(),
+            run.save_page(&command)
+        );
+        Self {
+            plan: Some(plan),
+            report,
+        }
+    }
+}
+
+#[doc(hidden)]
+impl From<String> for Failure {
+    fn from(report: String) -> Self {
+        Self { plan: None, report }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.report)
+    }
+}
+
+/// The same as `Display`, so that `unwrap` and `?` print a readable report.
+impl fmt::Debug for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.report)
+    }
+}
+
+impl std::error::Error for Failure {}
+
+impl fmt::Debug for Exploration {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Exploration")
+            .field("simulation", &self.simulation)
+            .field("types", &self.types)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,94 @@
+//! A simulated process: a tokio runtime whose clock is paused, and which runs only when the world
+//! lets it.
+//!
+//! A paused process is simply not run, so all its tasks stop. Its clock jumps when it runs again,
+//! and its timers fire late.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::LocalSet;
+use tokio::time::Instant;
+
+use super::clock::MachineClock;
+use super::context;
+
+pub(super) struct Process {
+    runtime: Runtime,
+    tasks: LocalSet,
+    machine: usize,
+    clock: Arc<MachineClock>,
+    /// The instant at which the world started.
+    epoch: Instant,
+}
+
+/// A task of the process has panicked.
+pub(super) struct Panicked;
+
+impl Process {
+    /// Creates a process that begins with `main` when it first runs.
+    pub(super) fn new(
+        machine: usize,
+        clock: &Arc<MachineClock>,
+        seed: u64,
+        now: Duration,
+        main: impl Future<Output = ()> + 'static,
+    ) -> Self {
+        // A runtime starts at the time of `std`, so both kinds of `Instant` agree.
+        let _virtual_time = clock.enter(now);
+        let epoch = Instant::now() - now;
+        let (mut builder, mut tasks) = (Builder::new_current_thread(), LocalSet::new());
+        make_deterministic(&mut builder, &mut tasks, seed);
+        let follower = Arc::clone(clock);
+        // A paused clock advances only while the runtime is parked.
+        builder.on_thread_unpark(move || follower.show(epoch.elapsed()));
+        let runtime = builder.enable_time().start_paused(true).build();
+        tasks.spawn_local(main);
+        Self {
+            runtime: runtime.expect("a runtime without I/O needs nothing from the system"),
+            tasks,
+            machine,
+            clock: Arc::clone(clock),
+            epoch,
+        }
+    }
+
+    /// Runs the process through a span of virtual time.
+    pub(super) fn run(&self, from: Duration, until: Duration) -> Result<(), Panicked> {
+        let _virtual_time = self.clock.enter(from);
+        context::set_machine(Some(self.machine));
+        let step = async {
+            let paused_for = from.saturating_sub(self.epoch.elapsed());
+            if !paused_for.is_zero() {
+                tokio::time::advance(paused_for).await;
+            }
+            let end = tokio::time::sleep_until(self.epoch + until);
+            self.tasks.run_until(end).await;
+        };
+        let outcome = catch_unwind(AssertUnwindSafe(|| self.runtime.block_on(step)));
+        context::set_machine(None);
+        outcome.or(Err(Panicked))
+    }
+
+    /// Drops all tasks. Their destructors see virtual time.
+    pub(super) fn kill(self, now: Duration) {
+        let _virtual_time = self.clock.enter(now);
+        drop(self.runtime);
+        drop(self.tasks);
+    }
+}
+
+/// Seeds the choices of `select!`, and makes sure that the panic of a task is not ignored.
+#[cfg(tokio_unstable)]
+fn make_deterministic(builder: &mut Builder, tasks: &mut LocalSet, seed: u64) {
+    use tokio::runtime::{RngSeed, UnhandledPanic};
+
+    builder.rng_seed(RngSeed::from_bytes(&seed.to_le_bytes()));
+    builder.unhandled_panic(UnhandledPanic::ShutdownRuntime);
+    tasks.unhandled_panic(UnhandledPanic::ShutdownRuntime);
+}
+
+#[cfg(not(tokio_unstable))]
+fn make_deterministic(_: &mut Builder, _: &mut LocalSet, _: u64) {}

@@ -1,0 +1,171 @@
+//! The timeline of a run: faults, the nodes' log, the user's log and panics, in virtual time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Write as _;
+use std::time::Duration;
+
+/// How many entries of each kind are kept. A chatty server therefore displaces no fault.
+const MAX_ENTRIES: usize = 20_000;
+
+/// The length at which the text of an entry is cut.
+const MAX_TEXT_BYTES: usize = 1000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Timeline {
+    /// One for each machine.
+    pub(crate) lanes: Vec<Lane>,
+    by_kind: BTreeMap<EntryKind, VecDeque<Entry>>,
+    /// How many entries were added, including those that are no longer kept.
+    pub(crate) total: usize,
+}
+
+#[derive(Debug)]
+pub(crate) struct Lane {
+    pub(crate) name: String,
+    /// Each state of its process, with the time at which it began.
+    pub(crate) states: Vec<(Duration, ProcessState)>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ProcessState {
+    Running,
+    Paused,
+    Stopped,
+}
+
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) at: Duration,
+    number: usize,
+    pub(crate) kind: EntryKind,
+    pub(crate) machine: Option<usize>,
+    pub(crate) text: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum EntryKind {
+    /// A fault, or another action of the scenario.
+    Fault,
+    /// A log line of headcount, such as a membership change.
+    Node,
+    /// A log line of the user's code.
+    Log,
+    Panic,
+}
+
+impl EntryKind {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Fault => "world",
+            Self::Node => "node",
+            Self::Log => "log",
+            Self::Panic => "PANIC",
+        }
+    }
+}
+
+impl Timeline {
+    pub(crate) fn add(
+        &mut self,
+        at: Duration,
+        kind: EntryKind,
+        machine: Option<usize>,
+        mut text: String,
+    ) {
+        if text.len() > MAX_TEXT_BYTES {
+            text = format!("{}..", &text[..text.floor_char_boundary(MAX_TEXT_BYTES)]);
+        }
+        let entries = self.by_kind.entry(kind).or_default();
+        if entries.len() == MAX_ENTRIES {
+            entries.pop_front();
+        }
+        entries.push_back(Entry {
+            at,
+            number: self.total,
+            kind,
+            machine,
+            text,
+        });
+        self.total += 1;
+    }
+
+    /// The last entries of each kind, in the order of their times.
+    pub(crate) fn latest(&self, of_each_kind: usize) -> Vec<&Entry> {
+        let kinds = self.by_kind.values();
+        let mut entries: Vec<&Entry> = kinds
+            .flat_map(|it| it.iter().rev().take(of_each_kind))
+            .collect();
+        entries.sort_by_key(|entry| (entry.at, entry.number));
+        entries
+    }
+
+    pub(crate) fn name_of(&self, machine: Option<usize>) -> &str {
+        machine.map_or("", |index| &self.lanes[index].name)
+    }
+
+    /// Formats the [latest](Self::latest) entries for a terminal, one on each line.
+    pub(crate) fn to_text(&self, of_each_kind: usize) -> String {
+        let entries = self.latest(of_each_kind);
+        let mut text = if entries.len() < self.total {
+            format!(
+                "timeline (the last of each kind, {} of {} lines):",
+                entries.len(),
+                self.total
+            )
+        } else {
+            "timeline:".to_owned()
+        };
+        let width = self.lanes.iter().map(|it| it.name.len()).max().unwrap_or(0);
+        for entry in entries {
+            let (at, name, kind) = (
+                entry.at.as_secs_f64(),
+                self.name_of(entry.machine),
+                entry.kind.name(),
+            );
+            // Writing to a string cannot fail.
+            let _ = write!(text, "\n{at:>9.3} s  {name:width$}  {kind:5}  ");
+            for character in entry.text.chars() {
+                if character.is_control() {
+                    text.extend(character.escape_debug());
+                } else {
+                    text.push(character);
+                }
+            }
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_log_lines_is_bounded_and_displaces_no_fault() {
+        let mut timeline = Timeline::default();
+        timeline.add(
+            Duration::ZERO,
+            EntryKind::Fault,
+            None,
+            "é".repeat(MAX_TEXT_BYTES),
+        );
+        for _ in 0..=MAX_ENTRIES {
+            timeline.add(
+                Duration::ZERO,
+                EntryKind::Log,
+                None,
+                "two\nlines".to_owned(),
+            );
+        }
+        let entries = timeline.latest(usize::MAX);
+        assert_eq!(
+            (entries.len(), entries[0].text.len()),
+            (MAX_ENTRIES + 1, MAX_TEXT_BYTES + 2)
+        );
+        let text = timeline.to_text(1);
+        assert!(
+            text.contains("2 of 20002 lines") && text.ends_with("two\\nlines"),
+            "{text}"
+        );
+    }
+}

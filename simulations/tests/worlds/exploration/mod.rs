@@ -1,0 +1,118 @@
+//! The simulator finds the bugs in a user's server, and lets none pass.
+//!
+//! - `shop`: a server with planted bugs; `operations`: deploys and lost machines
+//! - `sockets`: TCP, UDP and the shutdown signal
+//! - `false_passes`: panics, pauses, clocks and settings; `crates`: which are deterministic
+
+#![allow(clippy::disallowed_methods)] // in a world, clocks and `rand` follow the seed
+
+mod crates;
+mod false_passes;
+mod operations;
+mod shop;
+mod sockets;
+
+use headcount::HomeRequires::{Any, Majority};
+use headcount_simulations::{FaultType, Simulation};
+
+use self::shop::{Bug, exploration};
+use crate::inspect::secs;
+
+/// Returns the report.
+#[track_caller]
+fn assert_found(bug: Bug, expected: &str) -> String {
+    let buggy = exploration(Some(bug), Majority).duration(secs(25));
+    let failure = buggy.try_run(0..30).unwrap_err();
+    let (report, plan) = (failure.to_string(), failure.plan.unwrap());
+    println!("{report}");
+    assert!(report.contains(expected) && plan.steps.len() <= 5);
+    assert!(
+        buggy
+            .try_replay(&plan.to_json())
+            .unwrap_err()
+            .to_string()
+            .contains(expected)
+    );
+    exploration(None, Majority).replay(&plan.to_json());
+    report
+}
+
+#[test]
+fn a_sale_that_checks_and_then_sets_is_found_and_reported() {
+    let report = assert_found(
+        Bug::CheckThenSet,
+        "the property \"an item is sold once\" does not hold",
+    );
+    let page = std::fs::read_to_string(report.rsplit_once("report: ").unwrap().1).unwrap();
+    for text in [&report, &page] {
+        for expected in [
+            "n1 starts",
+            "bought item",
+            "HEADCOUNT_SIMULATION_PLAN=",
+            "shop.rs",
+        ] {
+            assert!(text.contains(expected), "{expected}");
+        }
+    }
+    assert!(page.contains("n1 is up") && page.contains("&quot;an item is sold once&quot;"));
+}
+
+#[test]
+fn a_retry_that_deposits_twice_is_found() {
+    assert_found(Bug::RetryDepositsTwice, "a deposit has counted twice");
+}
+
+#[test]
+fn an_ignored_lost_lock_is_found() {
+    assert_found(Bug::IgnoredLostLock, "the job runs on two servers");
+}
+
+#[test]
+fn a_reply_before_the_save_is_found() {
+    assert_found(Bug::ReplyBeforeSave, "a confirmed deposit is lost");
+}
+
+#[test]
+fn the_correct_shop_passes_with_a_majority() {
+    exploration(None, Majority).run(0..4);
+}
+
+#[test]
+fn a_partition_breaks_the_correct_shop_with_any() {
+    let failure = exploration(None, Any)
+        .faults([FaultType::Partitions])
+        .duration(secs(20))
+        .try_run(0..30)
+        .unwrap_err();
+    println!("{failure}");
+    assert!(!failure.plan.unwrap().steps.is_empty());
+}
+
+#[test]
+fn an_exploration_fails_if_it_exercises_nothing_or_a_client_is_stuck() {
+    let simulation = || Simulation::new(0).nodes(1).tick(secs(1) / 2);
+    let explore = |it: Simulation| it.explore().faults([]).duration(secs(10));
+    for (exploration, seeds, expected) in [
+        (
+            explore(simulation()).sometimes("a sale"),
+            0..2,
+            "has called `reached(\"a sale\")`",
+        ),
+        (
+            explore(simulation()).at_end("gold", |_| panic!("lost")),
+            0..2,
+            "\"gold\" does not hold: lost",
+        ),
+        (
+            explore(simulation().clients(1, |_| std::future::pending())),
+            0..2,
+            "became false: c0",
+        ),
+    ] {
+        let report = exploration.try_run(seeds).unwrap_err().to_string();
+        assert!(
+            report.contains(expected) && report.contains("n0 starts"),
+            "{report}"
+        );
+    }
+}

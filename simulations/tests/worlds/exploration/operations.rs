@@ -1,0 +1,104 @@
+//! Each operation of a plan does what it says, and a deploy keeps the data.
+
+use headcount::{HomeRequires, Presence as _};
+use headcount_simulations::{Simulation, with_state};
+
+use crate::inspect::secs;
+
+/// Runs a plan of one step. `expected` has each final server with the number of its starts.
+fn assert_servers_after(step: &str, simulation: Simulation, expected: &'static str) {
+    type Starts = std::collections::BTreeMap<String, u64>;
+
+    let simulation = simulation.tick(secs(1) / 20).node(async |server| {
+        with_state(|it: &mut Starts| it.insert(server.name().to_owned(), server.start()));
+        server.node().ready().await?;
+        server.presence().incr("starts").await?;
+        Ok(())
+    });
+    let exploration = simulation.explore().at_end("the servers", move |world| {
+        let starts = with_state(|it: &mut Starts| it.clone());
+        let servers: Vec<_> = world
+            .running()
+            .iter()
+            .map(|it| format!("{it}:{}", starts[*it]))
+            .collect();
+        assert_eq!(servers.join(" "), expected);
+        let counted = world.on(&servers[0][..2], async |it| {
+            it.atomic().incrby("starts", 0).await
+        });
+        assert_eq!(counted, Ok(starts.values().sum::<u64>() as i64));
+    });
+    exploration.replay(&format!(
+        r#"{{"version": 1, "seed": 1, "storm_ms": 9000, "steps": [[7000, {step}]]}}"#
+    ));
+}
+
+fn with_majority(nodes: usize) -> Simulation {
+    Simulation::new(0).nodes(nodes).configure(|config| {
+        config.home_requires = HomeRequires::Majority;
+        config.data_dir = Some("data".into());
+    })
+}
+
+#[test]
+fn deploys_and_scaling_change_the_servers_as_named() {
+    for (step, expected) in [
+        (r#""rolling_deploy""#, "n0:2 n1:2 n2:2"),
+        (r#""new_names""#, "n3:1 n4:1 n5:1"),
+        (r#""blue_green_deploy""#, "n3:1 n4:1 n5:1"),
+        (r#""scale_out""#, "n0:1 n1:1 n2:1 n3:1"),
+        (r#"{"scale_in": {"node": 1}}"#, "n0:1 n2:1"),
+        (r#"{"lose_disk": {"node": 1}}"#, "n0:1 n1:2 n2:1"),
+        (r#""full_restart""#, "n0:2 n1:2 n2:2"),
+    ] {
+        assert_servers_after(step, with_majority(3), expected);
+    }
+}
+
+#[test]
+fn five_voters_are_replaced_at_once() {
+    assert_servers_after(
+        r#""blue_green_deploy""#,
+        with_majority(5),
+        "n5:1 n6:1 n7:1 n8:1 n9:1",
+    );
+}
+
+#[test]
+fn named_voters_keep_their_names() {
+    let simulation = with_majority(4)
+        .configure(|config| config.voters = ["n0", "n1", "n2"].map(String::from).into());
+    assert_servers_after(r#""blue_green_deploy""#, simulation, "n0:2 n1:2 n2:2 n4:1");
+}
+
+#[test]
+fn a_zone_fails_as_a_whole_but_crashes_spare_the_majority() {
+    let simulation = Simulation::new(0).zone("n0", "a").zone("n2", "a");
+    assert_servers_after(
+        r#"{"lose_zone": {"node": 0, "ms": 500}}"#,
+        simulation,
+        "n0:2 n1:1 n2:2",
+    );
+    let crashes = r#"{"faults": [{"crash": {"node": 0}}, {"crash": {"node": 1}}]}"#;
+    assert_servers_after(crashes, Simulation::new(0), "n0:2 n1:1 n2:1");
+}
+
+#[test]
+fn a_slow_disk_delays_a_save_and_a_lost_one_is_empty() {
+    let simulation = Simulation::new(1)
+        .nodes(1)
+        .configure(|config| config.data_dir = Some("data".into()));
+    simulation.run(|world| {
+        world.start_all();
+        world.slow_disk("n0", secs(2));
+        let (node, before) = (world.node("n0"), world.now());
+        world.on("n0", async move |presence| {
+            presence.set("k", "v").await.unwrap();
+            node.save(1, secs(10)).await.unwrap();
+        });
+        assert!(world.now() >= before + secs(2));
+        world.lose_disk("n0");
+        world.start("n0");
+        assert_eq!(world.read("n0", async |it| it.get("k").await), Ok(None));
+    });
+}
