@@ -6,14 +6,17 @@
 //!
 //! - `main`: one server: its node, its web page and its shutdown
 //! - `room`: a player in a room
-//! - `stars`: the game
+//! - `stars`: the game; `simulation`: its test, under random faults
 //! - `../launcher.rs`: the launcher for three local servers
 
 #[path = "../launcher.rs"]
 mod launcher;
 mod room;
+#[cfg(test)]
+mod simulation;
 mod stars;
 
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -23,6 +26,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{any, get};
+use axum::serve::Listener;
 use headcount::{ClusterPresence, Node, Tracking as _};
 use tokio::net::TcpListener;
 
@@ -39,18 +43,27 @@ const DRAIN_TIME: Duration = Duration::from_secs(2);
 async fn main() -> ExitCode {
     let hint = "Open one of these pages and join. It links to the other servers, for a second \
                 player.\nThen `kill -9` a process: its players reconnect to another server.";
-    launcher::run(hint, serve).await
+    launcher::run(hint, start).await
 }
 
 /// Runs one server until it receives a shutdown signal.
-async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Result<(), BoxError> {
-    let address = listener.local_addr()?;
-    let name = format!("game-{}", address.port());
+async fn start(listener: TcpListener, listen: String, seeds: Vec<String>) -> Result<(), BoxError> {
+    let name = format!("game-{}", listener.local_addr()?.port());
     let node = Node::builder(&name)
         .cluster("game")
         .listen(listen)
         .seeds(seeds);
     let node = node.join_timeout(Duration::from_secs(1)).start().await?;
+    serve(node, listener, shutdown_signal()).await
+}
+
+/// The server itself, which also runs in the simulator.
+async fn serve(
+    node: Node,
+    listener: impl Listener<Addr = SocketAddr>,
+    shutdown: impl Future<Output = std::io::Result<()>>,
+) -> Result<(), BoxError> {
+    let (name, address) = (node.me().node.to_string(), listener.local_addr()?);
     node.ready().await?;
     let presence = node.presence();
     // List this server, so that browsers can fail over to it.
@@ -67,7 +80,7 @@ async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Res
     println!("{name} is open at http://{address}");
 
     tokio::select! {
-        stopped = shutdown_signal() => stopped?,
+        stopped = shutdown => stopped?,
         reason = node.stopped() => return Err(reason.to_string().into()),
     }
     drop(listing); // browsers see this, and join another server before they leave this one
