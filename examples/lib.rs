@@ -53,6 +53,7 @@ mod manual {
         Redis: "../docs/guides/redis-backend.md",
         SocketIo: "../docs/guides/socketio.md",
         Testing: "../docs/guides/simulation-testing.md",
+        Scripts: "../docs/guides/simulation-scripts.md",
     }
 }
 
