@@ -26,7 +26,11 @@ const CASES: [&str; 12] = [
 ];
 
 /// Errors that a command alone cannot trigger, and the files that test them instead.
-const TESTED_ELSEWHERE: [(&str, &str); 10] = [
+const TESTED_ELSEWHERE: [(&str, &str); 11] = [
+    (
+        "DiskFull",
+        include_str!("../../../simulations/tests/worlds/redis_clients/full_volumes.rs"),
+    ),
     (
         "EmptyName",
         include_str!("../../../presence-actor/src/history/tests.rs"),
