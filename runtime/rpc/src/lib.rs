@@ -14,7 +14,7 @@
 //!   implementation for a cluster
 //! - `pending`: the table of pending requests; `replies`: the reply stream of one request
 //! - `handler`: runs a user's handler; `incoming`: a received request
-//! - `envelope`: message headers; `error`: error types
+//! - `envelope`: message headers; `json`: JSON payloads; `error`: error types
 //! - `client/`: requests from processes that are not cluster members
 
 // Some types are public only for the other crates of headcount.
@@ -27,6 +27,8 @@ pub mod envelope;
 mod error;
 mod handler;
 mod incoming;
+#[doc(hidden)] // for hosted actors
+pub mod json;
 mod pending;
 mod replies;
 pub mod transport;

@@ -7,7 +7,7 @@
 //! # Layout
 //! - public API: `hosted`, `context`, `handle`, `actor_ref`, `updates`, `seat`, `error`
 //! - shared by all nodes: `kind` (key layout), `placement_record` (which node runs an actor),
-//!   `host_status` (the load of each host), `failed` (failed actors), `wire` and `json` (formats),
+//!   `host_status` (the load of each host), `failed` (failed actors), `wire` (formats),
 //!   `epochs` (fencing tokens), `router` (routing), `cold_start` (the wait for data files),
 //!   `conflicts` (the vote after a partition), `stats` (metrics)
 //! - on a host: `host/` (placement), `cell` (the mailbox), `forwarding` (undelivered messages),
@@ -40,7 +40,6 @@ mod host;
 #[doc(hidden)] // for the console
 pub mod host_status;
 mod hosted;
-mod json;
 mod kind;
 mod matchmaking;
 mod message_registry;
@@ -55,6 +54,8 @@ mod supervision;
 mod task;
 mod updates;
 mod wire;
+
+use headcount_rpc::json;
 
 pub use self::actor_ref::ActorRef;
 pub use self::context::Here;

@@ -21,8 +21,6 @@ mod detached;
 mod exclusive;
 mod formation;
 mod grouping;
-#[cfg(test)]
-mod grouping_tests;
 mod handle;
 mod matchmaker;
 mod pool;
@@ -34,6 +32,8 @@ mod servers;
 mod stats;
 pub(super) mod status;
 mod submission;
+#[cfg(test)]
+mod tests;
 mod ticket;
 
 pub(super) use self::grouping::{Criteria, Vacancy};

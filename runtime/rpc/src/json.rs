@@ -8,7 +8,7 @@ use serde::{Serialize, Serializer, ser};
 const NON_FINITE: &str = "it contains a float that is infinite or NaN";
 
 /// Appends the JSON of a value.
-pub(super) fn append(json: &mut Vec<u8>, value: &impl Serialize) -> Result<(), String> {
+pub fn append(json: &mut Vec<u8>, value: &impl Serialize) -> Result<(), String> {
     let start = json.len();
     serde_json::to_writer(&mut *json, value).map_err(|error| error.to_string())?;
     if json[start..].windows(4).any(|bytes| bytes == b"null") {
@@ -17,24 +17,26 @@ pub(super) fn append(json: &mut Vec<u8>, value: &impl Serialize) -> Result<(), S
     Ok(())
 }
 
-pub(super) fn encode(value: &impl Serialize) -> Result<Vec<u8>, String> {
+/// Returns the JSON of a value.
+pub fn encode(value: &impl Serialize) -> Result<Vec<u8>, String> {
     let mut json = Vec::with_capacity(128);
     append(&mut json, value).map(|()| json)
 }
 
-pub(super) fn to_value(value: &impl Serialize) -> Result<serde_json::Value, String> {
+/// Converts a value to a JSON tree.
+pub fn to_value(value: &impl Serialize) -> Result<serde_json::Value, String> {
     measure(value)?;
     serde_json::to_value(value).map_err(|error| error.to_string())
 }
 
-/// Encodes one of this crate's own records.
-pub(super) fn record(value: &impl Serialize) -> String {
+/// Encodes one of headcount's own records.
+pub fn record(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("a record has only strings as keys")
 }
 
 /// Returns the bytes of a value's strings and numbers, without encoding it. Fails only for a
 /// non-finite float.
-pub(super) fn measure(value: &impl Serialize) -> Result<usize, String> {
+pub fn measure(value: &impl Serialize) -> Result<usize, String> {
     let mut measure = Measure::default();
     // A message to a local actor is not encoded, so it may have parts that refuse serialization.
     drop(value.serialize(&mut measure));
