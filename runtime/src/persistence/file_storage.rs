@@ -174,6 +174,7 @@ pub(super) async fn run_blocking<T: Send + 'static>(
 }
 
 /// Durably creates or replaces a file, unless `write` fails. It gets a temporary file and its path.
+#[cfg(feature = "resp")]
 pub(crate) fn write_atomically<T>(
     path: &Path,
     write: impl FnOnce(&File, &Path) -> io::Result<T>,

@@ -80,6 +80,7 @@ pub(crate) struct DiskHandle {
     /// Set when the node has left with all data in its file.
     pub(crate) is_finalized: Arc<AtomicBool>,
     pub(crate) path: PathBuf,
+    #[cfg_attr(not(feature = "resp"), allow(dead_code))]
     pub(crate) budget: SharedBudget,
     pub(crate) status: Arc<Mutex<DiskStatus>>,
 }
