@@ -6,13 +6,14 @@
 mod operator;
 mod phases;
 
-use std::collections::BTreeSet;
+use std::io::Write as _;
 use std::ops::Range;
 use std::time::Duration;
-use std::{env, fmt, fs, thread};
+use std::{env, fmt, fs, io, thread};
 
 use parking_lot::Mutex;
 
+use crate::full::context::Coverage;
 use crate::full::failure::{self, FailedRun, PLAN_VARIABLE};
 use crate::full::simulation::PanicPolicy;
 use crate::full::{Simulation, Trace, World, determinism, seeds};
@@ -197,6 +198,11 @@ impl Exploration {
                     path.display()
                 )
             };
+            // The test harness hides the `eprintln!` of a test that passes.
+            let _ = writeln!(
+                io::stderr(),
+                "\nWARNING: {PLAN_VARIABLE} is set, so only that plan runs. Unset it to explore."
+            );
             return self.try_replay(&fs::read_to_string(&path).map_err(unreadable)?);
         }
         let seeds = seeds(default_seeds);
@@ -207,29 +213,32 @@ impl Exploration {
         }
         let first = self.plan(seeds.start);
         if determinism::is_second_process() {
-            determinism::print_trace_and_exit(first.seed, &self.trace(&first));
+            // If the run fails only here, the first process reports that the traces differ.
+            determinism::print_trace_and_exit(first.seed, &self.trace(&first).unwrap_or_default());
         }
-        let reached = self
+        let (coverage, trace) = self
             .search(seeds.clone())
             .map_err(|run| self.shrink(*run))?;
-        if failure::is_replay() {
-            return Ok(());
+        let is_replay = failure::is_replay();
+        self.check_coverage(&coverage, is_replay, &first)?;
+        if !is_replay {
+            let repeated = self.trace(&first).map_err(|run| {
+                let remark =
+                    "but only in its second run, so something depends on more than the seed";
+                Failure::new(&run, first.clone(), remark)
+            })?;
+            determinism::check(first.seed, &trace, &repeated)
+                .map_err(|message| self.report_with_timeline(&first, &message))?;
         }
-        if let Some(missing) = self.sometimes.iter().find(|it| !reached.contains(*it)) {
-            let message = format!(
-                "no seed of {seeds:?} has called `reached({missing:?})`, so the test may check \
-                nothing. Correct the clients, or add seeds or faults. This is the first seed."
-            );
-            return Err(self.report_with_timeline(&first, &message));
-        }
-        determinism::check(first.seed, &self.trace(&first), &self.trace(&first))
-            .map_err(|message| self.report_with_timeline(&first, &message))
+        eprintln!("the seeds {seeds:?} have passed");
+        Ok(())
     }
 
     /// Runs one saved plan, as a regression test: `replay(include_str!("double-sale.json"))`.
     ///
     /// # Panics
-    /// If the plan is not valid, or the run fails.
+    /// If the plan is not valid, the run fails, or it reaches none of the situations that
+    /// [`sometimes`](Self::sometimes) has named.
     #[track_caller]
     pub fn replay(&self, json: &str) {
         if let Err(failure) = self.try_replay(json) {
@@ -240,9 +249,46 @@ impl Exploration {
     /// Like [`replay`](Self::replay), but returns the failure.
     pub fn try_replay(&self, json: &str) -> Result<(), Failure> {
         self.simulation.check()?;
+        if !json.contains('{') {
+            return Err(format!("`{json:.100}` is not a plan: pass the contents of its file, as in `replay(include_str!(..))`").into());
+        }
         let plan = FaultPlan::from_json(json)?;
-        self.play(&plan, false, |_| ())
-            .map_err(|run| Failure::new(&run, plan, "with a saved plan"))
+        let coverage = self
+            .play(&plan, false, |world| world.context.coverage.take())
+            .map_err(|run| Failure::new(&run, plan.clone(), "with a saved plan"))?;
+        self.check_coverage(&coverage, true, &plan)
+    }
+
+    /// Fails if the runs may have checked nothing. A replay is one run, so one situation is enough.
+    fn check_coverage(
+        &self,
+        coverage: &Coverage,
+        is_replay: bool,
+        example: &FaultPlan,
+    ) -> Result<(), Failure> {
+        let Coverage {
+            situations,
+            has_traffic,
+        } = coverage;
+        let (reached, missing): (Vec<_>, Vec<_>) = self
+            .sometimes
+            .iter()
+            .partition(|it| situations.contains(*it));
+        let message = if !has_traffic && !self.simulation.clients.is_empty() {
+            "no client has reached a server, so the test checks nothing. Both must use \
+             `headcount_simulations::net`, with the same port."
+                .to_owned()
+        } else if let Some(missing) = missing.first()
+            && (!is_replay || reached.is_empty())
+        {
+            format!(
+                "no run has called `reached({missing:?})`, so the test may check nothing. Correct the \
+                 clients, or add seeds or faults. The situations that were reached: {situations:?}"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(self.report_with_timeline(example, &message))
     }
 
     fn plan(&self, seed: u64) -> FaultPlan {
@@ -272,16 +318,16 @@ impl Exploration {
         outcome.map_err(|(run, _)| run)
     }
 
-    /// A run that fails has an empty trace, which differs from that of one that passes.
-    fn trace(&self, plan: &FaultPlan) -> Trace {
+    fn trace(&self, plan: &FaultPlan) -> Result<Trace, Box<FailedRun>> {
         self.play(plan, true, |world| world.trace())
-            .unwrap_or_default()
     }
 
-    /// Returns the situations that were reached, or the failure of the lowest seed.
-    fn search(&self, seeds: Range<u64>) -> Result<BTreeSet<String>, Box<FailedRun>> {
+    /// Returns the coverage of all seeds and the trace of the first, or the failure of the lowest.
+    fn search(&self, seeds: Range<u64>) -> Result<(Coverage, Trace), Box<FailedRun>> {
+        let first = seeds.start;
         let remaining = Mutex::new(seeds);
-        let reached = Mutex::new(BTreeSet::new());
+        let coverage = Mutex::new(Coverage::default());
+        let trace = Mutex::new(Trace::default());
         let failures = Mutex::new(Vec::new());
         let next_seed = || {
             failures
@@ -291,12 +337,13 @@ impl Exploration {
         };
         let work = || {
             while let Some(seed) = next_seed() {
-                match self.play(&self.plan(seed), false, |world| {
-                    world.context.reached.take()
-                }) {
-                    Ok(situations) => reached.lock().extend(situations),
-                    Err(run) => failures.lock().push(run),
-                }
+                let outcome = self.play(&self.plan(seed), seed == first, |world| {
+                    coverage.lock().merge(world.context.coverage.take());
+                    if seed == first {
+                        *trace.lock() = world.trace();
+                    }
+                });
+                failures.lock().extend(outcome.err());
             }
         };
         thread::scope(|scope| {
@@ -305,7 +352,7 @@ impl Exploration {
             }
         });
         let lowest = failures.into_inner().into_iter().min_by_key(|run| run.seed);
-        lowest.map_or(Ok(reached.into_inner()), Err)
+        lowest.map_or(Ok((coverage.into_inner(), trace.into_inner())), Err)
     }
 
     fn shrink(&self, mut run: FailedRun) -> Failure {
@@ -342,7 +389,9 @@ impl Exploration {
         });
         let run = outcome.unwrap_or_else(|run| *run);
         format!(
-            "{message}\n\n{}\n\n{}",
+            "{}\n\nseed {} has this {}\n\n{}",
+            run.timeline.with_names(message),
+            plan.seed,
             run.timeline_text(),
             run.save_page("")
         )

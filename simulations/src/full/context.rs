@@ -3,9 +3,9 @@
 //! Sockets, log lines and panics have no handle to their world, and find it here. Each run has a
 //! thread of its own, so nothing carries over to the next.
 
-use std::any::{Any, TypeId};
+use std::any::{Any, type_name};
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -27,10 +27,27 @@ pub(crate) struct Context {
     pub(crate) are_clients_stopping: Cell<bool>,
     /// The panics since the last step.
     pub(crate) panics: RefCell<Vec<Panic>>,
-    pub(crate) reached: RefCell<BTreeSet<String>>,
+    pub(crate) coverage: RefCell<Coverage>,
     /// Whether panics and log lines go only to the timeline.
     pub(crate) is_quiet: bool,
-    states: RefCell<BTreeMap<TypeId, Rc<dyn Any>>>,
+    /// The value of [`with_state`], and the name of its type.
+    state: OnceCell<(Box<dyn Any>, &'static str)>,
+}
+
+/// What one or more runs have exercised.
+#[derive(Default)]
+pub(crate) struct Coverage {
+    /// The arguments of [`reached`].
+    pub(crate) situations: BTreeSet<String>,
+    /// Whether a socket of the user's code has connected or received a datagram.
+    pub(crate) has_traffic: bool,
+}
+
+impl Coverage {
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.situations.extend(other.situations);
+        self.has_traffic |= other.has_traffic;
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -49,9 +66,9 @@ impl Context {
             servers: RefCell::default(),
             are_clients_stopping: Cell::default(),
             panics: RefCell::default(),
-            reached: RefCell::default(),
+            coverage: RefCell::default(),
             is_quiet,
-            states: RefCell::default(),
+            state: OnceCell::new(),
         });
         CONTEXT.with(|slot| Rc::clone(slot.get_or_init(|| context)))
     }
@@ -95,11 +112,18 @@ pub(crate) fn record_panic(message: String, location: String) -> bool {
     })
 }
 
-/// Accesses a value that the servers, clients and properties of one run share, such as a list of
-/// confirmed purchases. Each type has one value, which starts as its default and survives crashes.
+pub(crate) fn record_traffic() {
+    if let Some(context) = current() {
+        context.coverage.borrow_mut().has_traffic = true;
+    }
+}
+
+/// Accesses the value that the servers, clients and properties of one run share, such as a list of
+/// confirmed purchases. It starts as its type's default, and survives crashes.
 ///
 /// # Panics
-/// Outside a simulation, or within another call for the same type.
+/// Outside a simulation, within another call, or if an earlier call has named another type. A property
+/// with the wrong type would otherwise check an empty value.
 ///
 /// # Examples
 /// ```
@@ -120,22 +144,25 @@ pub(crate) fn record_panic(message: String, location: String) -> bool {
 #[track_caller]
 pub fn with_state<S: Default + 'static, T>(access: impl FnOnce(&mut S) -> T) -> T {
     let context = current().expect("`with_state` works only inside a simulation");
-    let existing = context.states.borrow().get(&TypeId::of::<S>()).cloned();
-    let state: Rc<RefCell<S>> = existing
-        .and_then(|it| it.downcast().ok())
-        .unwrap_or_default();
-    context
-        .states
-        .borrow_mut()
-        .insert(TypeId::of::<S>(), Rc::clone(&state) as _);
+    let (state, first_type) = context
+        .state
+        .get_or_init(|| (Box::<RefCell<S>>::default(), type_name::<S>()));
+    let Some(state) = state.downcast_ref::<RefCell<S>>() else {
+        panic!(
+            "`with_state` was called with `{first_type}`, and now with `{}`. A run has one state: name \
+             the same type everywhere, and use a struct for several values",
+            type_name::<S>()
+        );
+    };
     let borrowed = state.try_borrow_mut();
-    access(&mut borrowed.expect("calls of `with_state` for one type cannot be nested"))
+    access(&mut borrowed.expect("calls of `with_state` cannot be nested"))
 }
 
 /// Records that a situation has occurred, for [`Exploration::sometimes`](crate::Exploration::sometimes).
 /// Outside a simulation it does nothing.
 pub fn reached(situation: &str) {
     if let Some(context) = current() {
-        context.reached.borrow_mut().insert(situation.to_owned());
+        let situations = &mut context.coverage.borrow_mut().situations;
+        situations.insert(situation.to_owned());
     }
 }

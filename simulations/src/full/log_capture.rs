@@ -14,6 +14,9 @@ use super::timeline::EntryKind;
 /// Lines of a node that would only repeat a start or a membership change.
 const ROUTINE_LINES: [&str; 2] = ["linked with ", " is listening on "];
 
+/// The module that logs the moves of actors, at the level `DEBUG`.
+const PLACEMENT_TARGET: &str = "headcount_game::actors::host::placement";
+
 struct LogCapture(Dispatch);
 
 /// Captures this thread's log until the guard is dropped.
@@ -28,7 +31,7 @@ pub(super) fn install(is_quiet: bool) -> DefaultGuard {
 
 fn is_captured(metadata: &Metadata<'_>) -> bool {
     metadata.is_event()
-        && *metadata.level() <= Level::INFO
+        && (*metadata.level() <= Level::INFO || metadata.target() == PLACEMENT_TARGET)
         && !metadata.target().starts_with("chitchat")
 }
 
@@ -45,7 +48,9 @@ fn capture(event: &Event<'_>) {
             name => write!(fields, " {name}={value:?}"),
         };
     });
-    let (kind, text) = if metadata.target().starts_with("headcount") {
+    let (kind, text) = if metadata.target() == PLACEMENT_TARGET {
+        (EntryKind::Actor, message)
+    } else if metadata.target().starts_with("headcount") {
         if ROUTINE_LINES.iter().any(|it| message.contains(it)) {
             return;
         }

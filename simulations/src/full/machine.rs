@@ -18,6 +18,7 @@ use headcount::{ClusterPresence, Config, LeaveReport, Node, NodeBuilder};
 use headcount_cluster::World as Outside;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
+use tokio::time::timeout;
 
 use super::client::Client;
 use super::clock::MachineClock;
@@ -344,11 +345,25 @@ impl Machine {
     }
 
     async fn run_server(self, program: Program<Server>, server: Server) {
+        let node = server.node.clone();
         if let Err(error) = program.run(server).await {
-            self.fail(
+            return self.fail(
                 "server",
                 format!("the server of {} failed: {error}", self.name()),
             );
+        }
+        let is_exiting = self.inner.ending.borrow().since_signal.is_some();
+        if is_exiting
+            && timeout(Duration::from_millis(1), node.stopped())
+                .await
+                .is_err()
+        {
+            let message = format!(
+                "the server of {} has returned after its shutdown signal, but its node has not left, so \
+                 each deploy is a crash. Call `node.leave().await` first",
+                self.name()
+            );
+            return self.fail("leave", message);
         }
         let mut ending = self.inner.ending.borrow_mut();
         ending.has_exited = ending.since_signal.take().is_some();

@@ -389,7 +389,7 @@ impl Simulation {
             )
         });
         if let Err(message) = determinism::check(seed, &first, &second) {
-            run.message = message;
+            run.message = run.timeline.with_names(&message);
             print_failure(&run, true);
             panic!("{}", run.message);
         }

@@ -75,7 +75,8 @@ impl Stage for World {
     }
 
     fn heal(&mut self) {
-        Self::heal(self);
+        self.record_action("all faults end".to_owned());
+        self.fabric.heal();
         for index in 0..self.machines.len() {
             self.set_paused(index, false);
             self.machines[index].set_clock(0);

@@ -1,8 +1,10 @@
 //! The timeline of a run: faults, the nodes' log, the user's log and panics, in virtual time.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
 use std::time::Duration;
+
+use super::machine;
 
 /// How many entries of each kind are kept. A chatty server therefore displaces no fault.
 const MAX_ENTRIES: usize = 20_000;
@@ -48,6 +50,8 @@ pub(crate) enum EntryKind {
     Fault,
     /// A log line of headcount, such as a membership change.
     Node,
+    /// The move of a hosted actor.
+    Actor,
     /// A log line of the user's code.
     Log,
     Panic,
@@ -58,6 +62,7 @@ impl EntryKind {
         match self {
             Self::Fault => "world",
             Self::Node => "node",
+            Self::Actor => "actor",
             Self::Log => "log",
             Self::Panic => "PANIC",
         }
@@ -103,6 +108,17 @@ impl Timeline {
         machine.map_or("", |index| &self.lanes[index].name)
     }
 
+    /// Replaces the addresses of machines with their names.
+    pub(crate) fn with_names(&self, text: &str) -> String {
+        let lanes = self.lanes.iter().enumerate();
+        lanes.fold(text.to_owned(), |text, (index, lane)| {
+            text.replace(
+                &format!("{}:", machine::ip(index)),
+                &format!("{}:", lane.name),
+            )
+        })
+    }
+
     /// Formats the [latest](Self::latest) entries for a terminal, one on each line.
     pub(crate) fn to_text(&self, of_each_kind: usize) -> String {
         let entries = self.latest(of_each_kind);
@@ -116,6 +132,7 @@ impl Timeline {
             "timeline:".to_owned()
         };
         let width = self.lanes.iter().map(|it| it.name.len()).max().unwrap_or(0);
+        let mut kinds = BTreeSet::new();
         for entry in entries {
             let (at, name, kind) = (
                 entry.at.as_secs_f64(),
@@ -123,6 +140,13 @@ impl Timeline {
                 entry.kind.name(),
             );
             // Writing to a string cannot fail.
+            if kinds.insert(entry.kind) && self.by_kind[&entry.kind].len() > of_each_kind {
+                let _ = write!(
+                    text,
+                    "\n{:>11}  {:width$}  {kind:5}  (earlier lines are omitted)",
+                    "", ""
+                );
+            }
             let _ = write!(text, "\n{at:>9.3} s  {name:width$}  {kind:5}  ");
             for character in entry.text.chars() {
                 if character.is_control() {
@@ -163,6 +187,7 @@ mod tests {
             (MAX_ENTRIES + 1, MAX_TEXT_BYTES + 2)
         );
         let text = timeline.to_text(1);
+        assert_eq!(text.matches("(earlier lines are omitted)").count(), 1);
         assert!(
             text.contains("2 of 20002 lines") && text.ends_with("two\\nlines"),
             "{text}"

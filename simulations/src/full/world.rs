@@ -676,7 +676,12 @@ impl World {
 
     /// Ends the run. Failures with the same `cause` count as the same when a plan is shrunk.
     pub(crate) fn fail(&mut self, cause: &str, message: &str) -> ! {
-        self.failure = Some((cause.to_owned(), message.to_owned()));
+        // tokio's own advice cannot be followed here.
+        let message = message.replace(
+            "Call `enable_io` on the runtime builder to enable IO.",
+            "In a simulation, use `headcount_simulations::net` instead of `tokio::net`.",
+        );
+        self.failure = Some((cause.to_owned(), message.clone()));
         panic!("{message}\n{self:?}")
     }
 

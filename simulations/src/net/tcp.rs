@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{ToSocketAddrs, resolve};
+use crate::full::context::record_traffic;
 use crate::full::network::{SimulatedListener, SimulatedStream};
 
 /// As on Linux with the default `tcp_syn_retries`.
@@ -82,9 +83,9 @@ impl TcpStream {
     /// Opens a connection. If the machine does not answer, it fails after 127 seconds.
     pub async fn connect(addr: impl ToSocketAddrs) -> io::Result<Self> {
         let (network, addr) = resolve(&addr)?;
-        tokio::time::timeout(CONNECT_TIMEOUT, network.dial(addr))
-            .await?
-            .map(Self)
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, network.dial(addr)).await??;
+        record_traffic();
+        Ok(Self(stream))
     }
 
     /// The address of this end.

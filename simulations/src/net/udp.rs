@@ -10,6 +10,7 @@ use headcount_cluster::net::Datagrams as _;
 use parking_lot::Mutex;
 
 use super::{ToSocketAddrs, resolve};
+use crate::full::context::record_traffic;
 use crate::full::network::SimulatedDatagrams;
 
 /// The largest payload of a datagram over IPv4.
@@ -72,6 +73,7 @@ impl UdpSocket {
         loop {
             let (length, from) = self.socket.recv_from(buffer).await?;
             if self.peer.lock().is_none_or(|peer| peer == from) {
+                record_traffic();
                 return Ok((length, from));
             }
         }

@@ -1,9 +1,11 @@
 //! Ways in which a broken server could pass.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Instant, SystemTime};
 
 use headcount::config::Layers;
-use headcount_simulations::{Simulation, with_state};
+use headcount_simulations::net::TcpStream;
+use headcount_simulations::{Exploration, Simulation, reached, with_state};
 use tokio::time::sleep;
 
 use crate::actors::guild::{Order, guilds};
@@ -132,4 +134,90 @@ fn the_shipped_configuration_file_forms_one_cluster() {
                 world.settle();
             });
     }
+}
+
+const EMPTY_PLAN: &str = r#"{"version": 1, "seed": 1, "storm_ms": 9000, "steps": []}"#;
+
+fn one_node() -> Simulation {
+    Simulation::new(0).nodes(1).tick(secs(1) / 2)
+}
+
+#[track_caller]
+fn assert_fails(exploration: Exploration, expected: &str) {
+    let exploration = exploration.faults([]).duration(secs(10));
+    for outcome in [
+        exploration.try_run(0..1),
+        exploration.try_replay(EMPTY_PLAN),
+    ] {
+        let report = outcome.unwrap_err().to_string();
+        assert!(report.contains(expected), "{report}");
+    }
+}
+
+#[test]
+fn a_server_must_leave_after_its_shutdown_signal() {
+    let simulation = one_node().node(async |server| {
+        server.shutdown_signal().await;
+        Ok(())
+    });
+    let exploration = simulation
+        .explore()
+        .at_end("a deploy", |world| drop(world.leave("n0")));
+    assert_fails(exploration, "its node has not left");
+}
+
+#[test]
+fn a_property_cannot_check_a_state_of_the_wrong_type() {
+    let simulation = one_node().node(async |_| {
+        with_state(|errors: &mut u32| *errors += 1);
+        Ok(())
+    });
+    let exploration = simulation.explore().always("no errors", |_| {
+        with_state(|errors: &mut u64| assert_eq!(*errors, 0))
+    });
+    assert_fails(exploration, "with `u32`, and now with `u64`");
+}
+
+#[test]
+fn clients_must_reach_a_server() {
+    let simulation = one_node().clients(1, async |client| {
+        drop(TcpStream::connect(client.any_server(4000)).await);
+        Ok(())
+    });
+    assert_fails(simulation.explore(), "no client has reached a server");
+}
+
+#[test]
+fn a_real_socket_is_reported_with_its_replacement() {
+    let simulation = one_node().node(async |_| {
+        tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+        Ok(())
+    });
+    assert_fails(simulation.explore(), "use `headcount_simulations::net`");
+}
+
+#[test]
+fn a_replay_must_reach_one_of_the_situations() {
+    let exploration = || {
+        let simulation = one_node().node(async |_| {
+            reached("a start");
+            Ok(())
+        });
+        simulation.explore().sometimes("a sale")
+    };
+    assert_fails(exploration(), r#"were reached: {"a start"}"#);
+    exploration().sometimes("a start").replay(EMPTY_PLAN);
+    let failure = exploration().try_replay("plan.json").unwrap_err();
+    assert!(failure.to_string().contains("include_str!"));
+}
+
+#[test]
+fn a_failure_of_only_the_repeated_seed_is_reported() {
+    let has_run = AtomicBool::new(false);
+    let exploration = one_node().explore().faults([]).duration(secs(10));
+    let exploration = exploration.at_end("it is the first run", move |_| {
+        assert!(!has_run.swap(true, Ordering::Relaxed))
+    });
+    let report = exploration.try_run(0..1).unwrap_err().to_string();
+    assert!(report.contains("only in its second run"), "{report}");
 }

@@ -69,7 +69,8 @@ fn an_ignored_lost_lock_is_found() {
 
 #[test]
 fn a_reply_before_the_save_is_found() {
-    assert_found(Bug::ReplyBeforeSave, "a confirmed deposit is lost");
+    let report = assert_found(Bug::ReplyBeforeSave, "a confirmed deposit is lost");
+    assert!(report.contains("actor  restores"));
 }
 
 #[test]

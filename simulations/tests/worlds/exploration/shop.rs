@@ -168,6 +168,7 @@ async fn shop(client: Client) -> ServerResult {
             reached("a retry");
             outcome = request(&client, "deposit", number).await;
         }
+        reached("a deposit");
         let gold = outcome.unwrap();
         assert!(gold <= number, "a deposit has counted twice");
         assert!(gold >= number, "a confirmed deposit is lost");
@@ -207,5 +208,6 @@ pub(super) fn exploration(bug: Option<Bug>, home_requires: HomeRequires) -> Expl
                 assert_eq!(gold.unwrap(), count, "a confirmed deposit is lost");
             }
         })
+        .sometimes("a deposit")
         .sometimes("a retry")
 }

@@ -469,6 +469,7 @@ impl<A: Hosted> ActorHost<A> {
         if old.has_host() {
             drop(self.kind.publish(id, &EventHeader::Resumed, &[]));
         }
+        tracing::debug!(node = %new.node, "restores {id:?} of kind {:?} from its last snapshot", self.kind.name);
         self.start_actor(Arc::clone(id), new, term, snapshot, failures);
         Ok(true)
     }
