@@ -2,11 +2,12 @@
 //! acknowledgement level of its writes.
 //!
 //! `shared` has the state lock, `loop_priority` its priority for game loops, `commands` the public
-//! methods, and `atomic` the waits for atomic commands.
+//! methods, `atomic` the waits for atomic commands, and `peer_wait` those for subscriptions.
 
 mod atomic;
 mod commands;
 mod loop_priority;
+mod peer_wait;
 mod shared;
 
 use std::fmt;
@@ -15,6 +16,7 @@ use std::sync::{Arc, Weak};
 use headcount_cluster::WallMs;
 
 pub use self::atomic::{AtomicCall, CallGuard};
+pub use self::peer_wait::PeerWait;
 pub use self::shared::{SendGuard, Shared};
 use crate::ack::AckPolicy;
 use crate::core::{Replica, State};
@@ -235,15 +237,28 @@ impl ClusterPresence {
 
     async fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
         let (subscription, version) = self.begin_subscription(kind, name)?;
-        let wait = self.read(|state, _| state.limits().subscribe_wait);
-        if !self
-            .scope
-            .shared
-            .wait_until(wait, |state| state.acked_interest_version() >= version)
-            .await
-        {
-            tracing::debug!(version, "not every peer confirmed a subscription in time");
-        }
+        self.shared()
+            .wait_for_interest(version, PeerWait::All)
+            .await;
         Ok(subscription)
+    }
+
+    /// Subscribes with [`PeerWait::Responsive`]. Also returns the interest version.
+    #[doc(hidden)]
+    pub async fn subscribe_internally(
+        &self,
+        name: &[u8],
+        is_pattern: bool,
+    ) -> Result<(Subscription, u64)> {
+        let kind = if is_pattern {
+            SubscriptionKind::Pattern
+        } else {
+            SubscriptionKind::Topic
+        };
+        let (subscription, version) = self.begin_subscription(kind, name)?;
+        self.shared()
+            .wait_for_interest(version, PeerWait::Responsive)
+            .await;
+        Ok((subscription, version))
     }
 }

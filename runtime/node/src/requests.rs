@@ -52,12 +52,17 @@ fn serve_error(error: &ServeError) -> CodedError {
 }
 
 /// Serves requests for `name` until the stream is ended. Each item holds a number for [`reply`],
-/// the requesting node, and the value as a string or as raw bytes.
+/// the requesting node, and the value as a string or, for internal handlers, as raw bytes.
 #[napi]
 pub fn serve(node: u32, name: String, is_raw: bool, stream: CallId) -> Result<(), CodedError> {
     let (node, queue) = nodes::lookup(node)?;
     let runtime = node.runtime().clone();
     let (requests, items) = (node.requests(), queue.clone());
+    let requests = if is_raw {
+        requests.internal()
+    } else {
+        requests
+    };
     drop(node);
     spawn_stream_on(stream, &queue, &runtime, async move {
         let handler = {

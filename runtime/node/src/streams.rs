@@ -59,13 +59,14 @@ pub fn end_stream(stream: CallId) {
 }
 
 /// Subscribes to a topic or a pattern. The stream's result arrives once every node knows about the
-/// subscription.
+/// subscription, or every responsive node if it `is_internal`.
 #[napi]
 pub fn subscribe(
     handle_id: u32,
     name: Data,
     is_pattern: bool,
     stream: CallId,
+    is_internal: Option<bool>,
 ) -> Result<(), CodedError> {
     let name = Bytes::from(name);
     with_handle(handle_id, |handle| {
@@ -76,7 +77,10 @@ pub fn subscribe(
             ..
         } = handle.clone();
         spawn_stream(stream, handle, async move {
-            let subscribed = if is_pattern {
+            let subscribed = if is_internal == Some(true) {
+                let subscribed = presence.subscribe_internally(&name, is_pattern).await;
+                subscribed.map(|(subscription, _)| subscription)
+            } else if is_pattern {
                 presence.psubscribe(name).await
             } else {
                 presence.subscribe(name).await

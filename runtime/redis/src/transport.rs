@@ -19,6 +19,7 @@ use futures::future::BoxFuture;
 use headcount_cluster::executor::{self, timeout};
 use headcount_cluster::{NodeId, Origin};
 use headcount_presence::Error;
+use headcount_presence::handle::PeerWait;
 use headcount_presence::pubsub::direct::{DirectEvent, LossCount};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -168,7 +169,7 @@ impl RedisTransport {
                 backend,
             )
             .await;
-        match listening.and(transport.announce().await) {
+        match listening.and(transport.announce(PeerWait::All).await) {
             Ok(()) => {}
             // Not fatal: an ACL may restrict topics, and a node without rooms or requests does not
             // need these.
@@ -198,7 +199,7 @@ impl RedisTransport {
                 // The node may have been forgotten after a long silence, so exchange served names
                 // again.
                 MemberState::Up if !is_known && node != transport.me => {
-                    drop(transport.announce().await);
+                    drop(transport.announce(PeerWait::All).await);
                 }
                 _ => {}
             }
@@ -214,8 +215,8 @@ impl RedisTransport {
     }
 
     /// Broadcasts the names that this node serves. Returns when all nodes have replied, or after
-    /// `subscribe_wait`.
-    async fn announce(&self) -> Result<(), Error> {
+    /// the wait's timeout.
+    async fn announce(&self, wait: PeerWait) -> Result<(), Error> {
         self.backend.check_open()?;
         let (on_published, published) = oneshot::channel();
         let (reply_sender, mut replies) = mpsc::unbounded_channel();
@@ -241,9 +242,12 @@ impl RedisTransport {
                 replies.recv().await;
             }
         };
-        if timeout(self.backend.limits.subscribe_wait, all_replied)
-            .await
-            .is_err()
+        if timeout(
+            wait.timeout(self.backend.limits.subscribe_wait),
+            all_replied,
+        )
+        .await
+        .is_err()
         {
             tracing::debug!(
                 "not every node confirmed in time that it knows which names this node serves"
@@ -386,12 +390,12 @@ impl RedisTransport {
 }
 
 impl Transport for RedisTransport {
-    fn serve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+    fn serve<'a>(&'a self, name: &'a str, wait: PeerWait) -> BoxFuture<'a, Result<(), Error>> {
         async move {
             let topic = topic_of(name);
             self.backend.limits.check_topic_bytes(&topic)?;
             self.directory.lock().local_topics.insert(topic);
-            self.announce().await
+            self.announce(wait).await
         }
         .boxed()
     }

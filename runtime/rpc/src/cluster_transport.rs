@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use headcount_cluster::{NodeId, Origin};
 use headcount_presence::Error;
 use headcount_presence::core::State;
-use headcount_presence::handle::Shared;
+use headcount_presence::handle::{PeerWait, Shared};
 use headcount_presence::pubsub::direct::{DirectMessage, SendOutcome};
 
 use super::RequestError;
@@ -19,28 +19,18 @@ use super::transport::{InFlight, Recipients, SendReport, TooLong, Transport};
 pub struct ClusterTransport(pub Arc<Shared>);
 
 impl ClusterTransport {
-    async fn announce(&self, name: &str) -> Result<(), Error> {
-        let (version, wait) = self.0.write_topics(|state| {
-            let version = state.register_receiver(&topic_of(name))?;
-            Ok::<_, Error>((version, state.limits().subscribe_wait))
-        })?;
-        if !self
+    async fn announce(&self, name: &str, wait: PeerWait) -> Result<(), Error> {
+        let version = self
             .0
-            .wait_until(wait, |state| state.acked_interest_version() >= version)
-            .await
-        {
-            tracing::debug!(
-                name,
-                "not every node confirmed in time that it knows this node serves the name"
-            );
-        }
+            .write_topics(|state| state.register_receiver(&topic_of(name)))?;
+        self.0.wait_for_interest(version, wait).await;
         Ok(())
     }
 }
 
 impl Transport for ClusterTransport {
-    fn serve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
-        self.announce(name).boxed()
+    fn serve<'a>(&'a self, name: &'a str, wait: PeerWait) -> BoxFuture<'a, Result<(), Error>> {
+        self.announce(name, wait).boxed()
     }
 
     fn end_serving(&self, name: &str) {

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures::channel::mpsc::UnboundedReceiver;
 use headcount_cluster::codec::CodecError;
 use headcount_cluster::{NodeId, Origin};
+use headcount_presence::handle::PeerWait;
 use headcount_presence::pubsub::direct::DirectEvent;
 use headcount_presence::{Error, Limits};
 use parking_lot::{Mutex, RwLock};
@@ -213,7 +214,7 @@ impl Dispatcher {
         nodes
     }
 
-    /// Registers `receiver` for the requests to `name`.
+    /// Registers `receiver` for the internal requests to `name`. Waits only for responsive peers.
     ///
     /// # Errors
     /// [`ServeError`]; the receiver is not registered.
@@ -222,8 +223,18 @@ impl Dispatcher {
         name: &str,
         receiver: RequestReceiver,
     ) -> Result<Serving, ServeError> {
+        self.serve_with_wait(name, receiver, PeerWait::Responsive)
+            .await
+    }
+
+    pub(super) async fn serve_with_wait(
+        self: &Arc<Self>,
+        name: &str,
+        receiver: RequestReceiver,
+        wait: PeerWait,
+    ) -> Result<Serving, ServeError> {
         let serving = self.register(name, receiver)?;
-        match self.transport.serve(name).await {
+        match self.transport.serve(name, wait).await {
             Ok(()) => Ok(serving),
             Err(Error::TooLarge { limit, .. }) => {
                 let prefix_len = topic_of("").len();

@@ -39,6 +39,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::NodeId;
 use headcount_cluster::codec::{self, CodecError};
+use headcount_presence::handle::PeerWait;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -95,6 +96,7 @@ pub struct Requests {
     #[doc(hidden)]
     pub dispatcher: Arc<Dispatcher>,
     within: Duration,
+    peer_wait: PeerWait,
 }
 
 /// A request, as passed to its handler.
@@ -116,6 +118,17 @@ impl Requests {
         Self {
             dispatcher: Arc::clone(dispatcher),
             within: DEFAULT_TIMEOUT,
+            peer_wait: PeerWait::All,
+        }
+    }
+
+    /// Returns a handle whose `serve` waits only for responsive peers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn internal(self) -> Self {
+        Self {
+            peer_wait: PeerWait::Responsive,
+            ..self
         }
     }
 
@@ -223,7 +236,7 @@ impl Requests {
     {
         let limit = self.dispatcher.limits().max_handled_requests;
         self.dispatcher
-            .serve(name, handler::receiver(limit, handler))
+            .serve_with_wait(name, handler::receiver(limit, handler), self.peer_wait)
             .await
     }
 

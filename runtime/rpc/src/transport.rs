@@ -7,7 +7,7 @@
 use futures::future::BoxFuture;
 use headcount_cluster::{NodeId, Origin};
 use headcount_presence::Error;
-use headcount_presence::handle::SendGuard;
+use headcount_presence::handle::{PeerWait, SendGuard};
 use headcount_presence::pubsub::direct::LossCount;
 
 use super::RequestError;
@@ -40,9 +40,9 @@ pub struct TooLong {
 
 /// The transport to other nodes.
 pub trait Transport: Send + Sync {
-    /// Announces that this node serves a name. Returns when all live nodes know it, or after
-    /// `subscribe_wait`.
-    fn serve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>>;
+    /// Announces that this node serves a name. Returns when the peers know it, or after the
+    /// wait's timeout.
+    fn serve<'a>(&'a self, name: &'a str, wait: PeerWait) -> BoxFuture<'a, Result<(), Error>>;
 
     /// Withdraws the announcement.
     fn end_serving(&self, name: &str);

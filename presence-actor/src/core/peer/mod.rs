@@ -20,7 +20,7 @@ pub(crate) mod startup_quorum;
 mod tombstones;
 mod transmit;
 
-use headcount_cluster::{GoneReason, Member, Origin, WallMs};
+use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
 
 use self::acks::LinkAcks;
 use crate::core::State;
@@ -191,6 +191,27 @@ impl State {
             .map(|peer| peer.link.interest_acked)
             .min()
             .unwrap_or(self.interest_version)
+    }
+
+    /// The reachable peers that have not acknowledged an interest version.
+    pub fn peers_lacking_interest(&self, version: u64) -> Vec<NodeId> {
+        self.reachable_peers()
+            .filter(|peer| peer.link.interest_acked < version)
+            .map(|peer| peer.member.node.clone())
+            .collect()
+    }
+
+    /// Whether every reachable peer has acknowledged an interest version, or is known to lag.
+    pub(crate) fn have_responsive_peers_acked(&self, version: u64) -> bool {
+        self.reachable_peers().map(|peer| &peer.link).all(|link| {
+            link.interest_acked >= version || link.interest_acked < link.interest_overdue
+        })
+    }
+
+    pub(crate) fn mark_interest_overdue(&mut self, version: u64) {
+        for peer in self.peers.values_mut() {
+            peer.link.interest_overdue = peer.link.interest_overdue.max(version);
+        }
     }
 
     pub(crate) fn wire_vector(&self) -> WireVector {

@@ -110,6 +110,8 @@ pub(crate) struct PeerLink {
     pub(crate) compare_request: Option<CompareRequest>,
     /// The interest version that the peer has acknowledged.
     pub(crate) interest_acked: u64,
+    /// The latest interest version whose wait has timed out. The peer lags until it acknowledges it.
+    pub(crate) interest_overdue: u64,
     /// Whether it has been reported that messages are too long for the peer.
     pub(crate) reported_too_long: bool,
     /// The parts of a large message received so far.

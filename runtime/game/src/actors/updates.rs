@@ -15,9 +15,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{FutureExt as _, Stream, StreamExt as _};
+use headcount_cluster::NodeId;
 use headcount_cluster::executor::{self, timeout};
 use headcount_cluster::sync_stream::SyncStream;
-use headcount_presence::{Event, Presence as _, Subscription};
+use headcount_presence::{Event, Subscription};
 use serde::de::DeserializeOwned;
 
 use super::ActorError;
@@ -53,6 +54,8 @@ struct UpdateReader {
     creation_id: Box<str>,
     player: Option<String>,
     subscription: Subscription,
+    /// Until the first event or gap, the nodes that had not confirmed the subscription in time.
+    unconfirmed: Vec<NodeId>,
     /// Whether the subscription may still contain events from before the player joined.
     is_before_seat: bool,
     needs_seat_check: bool,
@@ -71,21 +74,30 @@ impl<E: DeserializeOwned + Send + 'static> Updates<E> {
         id: &Arc<str>,
         player: Option<String>,
     ) -> Result<Self, ActorError> {
-        let subscription = router
-            .kind
-            .services
-            .presence
-            .subscribe(router.kind.key("events", id))
+        let presence = &router.kind.services.presence;
+        let topic = router.kind.key("events", id);
+        let (subscription, version) = presence
+            .subscribe_internally(topic.as_bytes(), false)
             .await?;
-        let creation_id = router.wait_for_claim(id).await?.creation_id;
+        let claim = router.wait_for_claim(id).await?;
+        // The host must know of the subscription, however slow it is.
+        let shared = presence.shared();
+        let wait = shared.read(|state, _| state.limits().subscribe_wait);
+        shared
+            .wait_until(wait, |state| {
+                !state.peers_lacking_interest(version).contains(&claim.node)
+            })
+            .await;
+        let unconfirmed = shared.read(|state, _| state.peers_lacking_interest(version));
         let (router, id) = (router.timeout(IDLE_CHECK_INTERVAL), Arc::clone(id));
         let reader = UpdateReader {
             is_before_seat: player.is_some(),
             router,
             id,
-            creation_id,
+            creation_id: claim.creation_id,
             player,
             subscription,
+            unconfirmed,
             needs_seat_check: false,
             next_number: None,
             deferred: None,
@@ -163,7 +175,9 @@ impl UpdateReader {
             }
             Some((header @ (EventHeader::Event | EventHeader::EventFor(_)), json)) => {
                 let number = sequence_number(&json);
-                if self.next_number.zip(number).is_some_and(|(a, b)| a != b) {
+                if self.take_unconfirmed_host()
+                    || self.next_number.zip(number).is_some_and(|(a, b)| a != b)
+                {
                     self.deferred = Some((header, json));
                     return Some(self.gap());
                 }
@@ -186,7 +200,16 @@ impl UpdateReader {
         }
     }
 
+    /// Whether the actor's host may have emitted events before it knew of the subscription. Their
+    /// numbers reveal that only after the first event.
+    fn take_unconfirmed_host(&mut self) -> bool {
+        let nodes = std::mem::take(&mut self.unconfirmed);
+        !nodes.is_empty()
+            && matches!(self.router.kind.claim(&self.id), Ok(Some(claim)) if nodes.contains(&claim.node))
+    }
+
     fn gap<E>(&mut self) -> Update<E> {
+        self.unconfirmed.clear();
         self.needs_seat_check = true;
         self.next_number = None;
         Update::Gap

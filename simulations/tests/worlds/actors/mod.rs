@@ -11,11 +11,13 @@
 //! - `durable_rooms`: the Colyseus rooms of the npm package, and their migration
 //! - `guild`: the test actor of `backups` (backup nodes), `regions` and `sleep` (also alarms)
 //! - `long_partitions`: partitions and losses that outlast the grace period
+//! - `bystanders`: calls while an uninvolved node is paused
 //! - `storm`: all of it under random faults
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
 
 mod backups;
+mod bystanders;
 mod calls;
 mod deploys;
 mod durable_rooms;
