@@ -102,6 +102,26 @@ impl Host {
     }
 }
 
+/// Adds `ping` items to a host's stream. [`pong_room_host`] must answer each.
+#[napi]
+pub fn watch_room_host(stream: CallId, move_milliseconds: Option<f64>) -> Result<(), CodedError> {
+    let host = host_of(stream)?;
+    let (node, queue) = lookup(host.node)?;
+    let move_after = move_milliseconds.map(timeout_from_millis);
+    let ping = move || {
+        let item = ReturnValue::List(vec![ReturnValue::Text("ping".to_owned())]);
+        queue.push(stream, QueuedEvent::Item(item));
+    };
+    node.runtime()
+        .spawn(async move { host.handle.watch_event_loop(move_after, ping).await });
+    Ok(())
+}
+
+#[napi]
+pub fn pong_room_host(host: CallId) {
+    drop(host_of(host).inspect(|host| host.handle.pong()));
+}
+
 /// Completes `call` once a draining host has no rooms.
 #[napi]
 pub fn drain_room_host(host: CallId, call: CallId) -> Result<(), CodedError> {
@@ -150,6 +170,7 @@ pub fn room_status(host: CallId, id: String) -> Result<ReturnValue, CodedError> 
     Ok(match host_of(host)?.handle.status(&id) {
         RoomStatus::Absent => word("absent"),
         RoomStatus::Claimed => word("claimed"),
+        RoomStatus::Stalled => word("stalled"),
         RoomStatus::Unclaimed => word("unclaimed"),
         RoomStatus::Suspended(time_left) => ReturnValue::Number(time_left.as_millis() as f64),
     })

@@ -27,6 +27,9 @@ pub struct HostStatus {
     pub unreadable: usize,
     /// Whether an actor has recently kept panicking on the host.
     pub(crate) is_failing: bool,
+    /// Whether the event loop that runs the host's durable rooms is not responding.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_stalled: bool,
 }
 
 /// The reachable hosts of a kind.
@@ -47,7 +50,7 @@ impl HostStatus {
 
     /// Whether nothing suggests that the host runs a faulty version.
     pub(super) fn is_healthy(&self) -> bool {
-        self.unreadable == 0 && !self.is_failing
+        self.unreadable == 0 && !self.is_failing && !self.is_stalled
     }
 
     pub(super) fn accepts_moves(&self) -> bool {
@@ -181,6 +184,7 @@ impl Hosts {
         let suitable = self
             .statuses
             .iter()
+            .filter(|(_, status)| !status.unwrap_or_default().is_stalled)
             .filter(|(node, status)| is_suitable(node, &status.unwrap_or_default()));
         rendezvous::home(key.as_bytes(), suitable.map(|(node, _)| node))
     }

@@ -39,6 +39,9 @@ const OUTDATED_FIELD: &str = "outdated";
 /// and the last exception.
 const CRASHES_FIELD: &str = "crashes";
 
+/// A field beside a durable room's snapshots that names the stalled host from which it was moved.
+const EVACUATED_FIELD: &str = "evacuated";
+
 /// Followed by an epoch, the field to which a host moves a snapshot that the other side of a partition
 /// wrote in the same epoch, instead of overwriting it.
 const CONFLICT_FIELD_PREFIX: &str = "conflict:";
@@ -424,6 +427,14 @@ impl ActorKind {
 
     pub(super) fn forget_crashes(&self, claim: &PlacementClaim) -> Result<(), Error> {
         self.remove_note(claim, CRASHES_FIELD)
+    }
+
+    pub(super) fn record_evacuation(&self, claim: &PlacementClaim) -> Result<(), Error> {
+        self.write_note(claim, EVACUATED_FIELD, claim.node.as_str())
+    }
+
+    pub(super) fn was_evacuated(&self, claim: &PlacementClaim) -> bool {
+        self.note(claim, EVACUATED_FIELD).is_some()
     }
 
     /// Why an actor must fail instead of being restored, if it must.

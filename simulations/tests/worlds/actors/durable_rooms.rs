@@ -36,6 +36,8 @@ struct Process {
     handle: DurableRooms,
     /// By number, each with its state.
     rooms: RefCell<BTreeMap<u64, (DurableRoom, String)>>,
+    /// Whether it leaves pings unanswered.
+    is_stalled: Cell<bool>,
 }
 
 impl Process {
@@ -44,6 +46,7 @@ impl Process {
         let process = Rc::new(Self {
             handle: node.durable_rooms("game"),
             rooms: RefCell::default(),
+            is_stalled: Cell::default(),
         });
         PROCESSES.with_borrow_mut(|all| all.insert(name.to_owned(), Rc::downgrade(&process)));
         let mut events = process.handle.host(capacity, secs(2), None).await?;
@@ -174,6 +177,29 @@ fn change(world: &mut World, node: &str, id: &'static str, next: &'static str, s
     });
 }
 
+/// Starts the watchdog of each process.
+fn watch_event_loops(world: &mut World, move_after: Option<Duration>) {
+    for node in NODES {
+        let process = process(node).unwrap();
+        world.on(node, async move |_| {
+            tokio::task::spawn_local(async move {
+                let ping = || {
+                    if !process.is_stalled.get() {
+                        process.handle.pong();
+                    }
+                };
+                process.handle.watch_event_loop(move_after, ping).await;
+            });
+        });
+    }
+}
+
+fn set_stalled(node: &str, is_stalled: bool) {
+    let process = process(node).unwrap();
+    process.is_stalled.set(is_stalled);
+    process.handle.pong();
+}
+
 fn start_times(id: &str) -> Vec<Instant> {
     STARTS.with_borrow(|all| all.iter().filter(|it| it.0 == id).map(|it| it.1).collect())
 }
@@ -264,6 +290,49 @@ fn a_paused_host_never_overwrites_a_room_that_has_moved_and_a_lone_one_loses_not
         world.resume("n0");
         world.run_for(secs(3));
         host_of("a", "late");
+    });
+}
+
+#[test]
+fn a_stalled_host_is_reported_keeps_its_rooms_and_adopts_none() {
+    run_scenario(cluster(1, Any, None), |world| {
+        watch_event_loops(world, None);
+        create(world, "n0", "a", "kept").unwrap();
+        let others = ["b", "c", "d", "e"];
+        for id in others {
+            create(world, "n1", id, id).unwrap();
+        }
+        set_stalled("n0", true);
+        world.run_for(secs(3));
+        assert_eq!(status(world, "n2", "a"), RoomStatus::Stalled);
+        shut_down(world, "n1");
+        world.run_for(secs(10));
+        assert_eq!(others.map(|id| host_of(id, id)), ["n2"; 4]);
+
+        set_stalled("n0", false);
+        world.run_for(secs(1));
+        assert_eq!(status(world, "n2", "a"), RoomStatus::Claimed);
+        assert_eq!(start_times("a").len(), 1);
+    });
+}
+
+#[test]
+fn a_room_leaves_a_stalled_host_only_once() {
+    run_scenario(cluster(1, Any, None), |world| {
+        watch_event_loops(world, Some(secs(5)));
+        create(world, "n0", "a", "saved").unwrap();
+        set_stalled("n0", true);
+        world.run_for(secs(4));
+        assert_eq!(host_of("a", "saved"), "n0");
+        world.run_for(secs(4));
+        let second = host_of("a", "saved");
+        assert_ne!(second, "n0");
+
+        create(world, second, "b", "neighbour").unwrap();
+        set_stalled(second, true);
+        world.run_for(secs(15));
+        assert_eq!(host_of("a", "saved"), second);
+        assert!(!["n0", second].contains(&host_of("b", "neighbour")));
     });
 }
 

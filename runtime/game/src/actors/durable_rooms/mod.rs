@@ -5,13 +5,16 @@
 //! places, supervises and rebalances them. It starts a [`DurableRoom`] in place of an `actix` task.
 //!
 //! - `room`: one run of a room on this node
+//! - `watchdog`: detects a stalled event loop
 //! - `migration`: the rooms that release 0.1.3 stored under keys of its own
 
 mod migration;
 mod room;
+mod watchdog;
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +29,7 @@ use super::ActorError;
 use super::cold_start::ColdStart;
 use super::failed::FailureRecord;
 use super::host::{DEFAULT_BACKUP_NODES, HostOptions, HostSignals, Runner, start_host};
+use super::host_status::HostStatus;
 use super::kind::ActorKind;
 use super::router::ActorRouter;
 use super::wire::ActorCall;
@@ -41,6 +45,7 @@ pub struct DurableRooms {
     kind: Arc<ActorKind>,
     cold_start: Arc<ColdStart>,
     signals: HostSignals,
+    awaits_pong: AtomicBool,
 }
 
 /// What a host asks of the code that runs its rooms. A number is that of a [`DurableRoom`].
@@ -72,6 +77,8 @@ pub enum RoomStatus {
     Absent,
     /// A host with a lease has claimed it.
     Claimed,
+    /// Another host has claimed it, but its event loop is not responding.
+    Stalled,
     /// It waits for a host.
     Unclaimed,
     /// It waits for a missing persistent node, for at most this long.
@@ -87,6 +94,7 @@ impl DurableRooms {
             name: name.to_owned(),
             cold_start: Arc::new(ColdStart::begin(services, claims)),
             signals: HostSignals::new(services.leaving.child_token()),
+            awaits_pong: AtomicBool::new(false),
             kind,
         }
     }
@@ -184,6 +192,10 @@ impl DurableRooms {
         // A migration writes the new claim before it deletes the old one.
         let old = OldClaim::read(services, id);
         let claim = self.kind.claim(id).ok().flatten();
+        let is_stalled = (claim.as_ref())
+            .filter(|claim| claim.node != services.me)
+            .and_then(|claim| HostStatus::read(&self.kind, &claim.node))
+            .is_some_and(|status| status.is_stalled);
         let (text, term) = match (claim.filter(|it| !self.kind.has_ended(it)), old) {
             (Some(claim), _) => (claim.to_string().into(), Some(claim.term.into())),
             (None, Some(old)) => (old.text.clone(), old.host_term().map(str::to_owned)),
@@ -193,7 +205,11 @@ impl DurableRooms {
         match self.cold_start.time_left(services, &text) {
             Some(time_left) => RoomStatus::Suspended(time_left),
             None if term.is_some_and(|term: String| services.is_lease_visible(&term)) => {
-                RoomStatus::Claimed
+                if is_stalled {
+                    RoomStatus::Stalled
+                } else {
+                    RoomStatus::Claimed
+                }
             }
             None => RoomStatus::Unclaimed,
         }

@@ -10,6 +10,7 @@
 //! - `restore`: waits for missing copies; `sleep`: stops idle actors and wakes them
 //! - `partitions`: keeps the actors of the larger side when a partition heals
 //! - `rebalance`: evens out the load; `sweep`: deletes what a crash left behind
+//! - `stall`: gives up actors whose code is not responding
 
 mod dispatch;
 mod partitions;
@@ -17,6 +18,7 @@ mod placement;
 mod rebalance;
 mod restore;
 mod sleep;
+mod stall;
 mod sweep;
 
 use std::cell::{Cell, RefCell};
@@ -40,6 +42,7 @@ use self::partitions::Partitions;
 use self::rebalance::{PlannedMove, REBALANCE_INTERVAL};
 use self::restore::MissingCopies;
 use self::sleep::Sleepers;
+pub(super) use self::stall::RunnerState;
 use self::sweep::Sweep;
 use super::backups::sender::Sender;
 use super::cell::{ActorCells, DesiredState};
@@ -97,6 +100,8 @@ pub(super) struct HostSignals {
     pub(super) drain: CancellationToken,
     /// Cancelled by the host once it is draining and has no actors, or has stopped.
     pub(super) drained: CancellationToken,
+    /// Set by the watchdog of durable rooms.
+    pub(super) runner_state: Arc<parking_lot::Mutex<RunnerState>>,
 }
 
 struct ActorHost<A: Hosted> {
@@ -108,6 +113,7 @@ struct ActorHost<A: Hosted> {
     stop: CancellationToken,
     drain: CancellationToken,
     drained: CancellationToken,
+    runner_state: Arc<parking_lot::Mutex<RunnerState>>,
     /// Owns the published status.
     session: ClusterPresence,
     status_published_at: Cell<Instant>,
@@ -183,6 +189,7 @@ impl HostSignals {
             stop,
             drain: CancellationToken::new(),
             drained: CancellationToken::new(),
+            runner_state: Arc::default(),
         }
     }
 }
@@ -248,6 +255,7 @@ pub(super) async fn start_host<A: Hosted>(
             stop: signals.stop,
             drain: signals.drain,
             drained: signals.drained,
+            runner_state: signals.runner_state,
             status_published_at: Cell::new(Instant::now()),
             hosts: RefCell::default(),
             claims_in_flight: Cell::default(),
@@ -317,45 +325,46 @@ impl<A: Hosted> ActorHost<A> {
             && retry.is_empty())
         {
             tokio::select! {
-                biased;
-                _ = ticks.tick() => {
-                    pending.append(&mut retry);
-                    self.in_minority_at.update(|at| self.is_in_minority().then(Instant::now).or(at));
-                    if self.refresh_terms(&mut term) || self.cold_start.update(&self.kind.services) {
-                        self.mark_pending(None, &mut claims, &mut pending);
-                        self.schedule_sweep();
-                    }
-                    if rebalanced_at.elapsed() >= REBALANCE_INTERVAL {
-                        rebalanced_at = Instant::now();
-                        self.rebalance(&mut rebalance_cursor);
-                        self.passivate_idle_actors();
-                        self.check_for_partition(&mut pending);
-                        if self.check_for_heal() {
-                            self.mark_pending(None, &mut claims, &mut pending);
+                            biased;
+                            _ = ticks.tick() => {
+                                pending.append(&mut retry);
+                                self.in_minority_at.update(|at| self.is_in_minority().then(Instant::now).or(at));
+                                if self.refresh_terms(&mut term) || self.cold_start.update(&self.kind.services) {
+                                    self.mark_pending(None, &mut claims, &mut pending);
+                                    self.schedule_sweep();
+                                }
+                                if rebalanced_at.elapsed() >= REBALANCE_INTERVAL {
+                                    rebalanced_at = Instant::now();
+                                    self.rebalance(&mut rebalance_cursor);
+                                    self.evacuate_if_due();
+            self.passivate_idle_actors();
+                                    self.check_for_partition(&mut pending);
+                                    if self.check_for_heal() {
+                                        self.mark_pending(None, &mut claims, &mut pending);
+                                    }
+                                    if term.is_some() {
+                                        self.cold_start.record_outlived(&self.kind.services);
+                                    }
+                                    let before = std::mem::replace(&mut known_hosts, self.kind.hosts());
+                                    if before.iter().any(|host| !known_hosts.contains(host)) {
+                                        self.schedule_sweep();
+                                    }
+                                }
+                                self.report_status();
+                                self.sweep_if_due();
+                            }
+                            1.. = creations.recv_many(&mut requests, MAX_CONCURRENT_CLAIMS) => {}
+                            Some(id) = exits.recv() => drop(pending.insert(id, Instant::now())),
+                            Some(event) = claims.next() => self.mark_pending(Some(event), &mut claims, &mut pending),
+                            // Players are waiting, so do not leave the end of a term to the next tick.
+                            Some(event) = leases.next() => {
+                                if matches!(event, WatchEvent::Change(change) if change.new.is_none()) {
+                                    ticks.reset_immediately();
+                                }
+                            }
+                            () = self.cells.has_wake_requests.notified() => {}
+                            () = tokio::task::yield_now(), if !pending.is_empty() => {}
                         }
-                        if term.is_some() {
-                            self.cold_start.record_outlived(&self.kind.services);
-                        }
-                        let before = std::mem::replace(&mut known_hosts, self.kind.hosts());
-                        if before.iter().any(|host| !known_hosts.contains(host)) {
-                            self.schedule_sweep();
-                        }
-                    }
-                    self.report_status();
-                    self.sweep_if_due();
-                }
-                1.. = creations.recv_many(&mut requests, MAX_CONCURRENT_CLAIMS) => {}
-                Some(id) = exits.recv() => drop(pending.insert(id, Instant::now())),
-                Some(event) = claims.next() => self.mark_pending(Some(event), &mut claims, &mut pending),
-                // Players are waiting, so do not leave the end of a term to the next tick.
-                Some(event) = leases.next() => {
-                    if matches!(event, WatchEvent::Change(change) if change.new.is_none()) {
-                        ticks.reset_immediately();
-                    }
-                }
-                () = self.cells.has_wake_requests.notified() => {}
-                () = tokio::task::yield_now(), if !pending.is_empty() => {}
-            }
             self.hosts.take();
             // Finish creations first. Concurrent reconciliation would mistake a new claim for one
             // without an actor.
@@ -386,6 +395,7 @@ impl<A: Hosted> ActorHost<A> {
                 .failed_at
                 .get()
                 .is_some_and(|at| at.elapsed() < FAILING_WINDOW),
+            is_stalled: self.is_stalled(),
         }
     }
 

@@ -250,6 +250,9 @@ impl<A: Hosted> ActorHost<A> {
                     .map(|it| it.target.clone());
                 let shared = self.kind.services.presence.shared();
                 match target {
+                    Some(MoveTarget::Evacuation(target)) => {
+                        self.release(&cell.id, claim, &target, is_saved).await
+                    }
                     // Rebalancing and sleep are optional, so they must not risk the snapshot.
                     Some(MoveTarget::Host(target)) if shared.confirm_replication().await => {
                         self.release(&cell.id, claim, &target, is_saved).await
@@ -377,6 +380,9 @@ impl<A: Hosted> ActorHost<A> {
 
     /// Whether it is this host's turn to take over an actor that has had no host for a while.
     fn should_take_over(&self, id: &str, claim: &PlacementClaim, since: Instant) -> bool {
+        if self.is_stalled() {
+            return false;
+        }
         let me = &self.kind.services.me;
         // Its host may still have the instance, and is about to get a new lease.
         let shared = self.kind.services.presence.shared();

@@ -33,6 +33,8 @@ pub(super) struct PlannedMove {
 #[derive(Clone)]
 pub(super) enum MoveTarget {
     Host(NodeId),
+    /// The actor leaves a stalled host for this one.
+    Evacuation(NodeId),
     Sleep,
 }
 
@@ -120,7 +122,7 @@ impl<A: Hosted> ActorHost<A> {
 
 /// A host of release 0.1.2 may take any released actor, and stop it if it cannot read it.
 fn may_move(own: HostStatus, hosts: &Hosts) -> bool {
-    !own.is_draining && hosts.all_have_status()
+    !own.is_draining && !own.is_stalled && hosts.all_have_status()
 }
 
 fn is_movable<A: Hosted>(cell: &ActorCell<A>) -> bool {

@@ -80,7 +80,9 @@ impl ActorsCommand {
 }
 
 fn host_row((kind, node, status): (String, String, HostStatus)) -> [String; 5] {
-    let mut state = if status.is_draining {
+    let mut state = if status.is_stalled {
+        "stalled"
+    } else if status.is_draining {
         "draining"
     } else if status.capacity.is_some_and(|limit| status.actors >= limit) {
         "full"
