@@ -264,6 +264,7 @@ fn no_crate_below_runtime_exceeds_20_000_lines() {
     for name in [
         "runtime",
         "runtime/game",
+        "runtime/grouping",
         "runtime/rooms",
         "runtime/redis",
         "runtime/resp",
@@ -283,6 +284,7 @@ fn only_three_files_outside_the_native_module_allow_unsafe_code() {
         "presence-actor",
         "runtime",
         "runtime/game",
+        "runtime/grouping",
         "runtime/rooms",
         "runtime/redis",
         "runtime/resp",

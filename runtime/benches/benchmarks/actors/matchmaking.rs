@@ -1,17 +1,12 @@
 //! The time of one matchmaking pass over a large queue, five against five.
 
-#[allow(dead_code, unreachable_pub, unused_imports)] // the rest is for the matchmaker
-#[path = "../../../game/src/actors/matchmaking/grouping/mod.rs"]
-mod grouping;
-
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use headcount_grouping::{Criteria, Entry, Lineup, Pass, Rule, Site, Ticket};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
-
-use self::grouping::{Criteria, Entry, Lineup, Pass, Rule, Site, Ticket};
 
 const MIXED_SIZES: &[usize] = &[1, 1, 1, 1, 1, 1, 2, 2, 3, 4, 5];
 
@@ -53,16 +48,14 @@ fn queue(count: usize, sizes: &[usize], ratings: i32) -> Pass {
     let entry = |number: usize| {
         let size = sizes[rng.random_range(0..sizes.len())];
         let region = rng.random_range(0..6);
-        let ticket = Ticket {
-            players: (0..size).map(|at| format!("{number}-{at}")).collect(),
-            rating: rng.random_range(0..ratings),
-            attributes: json!({
-                "mode": format!("mode-{}", rng.random_range(0..3)),
-                "regions": ([region, (region + 1) % 6].map(|at| format!("region-{at}"))),
-                "healer": rng.random_bool(0.2),
-            }),
-            ..Ticket::default()
-        };
+        let players: Vec<String> = (0..size).map(|at| format!("{number}-{at}")).collect();
+        let ticket = Ticket::new(players, rng.random_range(0..ratings))
+            .attribute("mode", format!("mode-{}", rng.random_range(0..3)))
+            .attribute(
+                "regions",
+                [region, (region + 1) % 6].map(|at| format!("region-{at}")),
+            )
+            .attribute("healer", rng.random_bool(0.2));
         Entry {
             ticket: Arc::new(ticket),
             waited: Duration::from_millis(rng.random_range(0..30_000)),

@@ -325,46 +325,46 @@ impl<A: Hosted> ActorHost<A> {
             && retry.is_empty())
         {
             tokio::select! {
-                            biased;
-                            _ = ticks.tick() => {
-                                pending.append(&mut retry);
-                                self.in_minority_at.update(|at| self.is_in_minority().then(Instant::now).or(at));
-                                if self.refresh_terms(&mut term) || self.cold_start.update(&self.kind.services) {
-                                    self.mark_pending(None, &mut claims, &mut pending);
-                                    self.schedule_sweep();
-                                }
-                                if rebalanced_at.elapsed() >= REBALANCE_INTERVAL {
-                                    rebalanced_at = Instant::now();
-                                    self.rebalance(&mut rebalance_cursor);
-                                    self.evacuate_if_due();
-            self.passivate_idle_actors();
-                                    self.check_for_partition(&mut pending);
-                                    if self.check_for_heal() {
-                                        self.mark_pending(None, &mut claims, &mut pending);
-                                    }
-                                    if term.is_some() {
-                                        self.cold_start.record_outlived(&self.kind.services);
-                                    }
-                                    let before = std::mem::replace(&mut known_hosts, self.kind.hosts());
-                                    if before.iter().any(|host| !known_hosts.contains(host)) {
-                                        self.schedule_sweep();
-                                    }
-                                }
-                                self.report_status();
-                                self.sweep_if_due();
-                            }
-                            1.. = creations.recv_many(&mut requests, MAX_CONCURRENT_CLAIMS) => {}
-                            Some(id) = exits.recv() => drop(pending.insert(id, Instant::now())),
-                            Some(event) = claims.next() => self.mark_pending(Some(event), &mut claims, &mut pending),
-                            // Players are waiting, so do not leave the end of a term to the next tick.
-                            Some(event) = leases.next() => {
-                                if matches!(event, WatchEvent::Change(change) if change.new.is_none()) {
-                                    ticks.reset_immediately();
-                                }
-                            }
-                            () = self.cells.has_wake_requests.notified() => {}
-                            () = tokio::task::yield_now(), if !pending.is_empty() => {}
+                biased;
+                _ = ticks.tick() => {
+                    pending.append(&mut retry);
+                    self.in_minority_at.update(|at| self.is_in_minority().then(Instant::now).or(at));
+                    if self.refresh_terms(&mut term) || self.cold_start.update(&self.kind.services) {
+                        self.mark_pending(None, &mut claims, &mut pending);
+                        self.schedule_sweep();
+                    }
+                    if rebalanced_at.elapsed() >= REBALANCE_INTERVAL {
+                        rebalanced_at = Instant::now();
+                        self.rebalance(&mut rebalance_cursor);
+                        self.evacuate_if_due();
+                        self.passivate_idle_actors();
+                        self.check_for_partition(&mut pending);
+                        if self.check_for_heal() {
+                            self.mark_pending(None, &mut claims, &mut pending);
                         }
+                        if term.is_some() {
+                            self.cold_start.record_outlived(&self.kind.services);
+                        }
+                        let before = std::mem::replace(&mut known_hosts, self.kind.hosts());
+                        if before.iter().any(|host| !known_hosts.contains(host)) {
+                            self.schedule_sweep();
+                        }
+                    }
+                    self.report_status();
+                    self.sweep_if_due();
+                }
+                1.. = creations.recv_many(&mut requests, MAX_CONCURRENT_CLAIMS) => {}
+                Some(id) = exits.recv() => drop(pending.insert(id, Instant::now())),
+                Some(event) = claims.next() => self.mark_pending(Some(event), &mut claims, &mut pending),
+                // Players are waiting, so do not leave the end of a term to the next tick.
+                Some(event) = leases.next() => {
+                    if matches!(event, WatchEvent::Change(change) if change.new.is_none()) {
+                        ticks.reset_immediately();
+                    }
+                }
+                () = self.cells.has_wake_requests.notified() => {}
+                () = tokio::task::yield_now(), if !pending.is_empty() => {}
+            }
             self.hosts.take();
             // Finish creations first. Concurrent reconciliation would mistake a new claim for one
             // without an actor.

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use headcount_grouping::{Criteria, Pass, Site, Ticket, Vacancy};
 use serde_json::Value;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::formation::{Failure, MatchPlan, OpenMatch};
-use super::grouping::{Criteria, Pass, Site, Ticket, Vacancy};
 use super::servers::{MatchRecord, ServerOffer};
 use crate::actors::host_status::Hosts;
 use crate::actors::kind::ActorKind;

@@ -17,13 +17,13 @@ use std::time::Duration;
 use actix::prelude::*;
 use futures::StreamExt as _;
 use futures::channel::mpsc;
+use headcount_grouping::{Criteria, Outcome, Pass, Placed, Rule, Ticket};
 use tokio::sync::{Mutex, oneshot};
 use tokio::time::Instant;
 
 use super::Rules;
 use super::capacity::{Capacity, Survey};
 use super::formation::{Failure, Formation, Formations, MatchPlan};
-use super::grouping::{Criteria, Outcome, Pass, Placed, Rule, Ticket};
 use super::protocol::{Answer, Cancel, Enqueue, Offer, Reservation, Reserve, disagreement};
 use super::queue::{Queue, TICKET_TIMEOUT};
 use super::seating::reserve;
@@ -373,10 +373,11 @@ impl Matchmaker {
                 .end(&running.ids[entry], Offer::Refused(reason));
         }
         let pass = Arc::clone(&running.pass);
-        let ticket = |(entry, team): &Placed| Ticket {
-            team: *team,
-            waited: pass.entries[*entry].waited,
-            ..Ticket::clone(&pass.entries[*entry].ticket)
+        let ticket = |(entry, team): &Placed| {
+            let entry = &pass.entries[*entry];
+            let mut ticket = Ticket::clone(&entry.ticket).waited(entry.waited);
+            ticket.team = *team;
+            ticket
         };
         for (at, placed) in outcome.backfills {
             let plan = running.survey.plan_backfill(&pass, at, ticket(&placed));

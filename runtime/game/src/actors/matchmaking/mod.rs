@@ -8,8 +8,8 @@
 //! - on a caller's node: `submission` (one ticket), `detached` (one that no call holds),
 //!   `exclusive` (one for each player), `client` and `protocol` (calls to the matchmaker)
 //! - on every node: `status` (each player's state and result), `stats`
-//! - the `matchmaker`: its `queue`, `capacity` (where there is room), `grouping/` (which tickets
-//!   form a match), `formation` (a group's ready check and placement)
+//! - the `matchmaker`: its `queue`, `capacity` (where there is room), `formation` (a group's ready
+//!   check and placement). The crate `headcount-grouping` decides which tickets form a match.
 //! - hosted matches: `seating` (the matchmaker's calls), `backfill` (a match's side)
 //! - `servers/`: game servers
 
@@ -20,7 +20,6 @@ mod commands;
 mod detached;
 mod exclusive;
 mod formation;
-mod grouping;
 mod handle;
 mod matchmaker;
 mod pool;
@@ -32,12 +31,8 @@ mod servers;
 mod stats;
 pub(super) mod status;
 mod submission;
-#[cfg(test)]
-mod tests;
 mod ticket;
 
-pub(super) use self::grouping::{Criteria, Vacancy};
-pub use self::grouping::{Lineup, Ticket};
 pub use self::handle::Matchmaking;
 pub(super) use self::matchmaker::Matchmaker;
 pub use self::pool::Pool;
@@ -46,3 +41,5 @@ pub use self::servers::{Assignment, GameServer, ServerInbox, ServerMatch, Server
 pub use self::stats::QueueStats;
 pub use self::status::{MatchStatus, MatchStatuses};
 pub use self::ticket::Found;
+pub(super) use headcount_grouping::{Criteria, Vacancy};
+pub use headcount_grouping::{Lineup, Ticket};

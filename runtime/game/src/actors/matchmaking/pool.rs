@@ -204,12 +204,13 @@ impl<A> Pool<A> {
         Ok(found)
     }
 
-    pub(super) fn request(&self, id: String, ticket: Ticket) -> Result<Enqueue, ActorError> {
+    pub(super) fn request(&self, id: String, mut ticket: Ticket) -> Result<Enqueue, ActorError> {
+        ticket.team = 0;
         let request = Enqueue {
             id,
             node: self.matchmaking.kind().services.me.clone(),
             credit: ticket.waited,
-            ticket: Arc::new(Ticket { team: 0, ..ticket }),
+            ticket: Arc::new(ticket),
             criteria: self.criteria.clone(),
             widening: self.widening,
             max_tolerance: self.max_tolerance,

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use actix::Message;
 use headcount_cluster::NodeId;
+use headcount_grouping::{Criteria, Ticket, attribute_error, elements};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Found;
-use super::grouping::{Criteria, Ticket, elements};
 use crate::actors::error::check_name;
 use crate::actors::seat_assignment::MAX_SEATS;
 use crate::actors::{ActorError, json};
@@ -204,7 +204,7 @@ fn check_criteria(criteria: &Criteria) -> Result<(), ActorError> {
 
 fn check_attributes(ticket: &Ticket, criteria: &Criteria) -> Result<(), String> {
     let attributes = &ticket.attributes;
-    if let Some(error) = &ticket.error {
+    if let Some(error) = attribute_error(ticket) {
         return Err(error.clone());
     }
     check_object("a ticket's attributes", attributes, criteria.seats)?;

@@ -12,11 +12,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headcount_grouping::{Criteria, Entry};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::grouping::{Criteria, Entry};
 use super::protocol::{Enqueue, Offer, disagreement};
 use super::{Found, exclusive};
 use crate::actors::kind::ActorKind;

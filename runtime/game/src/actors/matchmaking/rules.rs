@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use super::grouping::{Lineup, Rule};
 use crate::actors::Hosted;
+use headcount_grouping::{Lineup, Rule};
 
 /// The matchmaking rules that a pool can select by name; see [`Hosted::rules`].
 pub struct Rules(BTreeMap<&'static str, Arc<Rule>>);

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::backfill::Admission;
 use super::formation::MatchPlan;
-use super::grouping::{Criteria, Ticket};
 use super::protocol::{Reservation, disagreement};
 use crate::actors::host_status::{HostStatus, Hosts};
 use crate::actors::kind::ActorKind;
@@ -12,6 +11,7 @@ use crate::actors::router::ActorRouter;
 use crate::actors::seat_assignment::Seating;
 use crate::actors::wire::{ActorCall, SeatCall};
 use crate::actors::{ActorError, json};
+use headcount_grouping::{Criteria, Ticket};
 
 /// The timeout for reserving a seat in a match. Other joins are blocked in the meantime.
 const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);

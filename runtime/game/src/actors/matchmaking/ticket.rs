@@ -1,14 +1,11 @@
-//! What a caller passes to a queue, and what it gets back.
+//! What a caller gets back from a queue.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::Ticket;
-use crate::actors::json;
-use headcount_rooms::Names;
 
 /// A match found by the queue. Each player connects to its `address`, or else
 /// [`join`](crate::actors::Actors::join)s its actor within
@@ -55,63 +52,4 @@ pub(super) fn players_by_team(tickets: &[Ticket], count: usize) -> Vec<Vec<Strin
         members.flat_map(|ticket| ticket.players.clone()).collect()
     };
     (0..count).map(team).collect()
-}
-
-impl Ticket {
-    /// Creates a ticket for a party of one or more players.
-    pub fn new(party: impl Names, rating: i32) -> Self {
-        Self {
-            players: party.names(),
-            rating,
-            ..Self::default()
-        }
-    }
-
-    /// Sets an attribute to any value that serializes to JSON. If it does not, or contains an
-    /// infinite or NaN float, submitting the ticket fails.
-    #[must_use]
-    pub fn attribute(mut self, name: impl AsRef<str>, value: impl Serialize) -> Self {
-        if let Err(error) = set_attribute(&mut self.attributes, name.as_ref(), &value) {
-            self.error = Some(error);
-        }
-        self
-    }
-
-    /// Sets how long the party has already waited, as in another pool. It keeps its
-    /// place in the queue and its rating tolerance.
-    #[must_use]
-    pub fn waited(mut self, waited: Duration) -> Self {
-        self.waited = waited;
-        self
-    }
-}
-
-pub(super) fn set_attribute(
-    attributes: &mut Value,
-    name: &str,
-    value: &impl Serialize,
-) -> Result<(), String> {
-    let mut value = json::to_value(value)
-        .map_err(|error| format!("the attribute {name:?} is invalid: {error}"))?;
-    // A later check reports attributes that are not an object.
-    if attributes.is_null() || attributes.is_object() {
-        normalize_numbers(&mut value);
-        attributes[name] = value;
-    }
-    Ok(())
-}
-
-/// Turns whole floats into integers, so that Rust's `2.0` equals JavaScript's `2`.
-pub(super) fn normalize_numbers(value: &mut Value) {
-    match value {
-        Value::Array(elements) => elements.iter_mut().for_each(normalize_numbers),
-        Value::Object(fields) => fields.values_mut().for_each(normalize_numbers),
-        Value::Number(number) => {
-            let is_whole = |float: &f64| float.fract() == 0.0 && float.abs() < 2_f64.powi(53);
-            if let Some(float) = number.as_f64().filter(is_whole) {
-                *number = (float as i64).into();
-            }
-        }
-        _ => {}
-    }
 }

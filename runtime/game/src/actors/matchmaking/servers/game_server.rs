@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use futures::{Stream, StreamExt as _};
 use headcount_cluster::executor;
 use headcount_cluster::sync_stream::SyncStream;
+use headcount_grouping::set_attribute;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::Value;
@@ -18,7 +19,7 @@ use serde_json::Value;
 use super::inbox::ServerState;
 use super::{MatchRecord, Proposal, ServerInbox};
 use crate::actors::kind::ActorKind;
-use crate::actors::matchmaking::ticket::{players_by_team, set_attribute};
+use crate::actors::matchmaking::ticket::players_by_team;
 use crate::actors::{ActorError, Ticket, json};
 
 /// What a game server tells the queues about itself.

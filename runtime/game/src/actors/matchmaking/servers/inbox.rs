@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use headcount_cluster::NodeId;
 use headcount_cluster::executor::sleep;
+use headcount_grouping::normalize_numbers;
 use headcount_presence::{ClusterPresence, Error, Presence as _};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -19,7 +20,6 @@ use crate::actors::error::check_name;
 use crate::actors::kind::ActorKind;
 use crate::actors::matchmaking::commands::parse;
 use crate::actors::matchmaking::protocol::check_object;
-use crate::actors::matchmaking::ticket::normalize_numbers;
 use crate::actors::{ActorError, Matchmaking, Ticket, json};
 use crate::key_listener::Listener;
 use crate::lease::expect_ready;

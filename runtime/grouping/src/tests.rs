@@ -1,4 +1,4 @@
-//! Tests of `grouping`: small queues against an exhaustive search, and large ones by example.
+//! Tests: small queues against an exhaustive search, and large ones by example.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 use serde_json::json;
 
-use super::grouping::{
+use crate::{
     Criteria, Entry, HOLD_AFTER, Lineup, Outcome, Pass, Placed, Site, Ticket, Vacancy, elements,
 };
 

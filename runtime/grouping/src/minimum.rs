@@ -1,10 +1,10 @@
 //! Minimum size: the largest match with smaller teams, for a ticket that has waited long enough.
 
-use super::{Anchor, EXTRA_NEIGHBOURS, Placed, Search};
+use crate::{Anchor, EXTRA_NEIGHBOURS, Placed, Search};
 
 impl Search<'_> {
     /// Returns whether the ticket has left the pass.
-    pub(super) fn match_with_fewer(&mut self, rank: usize) -> bool {
+    pub(crate) fn match_with_fewer(&mut self, rank: usize) -> bool {
         let criteria = &self.pass.criteria;
         let party = &self.parties[rank];
         let Some((players, _)) = criteria

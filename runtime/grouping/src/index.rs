@@ -8,19 +8,19 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde_json::Value;
 
-use super::ticket::{allows, elements};
-use super::{Criteria, Party, Site};
+use crate::ticket::{allows, elements};
+use crate::{Criteria, Party, Site};
 
 /// Numbers the buckets in order of first use, so that no result depends on a hash.
 #[derive(Default)]
-pub(super) struct BucketNumbers<'a>(HashMap<Vec<&'a Value>, usize>);
+pub(crate) struct BucketNumbers<'a>(HashMap<Vec<&'a Value>, usize>);
 
 /// For each bucket and party size, the rating and rank of each party.
-pub(super) struct Index(Vec<BTreeMap<usize, BTreeSet<(i64, usize)>>>);
+pub(crate) struct Index(Vec<BTreeMap<usize, BTreeSet<(i64, usize)>>>);
 
 impl<'a> BucketNumbers<'a> {
     /// Returns the buckets of a ticket or a match with these attributes.
-    pub(super) fn of(&mut self, criteria: &Criteria, values: &'a Value) -> Vec<usize> {
+    pub(crate) fn of(&mut self, criteria: &Criteria, values: &'a Value) -> Vec<usize> {
         let equal = criteria.equal.iter().map(|name| &values[name]);
         let mut key = Vec::with_capacity(criteria.equal.len() + criteria.overlapping.len());
         key.extend(equal);
@@ -53,7 +53,7 @@ impl<'a> BucketNumbers<'a> {
     }
 
     /// Returns, for each bucket, the positions of the sites that can run its matches.
-    pub(super) fn sites(&self, criteria: &Criteria, sites: &[Site]) -> Vec<Vec<usize>> {
+    pub(crate) fn sites(&self, criteria: &Criteria, sites: &[Site]) -> Vec<Vec<usize>> {
         let mut suitable = vec![Vec::new(); self.0.len()];
         for (key, bucket) in &self.0 {
             suitable[*bucket].extend((0..sites.len()).filter(|site| {
@@ -67,7 +67,7 @@ impl<'a> BucketNumbers<'a> {
 
 impl Index {
     /// Sorting is several times faster than inserting the parties one by one.
-    pub(super) fn new(parties: &[Party<'_>]) -> Self {
+    pub(crate) fn new(parties: &[Party<'_>]) -> Self {
         let mut lists: Vec<BTreeMap<usize, Vec<(i64, usize)>>> = Vec::new();
         for (rank, party) in parties.iter().enumerate() {
             for bucket in &party.buckets {
@@ -85,7 +85,7 @@ impl Index {
         )
     }
 
-    pub(super) fn insert(&mut self, rank: usize, party: &Party<'_>) {
+    pub(crate) fn insert(&mut self, rank: usize, party: &Party<'_>) {
         for bucket in &party.buckets {
             if self.0.len() <= *bucket {
                 self.0.resize_with(bucket + 1, BTreeMap::new);
@@ -95,7 +95,7 @@ impl Index {
         }
     }
 
-    pub(super) fn remove(&mut self, rank: usize, party: &Party<'_>) {
+    pub(crate) fn remove(&mut self, rank: usize, party: &Party<'_>) {
         for bucket in &party.buckets {
             let sizes = self.0.get_mut(*bucket);
             if let Some(parties) = sizes.and_then(|sizes| sizes.get_mut(&party.size)) {
@@ -106,7 +106,7 @@ impl Index {
 
     /// Returns the ranks of the nearest `limit(size)` parties of each size on each side of a
     /// rating, up to a distance. Each size has its own limit, so that one cannot hide another.
-    pub(super) fn nearest(
+    pub(crate) fn nearest(
         &self,
         bucket: usize,
         rating: i64,

@@ -12,10 +12,10 @@ const MAX_EXHAUSTIVE_PARTIES: usize = 12;
 const MAX_EXHAUSTIVE_STEPS: usize = 4000;
 
 #[derive(Clone, Copy)]
-pub(super) struct Member {
-    pub(super) size: usize,
+pub(crate) struct Member {
+    pub(crate) size: usize,
     /// The sum of its players' ratings.
-    pub(super) total: i64,
+    pub(crate) total: i64,
 }
 
 struct Splits<'a, F> {
@@ -30,7 +30,7 @@ struct Splits<'a, F> {
 }
 
 /// Improves `teams`, the team of each member in a full match. Every change must pass `is_allowed`.
-pub(super) fn balance(
+pub(crate) fn balance(
     members: &[Member],
     teams: &mut [usize],
     team_count: usize,

@@ -7,16 +7,16 @@
 
 use std::cmp::Reverse;
 
-use super::index::Index;
-use super::{Anchor, Placed, Search};
+use crate::index::Index;
+use crate::{Anchor, Placed, Search};
 
 /// The steps that the failing searches of a pass may take. The sweep finds what they then miss.
-pub(super) fn budget(tickets: usize) -> usize {
+pub(crate) fn budget(tickets: usize) -> usize {
     1_000_000 + 100 * tickets
 }
 
 impl Search<'_> {
-    pub(super) fn find_by_rating(
+    pub(crate) fn find_by_rating(
         &mut self,
         anchor: Anchor,
         neighbours: &[usize],
@@ -53,7 +53,7 @@ impl Search<'_> {
     ///
     /// Replacing a member with a nearer party of the same size keeps a group valid, so it is enough
     /// to try as many neighbours of each size as a match can take.
-    pub(super) fn sweep(&mut self) {
+    pub(crate) fn sweep(&mut self) {
         let mut ranks: Vec<usize> = (0..self.parties.len()).collect();
         ranks.retain(|rank| self.parties[*rank].is_free);
         ranks.sort_by_key(|rank| Reverse(self.parties[*rank].tolerance));

@@ -5,8 +5,8 @@
 
 use std::cmp::Reverse;
 
-use super::rule_search::WIDE_NEIGHBOURS;
-use super::{Placed, Search, Vacancy};
+use crate::rule_search::WIDE_NEIGHBOURS;
+use crate::{Placed, Search, Vacancy};
 
 /// How many parties of each size are tried on each side of a match's average rating, if the pool
 /// has no rule.
@@ -14,7 +14,7 @@ const NEIGHBOURS: usize = 64;
 
 impl<'a> Search<'a> {
     /// Gives each vacancy at most one ticket.
-    pub(super) fn fill_vacancies(&mut self) {
+    pub(crate) fn fill_vacancies(&mut self) {
         for (at, vacancy) in self.pass.vacancies.iter().enumerate() {
             if self.is_stopped() {
                 return;

@@ -1,6 +1,6 @@
 //! Party grouping: one *pass* over a pool's queue, which groups its tickets into matches.
 //!
-//! A group is valid if its parties fill every team exactly, share a bucket of the [`index`], pass
+//! A group is valid if its parties fill every team exactly, share a bucket of the `index`, pass
 //! the game's rule, and have a rating spread within the tolerance of each. A pass has three steps:
 //!
 //! 1. `backfill`: running matches get the oldest ticket that suits them.
@@ -13,8 +13,9 @@
 //! A match is formed only if a [`Site`] has room for it, so scarce room goes to the oldest tickets.
 //!
 //! A search looks at a bounded number of neighbours, so a pass takes O(n log n).
-//!
-//! This module uses nothing else of the crate, because the benchmark compiles it by its path.
+
+// Most items are public only for the matchmaker.
+#![allow(missing_docs, missing_debug_implementations)]
 
 mod backfill;
 mod balance;
@@ -22,6 +23,8 @@ mod index;
 mod minimum;
 mod packing;
 mod rule_search;
+#[cfg(test)]
+mod tests;
 mod ticket;
 mod windows;
 
@@ -35,78 +38,79 @@ use serde_json::Value;
 use self::balance::{Member, balance};
 use self::index::{BucketNumbers, Index};
 use self::packing::Packer;
-pub(crate) use self::ticket::{Criteria, elements};
-pub use self::ticket::{Lineup, Ticket};
+pub use self::ticket::{
+    Criteria, Lineup, Ticket, attribute_error, elements, normalize_numbers, set_attribute,
+};
 
 /// How long a ticket must have waited before partners are held for it.
-pub(crate) const HOLD_AFTER: Duration = Duration::from_secs(5);
+const HOLD_AFTER: Duration = Duration::from_secs(5);
 
 /// How many more parties of each size than a match can take are tried on each side of an anchor.
 const EXTRA_NEIGHBOURS: usize = 8;
 
-pub(crate) type Rule = dyn Fn(&Lineup<'_>) -> bool + Send + Sync;
+pub type Rule = dyn Fn(&Lineup<'_>) -> bool + Send + Sync;
 
 /// The input of a pass. Every ticket is valid for the criteria.
-pub(crate) struct Pass {
-    pub(crate) criteria: Criteria,
-    pub(crate) entries: Vec<Entry>,
-    pub(crate) vacancies: Vec<Vacancy>,
-    pub(crate) sites: Vec<Site>,
-    pub(crate) rule: Option<Arc<Rule>>,
+pub struct Pass {
+    pub criteria: Criteria,
+    pub entries: Vec<Entry>,
+    pub vacancies: Vec<Vacancy>,
+    pub sites: Vec<Site>,
+    pub rule: Option<Arc<Rule>>,
     /// How many of the oldest tickets get no wide search; see [`Outcome::wide_until`].
-    pub(crate) wide_from: usize,
+    pub wide_from: usize,
     /// Ends the pass early, with the groups that it has found.
-    pub(crate) stop: Arc<AtomicBool>,
+    pub stop: Arc<AtomicBool>,
 }
 
 /// A waiting ticket.
 #[derive(Debug, Clone)]
-pub(crate) struct Entry {
-    pub(crate) ticket: Arc<Ticket>,
-    pub(crate) waited: Duration,
+pub struct Entry {
+    pub ticket: Arc<Ticket>,
+    pub waited: Duration,
     /// The rating tolerance at first, and its growth in each second.
-    pub(crate) widening: (u32, u32),
-    pub(crate) max_tolerance: Option<u32>,
+    pub widening: (u32, u32),
+    pub max_tolerance: Option<u32>,
 }
 
 /// Room for new matches: all hosts of a kind, or the servers that have the same attributes.
-pub(crate) struct Site {
-    pub(crate) attributes: Value,
-    pub(crate) free: usize,
+pub struct Site {
+    pub attributes: Value,
+    pub free: usize,
 }
 
 /// A running match that asks for players.
 #[derive(Default)]
-pub(crate) struct Vacancy {
+pub struct Vacancy {
     /// The tickets of the players who have a seat.
-    pub(crate) tickets: Vec<Ticket>,
-    pub(crate) free: usize,
+    pub tickets: Vec<Ticket>,
+    pub free: usize,
     /// The match's value of each compared attribute.
-    pub(crate) attributes: Value,
+    pub attributes: Value,
     /// The players who have left or were refused.
-    pub(crate) excluded: Vec<String>,
+    pub excluded: Vec<String>,
 }
 
 /// A ticket and its team. In an [`Outcome`], the ticket is a position in [`Pass::entries`]. During
 /// the search it is a *rank*: a position in the order of age, oldest first.
-pub(crate) type Placed = (usize, usize);
+pub type Placed = (usize, usize);
 
 #[derive(Debug, Default)]
-pub(crate) struct Outcome {
+pub struct Outcome {
     /// The tickets of each new match, by rating.
-    pub(crate) matches: Vec<Vec<Placed>>,
+    pub matches: Vec<Vec<Placed>>,
     /// The position of each new match's site.
-    pub(crate) sites: Vec<usize>,
+    pub sites: Vec<usize>,
     /// The oldest ticket for which no site had room.
-    pub(crate) without_site: Option<usize>,
+    pub without_site: Option<usize>,
     /// Each with the position of its vacancy.
-    pub(crate) backfills: Vec<(usize, Placed)>,
+    pub backfills: Vec<(usize, Placed)>,
     /// The groups that become valid by waiting.
-    pub(crate) held: Vec<Vec<Placed>>,
+    pub held: Vec<Vec<Placed>>,
     /// The tickets that made the rule panic, each with the message.
-    pub(crate) panics: Vec<(usize, String)>,
+    pub panics: Vec<(usize, String)>,
     /// The rank at which the budget for wide searches with the rule ran out, if it did.
-    pub(crate) wide_until: Option<usize>,
+    pub wide_until: Option<usize>,
 }
 
 struct Party<'a> {
@@ -146,7 +150,7 @@ struct Anchor {
 }
 
 impl Pass {
-    pub(crate) fn run(&self) -> Outcome {
+    pub fn run(&self) -> Outcome {
         let mut search = Search::new(self);
         search.fill_vacancies();
         for rank in 0..search.parties.len() {
@@ -163,7 +167,7 @@ impl Pass {
 
 impl Entry {
     /// The largest rating spread that the party accepts once it has waited this long.
-    pub(crate) fn tolerance_after(&self, waited: Duration) -> i64 {
+    pub fn tolerance_after(&self, waited: Duration) -> i64 {
         let (at_first, each_second) = self.widening;
         let tolerance = f64::from(at_first) + f64::from(each_second) * waited.as_secs_f64();
         i64::from(self.max_tolerance.unwrap_or(u32::MAX).min(tolerance as u32))

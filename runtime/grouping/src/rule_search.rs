@@ -7,13 +7,13 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
-use super::{Anchor, Lineup, Placed, Search, Ticket};
+use crate::{Anchor, Lineup, Placed, Search, Ticket};
 
 /// The steps that the failing wide searches of a pass may take.
-pub(super) const BUDGET: usize = 300_000;
+pub(crate) const BUDGET: usize = 300_000;
 
 /// How many more parties of each size than a match can take a wide search tries on each side.
-pub(super) const WIDE_NEIGHBOURS: usize = 2000;
+pub(crate) const WIDE_NEIGHBOURS: usize = 2000;
 
 /// The steps of a search, beyond two for each candidate.
 const NARROW_STEPS: usize = 50;
@@ -41,7 +41,7 @@ struct Spread {
 }
 
 impl Search<'_> {
-    pub(super) fn find_with_rule(
+    pub(crate) fn find_with_rule(
         &mut self,
         anchor: Anchor,
         bucket: usize,
@@ -151,7 +151,7 @@ impl Search<'_> {
     ///
     /// After a panic, the tickets for which the rule also panics alone are removed from the pass.
     /// If there are none, the whole group is.
-    pub(super) fn accepts(&mut self, seated: &[Ticket], group: &[Placed]) -> bool {
+    pub(crate) fn accepts(&mut self, seated: &[Ticket], group: &[Placed]) -> bool {
         let message = match self.ask_rule(seated, group) {
             Ok(is_accepted) => return is_accepted,
             Err(message) => message,
@@ -171,7 +171,7 @@ impl Search<'_> {
     }
 
     /// Fails with the message of the rule's panic.
-    pub(super) fn ask_rule(&self, seated: &[Ticket], group: &[Placed]) -> Result<bool, String> {
+    pub(crate) fn ask_rule(&self, seated: &[Ticket], group: &[Placed]) -> Result<bool, String> {
         let Some(rule) = &self.pass.rule else {
             return Ok(true);
         };

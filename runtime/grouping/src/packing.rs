@@ -10,14 +10,14 @@ use std::rc::Rc;
 const MAX_STEPS: usize = 50_000;
 
 /// The size class and the team of each party.
-pub(super) type Plan = Rc<[(usize, usize)]>;
+pub(crate) type Plan = Rc<[(usize, usize)]>;
 
-pub(super) struct Packer {
+pub(crate) struct Packer {
     /// The party sizes that occur, largest first. A position in it is a *size class*.
     sizes: Vec<usize>,
     teams: usize,
     /// Less than the pool's while a search tries a smaller match.
-    pub(super) team_size: usize,
+    pub(crate) team_size: usize,
     /// By the number of parties of each class, the class of the first party, and the team size.
     plans: HashMap<Vec<usize>, Option<Plan>>,
     key: Vec<usize>,
@@ -34,7 +34,7 @@ struct Packing<'a> {
 }
 
 impl Packer {
-    pub(super) fn new(sizes: &BTreeSet<usize>, teams: usize, team_size: usize) -> Self {
+    pub(crate) fn new(sizes: &BTreeSet<usize>, teams: usize, team_size: usize) -> Self {
         Self {
             sizes: sizes.iter().rev().copied().collect(),
             teams,
@@ -44,26 +44,26 @@ impl Packer {
         }
     }
 
-    pub(super) fn seats(&self) -> usize {
+    pub(crate) fn seats(&self) -> usize {
         self.teams * self.team_size
     }
 
-    pub(super) fn classes(&self) -> usize {
+    pub(crate) fn classes(&self) -> usize {
         self.sizes.len()
     }
 
-    pub(super) fn class_of(&self, size: usize) -> usize {
+    pub(crate) fn class_of(&self, size: usize) -> usize {
         self.sizes.partition_point(|other| *other > size)
     }
 
     /// The largest number of parties of this size in one match.
-    pub(super) fn capacity(&self, size: usize) -> usize {
+    pub(crate) fn capacity(&self, size: usize) -> usize {
         self.teams * (self.team_size / size)
     }
 
     /// Fills the seats that remain once a party of the class `first` is in team 0, with at most
     /// `counts[class]` parties of each class.
-    pub(super) fn pack(&mut self, first: usize, counts: &[usize]) -> Option<Plan> {
+    pub(crate) fn pack(&mut self, first: usize, counts: &[usize]) -> Option<Plan> {
         self.key.clear();
         for (count, size) in counts.iter().zip(&self.sizes) {
             self.key.push(self.capacity(*size).min(*count));

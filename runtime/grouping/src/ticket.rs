@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use headcount_rooms::Names;
+use headcount_rpc::json;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -39,36 +41,101 @@ pub struct Ticket {
 /// What the callers of a pool must agree on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Criteria {
-    pub(crate) seats: usize,
-    pub(crate) teams: usize,
+pub struct Criteria {
+    pub seats: usize,
+    pub teams: usize,
     /// The attributes whose values must be equal, sorted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) equal: Vec<String>,
+    pub equal: Vec<String>,
     /// The attributes whose lists must have an element in common, sorted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) overlapping: Vec<String>,
+    pub overlapping: Vec<String>,
     /// The name of the game's rule.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) rule: Option<String>,
+    pub rule: Option<String>,
     /// How many players are enough once one of them has waited how long.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) minimum: Option<(usize, Duration)>,
+    pub minimum: Option<(usize, Duration)>,
     /// How long the players have to accept a match.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) ready_check: Option<Duration>,
+    pub ready_check: Option<Duration>,
 }
 
 /// A proposed match, which a game's rule accepts or rejects. It may still have free seats.
 #[derive(Debug)]
 pub struct Lineup<'a> {
-    pub(super) teams: Vec<Vec<&'a Ticket>>,
-    pub(super) is_full: bool,
-    pub(super) waited: Duration,
+    pub(crate) teams: Vec<Vec<&'a Ticket>>,
+    pub(crate) is_full: bool,
+    pub(crate) waited: Duration,
+}
+
+impl Ticket {
+    /// Creates a ticket for a party of one or more players.
+    pub fn new(party: impl Names, rating: i32) -> Self {
+        Self {
+            players: party.names(),
+            rating,
+            ..Self::default()
+        }
+    }
+
+    /// Sets an attribute to any value that serializes to JSON. If it does not, or contains an
+    /// infinite or NaN float, submitting the ticket fails.
+    #[must_use]
+    pub fn attribute(mut self, name: impl AsRef<str>, value: impl Serialize) -> Self {
+        if let Err(error) = set_attribute(&mut self.attributes, name.as_ref(), &value) {
+            self.error = Some(error);
+        }
+        self
+    }
+
+    /// Sets how long the party has already waited, as in another pool. It keeps its
+    /// place in the queue and its rating tolerance.
+    #[must_use]
+    pub fn waited(mut self, waited: Duration) -> Self {
+        self.waited = waited;
+        self
+    }
+}
+
+/// Why an attribute of a ticket could not be set.
+pub fn attribute_error(ticket: &Ticket) -> Option<&String> {
+    ticket.error.as_ref()
+}
+
+/// Sets an attribute of a ticket or a server.
+pub fn set_attribute(
+    attributes: &mut Value,
+    name: &str,
+    value: &impl Serialize,
+) -> Result<(), String> {
+    let mut value = json::to_value(value)
+        .map_err(|error| format!("the attribute {name:?} is invalid: {error}"))?;
+    // A later check reports attributes that are not an object.
+    if attributes.is_null() || attributes.is_object() {
+        normalize_numbers(&mut value);
+        attributes[name] = value;
+    }
+    Ok(())
+}
+
+/// Turns whole floats into integers, so that Rust's `2.0` equals JavaScript's `2`.
+pub fn normalize_numbers(value: &mut Value) {
+    match value {
+        Value::Array(elements) => elements.iter_mut().for_each(normalize_numbers),
+        Value::Object(fields) => fields.values_mut().for_each(normalize_numbers),
+        Value::Number(number) => {
+            let is_whole = |float: &f64| float.fract() == 0.0 && float.abs() < 2_f64.powi(53);
+            if let Some(float) = number.as_f64().filter(is_whole) {
+                *number = (float as i64).into();
+            }
+        }
+        _ => {}
+    }
 }
 
 /// The elements of an attribute that is used as a set. A single value is a set of one.
-pub(crate) fn elements(attribute: &Value) -> &[Value] {
+pub fn elements(attribute: &Value) -> &[Value] {
     match attribute {
         Value::Array(elements) => elements,
         Value::Null => &[],
@@ -77,12 +144,12 @@ pub(crate) fn elements(attribute: &Value) -> &[Value] {
 }
 
 /// Whether a server's attribute allows a match with this value. A missing one allows any.
-pub(super) fn allows(attribute: &Value, value: &Value) -> bool {
+pub(crate) fn allows(attribute: &Value, value: &Value) -> bool {
     attribute.is_null() || attribute == value || elements(attribute).contains(value)
 }
 
 impl Criteria {
-    pub(crate) fn new(seats: usize) -> Self {
+    pub fn new(seats: usize) -> Self {
         Self {
             seats,
             ..Self::default()
@@ -90,13 +157,13 @@ impl Criteria {
     }
 
     /// The names of the compared attributes.
-    pub(crate) fn compared(&self) -> impl Iterator<Item = &String> {
+    pub fn compared(&self) -> impl Iterator<Item = &String> {
         self.equal.iter().chain(&self.overlapping)
     }
 
     /// Chooses a match's value of each compared attribute: the first that suits all its tickets and
     /// its server.
-    pub(crate) fn choose_attributes(&self, tickets: &[Ticket], server: &Value) -> Value {
+    pub fn choose_attributes(&self, tickets: &[Ticket], server: &Value) -> Value {
         let mut chosen = Value::Null;
         let Some(first) = tickets.first() else {
             return chosen;
@@ -122,7 +189,7 @@ impl Criteria {
         chosen
     }
 
-    pub(crate) fn team_size(&self) -> usize {
+    pub fn team_size(&self) -> usize {
         self.seats / self.teams
     }
 }
