@@ -9,7 +9,7 @@ use headcount_cluster::WallMs;
 
 use super::Replica;
 use crate::error::Result;
-use crate::store::register::Content;
+use crate::store::register::{Content, Entry};
 
 /// Separates the claims in the value that is expected of a conflict.
 pub(super) const CLAIM_SEPARATOR: u8 = b'\n';
@@ -49,5 +49,25 @@ impl Replica {
             }
         }
         Ok(value)
+    }
+}
+
+/// Keeps this side's value first after a snapshot merge has replaced it. A snapshot does not say which
+/// of its values is the successor. Both sides never have the same host, so that identifies a claim.
+/// Otherwise it is taken to be the value that arrived last.
+pub(super) fn put_successor_first(key: &[u8], replaced: &Entry, entries: &mut [Entry]) {
+    let same_host = entries
+        .iter()
+        .position(|it| key.starts_with(CLAIM_PREFIX) && host(it) == host(replaced));
+    if let Some(successor) = same_host.or(entries.len().checked_sub(1)) {
+        entries[..=successor].rotate_right(1);
+    }
+}
+
+/// The first word of a claim.
+fn host(claim: &Entry) -> Option<&[u8]> {
+    match claim.content() {
+        Content::Value { value, .. } => value.split(|byte| *byte == b' ').next(),
+        Content::Count(_) => None,
     }
 }

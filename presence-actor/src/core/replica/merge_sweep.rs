@@ -6,6 +6,7 @@
 
 use headcount_cluster::Origin;
 
+use super::conflicting_claims::put_successor_first;
 use super::merge::{EntryId, SnapshotMerge, retain_entries};
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Tag};
@@ -110,11 +111,18 @@ impl Sweep<'_> {
 
     fn sweep_register(&self, register: &mut Register, ctx: &mut RegisterContext<'_>) {
         let (key, field) = (ctx.key, ctx.field_bytes());
+        let replaced = match &*register.entries {
+            [first, _, _, ..] if self.should_remove_entry(key, field, first) => Some(first.clone()),
+            _ => None,
+        };
         retain_entries(
             register,
             |entry| !self.should_remove_entry(key, field, entry),
             ctx,
         );
+        if let Some(replaced) = replaced {
+            put_successor_first(key, &replaced, &mut register.entries);
+        }
     }
 
     fn should_remove_entry(&self, key: &[u8], field: Option<&[u8]>, entry: &Entry) -> bool {

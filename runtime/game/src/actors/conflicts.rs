@@ -45,7 +45,7 @@ pub(super) struct Tally<'a> {
     pub(super) winner: &'a PlacementClaim,
     pub(super) votes: usize,
     pub(super) voters: usize,
-    /// Whether all nodes have voted.
+    /// Whether all nodes have voted, and none for a claim that this node lacks.
     pub(super) is_complete: bool,
 }
 
@@ -82,10 +82,15 @@ impl Conflict {
         let votes: Vec<Vote> = replies
             .filter_map(|it| serde_json::from_slice(&it).ok())
             .collect();
-        let count = |claim: &PlacementClaim| {
-            let text = Some(claim.to_string());
-            votes.iter().filter(|vote| vote.claim == text).count()
-        };
+        let voted: Vec<_> = votes
+            .iter()
+            .filter_map(|vote| PlacementClaim::parse(vote.claim.as_ref()?.as_bytes()))
+            .collect();
+        // The heal gives hosts new terms, which not every voter has seen yet.
+        let count =
+            |claim: &PlacementClaim| voted.iter().filter(|it| it.is_same_instance(claim)).count();
+        let is_known =
+            |vote: &PlacementClaim| self.claims.iter().any(|it| it.is_same_instance(vote));
         let winner = self
             .claims
             .iter()
@@ -95,7 +100,7 @@ impl Conflict {
             winner,
             votes: count(winner),
             voters: votes.len(),
-            is_complete: votes.len() >= expected,
+            is_complete: votes.len() >= expected && voted.iter().all(is_known),
         })
     }
 

@@ -46,6 +46,11 @@ const EVACUATED_FIELD: &str = "evacuated";
 /// wrote in the same epoch, instead of overwriting it.
 const CONFLICT_FIELD_PREFIX: &str = "conflict:";
 
+/// Followed by an epoch, the snapshot that has won a vote. It counts for a claim with exactly that
+/// epoch, until its host has stored one. The epoch's own field cannot be written before the claim,
+/// because another host may get that epoch.
+const WINNER_FIELD_PREFIX: &str = "winner:";
+
 /// How many processes a durable room may end before it fails.
 const MAX_CRASHES: u32 = 2;
 
@@ -264,6 +269,16 @@ impl ActorKind {
             .or_else(|| self.nearest_snapshot(claim))
     }
 
+    /// Stores the snapshot that has won a vote, for a claim that has yet to be made.
+    pub(super) fn store_winner(
+        &self,
+        claim: &PlacementClaim,
+        snapshot: &[u8],
+    ) -> Result<(), Error> {
+        self.write_field(claim, &winner_field(claim), snapshot, true)
+            .map(drop)
+    }
+
     /// The highest epoch of an actor's claim and snapshots. The other side of a partition may have left
     /// one above the claim's.
     pub(super) fn highest_epoch(&self, claim: &PlacementClaim) -> u64 {
@@ -354,6 +369,7 @@ impl ActorKind {
                 let is_outdated = |field: &str| {
                     let epoch = field
                         .trim_start_matches(CONFLICT_FIELD_PREFIX)
+                        .trim_start_matches(WINNER_FIELD_PREFIX)
                         .trim_start_matches(FULL_FIELD_PREFIX);
                     parse_epoch(epoch).is_some_and(|it| it <= claim.epoch)
                         && needed.as_deref() != Some(field)
@@ -508,9 +524,14 @@ impl ActorKind {
                 .hgetall(self.key("saved", &claim.creation_id)),
         )
         .unwrap_or_default();
-        fields.into_iter().filter_map(|(epoch, snapshot)| {
+        let winner = self
+            .field(claim, &winner_field(claim))
+            .filter(|_| self.own_snapshot(claim).is_none())
+            .map(|snapshot| (claim.epoch, snapshot));
+        let stored = fields.into_iter().filter_map(|(epoch, snapshot)| {
             Some((parse_epoch(str::from_utf8(&epoch).ok()?)?, snapshot))
-        })
+        });
+        stored.chain(winner)
     }
 
     /// Rejects an invalid message. The first one is logged, because the sender of a `tell` gets no
@@ -616,6 +637,10 @@ impl ActorKind {
         };
         fields.into_iter().filter_map(parse).collect()
     }
+}
+
+fn winner_field(claim: &PlacementClaim) -> String {
+    format!("{WINNER_FIELD_PREFIX}{}", claim.epoch)
 }
 
 /// Reverses the escaping of a kind's name.

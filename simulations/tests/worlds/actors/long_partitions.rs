@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use futures::future::join_all;
 use headcount::{Presence as _, Ttl, Watching as _};
+use headcount_cluster::knobs::{Knob, KnobGuard};
 use headcount_simulations::{Simulation, World, seeds};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
@@ -92,6 +93,69 @@ fn running_actors_of_the_larger_side_keep_even_their_unsaved_state() {
         expect_gold(world, "n3", &Order::Read, 101);
         let warnings = crate::log::warnings_with("from n3 is discarded, because 3 of 4 nodes");
         assert_eq!(warnings.len(), GUILDS);
+    });
+}
+
+/// A host of the larger side whose new claim has been accepted, and which has not stored a snapshot in that
+/// epoch yet.
+fn adopting_host(world: &World) -> Option<String> {
+    let mut places = NODES[..4]
+        .iter()
+        .flat_map(|node| (0..GUILDS).map(move |id| (node, id)));
+    places.find_map(|(node, id)| {
+        let claim = world
+            .read(node, async |it| {
+                it.get(format!("headcount:actor:1:guild:{id}")).await
+            })
+            .ok()??;
+        let fields: Vec<&str> = str::from_utf8(&claim).unwrap().split(' ').collect();
+        let (host, epoch, key) = (
+            fields[0],
+            fields[2],
+            format!("headcount:saved:1:guild:{}", fields[3]),
+        );
+        let snapshot = world.read(host, async |it| it.hget(key, epoch).await);
+        (host != "n3" && snapshot == Ok(None)).then(|| host.to_owned())
+    })
+}
+
+#[test]
+fn the_larger_side_wins_if_a_host_fails_while_it_applies_the_vote() {
+    for seed in seeds(0..4) {
+        let simulation = cluster::<false>(seed, 4).latency(secs(1) / 30..secs(1) / 25);
+        run(simulation, 4, |world| {
+            world.partition(&["n3"], &NODES[..3]);
+            world.run_for(secs(GRACE_SECONDS + 8));
+            expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+            expect_gold(world, "n3", &Order::AddAndWait(7), 8);
+            world.heal();
+            world.until("a vote is applied", secs(90), |world| {
+                adopting_host(world).is_some()
+            });
+            let host = adopting_host(world).unwrap();
+            if seed % 2 == 0 {
+                world.crash(&host);
+            } else {
+                world.pause(&host);
+                world.run_for(secs(8));
+                world.resume(&host);
+            }
+            world.run_for(secs(20));
+            expect_gold(world, "n3", &Order::Read, 101);
+        });
+    }
+}
+
+#[test]
+fn the_larger_side_wins_after_the_sides_have_forgotten_each_other() {
+    run(cluster::<false>(1, 3), 3, |world| {
+        let _knobs = KnobGuard::set(&[(Knob::TombstoneRetentionSeconds, 10)]);
+        world.partition(&["n2"], &NODES[..2]);
+        world.run_for(secs(GRACE_SECONDS + 50));
+        expect_gold(world, "n0", &Order::AddAndWait(100), 101);
+        expect_gold(world, "n2", &Order::AddAndWait(7), 8);
+        heal(world);
+        expect_gold(world, "n2", &Order::Read, 101);
     });
 }
 
@@ -214,7 +278,9 @@ fn the_larger_side_wins_with_random_lengths_orders_and_new_names_on_both_sides()
         } else {
             persistent(simulation)
         };
-        run(simulation, 5, |world| {
+        // With latency, claims change while the sides are still merging.
+        let latency = secs(1) / [40, 500, 25, 100, 60][seed as usize % 5];
+        run(simulation.latency(latency / 2..latency), 5, |world| {
             run_for_random(world, 0..10);
             world.partition(&["n0", "n2", "n3", "n5", "n6"], &["n1", "n4", "n7"]);
             world.run_for(secs(9));

@@ -186,6 +186,20 @@ impl<A: Hosted> ActorHost<A> {
         let mut new = self.new_claim(&term, self.epoch_after(highest), winner.creation_id.clone());
         // If only minorities have restored the actor, its original instance still outranks them.
         new.is_minority = conflict.claims.iter().all(|it| it.is_minority);
+        let cell = self
+            .cells
+            .get(id)
+            .filter(|it| it.claim().is_same_instance(winner));
+        let read_snapshot = || {
+            if let Some(cell) = &cell {
+                cell.replace_pointer();
+            }
+            kind.snapshot_in_conflict(winner, conflict.position_in_epoch(winner))
+                .unwrap_or_default()
+        };
+        // The swap erases the conflict. If this host then fails, the next must still find the winner.
+        // Awaited saves wait during a conflict, so none is newer.
+        kind.store_winner(&new, &read_snapshot())?;
         let text = new.to_string();
         let swapped = presence.compare_and_set(
             kind.key("actor", id),
@@ -195,15 +209,7 @@ impl<A: Hosted> ActorHost<A> {
         if !swapped.await? {
             return Ok(false);
         }
-        let cell = self
-            .cells
-            .get(id)
-            .filter(|it| it.claim().is_same_instance(winner));
-        if let Some(cell) = &cell {
-            cell.replace_pointer();
-        }
-        let snapshot = kind.snapshot_in_conflict(winner, conflict.position_in_epoch(winner));
-        kind.store_snapshot(&new, &snapshot.unwrap_or_default(), true)?;
+        kind.store_snapshot(&new, &read_snapshot(), true)?;
         expect_ready(presence.persist(kind.key("saved", &new.creation_id)))?;
         match cell.filter(|it| it.exit().is_none()) {
             Some(cell) => cell.resume(new, term),
