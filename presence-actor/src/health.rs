@@ -136,7 +136,7 @@ impl Condition {
         match self {
             Self::Leaving => "Wait until it has stopped.",
             Self::Joining => {
-                "Start the other nodes, and check `seeds`, `keys` and the firewall. If they are lost for good, run PROCEED."
+                "Start the other nodes, and check `seeds`, `keys` and the firewall. If they are lost for good, run `headcount ask ADDRESS PROCEED`. If the cluster has shrunk, also lower `cluster_size`."
             }
             Self::NoMajority => {
                 "Start or reconnect the missing voters, check their disks, and finish any upgrade. If a node is lost for good, see \"The majority is lost\" in docs/guides/operations.md."

@@ -67,7 +67,7 @@ impl Backup {
     pub fn decode(file: &Bytes, path: &Path, progress: impl Fn(usize, usize)) -> io::Result<Self> {
         let corrupt = |at| {
             io::Error::other(match at {
-                0 => "it is neither a backup nor a data file".to_owned(),
+                0 => "it is neither a backup nor a data file; if it is compressed, decompress it first".to_owned(),
                 _ => format!("it is incomplete or corrupt from byte {at} on; use another backup"),
             })
         };

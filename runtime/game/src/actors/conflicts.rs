@@ -82,13 +82,17 @@ impl Conflict {
         let votes: Vec<Vote> = replies
             .filter_map(|it| serde_json::from_slice(&it).ok())
             .collect();
-        let voted: Vec<_> = votes
+        let choices: Vec<_> = votes
             .iter()
             .filter_map(|vote| PlacementClaim::parse(vote.claim.as_ref()?.as_bytes()))
             .collect();
         // The heal gives hosts new terms, which not every voter has seen yet.
-        let count =
-            |claim: &PlacementClaim| voted.iter().filter(|it| it.is_same_instance(claim)).count();
+        let count = |claim: &PlacementClaim| {
+            choices
+                .iter()
+                .filter(|it| it.is_same_instance(claim))
+                .count()
+        };
         let is_known =
             |vote: &PlacementClaim| self.claims.iter().any(|it| it.is_same_instance(vote));
         let winner = self
@@ -100,7 +104,7 @@ impl Conflict {
             winner,
             votes: count(winner),
             voters: votes.len(),
-            is_complete: votes.len() >= expected && voted.iter().all(is_known),
+            is_complete: votes.len() >= expected && choices.iter().all(is_known),
         })
     }
 

@@ -42,7 +42,7 @@ pub(crate) async fn run(args: AskArgs) -> Result<ExitCode, CliError> {
     .await
     .map_err(|error| {
         failure(format!(
-            "{error}\n`ask` needs the node's `listen` address, not its Redis or HTTP port"
+            "{error}\nIf the node is running, check that this is its `listen` address, not its Redis or HTTP port"
         ))
     })?;
     let output = Output::start();

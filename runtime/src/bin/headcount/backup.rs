@@ -118,7 +118,8 @@ pub(crate) fn check_doubt(
         }
         Some(name) => {
             return Err(failure(format!(
-                "{doubt}. Nothing was replaced; write the copy elsewhere, without --replace. \
+                "{doubt}. Nothing was replaced; see `headcount doctor`, or write the copy to a new file \
+                 or an empty Redis, without --replace. \
                  --force replaces {name} anyway, although it may be the last good copy"
             )));
         }

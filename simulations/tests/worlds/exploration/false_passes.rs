@@ -173,7 +173,7 @@ fn a_property_cannot_check_a_state_of_the_wrong_type() {
         Ok(())
     });
     let exploration = simulation.explore().always("no errors", |_| {
-        with_state(|errors: &mut u64| assert_eq!(*errors, 0))
+        with_state(|errors: &mut u64| assert_eq!(*errors, 0));
     });
     assert_fails(exploration, "with `u32`, and now with `u64`");
 }
@@ -216,7 +216,7 @@ fn a_failure_of_only_the_repeated_seed_is_reported() {
     let has_run = AtomicBool::new(false);
     let exploration = one_node().explore().faults([]).duration(secs(10));
     let exploration = exploration.at_end("it is the first run", move |_| {
-        assert!(!has_run.swap(true, Ordering::Relaxed))
+        assert!(!has_run.swap(true, Ordering::Relaxed));
     });
     let report = exploration.try_run(0..1).unwrap_err().to_string();
     assert!(report.contains("only in its second run"), "{report}");
