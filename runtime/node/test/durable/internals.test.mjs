@@ -42,7 +42,7 @@ test("an unknown version is refused", () => {
 /** One of each way of checking, and with HEADCOUNT_LONG=1 every private member. */
 const RENAMED = process.env.HEADCOUNT_LONG
   ? {
-      core: "__init _listing _lockedExplicitly _events _serializer _inputController _reservedSeats _reservedSeatTimeouts _reconnections _reserveSeat _onJoin _onLeave _onMessage _enqueuedMessages sendFullState onMessageEvents applyPatches applyUnreliablePatches encoder clientOptions unsubscribeLobby filterItemsForClient handleCreateRoom buildSeatReservation ccu klass skipHandshake RECONNECTING SHUTTING_DOWN",
+      core: "__init _listing _lockedExplicitly _events _serializer _inputController _reservedSeats _reservedSeatTimeouts _reconnections _autoDisposeTimeout enqueueRaw onleave getMessageBytes _reserveSeat _onJoin _onLeave _onMessage _enqueuedMessages sendFullState onMessageEvents applyPatches applyUnreliablePatches encoder clientOptions unsubscribeLobby filterItemsForClient handleCreateRoom buildSeatReservation ccu klass skipHandshake RECONNECTING SHUTTING_DOWN",
       schema: "changeTrees refCount nextUniqueId schemas discardChanges hasChanges isFiltered isStreamCollection markVisible addTag _bindRoot _setSubscribed isSubscribed journal nextIndex SWITCH_TO_STRUCTURE DELETE_AND_ADD",
     }
   : { core: "_reconnections _enqueuedMessages RECONNECTING klass", schema: "changeTrees nextIndex" };

@@ -1,7 +1,7 @@
 // A Colyseus server in the test's own process, and clients of it. It runs on Colyseus 0.17 and 0.18.
 import { after } from "node:test";
 
-import { Server, matchMaker } from "@colyseus/core";
+import { ClientState, Server, matchMaker } from "@colyseus/core";
 import { Schema, type } from "@colyseus/schema";
 import { Client } from "@colyseus/sdk";
 import { WebSocketTransport } from "@colyseus/ws-transport";
@@ -75,7 +75,7 @@ export async function join(room, options) {
 }
 
 /** Returns the server's side of a client, once it has been sent the state. */
-export const connectionOf = (room, { sessionId }) => room.clients.find((client) => client.sessionId === sessionId && !client._enqueuedMessages);
+export const connectionOf = (room, { sessionId }) => room.clients.find((client) => client.sessionId === sessionId && client.state === ClientState.JOINED);
 
 /** Resolves once a client is connected to a room and has received all that it has sent, or has left. */
 export async function settle(room, client) {
@@ -89,3 +89,21 @@ export async function settle(room, client) {
 
 /** The warnings about what a room's type would lose. */
 export const lossesOf = (room) => warnings.filter((warning) => warning.startsWith(`the durable room "${room.roomName}" loses`));
+
+/** Keeps a client from reconnecting, until the returned function is called. */
+export function keepAway({ connection }) {
+  let attempt;
+  connection.reconnect = (...args) => (attempt = args);
+  return () => {
+    delete connection.reconnect;
+    if (attempt) connection.reconnect(...attempt);
+  };
+}
+
+/** Breaks a client's connection, and waits until the room has noticed. The returned function lets it reconnect. */
+export async function drop(room, client) {
+  const comeBack = keepAway(client);
+  connectionOf(room, client).ref.terminate();
+  await until(() => !connectionOf(room, client));
+  return comeBack;
+}

@@ -12,6 +12,7 @@ import { moveRoom, saveRoom } from "headcount/colyseus";
 
 import { until } from "../processes.mjs";
 import { connectionOf, create, define, join, lossesOf, schemaClass, sdk, settle, successorOf, track, warnings } from "./local.mjs";
+import { randomFor } from "./random.mjs";
 
 const [FIRST_SEED, END_SEED] = (process.env.HEADCOUNT_SEEDS ?? (process.env.HEADCOUNT_LONG ? "0..400" : "0..8")).split("..").map(Number);
 const STEPS = 8;
@@ -25,13 +26,6 @@ const NUMBER_TYPES = ["number", "int8", "uint16", "float64"];
 /** The SDK's decoder reports an inconsistent state only on the console. */
 const decoderReports = [];
 console.warn = console.error = (message) => decoderReports.push(String(message));
-
-/** A Lehmer generator. */
-function randomFor(seed) {
-  let state = ((seed + 1) * 2654435761) % 2147483647;
-  const below = (limit) => (state = (state * 48271) % 2147483647) % limit;
-  return { below, pick: (items) => items[below(items.length)] };
-}
 
 /** A schema as data. A class may contain only classes that precede it and all their subclasses, and the last is the root. */
 class Layout {

@@ -156,7 +156,7 @@ export class HostedRoom implements RoomListener, Supervised {
     this.checkLoaded();
     room.roomId = (this.#claim as RoomClaim).roomId;
     await this.#supervisor.run(() => applySnapshot(snapshot, room, this.#adapter));
-    if (this.#adapter.outdatedClients === 0) return;
+    if (this.#adapter.sessions.outdatedClients === 0) return;
     warnRarely(`schema ${room.roomName}`, `the schema of the room ${room.roomId} has changed, so its clients cannot decode its state and must rejoin; their seats are held for client.reconnect`);
   }
 
@@ -174,6 +174,7 @@ export class HostedRoom implements RoomListener, Supervised {
     this.#accept(claim);
     this.#phase = "running";
     this.#snapshot = undefined;
+    this.#adapter.sessions.start();
     this.#stopSaving = outsideRooms(() => scheduleSaves(this.#settings.saveInterval, () => this.trySave()));
     return true;
   }
@@ -203,8 +204,8 @@ export class HostedRoom implements RoomListener, Supervised {
 
   /** Rebalancing is optional, so it must cost neither data nor a player. */
   #mayRebalance(): boolean {
-    const adapter = this.#adapter;
-    const canPlayersFollow = !adapter.hasPlayers || (this.#owner.isForwarding && adapter.timeSinceJoin >= SDK_MIN_UPTIME_MS);
+    const { sessions } = this.#adapter;
+    const canPlayersFollow = !sessions.hasPlayers || (this.#owner.isForwarding && sessions.timeSinceJoin >= SDK_MIN_UPTIME_MS);
     return this.#settings.rebalance && this.#phase === "running" && canPlayersFollow && !this.#isFailing && !this.#supervisor.hasUncaughtException && !this.#losses.isLossy;
   }
 
@@ -272,7 +273,7 @@ export class HostedRoom implements RoomListener, Supervised {
     if (!this.isActive) return;
     const claim = this.#claim as RoomClaim;
     try {
-      const capture = this.#capture();
+      const capture = this.#capture(false);
       const hasSameDetails = capture.details === this.#saved?.details;
       if (hasSameDetails && !this.#hasChanged) return;
       const state = capture.encodeState();
@@ -295,12 +296,12 @@ export class HostedRoom implements RoomListener, Supervised {
 
   /** Returns the text of a snapshot. Throws if the room has a value that cannot be saved. */
   takeSnapshot(isFinal: boolean): string {
-    const capture = this.#capture();
+    const capture = this.#capture(isFinal);
     return this.#encode(capture, capture.encodeState(), isFinal);
   }
 
-  #capture(): Capture {
-    return new Capture(this.room, this.#adapter, this.#settings.fields);
+  #capture(isFinal: boolean): Capture {
+    return new Capture(this.room, this.#adapter, this.#settings.fields, isFinal);
   }
 
   #encode(capture: Capture, state: string, isFinal: boolean): string {
@@ -321,9 +322,11 @@ export class HostedRoom implements RoomListener, Supervised {
     if (this.#phase !== "running") return;
     this.#phase = "moving";
     const { handoverTimeout } = this.#settings;
-    if (!(await withTimeout(this.#adapter.closeClients(), handoverTimeout))) {
+    if (!(await withTimeout(this.#adapter.sessions.closeClients(), handoverTimeout))) {
       warnRarely("slow clients", `clients of durable rooms did not close within ${String(handoverTimeout)} ms, so their last messages may be lost; see the option \`handoverTimeout\` of durable`);
     }
+    // This queues the messages that wait for the next patch.
+    if (this.isMoving) this.room.broadcastPatch();
     if (!this.isActive) return;
     // The hook stops timers on purpose.
     this.#losses.stop(false);

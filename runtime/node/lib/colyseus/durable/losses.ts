@@ -30,7 +30,7 @@ const STACK_FRAMES = 10;
 const PACKAGE_DIRECTORY = path.resolve(__dirname, "../..") + path.sep;
 
 /** The documented properties of a client. Those that begin with `_` or `~` are Colyseus' too. */
-const CLIENT_PROPERTIES = new Set(["id", "sessionId", "reconnectionToken", "state", "ref", "auth", "userData", "view", "raw", "leave"]);
+const CLIENT_PROPERTIES = new Set(["id", "sessionId", "reconnectionToken", "state", "ref", "auth", "userData", "view", "enqueueRaw", "raw", "leave"]);
 
 const REMEDIES = {
   field: (names: string[]) => `the fields ${names.join(", ")}: add \`fields: ${JSON.stringify([...new Set(names.map((name) => name.split(".").at(-1)))])}\` to the options of durable, or return them from onCacheRoom`,

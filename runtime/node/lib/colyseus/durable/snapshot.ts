@@ -3,7 +3,7 @@ import { warn } from "../warnings.js";
 import { type DetachedLink, type SavedField, attach, detach, restoreFields, saveFields } from "./fields.js";
 import type { Room } from "./internals/core.js";
 import type { Matchmaking, RoomAdapter } from "./internals/room-adapter.js";
-import { type Ref, type SchemaLibrary, type TrackedState, type View, type ViewEntry, idOf, isRef, isView, libraryOf } from "./internals/schema.js";
+import { type HiddenFields, type Ref, type SchemaLibrary, type TrackedState, type View, type ViewEntry, idOf, isRef, isView, libraryOf } from "./internals/schema.js";
 import { type SavedTimer, restoreTimers, saveTimers } from "./room-timers.js";
 import { type RestoredState, type SavedState, restoreState, saveState } from "./state.js";
 import { type Json, decodeValue, encodeValue } from "./values.js";
@@ -36,6 +36,7 @@ interface SavedView {
   entries: ViewEntry[];
   /** The ids of the `items` of an iterable view. */
   items?: number[];
+  hidden?: HiddenFields[];
 }
 
 export interface Snapshot {
@@ -81,13 +82,13 @@ export class Capture {
   readonly #views = new Map<View, number>();
 
   /** `fields` are the names of the properties to save. */
-  constructor(room: Room, adapter: RoomAdapter, fields: readonly string[]) {
+  constructor(room: Room, adapter: RoomAdapter, fields: readonly string[], isFinal: boolean) {
     this.#room = room;
     this.#sharesClock = adapter.sharesClock;
     this.#state = adapter.trackedState();
     const cache = room.onCacheRoom?.();
     if (cache instanceof Promise) throw new Error("onCacheRoom returned a promise; it must return its value at once");
-    const matchmaking = adapter.saveMatchmaking();
+    const matchmaking = adapter.saveMatchmaking(isFinal);
     matchmaking.reservations = this.#savable(matchmaking.reservations);
     const details: Record<keyof Details, Json> = {
       matchmaking: this.#encode(matchmaking, "matchmaking"),
@@ -138,7 +139,7 @@ export class Capture {
     const state = this.#state;
     if (!state) return `"views":[]`;
     const refs = this.#views.size > 0 ? state.refs() : [];
-    const views = [...this.#views.keys()].map((view): SavedView => ({ entries: state.saveView(view, refs), ...(view.items && { items: view.items.map(idOf) }) }));
+    const views = [...this.#views.keys()].map((view): SavedView => ({ entries: state.saveView(view, refs), hidden: state.saveHiddenFields(view, refs), ...(view.items && { items: view.items.map(idOf) }) }));
     return JSON.stringify({ state: saveState(state), views }).slice(1, -1);
   }
 
@@ -170,6 +171,7 @@ export async function applySnapshot(snapshot: Snapshot, room: Room, adapter: Roo
   if (fields) restoreFields(room, fields);
   restoreClock(snapshot, room);
   if (timers) restoreTimers(room, timers);
+  adapter.sessions.restoreClients(matchmaking);
   await room.onRestoreRoom?.(cache);
   if (hasOtherFields) for (const session of matchmaking.sessions) session.layout ??= OTHER_LAYOUT;
   // Last, so that no seat expires while the room is incomplete.
@@ -186,12 +188,13 @@ function applyState(snapshot: Snapshot, saved: SavedState, library: SchemaLibrar
   const state = adapter.trackedState();
   if (!state) throw new Error("its snapshot has a state, but the room has none after onCreate; assign `state` in the class or in onCreate");
   const { refs, hasOtherFields } = restoreState(state, saved, library, snapshot.isFinal ? 0 : ID_GAP);
-  const views = snapshot.views.map(({ entries, items }) => {
+  const views = snapshot.views.map(({ entries, items, hidden = [] }) => {
     const view = new library.StateView(items !== undefined);
     for (const entry of entries) {
       const ref = refs.get(entry[0]);
       if (ref) state.showInView(view, ref, entry);
     }
+    state.restoreHiddenFields(view, hidden);
     if (items) view.items = items.flatMap((id) => refs.get(id) ? [refs.get(id) as Ref] : []);
     return view;
   });

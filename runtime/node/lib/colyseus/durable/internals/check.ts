@@ -7,7 +7,7 @@ import path from "node:path";
 
 import { createError } from "../../../errors.js";
 import { loadPeer, peerVersion, resolvePeer, unsupportedBuild } from "../../peers.js";
-import { CLIENT, CLOSE, type Client, type Clock, type Delayed, FRAME, type InputController, LOBBY_TOPIC, type Lobby, MATCHMAKER, type MatchMaker, type MessageEvents, type Reconnection, type Room, type RoomMembers, type Serializer, classChain, ignore } from "./core.js";
+import { CLIENT, CLOSE, type Client, type Clock, type Delayed, FRAME, type FrameEncoder, type InputController, LOBBY_TOPIC, type Lobby, MATCHMAKER, type MatchMaker, type MessageEvents, type Reconnection, type Room, type RoomMembers, type Serializer, classChain, ignore } from "./core.js";
 import { type Encoder, MARKER, OPERATION, type Ref, type SchemaLibrary, type Tree, type View, fieldsOf, idOf, library, needsDenseIndexes, nextIndex } from "./schema.js";
 
 const SUPPORTED = {
@@ -25,6 +25,7 @@ type Check = "own" | "used" | "none";
 
 /** The exports of `@colyseus/core` that the check needs. */
 interface Core extends Record<"ClientState" | "CloseCode" | "Protocol", object> {
+  getMessageBytes?: object;
   Deferred: new () => object;
   LobbyRoom: new () => object;
   SchemaSerializer: new () => object;
@@ -88,11 +89,11 @@ function checkCore(roomClass: new () => Room, since18: Check): void {
     lock: "own", disconnect: "own", broadcastPatch: "own", setMatchmaking: "own", allowReconnection: "own",
     hasReservedSeat: "own", checkReconnectionToken: "own", sendFullState: "own", __init: "own",
     _listing: "used", _lockedExplicitly: "own", _events: "own", _serializer: "own", _inputController: since18 === "own" ? "used" : "none",
-    _reservedSeats: "own", _reservedSeatTimeouts: "own", _reconnections: "own",
+    _reservedSeats: "own", _reservedSeatTimeouts: "own", _reconnections: "own", _autoDisposeTimeout: "used",
     _reserveSeat: "own", _onJoin: "own", _onLeave: "own", _onMessage: "own",
   };
   checkMembers(peer, "Room", room, roomTable, source);
-  checkSource(peer, "Room", [`emit("join"`, `emit("leave"`, `once("dispose"`, "skipHandshake"]);
+  checkSource(peer, "Room", [`emit("join"`, `emit("leave"`, `once("dispose"`, "skipHandshake", "onleave", "Object.keys(this._reservedSeats)"]);
   checkMembers(peer, "Room.clients", room.clients, { delete: "own" });
   checkMembers(peer, "Room.onMessageEvents", room.onMessageEvents, { events: "own", emit: "own" } satisfies Record<keyof MessageEvents, Check>);
   checkMembers(peer, "Clock", room.clock, { elapsedTime: "own", currentTime: "own", delayed: "own", tick: "own", setTimeout: "own", setInterval: "own", duration: "own" } satisfies Record<keyof Clock, Check>);
@@ -100,13 +101,14 @@ function checkCore(roomClass: new () => Room, since18: Check): void {
   // A transport defines the class of clients. `send` and `sendBytes` are documented.
   const clientTable: Record<Exclude<keyof Client, "send" | "sendBytes">, Check> = {
     sessionId: "used", reconnectionToken: "used", state: "used", readyState: "used", ref: "used", auth: "used", userData: "used", view: "used",
-    _enqueuedMessages: "used", raw: "used", leave: "used",
+    _enqueuedMessages: "used", enqueueRaw: "used", raw: "used", leave: "used",
   };
   checkMembers(peer, "Client", {}, clientTable, source);
-  checkMembers(peer, "Deferred", new core.Deferred(), { then: "own", catch: "own", reject: "own" } satisfies Record<keyof Reconnection, Check>);
+  checkMembers(peer, "getMessageBytes", core.getMessageBytes ?? {}, { raw: "own" } satisfies Record<keyof FrameEncoder, Check>);
+  checkMembers(peer, "Deferred", new core.Deferred(), { then: "own", catch: "own", resolve: "own", reject: "own" } satisfies Record<keyof Reconnection, Check>);
   checkMembers(peer, "SchemaSerializer", new core.SchemaSerializer(), { encoder: "used", applyPatches: "own", applyUnreliablePatches: unreliable } satisfies Record<keyof Serializer, Check>, String(core.SchemaSerializer));
   checkMembers(peer, "LobbyRoom", new core.LobbyRoom(), { clientOptions: "own", unsubscribeLobby: "used", filterItemsForClient: "own" } satisfies Record<keyof Lobby, Check>, String(core.LobbyRoom));
-  if (since18 === "own") checkSource(peer, "input/RoomInput", Object.values({ options: "this.options.ctor", freeze: "freeze(" } satisfies Record<keyof InputController, string>));
+  if (since18 === "own") checkSource(peer, "input/RoomInput", Object.values({ options: "this.options.ctor", allocate: "allocate(", register: "register(", freeze: "freeze(" } satisfies Record<keyof InputController, string>));
   checkConstants(peer, "ClientState", core.ClientState, CLIENT);
   checkConstants(peer, "CloseCode", core.CloseCode, CLOSE);
   checkConstants(peer, "Protocol", core.Protocol, FRAME);

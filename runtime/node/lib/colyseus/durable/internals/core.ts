@@ -4,9 +4,9 @@ import type { EventEmitter } from "node:events";
 import type { Listing } from "../../listing.js";
 import type { Encoder, View } from "./schema.js";
 
-export const CLOSE = { ABNORMAL_CLOSURE: 1006, WITH_ERROR: 4002, FAILED_TO_RECONNECT: 4003, MAY_TRY_RECONNECT: 4010 };
-export const CLIENT = { JOINED: 1, RECONNECTING: 2, LEAVING: 4 };
-export const FRAME = { JOIN_ROOM: 10, ROOM_STATE_PATCH: 15 };
+export const CLOSE = { NORMAL_CLOSURE: 1000, GOING_AWAY: 1001, NO_STATUS_RECEIVED: 1005, ABNORMAL_CLOSURE: 1006, CONSENTED: 4000, WITH_ERROR: 4002, FAILED_TO_RECONNECT: 4003, MAY_TRY_RECONNECT: 4010 };
+export const CLIENT = { JOINED: 1, RECONNECTING: 2, RECONNECTED: 3, LEAVING: 4 };
+export const FRAME = { JOIN_ROOM: 10, ROOM_DATA: 13, ROOM_STATE_PATCH: 15, ROOM_DATA_BYTES: 17 };
 export const MATCHMAKER = { READY: 1, SHUTTING_DOWN: 2 };
 
 /** The `matchMaker` that Colyseus exports. */
@@ -60,16 +60,22 @@ export interface Client {
   reconnectionToken: string;
   state: number;
   readyState?: number;
-  /** The connection. */
-  ref?: EventEmitter;
+  /** The connection, with the room's listener for its end. */
+  ref: EventEmitter & { onleave: () => void };
   auth?: unknown;
   userData?: unknown;
   view?: View | undefined;
-  _enqueuedMessages?: unknown[];
+  _enqueuedMessages?: Uint8Array[];
+  enqueueRaw(data: Uint8Array, ...rest: unknown[]): void;
   raw(data: Uint8Array, ...rest: unknown[]): void;
   send(...args: unknown[]): void;
   sendBytes(...args: unknown[]): void;
   leave(code?: number, reason?: string): void;
+}
+
+/** The export `getMessageBytes`. */
+export interface FrameEncoder {
+  raw(code: number, type: unknown, message: unknown, bytes?: unknown): Uint8Array;
 }
 
 export interface Serializer {
@@ -81,6 +87,7 @@ export interface Serializer {
 export interface Reconnection {
   then(onResolved: () => void, onRejected: () => void): unknown;
   catch(onRejected: () => void): unknown;
+  resolve?(client: Client): void;
   reject?(reason: unknown): void;
 }
 
@@ -114,6 +121,8 @@ export interface MessageEvents {
 /** What a room that has called `defineInput` has. */
 export interface InputController {
   options: { ctor: object };
+  allocate(client: Client): void;
+  register(sessionId: string, client: Client): void;
   freeze(client: Client): void;
 }
 
@@ -166,7 +175,8 @@ export interface RoomMembers {
   _inputController?: InputController;
   _reservedSeats: Record<string, [options: unknown, auth: unknown, isConsumed: boolean, isReconnection: boolean]>;
   _reservedSeatTimeouts: Record<string, NodeJS.Timeout>;
-  _reconnections: Record<string, unknown>;
+  _reconnections: Record<string, [sessionId: string, reconnection: Reconnection]>;
+  _autoDisposeTimeout: NodeJS.Timeout | undefined;
   _reserveSeat(sessionId: string, options: unknown, auth: unknown, ...rest: unknown[]): Promise<boolean>;
   _onJoin(client: Client, context: unknown, options?: { reconnectionToken?: string; skipHandshake?: boolean }): Promise<void>;
   _onLeave(client: Client, code?: number): Promise<unknown>;

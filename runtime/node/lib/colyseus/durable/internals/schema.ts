@@ -21,6 +21,8 @@ export interface Field {
   child: SchemaClass | undefined;
   /** The encoding of a `"value"` or of primitive elements, such as `"int8"`. For a quantized number, it is JSON. */
   primitive: string | undefined;
+  /** Whether it has `@view`. */
+  isFiltered: boolean;
   /** The bits of its `@view(tag)`. */
   tags: number;
 }
@@ -43,7 +45,8 @@ export interface Encoder {
 export interface View {
   iterable: boolean;
   items?: Ref[];
-  changes: Map<number, unknown>;
+  /** By object id and index, the operations of its next patch. Version 4 has plain objects. */
+  changes: Map<number, Map<unknown, number> | Record<number, number>>;
   has(ref: Ref): boolean;
   hasTag(ref: Ref, tag: number): boolean;
   add(ref: Ref): unknown;
@@ -61,6 +64,9 @@ export interface View {
 
 /** What a view has of one object: its id, its tag bits, and 1 if it is a collection that the view subscribes to. */
 export type ViewEntry = [id: number, tags: number, isSubscribed: 0 | 1];
+
+/** An object's id, and the names of the fields that were removed from a view. */
+export type HiddenFields = [id: number, ...names: string[]];
 
 export interface SchemaLibrary extends Record<`${"Map" | "Array" | "Set" | "Collection" | "Stream"}Schema`, new () => Ref> {
   Schema: SchemaClass;
@@ -128,12 +134,12 @@ export function fieldsOf(schemaClass: object): Field[] {
   fieldCache.set(schemaClass, (fields = []));
   const metadata = (schemaClass as Ref)[(Symbol as unknown as { metadata: symbol }).metadata] as Record<string, { name: string; type: unknown; tag?: number; deprecated?: boolean }> | undefined;
   for (const index in metadata) {
-    const { name, type, tag = 0, deprecated } = metadata[index] as NonNullable<(typeof metadata)[string]>;
+    const { name, type, tag, deprecated } = metadata[index] as NonNullable<(typeof metadata)[string]>;
     const [kind, child] = typeof type === "function" ? ["ref", type] : typeof type === "string" ? ["value"] : (Object.entries(type as object)[0] as [string, unknown]);
     const isPrimitive = typeof child !== "function";
     const encoding = child ?? type;
     const primitive = !isPrimitive ? undefined : typeof encoding === "string" ? encoding : JSON.stringify(encoding);
-    if (!deprecated) fields.push({ name, index: Number(index), kind: kind === "quantized" ? "value" : kind, child: isPrimitive ? undefined : (child as SchemaClass), primitive, tags: Math.max(tag, 0) });
+    if (!deprecated) fields.push({ name, index: Number(index), kind: kind === "quantized" ? "value" : kind, child: isPrimitive ? undefined : (child as SchemaClass), primitive, isFiltered: tag !== undefined, tags: Math.max(tag ?? 0, 0) });
   }
   return fields;
 }
@@ -189,6 +195,18 @@ interface IndexedCollection extends Iterable<unknown> {
 
 /** The value of the clients' counter for each collection, as of the last patch. */
 const countedIndexes = new WeakMap<object, number>();
+
+/** For each view, the fields that it has ever lost. Its client keeps their values if it misses that patch. */
+const removedFields = new WeakMap<View, WeakMap<Ref, Set<string>>>();
+
+function noteRemoval(view: View, ref: Ref, name: string): void {
+  const byRef = removedFields.get(view) ?? new WeakMap<Ref, Set<string>>();
+  removedFields.set(view, byRef.set(ref, (byRef.get(ref) ?? new Set<string>()).add(name)));
+}
+
+/** Whether a field was removed from a view, and has not been added again. */
+const isHidden = (view: View, ref: Ref, { name, isFiltered, tags }: Field): boolean =>
+  isFiltered && removedFields.get(view)?.get(ref)?.has(name) === true && !(tags === 0 ? view.has(ref) : view.hasTag(ref, tags));
 
 const hasIndexCounter = ({ kind }: Field): boolean => needsDenseIndexes() && (kind === "set" || kind === "collection");
 
@@ -269,9 +287,33 @@ export class TrackedState {
     if (isSubscribed) view._setSubscribed(tree);
   }
 
-  /** Builds a patch that unsets each field without a value. A full state omits those, so a client would keep its own. */
+  /** Must be called before a view's changes are sent or discarded. */
+  noteHiddenFields(view: View): void {
+    for (const [id, changes] of view.changes) {
+      const ref = this.#encoder.root.changeTrees[id]?.ref;
+      if (!ref) continue;
+      for (const { name, index } of fieldsOf(ref.constructor)) if ((changes instanceof Map ? changes.get(index) : changes[index]) === OPERATION.DELETE) noteRemoval(view, ref, name);
+    }
+  }
+
+  saveHiddenFields(view: View, refs: Ref[]): HiddenFields[] {
+    this.noteHiddenFields(view);
+    if (!removedFields.has(view)) return [];
+    const namesIn = (ref: Ref): string[] => fieldsOf(ref.constructor).filter((field) => isHidden(view, ref, field)).map(({ name }) => name);
+    return refs.map((ref): HiddenFields => [idOf(ref), ...namesIn(ref)]).filter(({ length }) => length > 1);
+  }
+
+  restoreHiddenFields(view: View, saved: HiddenFields[]): void {
+    for (const [id, ...names] of saved) {
+      const ref = this.#encoder.root.changeTrees[id]?.ref;
+      if (ref) for (const name of names) noteRemoval(view, ref, name);
+    }
+  }
+
+  /** Builds a patch that unsets each field that is empty or hidden. A full state omits those, so a client would keep its own. */
   unsetPatch(view: View | undefined): Uint8Array | undefined {
-    const operations = (ref: Ref): number[] => fieldsOf(ref.constructor).filter(({ name }) => (ref[name] ?? null) === null).map(({ index }) => OPERATION.DELETE | index);
+    const isUnset = (ref: Ref, field: Field): boolean => (ref[field.name] ?? null) === null || (view !== undefined && isHidden(view, ref, field));
+    const operations = (ref: Ref): number[] => fieldsOf(ref.constructor).filter((field) => isUnset(ref, field)).map(({ index }) => OPERATION.DELETE | index);
     return this.#patch(this.refs().map((ref) => [ref, operations(ref)]), view);
   }
 
