@@ -1,15 +1,18 @@
 // Matchmade rooms: each process is a game server whose matches are Colyseus rooms.
 //
 // The assignment is in the room's options and each player in its seat's auth data, so a durable room takes both along.
-import { randomUUID } from "node:crypto";
+//
+// A reservation has a *seat token*, with which it works for as long as the seat exists. The SDK sends it as a
+// reconnection token. It is derived from the session id, which other players know, and a secret in the room's options.
+import { createHmac, randomUUID, timingSafeEqual } from "node:crypto";
 
 import { type HeadcountError, createError } from "../errors.js";
 import type { Assignment, AssignmentData, GameServer, ServerMatch } from "../game-server.js";
 import { checkInteger } from "../json-arguments.js";
 import { Matchmaking } from "../matchmaking.js";
-import { isDraining } from "./durable/index.js";
+import { hostedRoomOf, isDraining } from "./durable/index.js";
 import { type MatchMaker, type Room, isAccepting } from "./durable/internals/core.js";
-import { listingOf, onRemoved, seatsOf } from "./durable/internals/seats.js";
+import { acceptSeatTokens, listingOf, onRemoved, watchSeats } from "./durable/internals/seats.js";
 import { warn } from "./warnings.js";
 
 export interface MatchmadeOptions {
@@ -26,8 +29,12 @@ export interface MatchmadeOptions {
 interface Tracked {
   room: Room;
   match: ServerMatch;
-  /** Those who have a seat according to the queue, each with its session id if this process has reserved the seat. */
+  /** Those who have a seat according to the queue, each with its session id if that is known. */
   players: Map<string, string | undefined>;
+  /** Returns the auth data of each session that has a seat according to the room. */
+  seats: () => Map<string, unknown>;
+  /** A room that release 0.1.4 has created has none. */
+  seatSecret: string | undefined;
 }
 
 interface Hooks {
@@ -46,7 +53,8 @@ const matches = new WeakMap<object, ServerMatch>();
 
 /**
  * Returns a subclass of a Colyseus room class whose rooms are created and filled by matchmaking queues. `onCreate` gets
- * the assignment as `options.match`, and each `client.auth` is `{ player, team }`.
+ * the assignment as `options.match`, and each `client.auth` is `{ player, team }`. A player's reservation also lets
+ * that player return, for as long as the room holds the seat.
  *
  * ```js
  * const matchmaking = (await presence.node).matchmaking("battle");
@@ -62,9 +70,9 @@ export function matchmade<Class extends abstract new (...args: never[]) => objec
       throw new Error(NOT_FROM_QUEUE);
     }
 
-    override onCreate(created: { match?: AssignmentData }): unknown {
+    override onCreate({ seatSecret, ...created }: { match?: AssignmentData; seatSecret?: string }): unknown {
       if (!created.match) throw new Error(NOT_FROM_QUEUE);
-      server.track(this as unknown as Room, created.match.matchId);
+      server.track(this as unknown as Room, created.match.matchId, seatSecret);
       return super.onCreate?.(created);
     }
 
@@ -99,6 +107,7 @@ export function matchOf(room: object): ServerMatch {
 class RoomServer {
   readonly #roomClass: object;
   readonly #matchMaker: MatchMaker;
+  readonly #matchmaking: Matchmaking;
   readonly #capacity: number;
   readonly #server: GameServer;
   /** By match id. */
@@ -113,20 +122,31 @@ class RoomServer {
     if (!(matchmaking instanceof Matchmaking)) throw createError("BADOPTION", 'matchmade needs the option matchmaking, such as (await presence.node).matchmaking("battle")');
     this.#roomClass = roomClass;
     this.#matchMaker = matchMaker as MatchMaker;
+    this.#matchmaking = matchmaking;
     this.#capacity = checkInteger("a capacity", Math.min(capacity, UNLIMITED), 0);
     this.#server = matchmaking.serve({ address: `colyseus/${randomUUID()}`, capacity: 0, attributes }, (assignment) => this.#seat(assignment));
     setInterval(() => this.#poll(), POLL_MS).unref();
   }
 
-  track(room: Room, id: string): void {
+  track(room: Room, id: string, seatSecret: string | undefined): void {
     const { match, players } = this.#server.adopt(id);
     matches.set(room, match);
-    this.#rooms.set(id, { room, match, players: new Map(players.map((player) => [player, undefined])) });
+    this.#rooms.set(id, { room, match, players: new Map(players.map((player) => [player, this.#sessionOf(player)])), seats: watchSeats(room), seatSecret });
+    if (seatSecret) {
+      const hosted = hostedRoomOf(room);
+      hosted?.useSeatTokens();
+      acceptSeatTokens(room, hosted !== undefined, (sessionId, token) => isSeatToken(seatSecret, sessionId, token));
+    }
     onRemoved(room, () => {
       if (this.#rooms.get(id)?.room !== room) return;
       this.#rooms.delete(id);
       match.release();
     });
+  }
+
+  #sessionOf(player: string): string | undefined {
+    const status = this.#matchmaking.status(player);
+    return status.state === "matched" ? (status.reservations?.[player] as { sessionId?: string } | undefined)?.sessionId : undefined;
   }
 
   get #roomName(): string | undefined {
@@ -145,14 +165,19 @@ class RoomServer {
   }
 
   async #seat({ accept, ...match }: Assignment): Promise<void> {
-    if (!match.isBackfill) await this.#matchMaker.handleCreateRoom(this.#roomName ?? "", { match });
+    if (!match.isBackfill) await this.#matchMaker.handleCreateRoom(this.#roomName ?? "", { match, seatSecret: randomUUID() });
     const tracked = this.#rooms.get(match.matchId);
     if (!tracked) throw new Error("its room has ended or moved");
-    const { room } = tracked;
-    const reserve = async (player: string, team: number) => [player, await this.#matchMaker.reserveSeatFor(listingOf(room), {}, { player, team })] as const;
+    const { room, seatSecret } = tracked;
+    const reserve = async (player: string, team: number) => {
+      const reservation = await this.#matchMaker.reserveSeatFor(listingOf(room), {}, { player, team });
+      return [player, { ...reservation, ...(seatSecret && { reconnectionToken: seatToken(seatSecret, reservation.sessionId) }) }] as const;
+    };
     try {
       await room.lock();
       const reservations = await Promise.all(match.tickets.flatMap(({ players, team }) => players.map((player) => reserve(player, team))));
+      // A crash would lose seats that are in no snapshot.
+      await hostedRoomOf(room)?.tokenIssued();
       await accept(Object.fromEntries(reservations));
       for (const [player, { sessionId }] of reservations) tracked.players.set(player, sessionId);
     } catch (error) {
@@ -162,9 +187,18 @@ class RoomServer {
   }
 }
 
+const seatToken = (secret: string, sessionId: string): string => createHmac("sha256", secret).update(sessionId).digest("base64url");
+
+/** A client may omit either value. */
+function isSeatToken(secret: string, sessionId: unknown, token: unknown): boolean {
+  if (typeof sessionId !== "string" || typeof token !== "string") return false;
+  const [given, expected] = [Buffer.from(token), Buffer.from(seatToken(secret, sessionId))];
+  return given.length === expected.length && timingSafeEqual(given, expected);
+}
+
 /** Frees the seats of the players who have left, never came, or were lost in a failover. */
-function freeSeats({ room, match, players }: Tracked): void {
-  const seats = seatsOf(room);
+function freeSeats({ match, players, seats: readSeats }: Tracked): void {
+  const seats = readSeats();
   const seated = new Set([...seats.values()].map((auth) => (auth as { player?: unknown } | undefined)?.player));
   for (const [player, sessionId] of players) {
     // The room may have replaced `client.auth`.

@@ -232,6 +232,11 @@ export class HostedRoom implements RoomListener, Supervised {
     if (this.#saved && this.#adapter.nextId - this.#saved.nextId > ID_GAP / 2) this.#requestSave().catch(() => undefined);
   }
 
+  /** From now on, a seat is held also if its player closes the game. */
+  useSeatTokens(): void {
+    this.#adapter.sessions.hasSeatTokens = true;
+  }
+
   async tokenIssued(): Promise<void> {
     await this.#requestSave().catch(() => undefined);
   }

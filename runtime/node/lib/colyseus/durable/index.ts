@@ -132,6 +132,9 @@ export async function drainRooms(matchMaker: object): Promise<void> {
   if (!isDevMode(matchMaker as MatchMaker)) await hostOf(matchMaker as MatchMaker)?.drain();
 }
 
+/** Returns nothing if the room is not durable. */
+export const hostedRoomOf = (room: object): HostedRoom | undefined => hostedRooms.get(room);
+
 export const isDraining = (matchMaker: object): boolean => drainingMatchMakers.has(matchMaker);
 
 function gameClassOf(roomClass: object): GameClass {

@@ -1,14 +1,51 @@
-// The private members of a room that matchmade rooms read.
+// The private members of a room that matchmade rooms use.
 import type { Listing } from "../../listing.js";
-import type { Room } from "./core.js";
+import { abandonConnection, findClient, holdInPlace, isHeldForAnother, withWebSocketGlobal } from "./clients.js";
+import { type Client, type Room, wrap } from "./core.js";
 
 export const listingOf = (room: Room): Listing => room._listing;
 
-/** The auth data of each session that is connected, expected or allowed to reconnect. */
-export function seatsOf(room: Room): Map<string, unknown> {
-  const seats = new Map(Object.entries(room._reservedSeats).map(([sessionId, [, auth]]) => [sessionId, auth]));
-  for (const { sessionId, auth } of room.clients) seats.set(sessionId, auth);
-  return seats;
+/** Returns a function that lists the auth data of each session that is connected, expected or may still reconnect. */
+export function watchSeats(room: Room): () => Map<string, unknown> {
+  // An asynchronous `onDrop` or `onLeave` may not have allowed the reconnection yet.
+  const leaving = new Set<{ client: Client }>();
+  wrap(room, "_onLeave", (onLeave, client, code) => {
+    const call = { client };
+    leaving.add(call);
+    return onLeave(client, code).finally(() => leaving.delete(call));
+  });
+  return () => {
+    const seats = new Map(Object.entries(room._reservedSeats).map(([sessionId, [, auth]]) => [sessionId, auth]));
+    for (const { sessionId, auth } of [...room.clients, ...[...leaving].map(({ client }) => client)]) seats.set(sessionId, auth);
+    return seats;
+  };
+}
+
+/** Lets a client enter with a seat token, which stands for whichever reconnection token its session has at the moment. */
+export function acceptSeatTokens(room: Room, isDurable: boolean, isSeatToken: (sessionId: string, token: unknown) => boolean): void {
+  const currentToken = (sessionId: string): string | undefined => Object.entries(room._reconnections).find(([, [held]]) => held === sessionId)?.[0] ?? findClient(room, sessionId)?.reconnectionToken;
+  wrap(room, "hasReservedSeat", (hasSeat, sessionId, token) => {
+    if (isSeatToken(sessionId, token)) return hasSeat(sessionId, currentToken(sessionId));
+    // A durable room checks this itself, because it also accepts a session's previous token.
+    return (isDurable || !isHeldForAnother(room, sessionId, token)) && hasSeat(sessionId, token);
+  });
+  wrap(room, "_onJoin", (onJoin, client, context, options = {}) => {
+    const { sessionId } = client;
+    const { reconnectionToken: given, ...others } = options;
+    if (!isSeatToken(sessionId, given)) return onJoin(client, context, options);
+    const reconnectionToken = currentToken(sessionId);
+    if (reconnectionToken === undefined) return onJoin(client, context, others);
+    if (room._reservedSeats[sessionId]) {
+      // As in `client.reconnect`, this shows a durable room that the client has no older state.
+      room.checkReconnectionToken(reconnectionToken);
+    } else if (!isDurable) {
+      // Colyseus would call `onLeave` for the earlier connection, which may cost the seat.
+      const connected = findClient(room, sessionId) as Client;
+      abandonConnection(connected);
+      holdInPlace(room, connected, "manual");
+    }
+    return withWebSocketGlobal(() => onJoin(client, context, { ...others, reconnectionToken }));
+  });
 }
 
 /** Calls `listener` when the room ends, or moves to another process. */
