@@ -3,7 +3,7 @@ import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
 import { type HeadcountError, createError } from "./errors.js";
 import { MatchPool, Matchmaking } from "./matchmaking.js";
 import { type ActorKind, type NativeValue, native } from "./native.js";
-import type { Ending } from "./presence.js";
+import type { Ending, Presence } from "./presence.js";
 import { callAsStream } from "./streams.js";
 
 /** Callbacks of a player or follower. None is called before the promise from `join` or `follow` has resolved. */
@@ -30,16 +30,18 @@ export class Actors {
   /** @internal */
   readonly kind: ActorKind;
   readonly #dispatcher: Dispatcher;
+  readonly #presence: Presence;
 
   /** @internal */
-  constructor(kind: ActorKind, dispatcher: Dispatcher) {
+  constructor(kind: ActorKind, dispatcher: Dispatcher, presence: Presence) {
     this.kind = kind;
     this.#dispatcher = dispatcher;
+    this.#presence = presence;
   }
 
   /** Returns a handle with a different timeout for each call. The default is 15,000 ms. */
   timeout(milliseconds: number): Actors {
-    return new Actors({ ...this.kind, milliseconds }, this.#dispatcher);
+    return new Actors({ ...this.kind, milliseconds }, this.#dispatcher, this.#presence);
   }
 
   /** The former name of {@link timeout}. */
@@ -69,7 +71,7 @@ export class Actors {
 
   /** Returns the kind's matchmaking. Unlike `node.matchmaking`, its tickets fail while the kind has no host. */
   matchmaking(): Matchmaking {
-    return new Matchmaking(this.kind, this.#dispatcher);
+    return new Matchmaking(this.kind, this.#dispatcher, this.#presence);
   }
 
   /** Lists the matches of a pool, from this node's replica. */

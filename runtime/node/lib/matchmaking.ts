@@ -1,10 +1,11 @@
 // Matchmaking: queues, ready checks and each player's status.
 import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
 import { createError } from "./errors.js";
-import { type AssignmentHandler, GameServer, type ServerOptions } from "./game-server.js";
+import { FollowedTickets } from "./followed-tickets.js";
+import { type AssignmentHandler, GameServer, type ServerOptions, type Ticket } from "./game-server.js";
 import { checkInteger, checkString, toJson } from "./json-arguments.js";
 import { type ActorKind, native } from "./native.js";
-import type { Ending } from "./presence.js";
+import type { Ending, Presence } from "./presence.js";
 import { callAsStream } from "./streams.js";
 
 /** A match created by a matchmaking queue. */
@@ -63,11 +64,14 @@ interface PoolOptions {
 export class Matchmaking {
   /** @internal */
   readonly kind: ActorKind;
+  /** @internal */
+  readonly followedTickets: FollowedTickets;
   readonly #dispatcher: Dispatcher;
 
   /** @internal */
-  constructor(kind: ActorKind, dispatcher: Dispatcher) {
+  constructor(kind: ActorKind, dispatcher: Dispatcher, presence: Presence) {
     this.kind = kind;
+    this.followedTickets = new FollowedTickets(this, presence);
     this.#dispatcher = dispatcher;
   }
 
@@ -86,9 +90,18 @@ export class Matchmaking {
     return this.read("status", player) as MatchStatus;
   }
 
-  /** Calls `listener` with a player's status and each change, whichever node has queued the player's party. */
+  /**
+   * Calls `listener` with a player's status and each change, whichever node has queued the player's party. It also keeps
+   * the player's tickets from {@link MatchPool.enqueue} in their queues.
+   */
   follow(player: string, listener: (status: MatchStatus) => void): Ending {
-    return this.listen((stream) => native.followStatus(this.kind, checkString("a player", player), stream), checkFunction(listener) as (status: unknown) => void);
+    checkFunction(listener);
+    const tickets = this.followedTickets.keep(checkString("a player", player));
+    const report = (status: unknown): void => {
+      tickets.update(status as MatchStatus);
+      listener(status as MatchStatus);
+    };
+    return this.listen((stream) => native.followStatus(this.kind, player, stream), report, () => tickets.end());
   }
 
   /** Returns the result that a match has stored within the last hour, or `null`. */
@@ -102,8 +115,10 @@ export class Matchmaking {
   }
 
   /** Takes a player's party out of the queue, or declines its ready check. Resolves with `false` if it is not waiting. */
-  cancel(player: string): Promise<boolean> {
-    return this.call("cancel", [player]);
+  async cancel(player: string): Promise<boolean> {
+    const [wasWaiting, wasStored] = await Promise.all([this.call<boolean>("cancel", [player]), this.followedTickets.forget(player)]);
+    // A ticket whose process has stopped is in no queue until another resumes it.
+    return wasWaiting || (wasStored && this.status(player).state === "idle");
   }
 
   /** @internal */
@@ -117,11 +132,12 @@ export class Matchmaking {
   }
 
   /** @internal */
-  listen(start: (stream: number) => void, listener: (item: unknown) => void): Ending & { stream: number } {
+  listen(start: (stream: number) => void, listener: (item: unknown) => void, onEnd?: () => void): Ending & { stream: number } {
     const stream = nextCallId();
     const end = () => {
       this.#dispatcher.remove(stream);
       native.endStream(stream);
+      onEnd?.();
     };
     start(stream);
     this.#dispatcher.listen(stream, { item: (json) => invokeCallback(() => listener(JSON.parse(json as string))), end });
@@ -198,19 +214,26 @@ export class MatchPool {
    * Queues a party and resolves once it is placed in a match with players of a similar rating. Aborting the signal
    * removes the party from the queue. Rejects with `CANCELLED`, `REPLACED`, or `DECLINED`, whose `players` did not accept.
    */
-  async queue(party: string | string[], rating: number, { attributes = {}, waited = 0, signal, ...others }: QueueOptions = {}): Promise<Matched> {
-    const unknown = Object.keys(others).join(", ");
-    if (unknown) process.emitWarning(`queue ignores the options ${unknown}; pass a ticket's own values in \`attributes\``, "HeadcountWarning");
-    if (!toJson(attributes).startsWith("{")) throw createError("BADOPTION", "the attributes are not a JSON object");
-    const ticket = {
-      players: [party].flat().map((player) => checkString("a player", player)),
-      rating: checkInteger("a rating", Math.round(rating), -(2 ** 31)),
-      attributes,
-      waited: checkInteger("a waiting time", Math.round(waited), 0),
-    };
+  async queue(party: string | string[], rating: number, { signal, ...options }: QueueOptions = {}): Promise<Matched> {
+    const ticket = toTicket("queue", party, rating, options);
     const { state, ...outcome } = await this.#matchmaking.call<Matched & { state: string; message?: string }>("submit", [toJson(this.options), toJson(ticket)], signal);
     if (state === "matched") return outcome;
     throw Object.assign(new Error(outcome.message), outcome);
+  }
+
+  /**
+   * Queues a party for as long as each of its players is {@link Matchmaking.follow | followed} in some Node.js process,
+   * and resolves once it is queued. The ticket survives this process, and keeps its place through gaps of up to 15
+   * seconds. The players' status has the outcome.
+   *
+   * ```js
+   * const following = matchmaking.follow("ann", (status) => client.send("status", status));
+   * await pool.enqueue("ann", 1500);
+   * ```
+   */
+  async enqueue(party: string | string[], rating: number, options: Omit<QueueOptions, "signal"> = {}): Promise<void> {
+    if ("signal" in options) throw createError("BADOPTION", "enqueue takes no signal, because its ticket outlives the call; use matchmaking.cancel(player)");
+    await this.#matchmaking.followedTickets.add({ pool: this.options, ticket: toTicket("enqueue", party, rating, options) });
   }
 
   /** @internal */
@@ -223,6 +246,18 @@ export class MatchPool {
     pool.options = { ...this.options, ...options };
     return pool;
   }
+}
+
+function toTicket(method: string, party: string | string[], rating: number, { attributes = {}, waited = 0, ...others }: Omit<QueueOptions, "signal">): Omit<Ticket, "team"> {
+  const unknown = Object.keys(others).join(", ");
+  if (unknown) process.emitWarning(`${method} ignores the options ${unknown}; pass a ticket's own values in \`attributes\``, "HeadcountWarning");
+  if (!toJson(attributes).startsWith("{")) throw createError("BADOPTION", "the attributes are not a JSON object");
+  return {
+    players: [party].flat().map((player) => checkString("a player", player)),
+    rating: checkInteger("a rating", Math.round(rating), -(2 ** 31)),
+    attributes,
+    waited: checkInteger("a waiting time", Math.round(waited), 0),
+  };
 }
 
 function checkFunction<Callback>(callback: Callback): Callback {

@@ -138,12 +138,12 @@ export class Node extends EventEmitter<NodeEvents> {
 
   /** Returns a handle to the actors of a kind. The actors are hosted by Rust nodes. */
   actors(kind: string): Actors {
-    return new Actors({ node: this.#id, name: kind }, this.#dispatcher);
+    return new Actors({ node: this.#id, name: kind }, this.#dispatcher, this.presence);
   }
 
   /** Returns the matchmaking of a kind of match: its queues, its players' status, and its game servers. */
   matchmaking(kind: string): Matchmaking {
-    return new Matchmaking({ node: this.#id, name: kind, allowsServers: true }, this.#dispatcher);
+    return new Matchmaking({ node: this.#id, name: kind, allowsServers: true }, this.#dispatcher, this.presence);
   }
 
   /** Opens the leaderboard at `key`. This builds a sorted index, so keep the result, and `close` it when you are done. */
