@@ -321,3 +321,24 @@ async fn a_round_trip_through_redis_keeps_types_values_and_deadlines() {
         source.call("LRANGE long 0 -1")
     );
 }
+
+#[cfg(feature = "redis")]
+#[tokio::test]
+async fn an_export_or_import_during_an_outage_changes_nothing() {
+    let redis = crate::server::Server::start().await;
+    let url = format!("redis://127.0.0.1:{} {IMPATIENT}", redis.port);
+    let mut other = Client::connect(([127, 0, 0, 1], redis.port).into());
+    other.call("MSET motd newer extra 1");
+    let [mut a, mut b] = servers([PRIMARY; 2]);
+    a.call("SET motd older");
+    assert_eq!(a.call("SAVE"), "+OK");
+    b.crash();
+    a.crash();
+    a.node = a.node.plan.spawn();
+    a.node.logs("listening for Redis clients on");
+    a.tool_fails(&format!("export {url} --replace"), "Nothing was replaced");
+    assert_eq!(other.call("GET motd"), "\"newer\"");
+    a.tool_fails(&format!("import {url}"), "nothing was changed");
+    b.restart();
+    b.until_reply("MGET motd extra", r#"*["older" $-1]"#);
+}
