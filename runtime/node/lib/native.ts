@@ -58,7 +58,7 @@ export interface Native {
   compareAndSet(handle: number, key: Data, expected: Data | null, next: Data | null, call: number): NativeValue;
   commonest(): FastPaths;
 
-  subscribe(handle: number, name: Data, isPattern: boolean, stream: number): void;
+  subscribe(handle: number, name: Data, isPattern: boolean, stream: number, isInternal?: boolean): void;
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
   track(handle: number, topic: Data, key: Data, meta: Data, stream: number): void;
   presences(handle: number, topic: Data, call: number): void;
@@ -121,11 +121,13 @@ export interface Native {
 
   openRoomHost(node: number, name: string, host: number): void;
   startRoomHost(host: number, capacity: number | undefined, milliseconds: number, backupNodes: number): void;
+  watchRoomHost(host: number, moveMilliseconds: number | undefined): void;
+  pongRoomHost(host: number): void;
   drainRoomHost(host: number, call: number): void;
   stopRoomHost(host: number): void;
   closeRoomHost(host: number): void;
   createRoom(host: number, id: string, snapshot: string, call: number): void;
-  roomStatus(host: number, id: string): "absent" | "claimed" | "unclaimed" | number;
+  roomStatus(host: number, id: string): "absent" | "claimed" | "stalled" | "unclaimed" | number;
   hasSubscriber(host: number, topic: string): boolean;
   isRoomActive(host: number, room: number): boolean;
   saveRoom(host: number, room: number, snapshot: string): void;

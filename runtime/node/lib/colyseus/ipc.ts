@@ -14,6 +14,17 @@ export const TIMEOUT_REPLY = JSON.stringify([1, "ipc_timeout"]);
 /** Whether this is a reply topic, for which Colyseus has its own timeout. */
 export const isReplyTopic = (topic: string): boolean => /^ipc:/.test(topic);
 
+export const replyTopicOf = (requestId: string): string => `ipc:${requestId}`;
+
+/** Returns the id of a message that has the shape of a request. */
+export const requestIdOf = (data: unknown): string | undefined => (Array.isArray(data) && typeof data[1] === "string" ? data[1] : undefined);
+
+/**
+ * Whether Colyseus subscribes to requests or to a reply. The topic alone does not tell, because an application may use
+ * `p:ann` or `ipc:broadcast`. Both callbacks name `IpcProtocol.SUCCESS`, of which a minifier keeps the property.
+ */
+export const isIpcSubscription = (topic: string, callback: Function): boolean => /^(p:|\$|ipc:[\w-]{9}$)/.test(topic) && callback.toString().includes(".SUCCESS");
+
 /** How long to wait for a new room, which is listed shortly before it subscribes to requests. */
 const NEW_ROOM_TIMEOUT_MS = 200; // ms
 
@@ -21,8 +32,8 @@ const NEW_ROOM_TIMEOUT_MS = 200; // ms
 const HEALTH_CHECK = "healthcheck";
 
 export function parseRequest(topic: string, data: unknown): IpcRequest | undefined {
-  if (!/^(p:|\$)/.test(topic) || !Array.isArray(data)) return undefined;
-  const [method, id] = data as unknown[];
-  if (typeof id !== "string") return undefined;
-  return { replyTopic: `ipc:${id}`, timeout: method === HEALTH_CHECK ? Infinity : topic.startsWith("$") ? NEW_ROOM_TIMEOUT_MS : 0 };
+  const id = requestIdOf(data);
+  if (id === undefined || !/^(p:|\$)/.test(topic)) return undefined;
+  const [method] = data as unknown[];
+  return { replyTopic: replyTopicOf(id), timeout: method === HEALTH_CHECK ? Infinity : topic.startsWith("$") ? NEW_ROOM_TIMEOUT_MS : 0 };
 }

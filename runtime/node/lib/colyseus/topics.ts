@@ -5,8 +5,10 @@ import timers from "node:timers/promises";
 import { invokeCallback } from "../dispatcher.js";
 import { fastPaths } from "../native.js";
 import type { Ending, Presence } from "../presence.js";
-import { TIMEOUT_REPLY, parseRequest } from "./ipc.js";
+import { TIMEOUT_REPLY, isIpcSubscription, isReplyTopic, parseRequest } from "./ipc.js";
+import { Replies } from "./replies.js";
 import { isLegacyColyseus } from "./version.js";
+import { warn } from "./warnings.js";
 
 /** Retry interval for a request that had no subscriber. */
 const RETRY_INTERVAL_MS = 20; // ms
@@ -29,6 +31,7 @@ export class Topics {
   readonly #presence: () => Promise<Presence>;
   /** Active and pending subscriptions. */
   readonly #subscriptions = new Map<string, Promise<Ending>>();
+  readonly #replies: Replies;
   #queuedCalls = 0;
   /** Resolves when no earlier subscription holds messages back. */
   #released: Promise<void> | undefined;
@@ -36,6 +39,7 @@ export class Topics {
   constructor(callbacks: EventEmitter, presence: () => Promise<Presence>) {
     this.#callbacks = callbacks;
     this.#presence = presence;
+    this.#replies = new Replies(presence, (topic, message) => this.#deliver(topic, message));
   }
 
   /** Whether earlier calls are still queued. A new message must not overtake them. */
@@ -55,20 +59,30 @@ export class Topics {
 
   async add(topic: string, callback: Callback): Promise<void> {
     this.#callbacks.on(topic, callback);
+    const isIpc = isIpcSubscription(topic, callback);
+    if (isIpc) this.#replies.open();
+    // While the shared subscription is pending or full, a reply has one of its own.
+    if (isIpc && isReplyTopic(topic) && this.#replies.canExpect) {
+      this.#replies.expect(topic, () => void this.#listen(topic, false).catch((error: unknown) => warn(`presence.subscribe("${topic}") failed`, error)));
+      return;
+    }
     try {
-      await (this.#subscriptions.get(topic) ?? this.#listen(topic));
+      await this.#listen(topic, isIpc || topic === LOBBY_TOPIC);
     } catch (error) {
       this.#callbacks.removeListener(topic, callback);
       throw error;
     }
   }
 
-  #listen(topic: string): Promise<Ending> {
+  /** A player waits for Colyseus' internal subscriptions, so those do not wait for a paused process. */
+  #listen(topic: string, isInternal: boolean): Promise<Ending> {
+    const existing = this.#subscriptions.get(topic);
+    if (existing) return existing;
     const subscription = this.#enqueue((presence) =>
       presence.subscribe(topic, (message) => {
         // Ignore a subscription that was replaced while pending, or each message would be delivered twice.
         if (this.#subscriptions.get(topic) === subscription) this.#deliver(topic, message);
-      }),
+      }, { isInternal }),
     );
     this.#subscriptions.set(topic, subscription);
     subscription.catch(() => {
@@ -114,13 +128,13 @@ export class Topics {
 
   async publish(topic: string, data: unknown, since = Date.now()): Promise<void> {
     // Encode before awaiting, because the caller may mutate the data.
-    const message = encode(data);
+    const message = encode(this.#replies.address(data));
     const subscribers = await this.#enqueue((presence) => presence.publish(topic, message), this.#released);
     if (subscribers === 0) this.#retryOrFail(topic, data, since);
   }
 
   publishNow(presence: Presence, topic: string, data: unknown): void {
-    const hasNoSubscriber = fastPaths.publish(presence.handle, topic, encode(data)) === 0;
+    const hasNoSubscriber = fastPaths.publish(presence.handle, topic, encode(this.#replies.address(data))) === 0;
     if (hasNoSubscriber && Array.isArray(data)) queueMicrotask(() => this.#retryOrFail(topic, data, Date.now()));
   }
 
@@ -140,6 +154,7 @@ export class Topics {
   }
 
   async #unsubscribe(topic: string): Promise<void> {
+    this.#replies.forget(topic);
     const subscription = this.#subscriptions.get(topic);
     this.#subscriptions.delete(topic);
     // A failed subscription has already reported its error to its callers.
@@ -149,6 +164,7 @@ export class Topics {
   /** Ends all subscriptions. */
   removeAll(): void {
     this.#callbacks.removeAllListeners();
+    this.#replies.close();
     for (const topic of this.#subscriptions.keys()) void this.#unsubscribe(topic);
   }
 }

@@ -148,9 +148,10 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     await assert.rejects(matchMaker.remoteRoomCall("nobody", "lock", [], timeout), /timed out/);
   });
 
-  test(`${version}: a health check is retried until the process is reachable`, async () => {
+  test(`${version}: a health check is retried until the process is reachable`, async (t) => {
+    const retries = t.mock.method(presence.shared.topics, "publish");
     const request = requestFromIPC(presence, "p:late", "healthcheck", [], 1_000_000);
-    await until(async () => (await presence.channels("ipc:*")).length === 1);
+    await until(() => retries.mock.callCount() > 1);
     await subscribeIPC(presence, "p:late", () => true);
     assert.equal(await request, true);
     await presence.unsubscribe("p:late");

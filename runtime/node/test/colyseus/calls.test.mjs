@@ -1,0 +1,90 @@
+// Colyseus' requests between processes, and the subscriptions that they need.
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+
+import { requestFromIPC, subscribeIPC } from "@colyseus/core";
+import { HeadcountPresence } from "headcount/colyseus";
+
+import { NODE_OPTIONS, startNode } from "../nodes.mjs";
+import { HUNG_MS, TIMEOUT, pause, start, stopAll, until } from "../processes.mjs";
+
+/** A paused node is waited for until it is down, which takes as long as the options allow. */
+const PATIENT = { ...NODE_OPTIONS, detectionTime: "20s", limits: { subscribeWait: "300s" } };
+
+const first = await startNode(PATIENT);
+const second = await startNode(PATIENT, [first]);
+const [caller, responder] = [first, second].map((node) => new HeadcountPresence(node));
+after(() => {
+  stopAll();
+  return Promise.all([first.kill(), second.kill()]);
+});
+
+const call = (topic, value, from = caller, request = requestFromIPC) => request(from, topic, "echo", [value], HUNG_MS);
+
+async function serve(topic, handler = (_, [value]) => value) {
+  await subscribeIPC(responder, topic, handler);
+  await until(() => caller.channels(topic), [topic]);
+}
+
+await serve("$echo");
+
+for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
+  test(`${version}: calls need no subscriptions of their own`, TIMEOUT, async () => {
+    const { requestFromIPC: request } = await import(version);
+    await serve(`$${version}`, () => responder.channels("ipc:*"));
+    await until(() => call(`$${version}`, 0, caller, request), []);
+  });
+}
+
+test("concurrent callers get their own replies, also on one node", TIMEOUT, async () => {
+  const callers = [caller, responder, new HeadcountPresence(first)];
+  const values = Array.from({ length: 300 }, (_, index) => index);
+  assert.deepEqual(await Promise.all(values.map((value) => call("$echo", value, callers[value % 3]))), values);
+});
+
+test("a burst of replies is not limited by the queue of one subscription", TIMEOUT, async () => {
+  const held = [];
+  await serve("$slow", (_, [value]) => new Promise((resolve) => held.push(() => resolve(value))));
+  const calls = [];
+  while (calls.length < 2_500) {
+    for (let count = 0; count < 500; count++) calls.push(call("$slow", calls.length));
+    await until(() => held.length, calls.length);
+  }
+  for (const reply of held) reply();
+  assert.deepEqual(await Promise.all(calls), [...calls.keys()]);
+});
+
+test("an application's own ipc: topics are ordinary ones", TIMEOUT, async () => {
+  const received = [];
+  await caller.subscribe("ipc:broadcast", (message) => received.push(message));
+  await responder.publish("ipc:broadcast", "hello");
+  await until(() => received, ["hello"]);
+  await caller.publish("ipc:broadcast", ["like a request", "broadcast", []]);
+  await until(() => received[1], ["like a request", "broadcast", []]);
+});
+
+test("a subscription that only looks like that of a reply receives its messages", TIMEOUT, async () => {
+  const IpcProtocol = { SUCCESS: 0 };
+  let isSuccess;
+  await caller.subscribe("ipc:lookalike", (code) => (isSuccess = code === IpcProtocol.SUCCESS));
+  await until(() => responder.channels("ipc:lookalike"), ["ipc:lookalike"]);
+  await responder.publish("ipc:lookalike", IpcProtocol.SUCCESS);
+  await until(() => isSuccess);
+});
+
+test("only an application's subscriptions wait for a paused third process", TIMEOUT, async () => {
+  const { child } = await start("peer.mjs", { ...PATIENT, seeds: [first.me().address] });
+  for (const node of [first, second]) await until(() => node.members().filter(({ state }) => state === "up").length, 3);
+  await caller.subscribe("linked", () => {});
+  await pause(child);
+  let confirmed = 0;
+  for (const topic of ["chat", "p:ann", "$shop", "ipc:own-topic"]) caller.subscribe(topic, () => {}).then(() => confirmed++);
+
+  await serve("$new-room");
+  await caller.subscribe("$lobby", () => {});
+  assert.equal(await call("$new-room", 1), 1);
+  assert.equal(await call("$new-room", 2, new HeadcountPresence(first)), 2, "also the first call");
+  assert.equal(confirmed, 0);
+  child.kill("SIGCONT");
+  await until(() => confirmed, 4);
+});
