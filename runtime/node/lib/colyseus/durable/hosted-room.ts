@@ -38,6 +38,7 @@ export interface RoomSettings extends AdapterOptions, LossOptions {
   capacity: number | undefined;
   backupNodes: number;
   rebalance: boolean;
+  moveAfterStall: number | undefined;
   isLobby: boolean;
 }
 

@@ -28,11 +28,16 @@ export interface DurableOptions {
   backupNodes?: number;
   /** Whether running rooms may be moved to even out the load. Default true. */
   rebalance?: boolean;
+  /** How long the event loop may be blocked before its rooms move, each at most once, in milliseconds, at least 2,000. By default they stay. */
+  moveAfterStall?: number;
 }
 
 type Options = Omit<RoomSettings, "version" | "gameClass" | "isLobby"> & { matchMaker: MatchMaker };
 
 const MAX_CAPACITY = 2 ** 32 - 1;
+
+/** A stall is not detected sooner. */
+const MIN_STALL_MS = 2_000;
 
 const RANGES = { saveInterval: [50, 60_000], reconnectionTimeout: [100, 86_400_000], handoverTimeout: [0, 60_000] } as const;
 
@@ -186,9 +191,9 @@ function hostOf(matchMaker: MatchMaker): Host | undefined {
 }
 
 function checkOptions(options: DurableOptions | undefined): Options {
-  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, fields = [], ignore = [], capacity = Infinity, backupNodes = 2, rebalance = true, ...others } = options ?? {};
+  const { matchMaker, saveInterval = 1_000, reconnectionTimeout = 30_000, handoverTimeout = 500, fields = [], ignore = [], capacity = Infinity, backupNodes = 2, rebalance = true, moveAfterStall, ...others } = options ?? {};
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, fields, ignore, capacity, backupNodes and rebalance`);
+  if (unknown !== undefined) throw createError("BADOPTION", `durable has no option \`${unknown}\`; its options are matchMaker, saveInterval, reconnectionTimeout, handoverTimeout, fields, ignore, capacity, backupNodes, rebalance and moveAfterStall`);
   if (typeof (matchMaker as Partial<MatchMaker> | undefined)?.handleCreateRoom !== "function") {
     throw createError("BADOPTION", "durable needs the matchMaker that Colyseus exports, as in durable(MyRoom, { matchMaker })");
   }
@@ -207,5 +212,6 @@ function checkOptions(options: DurableOptions | undefined): Options {
   if (capacity !== Infinity && !(Number.isInteger(capacity) && capacity >= 0 && capacity <= MAX_CAPACITY)) refuse("capacity", `a number of rooms, not ${JSON.stringify(capacity)}`);
   if (backupNodes !== Infinity && !(Number.isInteger(backupNodes) && backupNodes >= 1)) refuse("backupNodes", `at least 1, or Infinity, not ${JSON.stringify(backupNodes)}`);
   if (typeof rebalance !== "boolean") refuse("rebalance", "true or false");
-  return { matchMaker: matchMaker as MatchMaker, ...settings, fields, ignore, capacity: capacity === Infinity ? undefined : capacity, backupNodes: Math.min(backupNodes, MAX_CAPACITY), rebalance };
+  if (moveAfterStall !== undefined && !(Number.isSafeInteger(moveAfterStall) && moveAfterStall >= MIN_STALL_MS)) refuse("moveAfterStall", `at least ${String(MIN_STALL_MS)} milliseconds, not ${JSON.stringify(moveAfterStall)}`);
+  return { matchMaker: matchMaker as MatchMaker, ...settings, fields, ignore, capacity: capacity === Infinity ? undefined : capacity, backupNodes: Math.min(backupNodes, MAX_CAPACITY), rebalance, moveAfterStall };
 }
