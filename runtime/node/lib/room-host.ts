@@ -2,8 +2,8 @@
 import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
 import { type NativeValue, native } from "./native.js";
 
-/** Where a room is. `suspendedMs`: it waits for a missing persistent node, for at most that long. */
-export type RoomStatus = "absent" | "claimed" | "unclaimed" | { suspendedMs: number };
+/** Where a room is. `stalled`: the event loop of its process is blocked. `suspendedMs`: it waits for a missing persistent node, for at most that long. */
+export type RoomStatus = "absent" | "claimed" | "stalled" | "unclaimed" | { suspendedMs: number };
 
 /** What a host asks of a running room. They are the variants of `RoomEvent` in Rust. */
 export type RoomRequest = "rebalance" | "move" | "save" | "abort";
@@ -16,6 +16,8 @@ export interface HostingOptions {
   backupNodes: number;
   /** How long a room may take to stop when it is asked to move, in milliseconds. */
   moveTimeout: number;
+  /** How long the event loop may be blocked before the rooms move, in milliseconds. */
+  moveAfterStall: number | undefined;
   /** Starts a room from its snapshot. */
   start: (claim: RoomClaim, snapshot: string) => void;
 }
@@ -32,10 +34,14 @@ export class RoomHost {
   }
 
   /** Starts hosting. Without that, only `status` and `hasSubscriber` work. */
-  async host({ capacity, backupNodes, moveTimeout, start }: HostingOptions): Promise<void> {
+  async host({ capacity, backupNodes, moveTimeout, moveAfterStall, start }: HostingOptions): Promise<void> {
     native.startRoomHost(this.#id, capacity, moveTimeout, backupNodes);
     const handle = (item: NativeValue): void => {
-      const [event, number, roomId, snapshot] = item as [RoomRequest | "start", number, string, string];
+      const [event, number, roomId, snapshot] = item as [RoomRequest | "start" | "ping", number, string, string];
+      if (event === "ping") {
+        native.pongRoomHost(this.#id);
+        return;
+      }
       if (event !== "start") return this.#claims.get(number)?.onRequest(event);
       const claim = new RoomClaim(this.#id, number, roomId, this.#dispatcher, () => this.#claims.delete(number));
       this.#claims.set(number, claim);
@@ -44,6 +50,7 @@ export class RoomHost {
     const stopped = new Promise((end) => this.#dispatcher.listen(this.#id, { item: (item) => invokeCallback(() => handle(item)), end }));
     await this.#dispatcher.waitFor(this.#id);
     this.#stopped = stopped;
+    native.watchRoomHost(this.#id, moveAfterStall);
   }
 
   /** Creates a room unless it exists: in this process, or in another if this one is full or draining. */

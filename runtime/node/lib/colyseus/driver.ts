@@ -47,8 +47,10 @@ export interface DurableRooms {
   mayList(room: Listing): boolean;
   /** Whether this process is handing the room over. */
   isLeaving(roomId: string): boolean;
-  /** Whether the room waits for a missing persistent node, so that matchmaking must not choose it. */
+  /** Whether the room waits for a missing persistent node. */
   isSuspended(roomId: string): boolean;
+  /** Whether the room is suspended or its process is stalled, so that matchmaking must not choose it. */
+  isUnavailable(roomId: string): boolean;
   /** Resolves once a room has a host again, or after a timeout. Rejects if the room is suspended. */
   whileMoving(roomId: string): Promise<void>;
   /** During a shutdown, resolves once all rooms have been handed over. */
@@ -161,7 +163,7 @@ export class HeadcountDriver {
   async #choose(entries: IndexEntry[], conditions: Conditions, sortOptions: SortOptions): Promise<Listing | undefined> {
     const compare = comparator(sortOptions);
     let first: IndexEntry | undefined;
-    const isSkipped = ({ durable, roomId }: Listing): boolean => durable === true && roomId !== conditions.roomId && this.durableRooms?.isSuspended(roomId) === true;
+    const isSkipped = ({ durable, roomId }: Listing): boolean => durable === true && roomId !== conditions.roomId && this.durableRooms?.isUnavailable(roomId) === true;
     for (const entry of entries) if ((!first || compare(entry.room, first.room) < 0) && !isSkipped(entry.room)) first = entry;
     if (first?.room.durable) await this.durableRooms?.whileMoving(first.room.roomId);
     return first && this.#copy(first);

@@ -35,7 +35,7 @@ const MOVE_POLL_MS = 10;
 /** The hash whose fields are the names of the persistent nodes. A field with a space is not a name. */
 const PERSISTENT_NODES_KEY = "headcount:disks";
 
-type Definition = Pick<RoomSettings, "capacity" | "backupNodes" | "handoverTimeout" | "isLobby">;
+type Definition = Pick<RoomSettings, "capacity" | "backupNodes" | "handoverTimeout" | "moveAfterStall" | "isLobby">;
 
 export interface HostOptions {
   matchMaker: MatchMaker;
@@ -114,9 +114,9 @@ export class Host implements DurableRooms, RoomOwner {
   #host(name: string): Promise<RoomHost> {
     const begin = async (): Promise<RoomHost> => {
       const host = this.#nativeHost(name);
-      const { capacity, backupNodes, handoverTimeout } = this.#options.definitions().get(name) as Definition;
+      const { capacity, backupNodes, handoverTimeout, moveAfterStall } = this.#options.definitions().get(name) as Definition;
       if (this.#isDraining) host.drain().catch(() => undefined);
-      await host.host({ capacity, backupNodes, moveTimeout: handoverTimeout + UNLOAD_TIMEOUT_MS + MOVE_MARGIN_MS, start: (claim, snapshot) => this.#start(name, claim, snapshot) });
+      await host.host({ capacity, backupNodes, moveAfterStall, moveTimeout: handoverTimeout + UNLOAD_TIMEOUT_MS + MOVE_MARGIN_MS, start: (claim, snapshot) => this.#start(name, claim, snapshot) });
       return host;
     };
     const hosting = this.#hosting.get(name) ?? begin();
@@ -294,6 +294,11 @@ export class Host implements DurableRooms, RoomOwner {
     return typeof this.#status(roomId) === "object";
   }
 
+  isUnavailable(roomId: string): boolean {
+    const status = this.#status(roomId);
+    return status === "stalled" || typeof status === "object";
+  }
+
   async whileMoving(roomId: string): Promise<void> {
     await this.#opened;
     await this.#waitFor(roomId, () => this.#rooms.get(roomId)?.isActive === true || this.#isReachable(roomId) || this.#status(roomId) === "absent");
@@ -310,11 +315,12 @@ export class Host implements DurableRooms, RoomOwner {
     }
   }
 
-  /** Whether a room is listed, and a process takes its requests. */
+  /** Whether a room is listed, and a process takes its requests. Those to a stalled one time out by themselves. */
   #isReachable(roomId: string): boolean {
     const listing = this.#listings.peek(roomId);
     if (!listing?.durable) return listing !== undefined;
-    return this.#statusOf(listing) === "claimed" && this.#nativeHost(listing.name).hasSubscriber(roomTopic(roomId));
+    const status = this.#statusOf(listing);
+    return (status === "claimed" || status === "stalled") && this.#nativeHost(listing.name).hasSubscriber(roomTopic(roomId));
   }
 
   #status(roomId: string): RoomStatus {

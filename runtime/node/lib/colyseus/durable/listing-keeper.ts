@@ -16,7 +16,7 @@ const BATCH_SIZE = 200;
 /** How long a room must be absent before its listing is removed. A listing may replicate faster than its claim. */
 const REMOVAL_DELAY_MS = 2_000;
 
-/** How long a room must be without a host before its listing is locked. Full hosts wait four seconds before they adopt it. */
+/** How long a room must be without a responsive host before its listing is locked. Full hosts wait four seconds before they adopt it. */
 const LOCK_DELAY_MS = 5_000;
 
 export interface KeeperOptions {
@@ -68,12 +68,15 @@ export class ListingKeeper {
     const earlier = this.#observed.get(listing);
     const since = earlier?.status === status ? earlier.since : now;
     this.#observed.set(listing, { status, since });
+    if (status === "stalled" && earlier?.status !== status) {
+      warnRarely(`stalled ${name}`, `matchmaking skips the room ${roomId}, because the event loop of its process ${listing.processId} has stalled; restart that process if it does not recover`);
+    }
     if (status === "absent" && now - since >= REMOVAL_DELAY_MS) {
       // It has failed, was discarded, or ended just before its process crashed.
       if (await driver.remove(roomId)) await matchMaker.presence.publish(LOBBY_TOPIC, `${roomId},1`);
-    } else if (status === "unclaimed" && now - since >= LOCK_DELAY_MS && !listing.locked) {
-      warnRarely(`no process ${name}`, `no process can run the room ${roomId}; it waits for one that defines "${name}" as durable and can restore it`);
-      // Its next host writes the listing again.
+    } else if ((status === "unclaimed" || status === "stalled") && now - since >= LOCK_DELAY_MS && !listing.locked) {
+      if (status === "unclaimed") warnRarely(`no process ${name}`, `no process can run the room ${roomId}; it waits for one that defines "${name}" as durable and can restore it`);
+      // This also hides it from queries, and from older releases. Its host writes the listing again.
       await driver.update({ ...listing }, { $set: { locked: true } });
     }
   }
