@@ -1,5 +1,6 @@
 // WebSocket forwarding: any Colyseus process accepts any client, so that all processes can share one public address.
-import type { IncomingMessage } from "node:http";
+import http, { type IncomingMessage } from "node:http";
+import https from "node:https";
 import net from "node:net";
 
 import { createError } from "../errors.js";
@@ -31,6 +32,9 @@ const DEFAULTS = { timeout: 10_000, maxWaiting: 10_000, drainTimeout: 5_000 };
 
 /** The longest delay of a timer. */
 const MAX_OPTION = 2 ** 31 - 1;
+
+/** Bun 1.3 discards what is written to the socket of an upgrade, and 1.4.0 then fails the handshake. */
+const MIN_BUN_VERSION = "1.5";
 
 /** The members of a Colyseus server that forwarding uses. Its declaration marks the last two as protected. */
 interface ServerInternals {
@@ -75,8 +79,12 @@ export async function forwardWebSockets(server: { options?: object; transport: u
   forwardingServers.add(server);
 
   const { server: httpServer, protocol = "ws" } = await transportReady;
-  if (!(httpServer instanceof net.Server) || !protocol.startsWith("ws")) {
+  if (!isNodeServer(httpServer) || !protocol.startsWith("ws")) {
     throw createError("BADOPTION", "forwardWebSockets needs a WebSocket transport on a Node HTTP server, such as @colyseus/ws-transport; with other transports, set publicAddress instead");
+  }
+  const { bun } = process.versions;
+  if (bun !== undefined && bun.localeCompare(MIN_BUN_VERSION, "en", { numeric: true }) < 0) {
+    throw createError("BADOPTION", `forwardWebSockets needs Bun ${MIN_BUN_VERSION} or later, not ${bun}; upgrade Bun, or give each process its own publicAddress`);
   }
   if (publicAddress) warn(`clients connect to the publicAddress ${publicAddress}, and so bypass the address that forwardWebSockets lets all processes share; remove publicAddress`);
   const { shared } = presence;
@@ -134,6 +142,9 @@ export async function forwardWebSockets(server: { options?: object; transport: u
     if (shared.processId !== undefined) withdraw(node, shared.processId).catch(() => undefined);
   });
 }
+
+/** On Bun, HTTP servers do not inherit from `net.Server`. */
+const isNodeServer = (server: unknown): server is net.Server => [net.Server, http.Server, https.Server].some((type) => server instanceof type);
 
 function checkOptions(options: ForwardingOptions): typeof DEFAULTS & { listen: string | undefined } {
   const { listen, timeout = DEFAULTS.timeout, maxWaiting = DEFAULTS.maxWaiting, drainTimeout = DEFAULTS.drainTimeout, ...others } = options;

@@ -310,3 +310,24 @@ test("invalid servers and options are rejected", async () => {
   await rejects(server, {}, "BADOPTION", /call it once/);
   await options.driver.shutdown();
 });
+
+test("Bun's HTTP server, which is not a net.Server, is accepted unless Bun is too old", async (t) => {
+  const presence = new HeadcountPresence(node);
+  const options = { presence, driver: new HeadcountDriver(presence) };
+  const server = http.createServer();
+  const { Server } = net;
+  net.Server = function (...args) {
+    return Server.apply(this, args);
+  };
+  t.after(() => {
+    net.Server = Server;
+    delete process.versions.bun;
+    return options.driver.shutdown();
+  });
+  const forwardOn = (version) => {
+    process.versions.bun = version;
+    return forwardWebSockets({ options, _onTransportReady: Promise.resolve({ server }) });
+  };
+  await assert.rejects(forwardOn("1.3.11"), { code: "BADOPTION", message: /needs Bun 1\.5 or later/ });
+  for (const version of ["1.5.0", "1.10.0"]) await forwardOn(version);
+});
