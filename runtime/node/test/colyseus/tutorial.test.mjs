@@ -1,7 +1,9 @@
 // Follows the Colyseus tutorial: saves its files, runs its commands, and replays its transcripts. Only the ports differ.
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
+import { once } from "node:events";
 import fs from "node:fs";
+import net from "node:net";
 import path from "node:path";
 import { describe, test } from "node:test";
 import { fileURLToPath } from "node:url";
@@ -20,6 +22,12 @@ const READS = ["/who", "/top"];
 
 /** Makes two servers wait for each other. A person types slowly enough not to need this. */
 const CONNECTED = { CLUSTER_SIZE: "2" };
+
+/** Stack traces, and the warnings that the game's code can cause. An overloaded machine may cause others. */
+const NOISE = /CLOSED|onAuth|loses these|of the room \S+ threw|onMessage\(\) not registered/;
+
+/** Gives Node 20 the built-in WebSocket of Node 22. */
+const BUILT_IN_WEBSOCKET = globalThis.WebSocket ? {} : { NODE_OPTIONS: "--experimental-websocket" };
 
 /** Someone who works through the tutorial in a directory of their own. */
 class Reader {
@@ -66,6 +74,7 @@ class Reader {
 
   assertFinished() {
     assert.deepEqual(this.#blocks, []);
+    for (const { command, output } of this.#terminals) assert.doesNotMatch(output, NOISE, command);
   }
 
   /** Starts each command of the next block in a terminal: first the servers, and once those are ready, the players. */
@@ -206,6 +215,41 @@ describe("the tutorial", { concurrency: 2 }, () => {
     await until(() => host() !== killed);
     await reader.replay();
     reader.assertFinished();
+  });
+
+  test("step 3: a player keeps reconnecting, and a slow end of the duel is quiet", TIMEOUT, async (t) => {
+    const reader = await Reader.at(3, t);
+    // The last hit's save then begins after the room has ended.
+    fs.appendFileSync(path.join(reader.project, "duel.mjs"), `
+      const { save } = Duel.prototype;
+      let disposed;
+      Duel.prototype.save = async function () {
+        if (!this.state.winner || disposed) return save.call(this);
+        await new Promise((resolve) => (disposed = resolve));
+        await save.call(this).finally(() => setImmediate(console.error, "late save"));
+      };
+      Duel.prototype.onDispose = () => disposed();`);
+    const [server, , balancer, ...players] = reader.take("sh").trim().split("\n");
+    const [host, entry] = [server, balancer].map((command) => reader.start(command));
+    await Promise.all([host.ready(), entry.ready()]);
+    const ann = reader.start(players[0], BUILT_IN_WEBSOCKET);
+    await ann.ready();
+    ann.type("/duel");
+    await ann.expect("* ann 0 on server 0");
+
+    await entry.close();
+    let attempts = 0;
+    const refuser = net.createServer((socket) => socket.on("error", () => {}).once("data", (request) => {
+      if (request.includes("reconnectionToken")) attempts++;
+      socket.end("HTTP/1.1 503 Service Unavailable\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
+    })).listen(Number(entry.name), "127.0.0.1").unref();
+    await until(() => attempts >= 2);
+    await once(refuser.close(), "close");
+    reader.start(balancer);
+
+    for (let hit = 0; hit < 3; hit++) ann.type("/hit");
+    await host.expect("late save");
+    assert.doesNotMatch(host.output, NOISE);
   });
 
   test("step 4: the winner of a ranked duel is on the leaderboard", TIMEOUT, async (t) => {
