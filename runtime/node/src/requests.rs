@@ -90,6 +90,14 @@ pub fn serve(node: u32, name: String, is_raw: bool, stream: CallId) -> Result<()
     Ok(())
 }
 
+/// The node's limit on the length of a message, request or reply.
+#[napi]
+pub fn max_message_bytes(node: u32) -> Result<u32, CodedError> {
+    let (node, _) = nodes::lookup(node)?;
+    let limit = node.requests().dispatcher.limits().max_message_bytes;
+    Ok(u32::try_from(limit).unwrap_or(u32::MAX))
+}
+
 /// Replies to a request. `None` reports that the handler failed.
 #[napi]
 pub fn reply(request_id: u32, value: Option<Data>) {
