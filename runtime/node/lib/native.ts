@@ -58,7 +58,7 @@ export interface Native {
   compareAndSet(handle: number, key: Data, expected: Data | null, next: Data | null, call: number): NativeValue;
   commonest(): FastPaths;
 
-  subscribe(handle: number, name: Data, isPattern: boolean, stream: number): void;
+  subscribe(handle: number, name: Data, isPattern: boolean, stream: number, isInternal?: boolean): void;
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
   track(handle: number, topic: Data, key: Data, meta: Data, stream: number): void;
   presences(handle: number, topic: Data, call: number): void;

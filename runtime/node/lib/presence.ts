@@ -47,6 +47,8 @@ export interface PresenceDiff {
 
 /** Optional callbacks of a subscription or watch: `gap` for missed events, and `end` for when the node stops. */
 export interface Others {
+  /** @internal Makes a subscription wait only for the nodes that respond promptly. */
+  isInternal?: boolean;
   /** Called where events were missed, with their number, or `undefined` if it is unknown. */
   gap?: (missed: number | undefined) => void;
   end?: (error?: HeadcountError) => void;
@@ -342,7 +344,7 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Subscribes to a topic. Resolves once every live node knows about the subscription. */
   async subscribe(topic: Data, listener: (message: Value) => void, callbacks: Others = {}): Promise<Ending> {
-    return this.#openStream((stream) => native.subscribe(this.#handle, topic, false, stream), callbacks, (item) => {
+    return this.#openStream((stream) => native.subscribe(this.#handle, topic, false, stream, callbacks.isInternal), callbacks, (item) => {
       if (typeof item === "number") callbacks.gap?.(item < 0 ? undefined : item);
       else listener(item as Value);
     });
@@ -350,7 +352,7 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Subscribes to all topics that match a pattern such as `room:*`. */
   async psubscribe(pattern: Data, listener: (message: Value, topic: string) => void, callbacks: Others = {}): Promise<Ending> {
-    return this.#openStream((stream) => native.subscribe(this.#handle, pattern, true, stream), callbacks, (item) => {
+    return this.#openStream((stream) => native.subscribe(this.#handle, pattern, true, stream, callbacks.isInternal), callbacks, (item) => {
       if (typeof item === "number") callbacks.gap?.(item < 0 ? undefined : item);
       else listener(...(item as [Value, string]));
     });
