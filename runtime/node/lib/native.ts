@@ -97,6 +97,7 @@ export interface Native {
   playersAmong(id: number, players: string[]): LeaderboardEntry[];
   countPlayers(id: number): number;
 
+  maxMessageBytes(node: number): number;
   serve(node: number, name: string, isRaw: boolean, stream: number): void;
   reply(requestId: number, value: Data | null): void;
   ask(node: number, other: string, name: string, value: Data, milliseconds: number, call: number): void;

@@ -73,6 +73,8 @@ export class Node extends EventEmitter<NodeEvents> {
   readonly players: Players;
   /** @internal */
   readonly modulePath = modulePath;
+  /** @internal Callbacks that send buffered messages before the node leaves. */
+  readonly beforeLeave = new Set<() => void>();
   readonly #id: number;
   readonly #dispatcher: Dispatcher;
   #leaving?: Promise<string>;
@@ -167,6 +169,11 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /** @internal */
+  maxMessageBytes(): number {
+    return native.maxMessageBytes(this.#id);
+  }
+
+  /** @internal */
   roomHost(name: string): RoomHost {
     return new RoomHost(this.#id, this.#dispatcher, name);
   }
@@ -255,6 +262,7 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   async #leave(): Promise<string> {
+    for (const flush of this.beforeLeave) flush();
     const call = nextCallId();
     this.#dispatcher.remove(0);
     native.leave(this.#id, call);

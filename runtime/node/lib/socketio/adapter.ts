@@ -6,11 +6,15 @@ import { type BroadcastOptions, Adapter, ClusterAdapter, type ClusterMessage, ty
 import { invokeCallback } from "../dispatcher.js";
 import type { HeadcountError } from "../errors.js";
 import type { Node, NodeSource } from "../node.js";
+import { type BatchReader, isBatch, readBatch } from "./batch.js";
 import { decode, tryDecode, encode } from "./codec.js";
 import { type Command, type EmitRequest, decodeBatch } from "./emitter-requests.js";
 import { checkEvent, checkServerEvent } from "./events.js";
+import { Inbox } from "./inbox.js";
 import { Membership } from "./membership.js";
-import { type Broadcast, GREETING, type Message, type Options, type Packet, type RoomInterval, type Unaddressed, isPlainBroadcast, decodeEnvelope, encodeEnvelope } from "./messages.js";
+import { MessageLog } from "./message-log.js";
+import { type Broadcast, EVENT, type Envelope, GREETING, type Message, type Options, type Packet, type ResendRequest, type RoomInterval, type Unaddressed, isPlainBroadcast, decodeEnvelope, encodeEnvelope } from "./messages.js";
+import { Outbox } from "./outbox.js";
 import { Reconciliation } from "./reconciliation.js";
 import { RoomMap, RoomSet, storedForm } from "./room-names.js";
 import { SendBuffer } from "./send-buffer.js";
@@ -20,8 +24,8 @@ import { type AdapterOptions, SharedNode } from "./shared.js";
 import type { SocketListener } from "./sockets.js";
 import { tryOrWarn, warn, firstLine } from "./warnings.js";
 
-/** The Socket.IO packet type of an event. */
-const EVENT = 2;
+/** The size of a reply with resent messages, in bytes. */
+const RESEND_BYTES = 256 * 1024;
 
 /** The default timeout for replies from other servers, in milliseconds. */
 const DEFAULT_REQUEST_TIMEOUT_MS = 5_000;
@@ -34,6 +38,7 @@ const FLUSH_TIMEOUT_MS = 1_000;
 
 /** A Socket.IO socket. */
 interface Client {
+  conn: { close(): void };
   emit(...event: unknown[]): boolean;
   join(rooms: Room[]): unknown;
   leave(room: Room): unknown;
@@ -93,13 +98,17 @@ export function createAdapter(source: NodeSource = {}, options: AdapterOptions =
   };
 }
 
+/** The adapter of one namespace. It emits `missed-packets` when messages from other servers are lost for good. */
 export class HeadcountAdapter extends ClusterAdapter {
   readonly #namespace: Namespace;
   readonly #shared: SharedNode;
   readonly #servers = new Servers();
   /** Present if connection state recovery is enabled. */
   readonly #sessions?: Sessions;
-  readonly #reconciliation?: Reconciliation;
+  readonly #reconciliation: Reconciliation;
+  readonly #log: MessageLog;
+  readonly #inbox: Inbox;
+  #outbox: Outbox | undefined;
   /** Resolves once the other servers know this one. Undefined until the node is ready. */
   #joining: Promise<void> | undefined;
   #sendBuffer: SendBuffer | undefined = new SendBuffer();
@@ -119,8 +128,14 @@ export class HeadcountAdapter extends ClusterAdapter {
     const { connectionStateRecovery, pingInterval = 25_000, pingTimeout = 20_000 } = namespace.server.opts;
     if (connectionStateRecovery) {
       this.#sessions = new Sessions(namespace.name, this.#runId, connectionStateRecovery.maxDisconnectionDuration ?? 120_000, pingInterval + pingTimeout);
-      this.#reconciliation = new Reconciliation(this.#sessions.packets, this.#servers);
     }
+    this.#reconciliation = new Reconciliation(this.#sessions?.packets, this.#servers, (servers) => this.#sendTo(servers, { type: "lost", data: {} }));
+    this.#log = new MessageLog(this.#runId, this.#sessions?.packets.duration);
+    this.#inbox = new Inbox(this.#log, this.#servers, {
+      execute: (envelope, bytes) => tryOrWarn(() => this.#execute(envelope, bytes)),
+      requestResend: (server, runId, after) => this.#sendTo([server], { type: "resend", data: { runId, after } }),
+      lost: () => this.#handleLoss(),
+    });
     shared.join();
     if (shared.ready) this.#joining = this.#join(shared.ready);
     else void this.#start();
@@ -145,12 +160,16 @@ export class HeadcountAdapter extends ClusterAdapter {
     const { name } = this.#namespace;
     try {
       const membership = await Membership.join(node, name, this.#runId, this.#servers, {
-        message: (bytes) => this.#receive(bytes),
-        emitRequested: (bytes) => this.#broadcastForEmitter(decode(bytes) as EmitRequest),
+        message: (bytes) => (isBatch(bytes) ? tryOrWarn(() => readBatch(bytes, this.#batchReader)) : this.#receive(bytes)),
+        emitRequested: (bytes) => {
+          this.#broadcastForEmitter(decode(bytes) as EmitRequest);
+          this.#outbox?.flush();
+        },
         batchRequested: (bytes) => this.#executeBatch(bytes),
         serverEvent: (bytes) => this.#receiveEmitterEvent(bytes),
-        lost: () => this.#handleLoss(),
-        joined: (server) => this.#greet([server]),
+        interrupted: () => this.#handleInterruption(),
+        leaving: () => this.#finishSending(),
+        joined: (server) => this.#handleArrival(server),
         left: (runId) => this.#handleDeparture(runId),
       });
       if (this.#isClosed) {
@@ -160,8 +179,9 @@ export class HeadcountAdapter extends ClusterAdapter {
       // The id by which other servers address this one.
       Object.defineProperty(this, "uid", { value: membership.id });
       this.#membership = membership;
+      this.#outbox = new Outbox(membership, this.#servers, this.#log, this.#shared.options.toMembersOnly);
       for (const [id, joined] of this.sids) tryOrWarn(() => membership.sockets.join(id, joined, this.#listener(id)));
-      for (const message of this.#sendBuffer?.take() ?? []) tryOrWarn(() => this.#sendBuffered(message, membership));
+      for (const message of this.#sendBuffer?.take() ?? []) tryOrWarn(() => this.#sendBuffered(message));
       // Once they have replied, everything that they send reaches this server.
       await this.#servers.request(() => this.#greet([...this.#servers.others.keys()]), RECOVERY_TIMEOUT_MS, GREETING);
     } catch (error) {
@@ -169,14 +189,15 @@ export class HeadcountAdapter extends ClusterAdapter {
       warn(error as Error);
     } finally {
       this.#sendBuffer = undefined;
+      this.#inbox.open();
     }
   }
 
   /** Sends a message that was buffered before this server had its id. */
-  #sendBuffered(buffered: Buffer, membership: Membership): void {
-    const [runId, sequence, message] = decode(buffered) as [string, number, ClusterMessage];
+  #sendBuffered(buffered: Buffer): void {
+    const [, sequence, message] = decode(buffered) as [string, number, ClusterMessage];
     message.uid = this.uid;
-    this.#send(encodeEnvelope([runId, sequence, message, 1]), message, membership);
+    this.#outbox?.publish(message, sequence);
   }
 
   /**
@@ -184,24 +205,45 @@ export class HeadcountAdapter extends ClusterAdapter {
    */
   #greet(servers: string[]): void {
     const { offset = "", knowsAll = false, departed = {} } = this.#sessions?.packets ?? {};
-    this.#sendTo(servers, { type: "greeting", data: { requestId: GREETING, place: offset, knowsAll, departed } });
+    this.#sendTo(servers, { type: "greeting", data: { requestId: GREETING, place: offset, knowsAll, departed, progress: this.#log.progress() } });
   }
 
-  #handleLoss(): void {
-    this.#sessions?.packets.markLoss();
+  /** Handles a server that is new, or returns after a pause or a partition. */
+  #handleArrival(server: string): void {
+    this.#greet([server]);
+    this.#reconciliation.start([server]);
+  }
+
+  #handleInterruption(): void {
+    this.#inbox.interrupt();
     // The lost messages may include a request for this server's offset.
     this.#greet([...this.#servers.others.keys()]);
-    this.#reconcile();
+    this.#reconciliation.start();
   }
 
   #handleDeparture(runId: string | undefined): void {
     if (runId !== undefined) this.#sessions?.packets.leave(runId);
-    this.#reconcile();
+    this.#log.forgetDeparted(this.#servers.runIds());
+    this.#reconciliation.start();
   }
 
-  /** Asks the other servers for their offsets. */
-  #reconcile(): void {
-    if (this.#reconciliation) this.#sendTo(this.#reconciliation.start(), { type: "lost", data: {} });
+  #handleLoss(): void {
+    const outcome = this.#sessions ? "they get new sessions" : `enable connectionStateRecovery, or handle the adapter's "missed-packets" event`;
+    warn(new Error(`the clients of this server in the namespace ${this.#namespace.name} may have missed packets of another server; ${outcome}`));
+    if (this.#sessions) for (const id of [...this.#namespace.sockets.keys()]) this.#restartSession(id);
+    invokeCallback(() => this.emit("missed-packets"));
+  }
+
+  /** Makes a client reconnect with a new session. After `socket.disconnect()`, it would not reconnect. */
+  #restartSession(id: SocketId): void {
+    this.#sessions?.discard(id);
+    invokeCallback(() => this.#namespace.sockets.get(id)?.conn.close());
+  }
+
+  #finishSending(): void {
+    this.#outbox?.flush();
+    // Otherwise a server would take the last packets, which were not for it, as lost.
+    if (this.#outbox?.isSelective) this.#greet([...this.#servers.others.keys()]);
   }
 
   /** Handles operations on a socket from Rust servers and emitters. */
@@ -224,7 +266,9 @@ export class HeadcountAdapter extends ClusterAdapter {
     if (this.#isClosed) return;
     this.#isClosed = true;
     const membership = this.#membership;
-    this.#membership = this.#sendBuffer = undefined;
+    this.#finishSending();
+    this.#inbox.close();
+    this.#membership = this.#outbox = this.#sendBuffer = undefined;
     await membership?.leave();
     await this.#shared.leave();
   }
@@ -245,11 +289,14 @@ export class HeadcountAdapter extends ClusterAdapter {
   // ---- local sockets, registered with all nodes
 
   override addAll(id: SocketId, rooms: Set<Room>): void {
+    this.#inbox.open();
     const joined = this.sids.get(id);
     this.#sessions?.join(id, [...rooms].filter((room) => !joined?.has(room)));
     // If the socket is now connected, send it the packets that arrived since its session was restored.
     const socket = this.#namespace.sockets.get(id);
-    if (socket) for (const data of this.#sessions?.takeSinceRestore(id) ?? []) socket.packet({ type: EVENT, data });
+    const missed = socket && this.#sessions ? this.#sessions.takeSinceRestore(id) : [];
+    if (missed) for (const data of missed) socket?.packet({ type: EVENT, data });
+    else this.#restartSession(id);
     void super.addAll(id, rooms);
     tryOrWarn(() => this.#membership?.sockets.join(id, rooms, this.#listener(id)));
   }
@@ -323,42 +370,24 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   /** Sends a message to the relevant servers. Returns its encoded form, unless it could not be encoded. */
   #publish(message: ClusterMessage): Buffer | undefined {
+    if (this.#outbox) return this.#outbox.publish(message, this.#sequence);
     let encoded: Buffer | undefined;
     tryOrWarn(() => {
       encoded = encodeEnvelope([this.#runId, this.#sequence, message, 1]);
-      if (this.#membership) this.#send(encoded, message, this.#membership);
-      else if (!(isPlainBroadcast(message) && message.data.opts.flags.volatile)) this.#sendBuffer?.add(encoded);
+      if (!(isPlainBroadcast(message) && message.data.opts.flags.volatile)) this.#sendBuffer?.add(encoded);
     });
     return encoded;
   }
 
-  #send(encoded: Buffer, message: ClusterMessage, membership: Membership): void {
-    let recipients = [...this.#servers.others];
-    if (isPlainBroadcast(message)) {
-      const { rooms, except } = message.data.opts;
-      const nodes = membership.sockets.nodesWith(rooms);
-      const rustNodes = this.#withoutServers(nodes);
-      if (rustNodes.length > 0) membership.sockets.send(rustNodes, rooms, except, (message.data.packet as Packet).data);
-      // With recovery enabled, every server needs the packet for replay, even if it has no client in the room.
-      if (this.#shared.options.toMembersOnly && !this.#sessions) recipients = recipients.filter(([, { node }]) => node === membership.nodeName || nodes.includes(node));
+  /** Sends a message to these servers. Returns `false` if it cannot be sent. */
+  #sendTo(servers: string[], message: Unaddressed): boolean {
+    try {
+      if (servers.length > 0) this.#outbox?.sendTo(servers, { ...message, uid: this.uid, nsp: this.#namespace.name }, this.#sequence);
+      return true;
+    } catch (error) {
+      warn(error as Error);
+      return false;
     }
-    for (const [server] of recipients) membership.send(server, encoded);
-  }
-
-  /** Returns those of the nodes that have no Node.js server in this namespace. */
-  #withoutServers(nodes: string[]): string[] {
-    const servers = [...this.#servers.others.values()];
-    return nodes.filter((name) => !servers.some(({ node }) => node === name));
-  }
-
-  /** Sends a message to these servers. */
-  #sendTo(servers: string[], message: Unaddressed): void {
-    const membership = this.#membership;
-    if (!membership || servers.length === 0) return;
-    tryOrWarn(() => {
-      const encoded = encodeEnvelope([this.#runId, this.#sequence, { ...message, uid: this.uid, nsp: this.#namespace.name }, 1]);
-      for (const server of servers) membership.send(server, encoded);
-    });
   }
 
   protected override doPublishResponse(server: string, response: ClusterResponse): Promise<void> {
@@ -367,25 +396,57 @@ export class HeadcountAdapter extends ClusterAdapter {
     return Promise.resolve();
   }
 
+  readonly #batchReader: BatchReader = {
+    needs: (rooms) => this.#sessions !== undefined || this.#hasClientIn(rooms),
+    skip: (runId, before, after) => this.#inbox.skip(runId, before, after),
+    // A logged message must not keep its whole batch in memory.
+    receive: (bytes) => this.#receive(this.#sessions ? Buffer.from(bytes) : bytes),
+  };
+
+  /** No rooms means all clients. */
+  #hasClientIn(rooms: Room[]): boolean {
+    return rooms.length === 0 || rooms.some((room) => this.rooms.has(room));
+  }
+
   #receive(bytes: Buffer): void {
     tryOrWarn(() => {
-      const [runId, sequence, message, countsPackets] = decodeEnvelope(bytes);
-      if (message.nsp !== this.#namespace.name) return;
-      this.#trackRun(message.uid, runId, countsPackets === 1);
-      if (isPlainBroadcast(message)) this.#receiveBroadcast(message, runId, sequence, countsPackets ? 0 : 1, bytes);
+      const envelope = decodeEnvelope(bytes);
+      const message = envelope[2];
+      if (this.#isClosed || message.nsp !== this.#namespace.name) return;
+      this.#trackRun(envelope);
+      // These must not be held behind a gap, or two servers could wait for each other.
+      if (message.type === "resend") this.#resend(message);
+      else if (message.type === "resent") this.#inbox.receiveResent(message);
       else {
-        // Version 0.1.1 servers number every message except replies.
-        if (countsPackets || sequence > 0) this.#sessions?.packets.observe(runId, sequence, countsPackets ? 0 : 1);
-        this.#receiveControl(message);
+        if (message.type === "greeting") this.#inbox.compare(message);
+        this.#inbox.receive(envelope, bytes);
       }
     });
   }
 
-  #trackRun(name: string, runId: string, supportsRecovery: boolean): void {
+  #resend({ uid, data: { runId, after } }: ResendRequest): void {
+    const page = this.#log.read(runId, after, Math.min(RESEND_BYTES, (this.#membership?.maxMessageBytes ?? 0) / 2));
+    // A message that is just within the size limit does not fit into a reply.
+    if (!this.#sendTo([uid], { type: "resent", data: { runId, after, page } })) this.#sendTo([uid], { type: "resent", data: { runId, after, page: null } });
+  }
+
+  /** Executes a message whose predecessors have been executed, or are lost. */
+  #execute([runId, sequence, message, countsPackets]: Envelope, bytes: Buffer): void {
+    if (isPlainBroadcast(message)) this.#receiveBroadcast(message, runId, sequence, countsPackets ? 0 : 1, bytes);
+    else {
+      // Version 0.1.1 servers number every message except replies.
+      if (countsPackets || sequence > 0) this.#sessions?.packets.observe(runId, sequence, countsPackets ? 0 : 1);
+      this.#receiveControl(message);
+    }
+  }
+
+  #trackRun([runId, , { uid: name }, countsPackets, position]: Envelope): void {
     const server = this.#servers.others.get(name);
     if (!server) return;
     const previous = server.runId;
-    Object.assign(server, { runId, supportsRecovery });
+    server.runId = runId;
+    server.supportsRecovery = countsPackets === 1;
+    server.hasPositions = position !== undefined;
     if (previous === undefined || previous === runId) return;
     // The server crashed and restarted before its failure was detected.
     this.#greet([name]);
@@ -396,21 +457,25 @@ export class HeadcountAdapter extends ClusterAdapter {
     const [packet, opts] = [data.packet as Packet, fromJson(data.opts)];
     checkEvent(packet.data);
     if (!this.#isRecoverable(packet, opts)) this.#sessions?.packets.observe(runId, sequence, counted);
-    Adapter.prototype.broadcast.call(this, this.#withOffset(packet, opts, runId, sequence, bytes), opts);
+    const logged = this.#withOffset(packet, opts, runId, sequence, bytes);
+    if (this.#hasClientIn(data.opts.rooms)) Adapter.prototype.broadcast.call(this, logged, opts);
   }
 
   #receiveControl(message: Message): void {
     switch (message.type) {
       case "greeting":
-        this.#reconciliation?.receive(message);
+        // Clients' offsets must not pass packets that can still be resent.
+        this.#inbox.whenComplete(() => this.#reconciliation.receive(message));
         this.#servers.receive(message);
+        return;
+      case "omitted":
         return;
       case "lost":
         this.#greet([message.uid]);
         return;
       case "missed": {
-        const { requestId, after, until, stays: intervals } = message.data;
-        const packets = this.#sessions?.packets.between(after, until, intervals) ?? null;
+        const { requestId, after, until, stays: intervals, received } = message.data;
+        const packets = this.#sessions?.packets.between(after, until, intervals, received) ?? null;
         this.#sendTo([message.uid], { type: "missed-answer", data: { requestId, packets } });
         return;
       }
@@ -441,6 +506,8 @@ export class HeadcountAdapter extends ClusterAdapter {
     // Until this server has joined, its messages to the others are only buffered.
     if (!this.#membership) await this.#joining;
     await Promise.all(commands.map((command) => this.#executeCommand(command)));
+    // The emitter takes the reply to mean that the events have been sent.
+    this.#outbox?.flush();
     if (!flush) return;
     // Servers of every version reply to this, after they have executed the earlier messages. It selects no socket.
     const send = (requestId: string): void => this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: { rooms: [requestId], except: [], flags: {} }, requestId } });
@@ -460,7 +527,7 @@ export class HeadcountAdapter extends ClusterAdapter {
       case "disconnect": {
         const { rooms, except } = command;
         void this.disconnectSockets(fromJson({ rooms, except, flags: {} }), false);
-        const rustNodes = this.#withoutServers(this.#membership?.sockets.nodesWith(rooms) ?? []);
+        const rustNodes = this.#membership?.rustNodesWith(rooms) ?? [];
         if (rustNodes.length > 0) await this.#membership?.sockets.disconnectOn(rustNodes, rooms, except);
       }
     }
@@ -529,10 +596,10 @@ export class HeadcountAdapter extends ClusterAdapter {
 
   async #restore(pid: string, offset: string): Promise<Session | null> {
     await this.#joining;
-    await this.#reconciliation?.finished(RECOVERY_TIMEOUT_MS);
+    await this.#reconciliation.finished(RECOVERY_TIMEOUT_MS);
     const membership = this.#membership;
     if (!membership || !this.#sessions) return null;
-    const session = await this.#sessions.restore(pid, offset, membership.node.presence, (...between) => this.#requestMissed(...between));
+    const session = await this.#sessions.restore(pid, offset, membership.node.presence, (...between) => this.#requestMissed(...between), () => this.#reconciliation.start());
     if (!session) return null;
     // The previous server stores the session before it unregisters the socket, whose id cannot be registered twice.
     const isFree = await membership.sockets.waitUntilUnregistered(session.sid, RECOVERY_TIMEOUT_MS).catch(() => false);
@@ -542,11 +609,11 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   /** Asks the other servers in turn for the packets that a client has missed. */
-  async #requestMissed(after: string, until: string, intervals: RoomInterval[]): Promise<unknown[][] | undefined> {
+  async #requestMissed(after: string, until: string, intervals: RoomInterval[], received?: string): Promise<unknown[][] | undefined> {
     // Make two passes, because a packet may still be in flight to the first servers.
     for (const [name, server] of [...this.#servers.others, ...this.#servers.others]) {
       if (server.supportsRecovery === false) continue;
-      const send = (requestId: string): void => this.#sendTo([name], { type: "missed", data: { requestId, after, until, stays: intervals } });
+      const send = (requestId: string): void => void this.#sendTo([name], { type: "missed", data: { requestId, after, until, stays: intervals, received } });
       const { replies: [reply] } = await this.#servers.request(send, RECOVERY_TIMEOUT_MS, undefined, [name]);
       if (reply?.type !== "missed-answer") server.supportsRecovery = false;
       else if (reply.data.packets) return reply.data.packets;

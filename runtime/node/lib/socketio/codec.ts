@@ -6,6 +6,9 @@ import { type NonJsonValue, findNonJson, isNonJson, restoreNonJson } from "./non
 /** The JSON key of an attachment placeholder. It is random, so that user data cannot be mistaken for one. */
 const PLACEHOLDER_KEY = randomBytes(9).toString("base64");
 
+/** The depth at which the scan of a value stops, because the value may be circular. */
+const MAX_SCAN_DEPTH = 32;
+
 interface Header {
   mark: string;
   lengths: number[];
@@ -29,7 +32,22 @@ export function encodeForClients(value: unknown): Buffer {
   return encodeWith(value, true);
 }
 
+/** Whether a value is known to contain only JSON values, so that it needs no replacer, which is three times as slow. */
+function isPlainJson(value: unknown, depth: number): boolean {
+  if (typeof value !== "object") return typeof value !== "number" || Number.isFinite(value);
+  if (value === null) return true;
+  if (depth > MAX_SCAN_DEPTH || "toJSON" in value) return false;
+  if (Array.isArray(value)) {
+    for (const item of value) if (!isPlainJson(item, depth + 1)) return false;
+    return true;
+  }
+  if (value instanceof ArrayBuffer || ArrayBuffer.isView(value)) return false;
+  for (const key in value) if (!isPlainJson((value as Record<string, unknown>)[key], depth + 1)) return false;
+  return true;
+}
+
 function encodeWith(value: unknown, keepsNonJson: boolean): Buffer {
+  if (isPlainJson(value, 0)) return Buffer.from(JSON.stringify(value));
   const attachments: Uint8Array[] = [];
   let hasNonJson = false as boolean;
   // Replace binary values through their parent. Otherwise `Buffer.toJSON` first converts them to arrays of numbers.

@@ -1,5 +1,5 @@
 // Membership of a Socket.IO server in its namespace: its id, its inbox, and the list of servers.
-import { native } from "../native.js";
+import { fastPaths, native } from "../native.js";
 import type { Node } from "../node.js";
 import type { Ending } from "../presence.js";
 import type { Servers } from "./servers.js";
@@ -33,8 +33,10 @@ export interface MembershipListener {
   batchRequested(bytes: Buffer): Promise<void>;
   /** An emitter has sent an event to all servers. */
   serverEvent(bytes: Buffer): void;
-  /** Messages to this server were lost. */
-  lost(): void;
+  /** Messages to this server may have been lost. */
+  interrupted(): void;
+  /** The node is about to leave the cluster. */
+  leaving(): void;
   joined(server: string): void;
   /** A server has been removed from the list. `runId` is undefined if it never sent a message. */
   left(runId: string | undefined): void;
@@ -49,6 +51,7 @@ export class Membership {
   /** The name of this server's node, in the short form that peers use. */
   readonly nodeName: string;
   readonly node: Node;
+  readonly maxMessageBytes: number;
   readonly #namespace: string;
   readonly #servers: Servers;
   #sockets: Sockets | undefined;
@@ -56,6 +59,7 @@ export class Membership {
 
   private constructor(node: Node, namespace: string, runId: string, servers: Servers) {
     this.node = node;
+    this.maxMessageBytes = node.maxMessageBytes();
     this.#namespace = namespace;
     this.#servers = servers;
     this.nodeName = native.shortName(node.me().name);
@@ -85,10 +89,14 @@ export class Membership {
       for (const server of current) this.#addServer(server, listener);
       for (const server of this.#servers.others.keys()) if (!current.has(server)) this.#removeServer(server, listener);
     };
+    const leaving = (): void => listener.leaving();
+    this.node.beforeLeave.add(leaving);
+    retain({ end: () => void this.node.beforeLeave.delete(leaving) });
+    // These steps do not wait for a paused node. The greetings confirm them with the servers.
     const steps = await Promise.allSettled([
       this.node.openRooms(this.#namespace, Sockets).then((sockets) => (this.#sockets = sockets)),
-      messages.subscribe(inboxTopic(this.#namespace, this.id), (bytes) => listener.message(bytes), { gap: () => listener.lost() }).then(retain),
-      messages.subscribe(emitterTopic(this.#namespace), (bytes) => listener.serverEvent(bytes)).then(retain),
+      messages.subscribe(inboxTopic(this.#namespace, this.id), (bytes) => listener.message(bytes), { isInternal: true, gap: () => listener.interrupted() }).then(retain),
+      messages.subscribe(emitterTopic(this.#namespace), (bytes) => listener.serverEvent(bytes), { isInternal: true }).then(retain),
       presence.watch(serversKey(this.#namespace), ({ kind, field }) => {
         if (field !== null) (kind === "added" ? this.#addServer : this.#removeServer).call(this, field, listener);
       }, { gap: () => void syncServers().catch(warn), end: () => this.#removeAllServers(listener) }).then(retain),
@@ -124,6 +132,17 @@ export class Membership {
   get sockets(): Sockets {
     // Always set once `join` has resolved.
     return this.#sockets as Sockets;
+  }
+
+  /** Returns the nodes with a socket in one of these rooms, but no Node.js server in this namespace. */
+  rustNodesWith(rooms: unknown[]): string[] {
+    const { others } = this.#servers;
+    const hasServer = (name: string): boolean =>
+      others.has(name) ||
+      [...others.values()].some(({ node }) => node === name) ||
+      // The list lags behind the replica. A returning server would get a packet both ways, once it is resent.
+      fastPaths.sismember(this.node.presence.handle, serversKey(this.#namespace), name);
+    return this.sockets.nodesWith(rooms).filter((name) => !hasServer(name));
   }
 
   send(server: string, message: Buffer): void {

@@ -19,26 +19,48 @@ export interface RoomInterval {
   until?: string;
 }
 
+/** A run's last position that a server has reached, and the milliseconds since it did. */
+export type Progress = [runId: string, position: number, age: number];
+
 /**
  * Sends the current offset (`place`) to a server, so that it knows which packets it lacks. `departed` has the
- * milliseconds since each departed run left; version 0.1.2 servers omit it.
+ * milliseconds since each departed run left; version 0.1.2 servers omit it. Those up to 0.1.4 omit `progress`.
  */
-export type Greeting = Addressed & { type: "greeting"; data: { requestId: typeof GREETING; place: string; knowsAll: boolean; departed?: Record<string, number> } };
+export type Greeting = Addressed & { type: "greeting"; data: { requestId: typeof GREETING; place: string; knowsAll: boolean; departed?: Record<string, number>; progress?: Progress[] } };
 export const GREETING = "greeting";
 
 /** Reports lost messages or a departed server. Each server responds by greeting the sender again. */
 type Lost = Addressed & { type: "lost"; data: object };
 
 /** Requests the packets between two offsets for a client with these room memberships (`stays`). */
-export type MissedRequest = Addressed & { type: "missed"; data: { requestId: string; after: string; until: string; stays: RoomInterval[] } };
+export type MissedRequest = Addressed & { type: "missed"; data: { requestId: string; after: string; until: string; stays: RoomInterval[]; received?: string | undefined } };
 
 /** `packets` is null if the responding server also lacks some of them. */
 type MissedReply = Addressed & { type: "missed-answer"; data: { requestId: string; packets: unknown[][] | null } };
 
+/** Requests a run's numbered messages after a position. */
+export type ResendRequest = Addressed & { type: "resend"; data: { runId: string; after: number } };
+
+/** Consecutive messages that follow the one at position `after`, whose age is `age`. Ages are in milliseconds. */
+export interface ResentMessages {
+  after: number;
+  age: number;
+  messages: [age: number, bytes: Buffer][];
+}
+
+/** Repeats the request. `page` is null if the responding server has no later message. */
+export type ResendReply = Addressed & { type: "resent"; data: ResendRequest["data"] & { page: ResentMessages | null } };
+
+/** Takes the position of a message that could not be encoded, or was too large. */
+type Omitted = Addressed & { type: "omitted"; data: object };
+
 export type Reply = ClusterResponse | MissedReply | Greeting;
-export type Message = ClusterMessage | Reply | Lost | MissedRequest;
+export type Message = ClusterMessage | Reply | Lost | MissedRequest | ResendRequest | ResendReply | Omitted;
 export type Unaddressed = Message extends infer Each ? (Each extends Message ? Omit<Each, keyof Addressed> : never) : never;
 export type Broadcast = Extract<ClusterMessage, { type: MessageType.BROADCAST }>;
+
+/** The Socket.IO packet type of an event. */
+export const EVENT = 2;
 
 /** A Socket.IO packet. An event has type 2, and has an id if its single recipient is to acknowledge it. */
 export interface Packet {
@@ -54,16 +76,40 @@ export interface Options {
 }
 
 /**
- * The wire format: the sender's run id, the sequence number of its last recoverable packet, and the message. Version
- * 0.1.1 servers omit the last element and number every message.
+ * The wire format: the sender's run id, the sequence number of its last recoverable packet, the message, and the
+ * sender's position, which counts its numbered messages. Servers up to version 0.1.4 omit and ignore the position.
+ * Version 0.1.1 servers also omit `countsPackets`, and count every message except replies in `sequence`.
  */
-export type Envelope = [runId: string, sequence: number, message: Message, countsPackets?: 1];
+export type Envelope = [runId: string, sequence: number, message: Message, countsPackets?: 1, position?: number];
+
+/** The sender's positions before and after a message. They are equal unless the message is numbered. */
+export interface Positions {
+  before: number;
+  after: number;
+}
+
+const NUMBERED_TYPES = new Set<Message["type"]>([MessageType.SOCKETS_JOIN, MessageType.SOCKETS_LEAVE, MessageType.DISCONNECT_SOCKETS, MessageType.SERVER_SIDE_EMIT, "omitted"]);
+
+/** Whether the message has an effect that no server may miss. */
+export const isNumbered = (message: Message): boolean => (message.type === MessageType.BROADCAST ? !message.data.opts.flags.volatile : NUMBERED_TYPES.has(message.type));
+
+/** Returns a message's positions, if it has any. With recovery, an older server's sequence number serves as one. */
+export function positionsOf([, sequence, message, countsPackets, position]: Envelope, hasRecovery: boolean): Positions | undefined {
+  if (position !== undefined) return { before: isNumbered(message) ? position - 1 : position, after: position };
+  if (!hasRecovery || sequence === 0) return undefined;
+  const isCounted = !countsPackets || (isPlainBroadcast(message) && isNumbered(message) && (message.data.packet as Packet).type === EVENT);
+  return { before: isCounted ? sequence - 1 : sequence, after: sequence };
+}
 
 /** Whether the message is a broadcast to clients that needs no acknowledgement. */
 export const isPlainBroadcast = (message: Message): message is Broadcast => message.type === MessageType.BROADCAST && message.data.requestId === undefined;
 
 const isObject = (value: unknown): value is Record<string, unknown> => typeof value === "object" && value !== null;
 const isOptions = (value: unknown): boolean => isObject(value) && Array.isArray(value["rooms"]) && Array.isArray(value["except"]) && isObject(value["flags"]);
+const isListOf = (value: unknown, isItem: (item: unknown[]) => boolean): boolean => Array.isArray(value) && value.every((item) => Array.isArray(item) && isItem(item));
+const isProgress = ([runId, position, age]: unknown[]): boolean => typeof runId === "string" && Number.isSafeInteger(position) && Number.isFinite(age);
+const isPage = (value: unknown): boolean =>
+  isObject(value) && Number.isSafeInteger(value["after"]) && Number.isFinite(value["age"]) && isListOf(value["messages"], ([age, bytes]) => Number.isFinite(age) && Buffer.isBuffer(bytes));
 
 function isMessage(value: unknown): value is Message {
   if (!isObject(value) || typeof value["uid"] !== "string" || typeof value["nsp"] !== "string") return false;
@@ -82,7 +128,10 @@ function isMessage(value: unknown): value is Message {
     case MessageType.SERVER_SIDE_EMIT:
       return Array.isArray(data["packet"]);
     case "greeting":
-      return typeof data["place"] === "string" && (data["departed"] === undefined || isObject(data["departed"]));
+      return typeof data["place"] === "string" && (data["departed"] === undefined || isObject(data["departed"])) && isListOf(data["progress"] ?? [], isProgress);
+    case "resend":
+    case "resent":
+      return typeof data["runId"] === "string" && Number.isSafeInteger(data["after"]) && (!data["page"] || isPage(data["page"]));
     case "missed":
       return typeof data["after"] === "string" && typeof data["until"] === "string" && Array.isArray(data["stays"]);
     default:
@@ -100,9 +149,11 @@ export function encodeEnvelope(envelope: Envelope): Buffer {
 /** Decodes and validates a message from another server. Any application can publish to the same topic. */
 export function decodeEnvelope(bytes: Buffer): Envelope {
   const value = tryDecode(bytes);
-  if (Array.isArray(value) && typeof value[0] === "string" && typeof value[1] === "number" && isMessage(value[2])) return value as unknown as Envelope;
-  throw new Error("ignored a malformed server message; check that no other application publishes to headcount:socket.io topics");
+  if (Array.isArray(value) && typeof value[0] === "string" && Number.isSafeInteger(value[1]) && isMessage(value[2]) && (value.length < 5 || Number.isSafeInteger(value[4]))) return value as unknown as Envelope;
+  throw malformedMessage();
 }
+
+export const malformedMessage = (): Error => new Error("ignored a malformed server message; check that no other application publishes to headcount:socket.io topics");
 
 /** Extracts the event from an encoded broadcast. */
 export const decodeEvent = (bytes: Buffer): unknown[] => ((decode(bytes) as Envelope)[2] as Broadcast & { data: { packet: Packet } }).data.packet.data;

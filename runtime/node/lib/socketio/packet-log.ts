@@ -5,13 +5,12 @@
 // restarted server counts as a new server, because its numbering starts again.
 //
 // A broken connection is detected by the ping timeout at the latest, and packets are kept for that time plus the
-// maximum disconnection time. An expired packet has therefore been delivered, and only packets that this server never
-// received can be missing.
+// maximum disconnection time. An expired packet has therefore been delivered, unless the client's server had not
+// received it.
 import type { BroadcastOptions } from "socket.io-adapter";
 
 import { type RoomInterval, decodeEvent } from "./messages.js";
 import { roomToString } from "./room-names.js";
-import { warn } from "./warnings.js";
 
 /** The maximum total size of the kept packets, in bytes. A single packet may exceed it. */
 const MAX_BYTES = 64 * 1024 * 1024;
@@ -36,18 +35,16 @@ interface RunState {
   /** Some packets up to this sequence number are missing here, as of `missingSince`. */
   missingUpTo: number;
   missingSince: number;
-  /** When packets from an unknown server were last lost, or `-Infinity` if this run's last packet is known since. */
-  lossAt: number;
+  /** The sequence number of its last evicted packet. */
+  evictedUpTo: number;
   /** When the server left, or `Infinity` if it has sent a message since. */
   leftAt: number;
-  /** Whether a message of this run has arrived, after which all its packets should. */
-  isConnected: boolean;
 }
 
 /** An offset: the sequence number of each server's last packet. */
 type Offset = Map<string, number>;
 
-function parseOffset(text: string): Offset {
+export function parseOffset(text: string): Offset {
   const parts = text === "" ? [] : text.split(",").map((part) => part.split(" "));
   // A client may send any text.
   return new Map(parts.map(([runId = "", sequence]) => [runId, Number(sequence) || 0]));
@@ -120,6 +117,7 @@ export class PacketLog {
       const isOverLimit = this.#bytes > MAX_BYTES && this.#oldest < this.#packets.length - 1;
       if (!oldest || !(isExpired(oldest.receivedAt) || isOverLimit)) break;
       const run = this.#runs.get(oldest.from);
+      if (run) run.evictedUpTo = oldest.sequence;
       if (run && !isExpired(oldest.receivedAt)) this.#markMissing(run, oldest.sequence);
       this.#bytes -= oldest.message.length;
       this.#oldest++;
@@ -141,13 +139,7 @@ export class PacketLog {
    */
   observe(from: string, sequence: number, counted: 0 | 1): void {
     const run = this.#runs.get(from) ?? this.#add(from, 0);
-    const missed = sequence - counted - run.last;
-    if (missed > 0) this.#markMissing(run, sequence - counted);
-    if (missed > 0 && run.isConnected) {
-      warn(new Error(`the clients of this server, including recovered ones, have missed ${String(missed)} packets of another server; check the network between the nodes`));
-    }
-    run.isConnected = true;
-    run.lossAt = -Infinity;
+    if (sequence - counted > run.last) this.#markMissing(run, sequence - counted);
     run.leftAt = Infinity;
     if (sequence > run.last) {
       run.last = sequence;
@@ -181,20 +173,17 @@ export class PacketLog {
     }
   }
 
-  /** Records that the last packet of every server that is no longer `running` is known. */
+  /** Records that every server that is no longer `running` has left. */
   settleDeparted(running: ReadonlySet<unknown>): void {
     for (const [name, run] of this.#runs) {
       if (name === this.#ownRun || running.has(name)) continue;
-      run.lossAt = -Infinity;
       run.leftAt = Math.min(run.leftAt, performance.now());
     }
   }
 
-  /**
-   * Records that packets from an unknown server were lost. Each server's next message shows whether they were its own.
-   */
-  markLoss(): void {
-    for (const [name, run] of this.#runs) if (name !== this.#ownRun) run.lossAt = performance.now();
+  /** Whether an offset includes packets that have yet to arrive here. */
+  isBehind(offset: string): boolean {
+    return [...parseOffset(offset)].some(([name, last]) => last > (this.#runs.get(name)?.last ?? Infinity));
   }
 
   /** Records that a server has left. It is forgotten once its packets have expired. */
@@ -205,9 +194,11 @@ export class PacketLog {
 
   /**
    * Returns the packets between two offsets for a client with these room memberships, or `undefined` if some may be
-   * missing here. `until` defaults to the current offset.
+   * missing here. `until` defaults to the current offset. `received` is the offset of the client's server when the
+   * client disconnected.
    */
-  between(after: string, until: string | undefined, intervals: RoomInterval[]): unknown[][] | undefined {
+  between(after: string, until: string | undefined, intervals: RoomInterval[], received?: string): unknown[][] | undefined {
+    if (received !== undefined && this.#lacksPacketsAfter(parseOffset(received))) return undefined;
     const from = parseOffset(after);
     const to = until === undefined ? undefined : parseOffset(until);
     const isUnknown = (runId: string): boolean => !this.#runs.has(runId);
@@ -221,7 +212,6 @@ export class PacketLog {
       // The client has packets that are still in flight to this server, and would receive them twice.
       if (first > run.last) return undefined;
       if (first < run.missingUpTo && now < run.missingSince + this.duration) return undefined;
-      if (now < run.lossAt + this.duration) return undefined;
       // The requesting server does not know this sender yet, so the reply would omit the sender's packets.
       if (to && !to.has(name) && run.last > first) return undefined;
       remaining += run.last - first;
@@ -237,8 +227,14 @@ export class PacketLog {
     return missed.reverse().map(({ message, offset }) => [...decodeEvent(message), offset]);
   }
 
+  #lacksPacketsAfter(offset: Offset): boolean {
+    // Servers forget a departed run at slightly different times.
+    const runs = [...this.#runs].filter(([name, { leftAt }]) => offset.has(name) || leftAt === Infinity);
+    return runs.some(([name, run]) => (offset.get(name) ?? 0) < Math.max(run.evictedUpTo, run.missingUpTo));
+  }
+
   #add(from: string, last: number): RunState {
-    const run = { last, missingUpTo: 0, missingSince: 0, lossAt: -Infinity, leftAt: Infinity, isConnected: false };
+    const run = { last, missingUpTo: 0, missingSince: 0, evictedUpTo: 0, leftAt: Infinity };
     this.#runs.set(from, run);
     this.#updateOffset();
     return run;

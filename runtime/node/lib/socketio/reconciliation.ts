@@ -1,4 +1,4 @@
-// Reconciliation of the packet log after messages were lost or a server has left.
+// Reconciliation with the other servers after messages may have been lost, or a server has joined or left.
 //
 // A running server's next message shows which of its packets are missing here. A server that has left sends no more
 // messages, so the remaining servers compare their offsets instead: its last packet is the last one that any of them
@@ -7,33 +7,44 @@ import type { Greeting } from "./messages.js";
 import type { PacketLog } from "./packet-log.js";
 import type { Servers } from "./servers.js";
 
+/** How often a server is asked again for its offset, in milliseconds. A request or its reply can be lost too. */
+const RETRY_INTERVAL_MS = 1_000;
+
 export class Reconciliation {
-  readonly #packets: PacketLog;
+  readonly #packets: PacketLog | undefined;
   readonly #servers: Servers;
   /** The servers that have yet to send their offset. */
-  #awaited = new Set<string>();
+  readonly #awaited = new Set<string>();
   #startedAt = 0;
   readonly #waiters = new Set<() => void>();
+  readonly #ask: (servers: string[]) => void;
+  #timer: NodeJS.Timeout | undefined;
 
-  constructor(packets: PacketLog, servers: Servers) {
+  /** `ask` requests a greeting from each server. There is no packet log without connection state recovery. */
+  constructor(packets: PacketLog | undefined, servers: Servers, ask: (servers: string[]) => void) {
     this.#packets = packets;
     this.#servers = servers;
+    this.#ask = ask;
   }
 
-  /** Starts again, and returns the servers that must be asked for their offsets. */
-  start(): string[] {
+  /** Asks these servers for their offsets, until they have replied or left. */
+  start(servers = [...this.#servers.others.keys()]): void {
     this.#startedAt = performance.now();
-    const others = [...this.#servers.others];
-    this.#awaited = new Set(others.filter(([, { supportsRecovery }]) => supportsRecovery !== false).map(([name]) => name));
-    if (this.#awaited.size === 0) this.#finish();
-    return others.map(([name]) => name);
+    for (const name of servers) this.#awaited.add(name);
+    this.#timer ??= setInterval(() => {
+      this.#settle();
+      this.#ask([...this.#awaited]);
+    }, RETRY_INTERVAL_MS).unref();
+    this.#settle();
+    this.#ask(servers);
   }
 
   /** Takes another server's offset into account. */
   receive({ uid, data }: Greeting): void {
-    this.#packets.mergeOffset(data.place, data.knowsAll, data.departed);
-    this.#packets.mergeDeparted(data.place, this.#running());
-    if (this.#awaited.delete(uid) && this.#awaited.size === 0) this.#finish();
+    this.#packets?.mergeOffset(data.place, data.knowsAll, data.departed);
+    this.#packets?.mergeDeparted(data.place, this.#servers.runIds());
+    this.#awaited.delete(uid);
+    this.#settle();
   }
 
   /** Resolves once no offset is awaited, or `timeout` milliseconds after the start. */
@@ -51,13 +62,16 @@ export class Reconciliation {
     });
   }
 
-  #finish(): void {
-    this.#packets.settleDeparted(this.#running());
+  /** Finishes, unless a server can still reply. */
+  #settle(): void {
+    for (const name of this.#awaited) {
+      const server = this.#servers.others.get(name);
+      if (!server || (server.supportsRecovery === false && !server.hasPositions)) this.#awaited.delete(name);
+    }
+    if (this.#awaited.size > 0) return;
+    clearInterval(this.#timer);
+    this.#timer = undefined;
+    this.#packets?.settleDeparted(this.#servers.runIds());
     for (const done of this.#waiters) done();
-  }
-
-  /** The run ids of the other servers. */
-  #running(): Set<string | undefined> {
-    return new Set([...this.#servers.others.values()].map(({ runId }) => runId));
   }
 }

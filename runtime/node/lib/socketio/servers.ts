@@ -17,6 +17,8 @@ export interface Server {
   runId?: string;
   /** Whether it replies to recovery requests. Version 0.1.1 servers do not. */
   supportsRecovery?: boolean;
+  /** Whether it sends positions, and so also reads batches and resends messages. Servers up to version 0.1.4 do not. */
+  hasPositions?: boolean;
 }
 
 /** Membership determines who must reply, so no request waits for a server that has left. */
@@ -26,6 +28,11 @@ export class Servers {
 
   get others(): ReadonlyMap<string, Server> {
     return this.#others;
+  }
+
+  /** The run ids of the other servers. */
+  runIds(): Set<string | undefined> {
+    return new Set([...this.#others.values()].map(({ runId }) => runId));
   }
 
   /** Adds a server. Returns `true` if it is new. */

@@ -5,8 +5,8 @@ import { NODE_OPTIONS } from "../nodes.mjs";
 import { HUNG_MS, start, until } from "../processes.mjs";
 
 /** Starts a server with the headcount adapter, or with the Redis adapter if `redis` is a port. */
-export async function server(name, seeds, { redis, ...io } = {}) {
-  const started = await start("socketio/server.mjs", { node: { ...NODE_OPTIONS, name, seeds }, redis, io });
+export async function server(name, seeds, { redis, node, ...io } = {}) {
+  const started = await start("socketio/server.mjs", { node: { ...NODE_OPTIONS, name, seeds, ...node }, redis, io });
   return { ...started, waitForDisconnect: (id) => started.ask("waitForDisconnect", id) };
 }
 
@@ -42,6 +42,11 @@ export async function reconnect(socket, server) {
 }
 
 export const closeAll = () => clients.splice(0).forEach((socket) => socket.close());
+
+/** The first argument of each `news` event that a client has received. */
+export const news = (socket) => socket.received.filter(([event]) => event === "news").map(([, value]) => value);
+
+export const range = (length) => Array.from({ length }, (_, index) => index);
 
 export const join = (socket, room) => socket.emitWithAck("join", room);
 

@@ -60,27 +60,20 @@ describe("the packet log", () => {
     assert.equal(since(log, "a 9,b 1"), undefined, "b left before this server started");
     log.mergeOffset("a 9,b 1", false);
     assert.deepEqual(since(log, "a 9,b 1"), []);
-    log.markLoss();
-    assert.equal(since(log, "a 9,b 1"), undefined, "packets were lost");
-    for (const server of ["a", "b"]) log.observe(server, server === "a" ? 9 : 1, 0);
-    assert.deepEqual(since(log, "a 9,b 1"), []);
   });
 
-  test("warns of packets that were lost between two messages of a server", async () => {
-    const log = new PacketLog(60_000);
-    log.observe("a", 20, 0);
-    const warned = nextWarning(/have missed 12 packets of another server/);
-    log.observe("a", 32, 0);
-    await warned;
+  test("does not treat expired packets as delivered if the client's server had not received them", () => {
+    const log = new PacketLog(0);
+    for (const number of [1, 2]) log.append("a", number, to(), event(number));
+    assert.deepEqual(log.between("a 0", undefined, [], "a 2"), []);
+    assert.equal(log.between("a 0", undefined, [], "a 1"), undefined);
+    assert.equal(log.between("b 0", undefined, [], "b 0"), undefined);
   });
 
-  test("a loss does not affect this server's own packets, or a departed server's once its last is known", () => {
+  test("learns only a departed server's last packet from another server", () => {
     const log = new PacketLog(60_000, "own");
     log.append("dead", 1, to(), event("one"));
     log.append("live", 1, to(), event("two"));
-    log.markLoss();
-    log.observe("live", 1, 0);
-    assert.equal(since(log, "dead 1"), undefined, "the others may have more of the departed server's packets");
     const running = new Set(["live"]);
     log.mergeDeparted("own 9,live 9,dead 3", running);
     log.settleDeparted(running);

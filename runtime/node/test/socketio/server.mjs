@@ -40,7 +40,11 @@ io.on("connection", (socket) => {
 });
 io.on("ask", (text, ack) => ack(`${node.me().name} heard ${text}`));
 
+let losses = 0;
+io.of("/").adapter.on("missed-packets", () => losses++);
+
 const commands = {
+  losses: () => losses,
   /** Chains method calls, such as `["to", "room"], ["emit", "event"]`. Only an array result is returned. */
   async io(...calls) {
     let value = io;

@@ -1,0 +1,117 @@
+// A rolling upgrade from release 0.1.4, which knows neither batches nor positions. Its JavaScript is compiled from the
+// repository's history, and runs on the current native module.
+import assert from "node:assert/strict";
+import { execFileSync, spawnSync } from "node:child_process";
+import fs from "node:fs";
+import { createRequire } from "node:module";
+import os from "node:os";
+import path from "node:path";
+import { after, afterEach, before, describe, test } from "node:test";
+import { fileURLToPath } from "node:url";
+
+import { Emitter } from "headcount/socket.io";
+
+import { NODE_OPTIONS } from "../nodes.mjs";
+import { TIMEOUT, until } from "../processes.mjs";
+import { client, closeAll, dropConnection, news, range, reconnect } from "./cluster.mjs";
+import { dropMessages, startServer, startServerOn, stopAll, synchronize } from "./servers.mjs";
+
+const SOURCES = "c76576fe:runtime/node/lib";
+const require = createRequire(import.meta.url);
+const root = fileURLToPath(new URL("../..", import.meta.url));
+const git = (...args) => execFileSync("git", args, { cwd: root, encoding: "utf8" });
+const skip = spawnSync("git", ["cat-file", "-e", SOURCES], { cwd: root }).status !== 0 && "needs a clone with the commit c76576fe";
+const recovery = { connectionStateRecovery: {} };
+
+function buildRelease(directory) {
+  const { transpile } = require("typescript");
+  fs.mkdirSync(path.join(directory, "dist/socketio"), { recursive: true });
+  for (const name of ["native", "node_modules"]) fs.symlinkSync(path.join(root, name), path.join(directory, name), "junction");
+  for (const file of git("ls-tree", "-r", "--full-tree", "--name-only", SOURCES).trim().split("\n")) {
+    if (file.startsWith("colyseus/")) continue;
+    fs.writeFileSync(path.join(directory, "dist", file.replace(/ts$/, "js")), transpile(git("show", `${SOURCES}/${file}`), { module: "commonjs", target: "es2022" }));
+  }
+  return { ...require(path.join(directory, "dist")), ...require(path.join(directory, "dist/socketio")) };
+}
+
+describe("with a server of 0.1.4", { skip }, () => {
+  let directory, released, oldNode;
+  before(() => (released = buildRelease((directory = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-0.1.4-"))))));
+  after(() => fs.rmSync(directory, { recursive: true }));
+  afterEach(async () => {
+    closeAll();
+    await stopAll();
+    oldNode.kill();
+  });
+
+  /** Starts an old server that has already sent a packet, and two new ones. Each gets a client in the room `red`. */
+  async function startMixed(overrides) {
+    const options = { ...overrides, connection: (socket) => socket.join("red") };
+    oldNode = await released.Node.start({ ...NODE_OPTIONS, name: "old", seeds: [] });
+    await oldNode.ready();
+    const servers = [await startServerOn(oldNode, { ...options, create: released.createAdapter })];
+    await synchronize(...servers);
+    servers[0].io.emit("news", "before the upgrade");
+    for (const name of ["one", "two"]) servers.push(await startServer(name, servers, options));
+    await synchronize(...servers);
+    const sockets = await Promise.all(servers.map((server) => client(server)));
+    await synchronize(...servers);
+    return { servers, sockets };
+  }
+
+  for (const [name, options] of Object.entries({ "by default": {}, "with recovery": recovery, "with toMembersOnly": { toMembersOnly: true } })) {
+    test(`all servers receive everything from servers and emitters of both versions, ${name}`, TIMEOUT, async (context) => {
+      const warnings = context.mock.method(process, "emitWarning");
+      const { servers, sockets } = await startMixed(options);
+      const emitters = await Promise.all([released.Emitter, Emitter].flatMap((type) => servers.slice(0, 2).map(({ node }) => type.connect({ nodes: [node.me().address] }))));
+      context.after(() => emitters.forEach((emitter) => emitter.close()));
+      let [sent, events] = [0, 0];
+      for (const { io } of servers) io.on("reload", () => events++);
+      for (const sender of [...servers.map(({ io }) => io), ...emitters]) {
+        const calls = range(20).flatMap(() => [sender.to("empty").emit("news", "unwanted"), sender.to("red").emit("news", sent++, Buffer.from("bytes"))]);
+        await Promise.all([...calls, sender.serverSideEmit("reload")]);
+        for (const socket of sockets) await until(() => news(socket), range(sent));
+      }
+      await until(() => events, 2 * servers.length + 3 * emitters.length);
+      for (const { received } of sockets) assert.ok(received.every(([, , bytes]) => String(bytes) === "bytes"));
+      assert.deepEqual(warnings.mock.calls.map((call) => call.arguments[0]), []);
+    });
+  }
+
+  test("a client recovers in both directions, and when the old server leaves", TIMEOUT, async () => {
+    const { servers: [old, one, two], sockets: [socket] } = await startMixed(recovery);
+    let sent = 0;
+    old.io.emit("news", sent++);
+    for (const [target, sender] of [[one, old], [old, one], [two, old]]) {
+      await until(() => news(socket), range(sent));
+      await dropConnection(socket);
+      range(5).forEach(() => sender.io.to("red").emit("news", sent++));
+      await synchronize(old, one, two);
+      if (target === two) await old.end().then(() => oldNode.leave());
+      await reconnect(socket, target);
+      assert.equal(socket.recovered, true);
+    }
+    await until(() => news(socket), range(sent));
+    assert.deepEqual([one.losses(), two.losses()], [0, 0]);
+  });
+
+  test("its lost packets are resent by a new server, or else clients get new sessions", TIMEOUT, async () => {
+    const { servers: [old, one, two], sockets: [, socket] } = await startMixed(recovery);
+    await dropMessages(old, one, () => old.io.emit("news", 0));
+    await two.io.fetchSockets();
+    old.io.emit("news", 1);
+    await until(() => news(socket), [0, 1]);
+    await two.end();
+    await dropMessages(old, one, () => old.io.emit("news", 2));
+    old.io.emit("news", 3);
+    await until(() => !socket.connected);
+    await reconnect(socket, one);
+    assert.deepEqual([socket.recovered, news(socket)], [false, [0, 1]]);
+  });
+
+  test("without recovery, any broken link counts as a loss, because its packets have no numbers", TIMEOUT, async () => {
+    const { servers: [, one, two] } = await startMixed({});
+    two.node.kill();
+    await until(() => one.losses() > 0);
+  });
+});
