@@ -82,6 +82,9 @@ export interface Options {
  */
 export type Envelope = [runId: string, sequence: number, message: Message, countsPackets?: 1, position?: number];
 
+/** The envelope of the most common message, a plain broadcast of an event. Without keys, it is cheaper to encode and parse. */
+type CompactEnvelope = [runId: string, sequence: number, position: number, uid: string, nsp: string, event: unknown[], rooms: Room[], except: Room[], flags: BroadcastFlags];
+
 /** The sender's positions before and after a message. They are equal unless the message is numbered. */
 export interface Positions {
   before: number;
@@ -141,14 +144,29 @@ function isMessage(value: unknown): value is Message {
 
 /** Encodes a message for other servers. As with the Redis adapter, values that only servers exchange are JSON. */
 export function encodeEnvelope(envelope: Envelope): Buffer {
-  const [, , { type }] = envelope;
+  const [runId, sequence, message, , position] = envelope;
+  if (position !== undefined && isPlainBroadcast(message)) {
+    const { packet, opts } = message.data as { packet: Packet; opts: Options };
+    if (packet.type === EVENT) return encodeForClients([runId, sequence, position, message.uid, message.nsp, packet.data, opts.rooms, opts.except, opts.flags] satisfies CompactEnvelope);
+  }
+  const { type } = message;
   const isForClients = type === MessageType.BROADCAST || type === MessageType.BROADCAST_ACK || type === "missed-answer";
   return isForClients ? encodeForClients(envelope) : encode(envelope);
 }
 
+/** Converts a compact envelope to a full one, and returns any other value as it is. */
+function expand(value: unknown): unknown {
+  if (!Array.isArray(value) || typeof value[2] !== "number") return value;
+  const [runId, sequence, position, uid, nsp, data, rooms, except, flags] = value as CompactEnvelope;
+  return [runId, sequence, { type: MessageType.BROADCAST, uid, nsp, data: { packet: { type: EVENT, data }, opts: { rooms, except, flags } } }, 1, position];
+}
+
+/** Encodes a message again for servers up to version 0.1.4, which cannot read compact envelopes. */
+export const toFullEnvelope = (bytes: Buffer): Buffer => encodeForClients(expand(decode(bytes)));
+
 /** Decodes and validates a message from another server. Any application can publish to the same topic. */
 export function decodeEnvelope(bytes: Buffer): Envelope {
-  const value = tryDecode(bytes);
+  const value = expand(tryDecode(bytes));
   if (Array.isArray(value) && typeof value[0] === "string" && Number.isSafeInteger(value[1]) && isMessage(value[2]) && (value.length < 5 || Number.isSafeInteger(value[4]))) return value as unknown as Envelope;
   throw malformedMessage();
 }
@@ -156,4 +174,4 @@ export function decodeEnvelope(bytes: Buffer): Envelope {
 export const malformedMessage = (): Error => new Error("ignored a malformed server message; check that no other application publishes to headcount:socket.io topics");
 
 /** Extracts the event from an encoded broadcast. */
-export const decodeEvent = (bytes: Buffer): unknown[] => ((decode(bytes) as Envelope)[2] as Broadcast & { data: { packet: Packet } }).data.packet.data;
+export const decodeEvent = (bytes: Buffer): unknown[] => ((expand(decode(bytes)) as Envelope)[2] as Broadcast & { data: { packet: Packet } }).data.packet.data;

@@ -7,7 +7,7 @@ import type { Room } from "socket.io-adapter";
 import { type BatchEntry, encodeBatches } from "./batch.js";
 import type { Membership } from "./membership.js";
 import type { MessageLog } from "./message-log.js";
-import { type Broadcast, type Message, type Packet, encodeEnvelope, isNumbered, isPlainBroadcast } from "./messages.js";
+import { type Broadcast, type Message, type Packet, encodeEnvelope, isNumbered, isPlainBroadcast, toFullEnvelope } from "./messages.js";
 import type { Server, Servers } from "./servers.js";
 import { tryOrWarn, warn } from "./warnings.js";
 
@@ -16,6 +16,8 @@ const BATCH_BYTES = 64 * 1024;
 
 interface QueuedMessage extends BatchEntry {
   bytes: Buffer;
+  /** Its form for older servers, once one has needed it. */
+  full?: Buffer;
   /** With `toMembersOnly`, the other nodes that need it. */
   nodes?: string[] | undefined;
 }
@@ -23,7 +25,8 @@ interface QueuedMessage extends BatchEntry {
 /** The current event-loop turn, from its first broadcast. */
 interface Turn {
   broadcasts: number;
-  hasRustSockets: boolean;
+  /** Looked up at the second broadcast, to save a lookup for each further one. */
+  hasRustSockets?: boolean;
 }
 
 /** Whether JSON preserves a room name. An application may pass any value. */
@@ -96,8 +99,11 @@ export class Outbox {
     let common: Buffer[] | undefined;
     for (const [name, server] of this.#servers.others) {
       if (server.hasPositions) this.#send(name, this.isSelective ? this.#encode(this.#select(server, queue)) : (common ??= this.#encode(queue)));
-      // A server of unknown version can neither be sent a batch, nor be left with a gap.
-      else this.#send(name, queue.filter((queued) => server.hasPositions === undefined || this.#needs(server, queued)).map(({ bytes }) => bytes));
+      else {
+        // A server of unknown version can neither be sent a batch, nor be left with a gap.
+        const needed = queue.filter((queued) => server.hasPositions === undefined || this.#needs(server, queued));
+        for (const queued of needed) tryOrWarn(() => this.#membership.send(name, (queued.full ??= toFullEnvelope(queued.bytes))));
+      }
     }
   }
 
@@ -109,16 +115,16 @@ export class Outbox {
     if (this.#queuedBytes >= BATCH_BYTES || !(this.#turn ?? this.#expectsBurst)) this.flush();
     const turn = (this.#turn ??= this.#startTurn());
     turn.broadcasts++;
-    if (!turn.hasRustSockets) return;
+    if (turn.hasRustSockets === false) return;
     tryOrWarn(() => {
+      if (turn.broadcasts > 1 && !(turn.hasRustSockets ??= this.#membership.rustNodesWith([]).length > 0)) return;
       const nodes = this.#membership.rustNodesWith(rooms);
       if (nodes.length > 0) sockets.send(nodes, rooms, except, (data.packet as Packet).data);
     });
   }
 
   #startTurn(): Turn {
-    const turn = { broadcasts: 0, hasRustSockets: false };
-    tryOrWarn(() => (turn.hasRustSockets = this.#membership.rustNodesWith([]).length > 0));
+    const turn = { broadcasts: 0 };
     setImmediate(() => {
       this.#turn = undefined;
       this.#expectsBurst = turn.broadcasts > 1;

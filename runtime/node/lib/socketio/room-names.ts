@@ -24,11 +24,13 @@ export class RoomMap extends Map<Room, Set<SocketId>> {
   readonly #forms = { has: (room: Room): boolean => super.has(room) };
 
   override has(room: Room): boolean {
-    return super.has(storedForm(this.#forms, room));
+    if (super.has(room)) return true;
+    const other = otherForm(room) as Room;
+    return other !== room && super.has(other);
   }
 
   override get(room: Room): Set<SocketId> | undefined {
-    return super.get(storedForm(this.#forms, room));
+    return super.get(room) ?? super.get(otherForm(room) as Room);
   }
 
   override set(room: Room, sockets: Set<SocketId>): this {
