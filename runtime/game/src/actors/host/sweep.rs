@@ -52,8 +52,8 @@ impl<A: Hosted> ActorHost<A> {
         let earlier = std::mem::take(&mut self.sweep.borrow_mut().suspects);
         let has_all_data = !self.was_recently_in_minority()
             // The scan sees only one claim of a conflict.
-&& self.partitions.borrow().conflicts.is_empty()
-&& !self.kind.services.is_missing_files()
+            && self.partitions.borrow().conflicts.is_empty()
+            && !self.kind.services.is_missing_files()
             && self.kind.services.term().is_some();
         let Some(Ok(mut orphans)) = has_all_data.then(|| self.find_orphans()) else {
             return self.schedule_sweep();
