@@ -10,6 +10,7 @@ pub(crate) mod acks;
 pub(crate) mod anti_entropy;
 pub(crate) mod comparison;
 pub(crate) mod fragments;
+pub(crate) mod incoming_ops;
 pub(crate) mod origin_gc;
 pub(crate) mod pulls;
 pub(crate) mod readiness;

@@ -172,6 +172,21 @@ impl Replica {
             .apply(op, &erase, ApplyMode::Full, &self.origins);
         let is_absent = matches!(op.action, Action::Pop { .. })
             && self.keyspace.ledger.entries() == entries_before;
+        self.log_remote(author, seq, raw);
+        self.publish_applied(
+            Dot {
+                origin: self.origins.name(author),
+                seq,
+            },
+            op,
+            is_absent,
+            now,
+        );
+    }
+
+    /// Appends the next operation of another origin to its log and to the journal.
+    #[inline]
+    pub(crate) fn log_remote(&mut self, author: OriginIx, seq: u64, raw: &[u8]) {
         self.origins
             .advance(author, seq)
             .log
@@ -183,15 +198,6 @@ impl Replica {
                 bytes.extend_from_slice(raw);
             });
         }
-        self.publish_applied(
-            Dot {
-                origin: self.origins.name(author),
-                seq,
-            },
-            op,
-            is_absent,
-            now,
-        );
     }
 
     /// Stores an operation that erased entries that the version vector does not cover yet, so that
