@@ -25,18 +25,31 @@ pub(crate) struct PopRecord {
 /// The most recent pops that this node knows of, by element.
 #[derive(Debug, Default)]
 pub(crate) struct RecentPops {
-    /// A hash map, because every node looks it up for each pop and never iterates over it.
+    /// A hash map, because it is never iterated over.
     pops: HashMap<ElementKey, SmallVec<[PopRecord; 1]>, FixedState>,
     /// The elements that were popped for a call, oldest first.
     for_calls: VecDeque<ElementKey>,
     /// The other elements. They have their own limit, so that one long `LTRIM` does not evict the
     /// pops of all queues.
     without_call: VecDeque<ElementKey>,
+    /// Pops without a call that are not in the map yet. Only a node's own calls read the map, and
+    /// in primary mode most nodes make none.
+    unindexed: VecDeque<(ElementKey, Dot)>,
 }
 
 impl RecentPops {
     /// Records a pop, and evicts the oldest elements.
     pub(crate) fn record(&mut self, element: ElementKey, pop: PopRecord) {
+        if pop.call.is_some() {
+            return self.insert(element, pop);
+        }
+        if self.unindexed.len() == MAX_POPPED_ELEMENTS {
+            self.unindexed.pop_front();
+        }
+        self.unindexed.push_back((element, pop.dot));
+    }
+
+    fn insert(&mut self, element: ElementKey, pop: PopRecord) {
         let pops = self.pops.entry(element).or_default();
         if pops.is_empty() {
             match pop.call {
@@ -50,7 +63,8 @@ impl RecentPops {
         if self.without_call.len() > MAX_POPPED_ELEMENTS
             && let Some(oldest) = self.without_call.pop_front()
         {
-            if self.get(oldest).iter().all(|pop| pop.call.is_none()) {
+            let mut pops = self.pops.get(&oldest).into_iter().flatten();
+            if pops.all(|pop| pop.call.is_none()) {
                 self.pops.remove(&oldest);
             } else {
                 self.for_calls.push_back(oldest);
@@ -63,8 +77,12 @@ impl RecentPops {
         }
     }
 
-    pub(crate) fn get(&self, element: ElementKey) -> &[PopRecord] {
-        self.pops.get(&element).map_or(&[], |pops| pops)
+    /// The known pops of an element.
+    pub(crate) fn find(&mut self, element: ElementKey) -> SmallVec<[PopRecord; 1]> {
+        while let Some((element, dot)) = self.unindexed.pop_front() {
+            self.insert(element, PopRecord { dot, call: None });
+        }
+        self.pops.get(&element).cloned().unwrap_or_default()
     }
 }
 
@@ -87,7 +105,7 @@ mod tests {
         let mut record = |seq, call| {
             let dot = Dot { origin, seq };
             recent.record(element(seq), PopRecord { dot, call });
-            [0, 1].map(|seq| recent.get(element(seq)).len())
+            [0, 1].map(|seq| recent.find(element(seq)).len())
         };
         let limit = MAX_POPPED_ELEMENTS as u64;
         record(0, Some((origin, 1)));

@@ -61,6 +61,14 @@ impl State {
         if call.is_none() && element.origin == dot.origin && !self.keyspace.keep_tombstones {
             return RequeueAt::Position(element); // this node never had a peer, so no other node had the element
         }
+        self.atomic
+            .requeue
+            .pops
+            .record(element, PopRecord { dot, call });
+        if !call.is_some_and(|(caller, _)| self.is_own_origin(caller)) {
+            return RequeueAt::Nowhere;
+        }
+        let known = self.atomic.requeue.pops.find(element);
         // A second pop for a pending call of this node replaces the first.
         let is_replaced = |known: &PopRecord| {
             (known.call.zip(call)).is_some_and(|(known, call)| {
@@ -69,10 +77,7 @@ impl State {
                     && self.is_call_pending(call.1)
             })
         };
-        let mut known = self.atomic.requeue.pops.get(element).iter();
-        let is_unique = known.all(|known| known.dot == dot || is_replaced(known));
-        (self.atomic.requeue.pops).record(element, PopRecord { dot, call });
-        if is_unique {
+        if known.iter().all(|it| it.dot == dot || is_replaced(it)) {
             RequeueAt::Position(element)
         } else {
             RequeueAt::Nowhere
