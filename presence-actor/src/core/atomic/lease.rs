@@ -276,9 +276,11 @@ impl State {
     }
 
     /// Requests leases from the view because a command needs them, unless a request was just sent.
+    /// While this node serves, [`renew_lease`](Self::renew_lease) sends the requests.
     pub(super) fn acquire_lease(&mut self, now: WallMs) {
-        self.atomic.lease.last_needed_round = Some(self.uptime.round());
+        let is_renewed = self.should_renew_lease();
         let round = self.uptime.round();
+        self.atomic.lease.last_needed_round = Some(round);
         let just_sent = self
             .atomic
             .lease
@@ -290,7 +292,7 @@ impl State {
                     && now >= last.sent_at.at
                     && now.since_ms(last.sent_at.at) < MIN_REQUEST_INTERVAL_MS
             });
-        if !just_sent {
+        if !(just_sent || is_renewed && self.is_serving(now)) {
             self.send_lease_requests(now);
         }
     }
