@@ -22,8 +22,9 @@ use crate::consensus::{
 /// The size of the entries into which a large round is split.
 const CHUNK_BYTES: usize = 256 * 1024;
 
-/// The size at which an `Append` takes no further entry.
-const APPEND_BYTES: usize = 256 * 1024;
+/// The size at which an `Append` takes no further entry. A follower gets this much in each round
+/// trip, and all commands wait for a large round.
+const APPEND_BYTES: usize = 8 << 20;
 
 /// The accounted size of an entry without its operations.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
