@@ -31,6 +31,7 @@ use super::output::LARGE_BYTES;
 use super::ownership::Ownership;
 use super::parser::{ParseLimits, RequestParser};
 use super::primary::Routing;
+use super::primary::batch::DeferredPublish;
 use super::replies::{NullArray, ReplyWriter};
 use super::rollback::Rollback;
 use super::subscriptions::Subscriptions;
@@ -129,6 +130,8 @@ pub(super) struct Step {
     /// The number of requests that are answered.
     pub(super) consumed: usize,
     pub(super) replies: Bytes,
+    /// The requests among them that this node has yet to execute.
+    pub(super) publishes: Vec<DeferredPublish>,
     /// What the request after them waits for.
     pub(super) blocked: Option<Blocked>,
     pub(super) database: Option<Database>,
@@ -290,7 +293,7 @@ impl Session {
         self.can_continue() && !self.is_subscribe_pending()
     }
 
-    fn can_continue(&self) -> bool {
+    pub(super) fn can_continue(&self) -> bool {
         !self.is_closed
             && self.deferred.is_none()
             && self.pending_step.is_none()
@@ -333,9 +336,8 @@ impl Session {
         }
         if step.consumed > 0 {
             let mark = self.out.mark();
-            self.out.output.tail.extend_from_slice(&step.replies);
+            self.answer_requests(&step, parser);
             self.apply_reply_mode(Some(mark));
-            (0..step.consumed).for_each(|_| parser.pop());
             self.waiter = None;
         }
         self.set_database(step.database.unwrap_or(self.database));

@@ -69,6 +69,13 @@ impl SortedIndexes {
         Some(Arc::clone(index))
     }
 
+    /// Whether [`read`](Self::read) would be fast without [`prepare`](Self::prepare).
+    pub(super) fn is_ready(&self, store: Reader<'_>, key: &[u8]) -> bool {
+        let is_built = |(index, _): &(Arc<LiveIndex>, Instant)| index.try_read(|_| ()).is_some();
+        store.hlen(key).unwrap_or(0) <= MAX_UNINDEXED_MEMBERS
+            || self.table.lock().get(key).is_some_and(is_built)
+    }
+
     /// Reads a key's sorted order while the state lock is held.
     pub(super) fn read<T>(
         &self,

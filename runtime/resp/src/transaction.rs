@@ -22,7 +22,7 @@ use crate::store::{AtomicCommand, Blob, Error, Presence as _, Writer, parse_inte
 
 #[rustfmt::skip]
 pub(crate) const COMMANDS: &[CommandSpec] = &[
-    unlocked("multi", 1, &[TRANSACTION, FAST], multi).with(SETUP).with(&[UNQUEUED]).in_console(|_| Some(
+    unlocked("multi", 1, &[TRANSACTION, FAST], multi).with(SETUP).with(&[UNQUEUED]).role(Role::Multi).in_console(|_| Some(
         "needs a connection of its own, which the console does not have, so the following commands \
          run immediately; use the Redis port for a transaction",
     )),

@@ -12,9 +12,9 @@ use crate::subscriptions::ChannelKind::{self, Channel, Pattern, Shard};
 #[rustfmt::skip]
 pub(super) const COMMANDS: &[CommandSpec] = &[
     write("publish", 3, Keys::NONE, &[PUBSUB, FAST], |call, args| publish(call, args, Channel))
-        .with(&[ANY_DATABASE, ONE_WRITE]).resource(Resource::Channels(1)),
+        .with(&[ANY_DATABASE, ONE_WRITE]).role(Role::Publish).resource(Resource::Channels(1)),
     write("spublish", 3, Keys::NONE, &[PUBSUB, FAST], |call, args| publish(call, args, Shard))
-        .with(&[ANY_DATABASE]).resource(Resource::Channels(1)),
+        .with(&[ANY_DATABASE]).role(Role::Publish).resource(Resource::Channels(1)),
     read("pubsub", -2, Keys::NONE, &[PUBSUB], pubsub).with(&[ANY_DATABASE, UNBATCHED])
         .subcommands("channels numsub numpat shardchannels shardnumsub", ""),
     standalone("subscribe", -2, Keys::NONE, &[PUBSUB], |it, args| subscribe(it, args, Channel))

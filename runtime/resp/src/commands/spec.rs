@@ -64,13 +64,15 @@ pub(crate) enum Handler {
     Standalone(SessionHandler),
 }
 
-/// The special meaning that a command has for transactions.
+/// The special meaning that a command has for transactions and batches.
 #[derive(Clone, Copy)]
 pub(crate) enum Role {
     None,
+    Multi,
     Exec,
     Watch,
     Select,
+    Publish,
     /// In local mode, it can be combined with an [`Expire`](Self::Expire) of the same key.
     Increment(ParseIncrement),
     Expire,
@@ -305,6 +307,14 @@ impl CommandSpec {
     #[inline]
     pub(crate) fn is_exec(&self) -> bool {
         matches!(self.role, Role::Exec)
+    }
+
+    pub(crate) fn is_multi(&self) -> bool {
+        matches!(self.role, Role::Multi)
+    }
+
+    pub(crate) fn is_publish(&self) -> bool {
+        matches!(self.role, Role::Publish)
     }
 
     #[inline]

@@ -12,16 +12,15 @@ use bytes::Bytes;
 use headcount_cluster::{NodeId, codec};
 use serde::{Deserialize, Serialize};
 
+use super::batch::Batch;
 use super::{OUTCOME_UNKNOWN, encode_errors};
 use crate::ServerState;
 use crate::blocking::Blocked;
-use crate::commands::{self, prelude::CommandSpec};
+use crate::commands::prelude::CommandSpec;
 use crate::error::ErrorReply;
 use crate::parser::RequestParser;
-use crate::replies::{Protocol, ReplyWriter};
 use crate::session::{Session, Step};
 use crate::store::Database;
-use crate::transaction::Transaction;
 use crate::watch::{self, WatchHolder, WatchTicket};
 use headcount_rpc::RequestError;
 use headcount_rpc::transport::Recipients;
@@ -68,7 +67,7 @@ pub(super) enum Request {
 /// The header of the primary's reply. The replies to the executed commands follow.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Reply {
-    /// How many commands were executed, from the first on. A transaction counts as one.
+    /// How many commands were executed, from the first on. With `is_transaction`, only `EXEC` counts.
     pub(super) executed: usize,
     /// What the next command waits for.
     pub(super) blocked: Option<Blocked>,
@@ -123,7 +122,7 @@ impl Session {
             server.has_forwarded.store(true, Ordering::Release);
             let step = match reply {
                 Ok(reply) => {
-                    decode_reply(&reply, batch.len()).unwrap_or_else(|| fail_batch(&server, &batch))
+                    decode_reply(&reply, &batch).unwrap_or_else(|| fail_batch(&server, &batch))
                 }
                 Err(error) => handle_failure(&server, &batch, &error),
             };
@@ -146,90 +145,22 @@ impl Session {
             watch::guard(self).ticket.commands += 1;
         }
     }
-
-    fn has_script(&self, first: &CommandSpec) -> bool {
-        let mut queued = self.transaction.iter().flat_map(Transaction::commands);
-        first.is_script() || queued.any(|(command, _)| command.is_script())
-    }
-
-    /// Returns a request, and the commands that need a reply.
-    fn encode_batch(
-        &self,
-        first: &'static CommandSpec,
-        parser: &RequestParser,
-    ) -> (Vec<u8>, Vec<&'static CommandSpec>) {
-        let mut out = ReplyWriter::default();
-        let header = Request::Execute {
-            is_resp3: self.out.protocol == Protocol::Resp3,
-            database: self.database,
-            watch: self.watch.as_ref().map(|guard| guard.ticket),
-            is_transaction: self.transaction.is_some(),
-        };
-        out.output.tail = codec::encode(&header);
-        if let Some(transaction) = &self.transaction {
-            out.request(b"multi", &[]);
-            for (command, args) in transaction.commands() {
-                out.request(command.name.as_bytes(), &args);
-            }
-            return (out.output.tail, vec![first]);
-        }
-        let mut batch: Vec<&CommandSpec> = Vec::new();
-        for request in parser.requests() {
-            let (name, args) = (request[0], &request[1..]);
-            let command = match batch.last().copied() {
-                None => first,
-                Some(last) => {
-                    let bytes: usize = request.iter().map(|arg| arg.len()).sum();
-                    let has_room = out.mark() + bytes < batch_bytes(&self.server);
-                    match self
-                        .batchable_after(last, name)
-                        .filter(|next| {
-                            has_room && next.accepts_arity(args) && self.may_run(next, args)
-                        })
-                        // Only a batch that begins with a script carries the user's rules.
-                        .filter(|next| {
-                            self.permissions.is_none() || first.is_script() || !next.is_script()
-                        }) {
-                        Some(next) => next,
-                        None => break,
-                    }
-                }
-            };
-            out.request(name, args);
-            batch.push(command);
-        }
-        (out.output.tail, batch)
-    }
-
-    /// The command with this name, if it may follow `last` in a forwarded batch.
-    fn batchable_after(
-        &self,
-        last: &'static CommandSpec,
-        name: &[u8],
-    ) -> Option<&'static CommandSpec> {
-        let next = if last.is_named(name) {
-            last
-        } else {
-            commands::find(name)?
-        };
-        (self.can_batch() && last.takes_lock() && next.takes_lock() && self.needs_primary(next))
-            .then_some(next)
-    }
 }
 
-fn decode_reply(reply: &Bytes, sent: usize) -> Option<Step> {
+fn decode_reply(reply: &Bytes, batch: &Batch) -> Option<Step> {
     let mut replies = &reply[..];
     let header: Reply = codec::decode_next_versioned(&mut replies).ok()?;
-    (header.executed + usize::from(header.blocked.is_some()) <= sent).then(|| Step {
-        consumed: header.executed,
-        replies: reply.slice_ref(replies),
+    if header.executed > batch.sent() - usize::from(header.blocked.is_some()) {
+        return None;
+    }
+    Some(Step {
         blocked: header.blocked,
         database: Some(header.database),
-        ..Step::default()
+        ..batch.answer(header.executed, reply.slice_ref(replies))?
     })
 }
 
-fn handle_failure(server: &ServerState, batch: &[&CommandSpec], error: &RequestError) -> Step {
+fn handle_failure(server: &ServerState, batch: &Batch, error: &RequestError) -> Step {
     if let RequestError::TooLarge { bytes, limit } = error {
         let message = format!(
             "ERR the command was not executed: it has {bytes} bytes, and at most {limit} can be \
@@ -252,7 +183,7 @@ fn handle_failure(server: &ServerState, batch: &[&CommandSpec], error: &RequestE
         };
     }
     let is_repeatable = matches!(error, RequestError::Lost { .. })
-        && batch.iter().all(|command| command.is_read_only());
+        && batch.0.iter().all(|item| item.is_read_only());
     if is_repeatable || !error.may_have_been_executed() {
         Step::default()
     } else {
@@ -261,21 +192,12 @@ fn handle_failure(server: &ServerState, batch: &[&CommandSpec], error: &RequestE
 }
 
 /// Answers the commands of a batch that may have been executed.
-fn fail_batch(server: &ServerState, batch: &[&CommandSpec]) -> Step {
-    server
-        .handle
-        .refused
-        .fetch_add(batch.len() as u64, Ordering::Relaxed);
-    let errors = [OUTCOME_UNKNOWN, READ_INTERRUPTED];
-    Step {
-        consumed: batch.len(),
-        replies: encode_errors(
-            batch
-                .iter()
-                .map(|command| &errors[usize::from(command.is_read_only())]),
-        ),
-        ..Step::default()
-    }
+fn fail_batch(server: &ServerState, batch: &Batch) -> Step {
+    let errors = [OUTCOME_UNKNOWN, READ_INTERRUPTED].map(|error| encode_errors([&error]));
+    batch.answer_with(|item| {
+        server.handle.refused.fetch_add(1, Ordering::Relaxed);
+        Some(&errors[usize::from(item.is_read_only())])
+    })
 }
 
 /// Tells the primary that a client no longer watches its keys.
@@ -291,14 +213,21 @@ pub(crate) fn send_unwatch(server: &ServerState, primary: &NodeId, token: u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands;
+    use crate::primary::batch::Item;
     use crate::tests::node::server_state;
     use headcount::{Config, Node};
+
+    fn batch_of(names: &[&str]) -> Batch {
+        let item = |name: &&str| Item::Command(commands::find(name.as_bytes()).unwrap());
+        Batch(names.iter().map(item).collect())
+    }
 
     #[tokio::test]
     async fn a_batch_whose_reply_timed_out_fails_and_is_not_sent_again() {
         let node = Node::builder("a").listen("127.0.0.1:0").start();
         let server = server_state(&node.await.unwrap(), &Config::default());
-        let batch = [&b"incr"[..], b"get"].map(|name| commands::find(name).unwrap());
+        let batch = batch_of(&["incr", "get"]);
         let timeout = RequestError::DeadlineOver {
             node: NodeId::new("b").unwrap(),
             within: REPLY_TIMEOUT,
@@ -316,7 +245,7 @@ mod tests {
             node: NodeId::new("b").unwrap(),
             name: REQUEST_NAME.into(),
         };
-        let step = handle_failure(&server, &[commands::find(b"incr").unwrap()], &error);
+        let step = handle_failure(&server, &batch_of(&["incr"]), &error);
         assert_eq!(step.consumed, 0, "it is retried until `home_wait` is over");
         let reply = encode_errors(&step.refusal);
         assert!(String::from_utf8_lossy(&reply).contains("the primary b does not serve"));

@@ -1,13 +1,14 @@
 //! Primary mode: one node executes the data commands of all Redis clients.
 //!
 //! A session whose node is the primary executes its commands there (this file). Any other session
-//! sends them to the primary in batches (`forward`), where a temporary session executes them
+//! sends them to the primary (`batch`, `forward`), where a temporary session executes them
 //! (`service`). A command stays in the client's parser until it is known to have been executed or to
 //! have failed, so one that meets a failover is simply routed again.
 //!
 //! With `majority`, the primary is the Raft leader. It sends its own clients' commands to `service`
 //! too, which executes those of all sessions together (`rounds`).
 
+pub(super) mod batch;
 pub(super) mod forward;
 pub(super) mod rounds;
 pub(super) mod service;
@@ -22,12 +23,13 @@ use headcount_cluster::backoff::Backoff;
 use tokio::time::{Instant, sleep};
 
 use self::forward::READ_INTERRUPTED;
+use self::rounds::ROUND_TIME;
 use super::commands::prelude::*;
 use super::parser::RequestParser;
 use super::replies::ReplyWriter;
 use super::session::{Session, Step};
 use super::watch::WatchGuard;
-use super::{ServerState, transaction};
+use super::{ServerState, commands, transaction};
 use crate::store::{Confirmation, PrimaryStatus, Writer};
 use headcount_cluster::backoff::RETRY_BACKOFF;
 
@@ -252,7 +254,8 @@ impl Session {
         result
     }
 
-    /// Runs the batch that [awaits a round](Routing::awaits_round).
+    /// Runs the batch that [awaits a round](Routing::awaits_round), and as many further requests as
+    /// the round can take.
     pub(super) fn stage_batch(
         &mut self,
         parser: &mut RequestParser,
@@ -260,14 +263,55 @@ impl Session {
     ) -> Option<StagedBatch> {
         let first = self.routing.awaits_round.take()?;
         let (mark, last_seq) = (self.out.mark(), store.last_seq());
-        let (done, watch) = self.run_as_primary(first, parser, store);
+        let (popped, started_at) = (parser.popped(), Instant::now());
+        let (_, watch) = self.run_as_primary(first, parser, store);
+        while parser.has_request()
+            && self.can_continue()
+            && self.blocked.is_none()
+            && !store.is_round_full()
+            && started_at.elapsed() < ROUND_TIME
+            && self.run_next_in_round(parser, store).is_some()
+        {}
         Some(StagedBatch {
-            done,
+            done: parser.popped() - popped,
             mark,
             has_written: store.last_seq() > last_seq,
             confirmation: store.confirm_round(),
             _watch: watch,
         })
+    }
+
+    /// Runs or queues the next request, unless it must be prepared without the state lock.
+    fn run_next_in_round(
+        &mut self,
+        parser: &mut RequestParser,
+        store: &mut Writer<'_>,
+    ) -> Option<()> {
+        let request = parser.front()?;
+        let args = &request[1..];
+        let command = commands::find(request[0])
+            .filter(|it| it.accepts_arity(args) && self.may_run(it, args))?;
+        let is_readable = |args: Args<'_>| self.server.indexes.is_ready(store.reader(), args[0]);
+        if command.has(USES_INDEX) && !command.with_stored_keys(self.database, args, is_readable) {
+            return None;
+        }
+        match &self.transaction {
+            None if command.is_multi() && self.watch.is_none() => self.run(command, args, store),
+            Some(_) if command.takes_lock() => {
+                let mark = self.out.mark();
+                let result = transaction::queue(self, command, args);
+                self.out.finish(mark, result);
+            }
+            _ if (command.takes_lock() || command.is_exec()) && self.needs_primary(command) => {
+                drop(request);
+                self.run_as_primary(command, parser, store);
+                return Some(());
+            }
+            _ => return None,
+        }
+        drop(request);
+        parser.pop();
+        Some(())
     }
 
     /// Waits for the commit of a batch, and replaces its replies with errors if that fails.

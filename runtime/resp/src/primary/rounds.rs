@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::store::{Confirmation, RoundStart, Store, Writer};
 
 /// The time after which a round takes no further batch.
-const ROUND_TIME: Duration = Duration::from_millis(2);
+pub(super) const ROUND_TIME: Duration = Duration::from_millis(2);
 
 /// How long batches wait for a round. Their sessions then route them again, until `home_wait`.
 const MAX_WAIT: Duration = Duration::from_millis(500);

@@ -278,9 +278,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
             new,
         };
         let if_executed = |values: &[u64]| (values.len() == 2).then(call);
-        let commands = ["MULTI", &first, &second, "EXEC"];
-        self.call(TRIPLE, &commands, Some(call()), if_executed)
-            .await
+        // Every other transaction shares its batch with earlier commands.
+        let commands = [
+            "SET other 1",
+            "PUBLISH news 1",
+            "MULTI",
+            &first,
+            &second,
+            "EXEC",
+        ];
+        let commands = &commands[new as usize % 2 * 2..];
+        self.call(TRIPLE, commands, Some(call()), if_executed).await
     }
 
     /// Records a call as `if_unknown` until its reply arrives, so that a crash leaves it that way.

@@ -28,15 +28,27 @@ impl Connection {
         self.receive().await
     }
 
-    /// Sends a command whose arguments are separated by spaces.
-    pub(super) async fn send(&mut self, command: &str) {
-        let encode = |word: &str| format!("${}\r\n{word}\r\n", word.len());
-        let words: Vec<String> = command.split(' ').map(encode).collect();
-        let request = format!("*{}\r\n{}", words.len(), words.concat());
+    /// Sends commands together, and returns the text of each reply.
+    pub(super) async fn pipeline(&mut self, commands: &[impl AsRef<str>]) -> Vec<String> {
+        let request: String = commands.iter().map(|it| encode(it.as_ref())).collect();
         self.0.write_all(request.as_bytes()).await.unwrap();
+        let mut replies = Vec::new();
+        for _ in commands {
+            replies.push(
+                self.receive()
+                    .await
+                    .map_or_else(|error| error, |it| it.join(" ")),
+            );
+        }
+        replies
     }
 
-    async fn receive(&mut self) -> Reply {
+    /// Sends a command whose arguments are separated by spaces.
+    pub(super) async fn send(&mut self, command: &str) {
+        self.0.write_all(encode(command).as_bytes()).await.unwrap();
+    }
+
+    pub(super) async fn receive(&mut self) -> Reply {
         let mut values = Vec::new();
         let mut remaining = 1;
         while remaining > 0 {
@@ -58,4 +70,10 @@ impl Connection {
         }
         values.into_iter().collect()
     }
+}
+
+fn encode(command: &str) -> String {
+    let encode = |word: &str| format!("${}\r\n{word}\r\n", word.len());
+    let words: Vec<String> = command.split(' ').map(encode).collect();
+    format!("*{}\r\n{}", words.len(), words.concat())
 }

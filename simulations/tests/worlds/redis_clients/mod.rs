@@ -8,6 +8,7 @@ mod cost;
 mod full_volumes;
 mod linearizability;
 mod majority;
+mod pipelines;
 
 use std::sync::Arc;
 use std::time::Duration;
