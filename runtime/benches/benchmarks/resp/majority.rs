@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use super::{RATE_LIMITER, ROUNDS, Server, Unavailable};
 use super::{call, load_script, median, wait_for_reply};
 
-const MAJORITY: (&str, &str) = ("HEADCOUNT_HOME_REQUIRES", "majority");
+pub(super) const MAJORITY: (&str, &str) = ("HEADCOUNT_HOME_REQUIRES", "majority");
 
 /// Longer than a lease, and than the time after which the follower is marked Down.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -23,9 +23,12 @@ pub(super) fn compare(program: &str) -> Result<(), Unavailable> {
         "", "Redis", "majority", "Redis", "majority"
     );
     let cluster = |variables| Server::nodes_of(program, 3, "primary", variables);
-    compare_throughput("no disk", &[Server::redis()?, cluster(&[MAJORITY])])?;
+    compare_throughput(
+        "no disk",
+        &[Server::replicated_redis(&[])?, cluster(&[MAJORITY])],
+    )?;
     let always = ["--appendonly", "yes", "--appendfsync", "always"];
-    let redis = Server::redis_with(&[&always[..], &["--dir", &path]].concat())?;
+    let redis = Server::replicated_redis(&always)?;
     let with_disks = [MAJORITY, ("HEADCOUNT_DATA_DIR", &path)];
     compare_throughput("disks", &[redis, cluster(&with_disks)])?;
     pause_follower(&cluster(&[MAJORITY]));

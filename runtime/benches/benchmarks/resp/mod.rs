@@ -1,5 +1,7 @@
 //! The Redis port of one node and of three, compared with `redis-server` under `redis-benchmark`.
 //!
+//! The rival of three nodes is Redis with two replicas.
+//!
 //! `cargo bench -p headcount --all-features -- resp [ARGS]` needs both programs, and Linux.
 //!
 //! On few cores `redis-benchmark` is the bottleneck, so the result that counts is the servers' CPU
@@ -7,10 +9,12 @@
 //! selects commands by name, with `leaderboard` only the sorted set of a million members, and with
 //! `primary` only primary mode. `against OTHER` compares this build with another `headcount` binary.
 //! `acl` measures permission checks, and `transfer` the commands that copy a million keys.
-//! `majority [OTHER]` measures primary mode with a majority, of this build or of another.
+//! `majority [OTHER]` measures primary mode with a majority, of this build or of another, and
+//! `round-trips [OTHER]` its latency between distant nodes.
 
 mod majority;
 mod operations;
+mod round_trips;
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpStream};
@@ -58,6 +62,8 @@ struct Server {
     processes: Vec<Competitor>,
     ports: Vec<u16>,
     seeds: String,
+    /// The working directories of Redis processes.
+    folders: Vec<tempfile::TempDir>,
 }
 
 impl Server {
@@ -65,9 +71,27 @@ impl Server {
         Self::redis_with(&[])
     }
 
+    /// Redis with two replicas. Each process has these settings.
+    fn replicated_redis(settings: &[&str]) -> Result<Self, Unavailable> {
+        let mut server = Self::redis_with(settings)?;
+        let primary = server.ports[0].to_string();
+        for _ in 0..2 {
+            let replica =
+                Self::redis_with(&[settings, &["--replicaof", "127.0.0.1", &primary]].concat())?;
+            server.processes.extend(replica.processes);
+            server.ports.extend(replica.ports);
+            server.folders.extend(replica.folders);
+        }
+        wait_for_reply(server.ports[0], "WAIT 2 0", b':');
+        Ok(server)
+    }
+
     fn redis_with(settings: &[&str]) -> Result<Self, Unavailable> {
         let (port, mut command) = (free_port(), Command::new("redis-server"));
-        command.args(settings).args([
+        let folder = tempfile::tempdir().expect("a folder");
+        command.current_dir(&folder).args(settings).args([
+            "--repl-diskless-sync-delay",
+            "0",
             "--bind",
             "127.0.0.1",
             "--save",
@@ -83,6 +107,7 @@ impl Server {
             processes: vec![process],
             ports: vec![port],
             seeds: String::new(),
+            folders: vec![folder],
         }
         .wait_until_ready())
     }
@@ -93,11 +118,22 @@ impl Server {
     }
 
     fn nodes_of(binary: &str, count: usize, mode: &str, variables: &[(&str, &str)]) -> Self {
-        let listens: Vec<String> = (0..count)
-            .map(|_| format!("127.0.0.1:{}", free_port()))
-            .collect();
+        let ports: Vec<_> = (0..count).map(|_| free_port()).map(|it| (it, it)).collect();
+        Self::nodes_at(binary, &ports, mode, variables)
+    }
+
+    /// Starts nodes that each listen on one port and advertise another.
+    fn nodes_at(
+        binary: &str,
+        peer_ports: &[(u16, u16)],
+        mode: &str,
+        variables: &[(&str, &str)],
+    ) -> Self {
+        let count = peer_ports.len();
+        let address = |port: u16| format!("127.0.0.1:{port}");
+        let advertised: Vec<String> = peer_ports.iter().map(|it| address(it.1)).collect();
         let ports: Vec<u16> = (0..count).map(|_| free_port()).collect();
-        let start = |(n, (listen, port)): (usize, (&String, &u16))| {
+        let start = |(n, port): (usize, &u16)| {
             let mut command = Command::new(binary);
             command.args([
                 "node",
@@ -106,11 +142,13 @@ impl Server {
                 "--name",
                 &format!("n{n}"),
                 "--listen",
-                listen,
+                &address(peer_ports[n].0),
+                "--advertise",
+                &advertised[n],
             ]);
             command.args([
                 "--seeds",
-                &listens.join(","),
+                &advertised.join(","),
                 "--fleet-size",
                 &count.to_string(),
             ]);
@@ -124,9 +162,10 @@ impl Server {
             process
         };
         Self {
-            processes: listens.iter().zip(&ports).enumerate().map(start).collect(),
+            processes: ports.iter().enumerate().map(start).collect(),
             ports,
-            seeds: listens.join(","),
+            seeds: advertised.join(","),
+            folders: Vec::new(),
         }
         .wait_until_ready()
     }
@@ -309,18 +348,16 @@ fn load_script(port: u16, script: &str) -> String {
     digest.and_then(Result::ok).expect("a digest")
 }
 
-/// Primary mode: a script on one node, and atomic commands on three.
+/// Primary mode on three nodes.
 fn compare_primary_mode() -> Result<(), Unavailable> {
-    const INCR: &str = "INCR counter:__rand_int__";
-    const ZINCRBY: &str = "ZINCRBY board 1 player:__rand_int__";
     println!(
         "\nprimary mode, 50 connections, pipelines of 16: CPU us per command; thousand commands per second"
     );
     println!(
-        "{:<40}{:>8}{:>8}  |{:>8}{:>8}{:>8}",
-        "", "Redis", "nodes", "Redis", "nodes", "ratio"
+        "{:<40}{:>8}{:>8}{:>8}  |{:>8}{:>8}",
+        "", "Redis", "nodes", "ratio", "Redis", "nodes"
     );
-    let redis = Server::redis()?;
+    let redis = Server::replicated_redis(&[])?;
     let row = |name: &str, nodes: &Server, command: &str| {
         let mut samples = [Vec::new(), Vec::new()];
         for round in 0..2 * ROUNDS {
@@ -328,21 +365,24 @@ fn compare_primary_mode() -> Result<(), Unavailable> {
         }
         let [[redis_cpu, redis_rate], [cpu, rate]] = samples
             .map(|all| [0, 1].map(|metric| median(all.iter().map(|it| it[metric]).collect())));
-        let ratio = rate / redis_rate;
-        println!("{name:<40}{redis_cpu:>8.2}{cpu:>8.2}  |{redis_rate:>8.0}{rate:>8.0}{ratio:>8.2}");
+        let ratio = cpu / redis_cpu;
+        println!("{name:<40}{redis_cpu:>8.2}{cpu:>8.2}{ratio:>8.2}  |{redis_rate:>8.0}{rate:>8.0}");
         Ok(())
     };
-    let one = Server::nodes(1, "primary");
-    let [digest, _] = [&redis, &one].map(|server| load_script(server.ports[0], RATE_LIMITER));
+    let mut nodes = Server::nodes(3, "primary");
+    let [digest, _] = [&redis, &nodes].map(|server| load_script(server.ports[0], RATE_LIMITER));
     let limiter = format!("EVALSHA {digest} 1 limit:__rand_int__ 60");
-    row("a rate limiter's script, 1 node", &one, &limiter)?;
-    drop(one);
-
-    let mut three = Server::nodes(3, "primary");
     for place in ["at the primary", "through another node"] {
-        row(&format!("INCR, 3 nodes, {place}"), &three, INCR)?;
-        row(&format!("ZINCRBY, 3 nodes, {place}"), &three, ZINCRBY)?;
-        three.ports.rotate_left(1);
+        for (name, command) in [
+            ("INCR", "INCR counter:__rand_int__"),
+            ("ZINCRBY", "ZINCRBY board 1 player:__rand_int__"),
+            ("LPUSH", "LPUSH list xxx"),
+            ("RPOP", "RPOP list"),
+            ("a rate limiter", &limiter),
+        ] {
+            row(&format!("{name}, {place}"), &nodes, command)?;
+        }
+        nodes.ports.rotate_left(1);
     }
     Ok(())
 }
@@ -394,6 +434,10 @@ fn compare(args: &[String]) -> Result<(), Unavailable> {
         Some("leaderboard") => return compare_leaderboard(),
         Some("acl") => return operations::compare_users(),
         Some("majority") => return majority::compare(args.next().unwrap_or(PROGRAM)),
+        Some("round-trips") => {
+            round_trips::measure(args.next().unwrap_or(PROGRAM));
+            return Ok(());
+        }
         Some("transfer") => return operations::transfer(),
         Some("primary") => return compare_primary_mode(),
         None => compare_leaderboard().and_then(|()| compare_primary_mode())?,
@@ -402,6 +446,7 @@ fn compare(args: &[String]) -> Result<(), Unavailable> {
     let servers = [
         Server::redis()?,
         Server::nodes(1, "local"),
+        Server::replicated_redis(&[])?,
         Server::nodes(3, "local"),
     ];
     for depth in [16, 1] {
@@ -410,15 +455,25 @@ fn compare(args: &[String]) -> Result<(), Unavailable> {
              second"
         );
         println!(
-            "{:<12}{:>8}{:>8}{:>8}{:>8}  |{:>8}{:>8}{:>8}",
-            "", "Redis", "1 node", "ratio", "3 nodes", "Redis", "1 node", "3 nodes"
+            "{:<12}{:>8}{:>8}{:>8}{:>8}{:>8}{:>8}  |{:>8}{:>8}{:>8}{:>8}",
+            "",
+            "Redis",
+            "1 node",
+            "ratio",
+            "3 Redis",
+            "3 nodes",
+            "ratio",
+            "Redis",
+            "1 node",
+            "3 Redis",
+            "3 nodes"
         );
         for (command, subscribers) in WORKLOADS {
             let name = command.split(' ').next().unwrap_or_default();
             if filter.is_some_and(|filter| !filter.contains(name)) {
                 continue;
             }
-            let mut samples = [(); 3].map(|()| Vec::new());
+            let mut samples = servers.each_ref().map(|_| Vec::new());
             for round in 0..ROUNDS * servers.len() {
                 samples[round % servers.len()].push(servers[round % servers.len()].measure(
                     command,
@@ -432,18 +487,23 @@ fn compare(args: &[String]) -> Result<(), Unavailable> {
                     .each_ref()
                     .map(|all| median(all.iter().map(|it| it[metric]).collect()))
             };
-            let ([redis, one, three], [redis_rate, one_rate, three_rate]) =
-                (medians(0), medians(1));
+            let [redis, one, replicated, three] = medians(0);
             let name = if name == "PUBLISH" {
                 format!("{name} {subscribers}")
             } else {
                 name.to_owned()
             };
-            let ratio = one / redis;
-            println!(
-                "{name:<12}{redis:>8.2}{one:>8.2}{ratio:>8.2}{three:>8.2}  \
-                 |{redis_rate:>8.0}{one_rate:>8.0}{three_rate:>8.0}"
-            );
+            let times = [
+                redis,
+                one,
+                one / redis,
+                replicated,
+                three,
+                three / replicated,
+            ];
+            let times = times.map(|it| format!("{it:>8.2}")).concat();
+            let rates = medians(1).map(|it| format!("{it:>8.0}")).concat();
+            println!("{name:<12}{times}  |{rates}");
         }
     }
     Ok(())
